@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use async_trait::async_trait;
 use lock_core::backend::{
-    Attempt, Claim, FencingFloor, HandOver, Hints, Inspect, List, Page, ProviderInfo, Queue,
-    Release, Renewal, Revoke, Subscription, Transfer, Ttl, check_raise,
+    Attempt, Claim, FencingFloor, Grant, HandOver, Hints, Inspect, List, Page, ProviderInfo, Queue,
+    Release, RenewBatch, Renewal, Revoke, Subscription, Transfer, Ttl, check_raise,
 };
 use lock_core::clock::{Clock, Moment, TokioClock};
 use lock_core::{Error, FencingToken, Lock, LockKey, LockProvider, Occupancy, OwnerToken, Result};
@@ -205,8 +205,25 @@ impl LockProvider for MemoryProvider {
         Some(self)
     }
 
+    fn as_renew_batch(&self) -> Option<&dyn RenewBatch> {
+        Some(self)
+    }
+
     fn as_revoke(&self) -> Option<&dyn Revoke> {
         Some(self)
+    }
+}
+
+#[async_trait]
+impl RenewBatch for MemoryProvider {
+    async fn renew_batch(&self, claims: &[Claim]) -> Result<Vec<Option<Grant>>> {
+        Ok(self.inner.verb(|store, now| {
+            let renew = |claim| match store.renew(claim, claim.ttl(), now) {
+                Renewal::Renewed(grant) => Some(grant),
+                Renewal::Lost => None,
+            };
+            claims.iter().map(renew).collect()
+        }))
     }
 }
 

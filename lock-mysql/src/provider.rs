@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use lock_core::backend::{Claim, Examine, Inspect, List, ProviderInfo, Revoke, require_runtime};
+use lock_core::backend::{
+    Claim, Examine, Inspect, List, ProviderInfo, RenewBatch, Revoke, require_runtime,
+};
 use lock_core::{Error, ErrorKind, Lock, LockProvider, Result};
 use lock_register::RegisterProvider;
 use mysql_async::from_row_opt;
@@ -124,6 +126,10 @@ impl LockProvider for MysqlProvider {
 
     fn as_list(&self) -> Option<&dyn List> {
         self.0.as_list()
+    }
+
+    fn as_renew_batch(&self) -> Option<&dyn RenewBatch> {
+        self.0.as_renew_batch()
     }
 
     fn as_revoke(&self) -> Option<&dyn Revoke> {

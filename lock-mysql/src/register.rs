@@ -1,13 +1,14 @@
 //! The records in the table.
 
+use std::collections::HashMap;
 use std::fmt;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use lock_core::{Error, ErrorKind, Result};
-use lock_register::{Found, Listed, Records, Register, Time, Write};
-use mysql_async::{Params, Row, from_row_opt};
+use lock_register::{Batches, Found, Listed, Records, Register, Replacement, Time, Write};
+use mysql_async::{Params, Row, Value, from_row_opt};
 
 use crate::connections::{Answer, Connections};
 use crate::error::{is_conflict, translate};
@@ -17,6 +18,9 @@ use crate::error::{is_conflict, translate};
 const READ: &str = "
     SELECT TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6)), version, record
     FROM (SELECT 1) AS one LEFT JOIN lock_records ON name = ?";
+const READ_ALL: &str = "
+    SELECT TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6)), name, version, record
+    FROM (SELECT 1) AS one LEFT JOIN lock_records ON name IN";
 const CREATE: &str = "
     INSERT INTO lock_records (version, record, idle_from, name)
     VALUES (?, ?, TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6)) + ?, ?)";
@@ -105,10 +109,10 @@ fn read<T: mysql_async::prelude::FromRow>(row: Row) -> Result<T> {
     })
 }
 
-/// Returns whether a write has changed its row.
-fn is_written(answer: Answer) -> Result<bool> {
+/// Returns whether a write has changed all its rows.
+fn is_written(answer: Answer, rows: usize) -> Result<bool> {
     match answer {
-        Ok((_, changed)) => Ok(changed == 1),
+        Ok((_, changed)) => Ok(changed == rows as u64),
         Err(mysql_async::Error::Server(error)) if error.code == DUPLICATE => Ok(false),
         Err(error) if is_conflict(&error) => Ok(false),
         Err(error) => Err(translate(error)),
@@ -135,7 +139,7 @@ impl Register for Table {
             None => (CREATE, parameters.into()),
             Some(expected) => (REPLACE, (new.nonce, new.record, keep, name, expected).into()),
         };
-        let written = is_written(self.connections.run(sql, parameters).await?)?;
+        let written = is_written(self.connections.run(sql, parameters).await?, 1)?;
         if written && expected.is_none() {
             let _ = self.note_created().await; // the record is there, whatever becomes of the others
         }
@@ -144,6 +148,58 @@ impl Register for Table {
 
     fn as_records(&self) -> Option<&dyn Records> {
         Some(self)
+    }
+
+    fn as_batches(&self) -> Option<&dyn Batches<u64>> {
+        Some(self)
+    }
+}
+
+/// Repeats items until their number is a power of two. The server prepares a statement for each number.
+fn padded<T>(items: &[T]) -> Vec<&T> {
+    items.iter().cycle().take(items.len().next_power_of_two()).collect()
+}
+
+#[async_trait]
+impl Batches<u64> for Table {
+    async fn read_all(&self, names: &[&str]) -> Result<Vec<Found<u64>>> {
+        let values: Vec<Value> = padded(names).into_iter().map(|name| (*name).into()).collect();
+        let sql = format!("{READ_ALL} ({})", vec!["?"; values.len()].join(", "));
+        let (rows, _) = self.connections.run(&sql, values).await?.map_err(translate)?;
+        let (mut records, mut now) = (HashMap::new(), 0);
+        for row in rows {
+            let (name, version, record): (Option<Vec<u8>>, Option<u64>, Option<Vec<u8>>);
+            (now, name, version, record) = read(row)?;
+            records.extend(name.zip(version.zip(record)));
+        }
+        let time = || Time::of_day(Duration::from_micros(now));
+        let found = |name: &&str| Found { record: records.remove(name.as_bytes()), time: time() };
+        Ok(names.iter().map(found).collect())
+    }
+
+    async fn swap_all(&self, replacements: Vec<Replacement<u64>>) -> Result<bool> {
+        let all = padded(&replacements);
+        let cases = "WHEN ? THEN ? ".repeat(all.len());
+        let unchanged = vec!["name = ? AND version = ?"; all.len()].join(" OR ");
+        // Without the index, the server would lock every row of a small table. `ELSE` gives the parameters their types.
+        let sql = format!(
+            "UPDATE lock_records FORCE INDEX (PRIMARY)
+             SET version = CASE name {cases} ELSE version END, record = CASE name {cases} ELSE record END,
+                 idle_from = TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))
+                     + CASE name {cases} ELSE idle_from END
+             WHERE {unchanged}"
+        );
+        let columns: [fn(&Replacement<u64>) -> Value; 4] = [
+            |one| one.new.as_write().nonce.into(),
+            |one| one.new.as_write().record.into(),
+            |one| i64::try_from(one.new.as_write().keep.as_micros()).unwrap_or(i64::MAX).into(),
+            |one| one.expected.into(),
+        ];
+        let mut values = Vec::new();
+        for column in columns {
+            values.extend(all.iter().flat_map(|one| [one.name.as_str().into(), column(one)]));
+        }
+        is_written(self.connections.run(&sql, values).await?, replacements.len())
     }
 }
 

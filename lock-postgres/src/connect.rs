@@ -13,7 +13,7 @@ use tokio_postgres::{Config, NoTls};
 use crate::config::{PostgresConfig, Source};
 use crate::dial::{CONNECT_TIMEOUT, Dialer, connect_timeout};
 use crate::error::{misconfigured, translate, translate_pool};
-use crate::schema::{installed, prepare};
+use crate::schema::{FIRST_WITH_BATCHES, installed, prepare};
 use crate::tls::tls;
 
 /// Settings of a session, and the one that shows that no pooler has ignored them.
@@ -64,6 +64,8 @@ pub(crate) struct Connections {
     pub(crate) pooled: bool,
     /// The address of a server on which a connection can listen, if there is one.
     pub(crate) listen: Option<Config>,
+    /// Whether the schema had the function `renew_batch` when the provider connected.
+    pub(crate) has_batches: bool,
 }
 
 /// Opens the first connection, and checks the server and the schema.
@@ -76,9 +78,10 @@ pub(crate) async fn connect(config: &PostgresConfig) -> Result<Connections> {
     let connections = in_time(limit.saturating_mul(CHECKS), open_checked(config)).await?;
     let (pool, schema) = (&connections.pool, &*config.schema);
     let installed = in_time(limit.saturating_mul(CHECKS), installed(pool, schema)).await?;
-    prepare(pool, schema, installed, config.migrate, limit.saturating_mul(MIGRATION)).await?;
+    let version =
+        prepare(pool, schema, installed, config.migrate, limit.saturating_mul(MIGRATION)).await?;
     in_time(limit.saturating_mul(CHECKS), check_privileges(pool, schema)).await?;
-    Ok(connections)
+    Ok(Connections { has_batches: version >= FIRST_WITH_BATCHES, ..connections })
 }
 
 async fn in_time<T>(limit: Duration, checks: impl Future<Output = Result<T>>) -> Result<T> {
@@ -110,7 +113,7 @@ async fn open_checked(config: &PostgresConfig) -> Result<Connections> {
         check_listen(config, listen, &connection).await?;
     }
     drop(connection);
-    Ok(Connections { pool, pooled, listen: listen.or(direct) })
+    Ok(Connections { pool, pooled, listen: listen.or(direct), has_batches: false })
 }
 
 /// Adds the options that detect an unresponsive server, and a name for the sessions.

@@ -31,6 +31,12 @@ pub(crate) fn is_late(error: &tokio_postgres::Error) -> bool {
     error.code().is_some_and(|code| code.code() == LATE)
 }
 
+/// Reports whether a statement was rolled back because it has reached its `lock_timeout`.
+pub(crate) fn has_waited_for_a_row(error: &Error) -> bool {
+    let source = std::error::Error::source(error).and_then(|source| source.downcast_ref());
+    source.and_then(tokio_postgres::Error::code) == Some(&SqlState::LOCK_NOT_AVAILABLE)
+}
+
 /// Translates the error of a statement that was sent.
 pub(crate) fn translate(error: tokio_postgres::Error) -> Error {
     let translated = match error.as_db_error() {

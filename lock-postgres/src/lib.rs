@@ -3,6 +3,7 @@
 
 // In this order, each module imports only from earlier ones: error, schema, config, url, dial, tls, connect,
 // lender, listener, store, lock, provider, fence, factory.
+mod batch;
 mod config;
 mod connect;
 mod dial;

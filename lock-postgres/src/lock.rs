@@ -180,16 +180,16 @@ impl FencingFloor for PostgresLock {
 }
 
 /// A claim, as arguments of the functions in the database.
-struct Parts<'a> {
-    key: &'a str,
-    owner: &'a str,
-    mode: i32,
-    ttl: i64,
+pub(crate) struct Parts<'a> {
+    pub(crate) key: &'a str,
+    pub(crate) owner: &'a str,
+    pub(crate) mode: i32,
+    pub(crate) ttl: i64,
     note: &'a [u8],
 }
 
 impl<'a> Parts<'a> {
-    fn new(claim: &'a Claim) -> Self {
+    pub(crate) fn new(claim: &'a Claim) -> Self {
         Self {
             key: claim.key().as_str(),
             owner: claim.owner_token().expose(),

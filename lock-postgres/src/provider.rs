@@ -3,7 +3,9 @@
 use std::fmt;
 use std::sync::Arc;
 
-use lock_core::backend::{Claim, Examine, Inspect, List, ProviderInfo, Revoke, require_runtime};
+use lock_core::backend::{
+    Claim, Examine, Inspect, List, ProviderInfo, RenewBatch, Revoke, require_runtime,
+};
 use lock_core::{Lock, LockProvider, Result};
 
 use crate::config::PostgresConfig;
@@ -90,6 +92,10 @@ impl LockProvider for PostgresProvider {
 
     fn as_list(&self) -> Option<&dyn List> {
         Some(self)
+    }
+
+    fn as_renew_batch(&self) -> Option<&dyn RenewBatch> {
+        self.store.connections.has_batches.then_some(&*self.store)
     }
 
     fn as_revoke(&self) -> Option<&dyn Revoke> {

@@ -17,11 +17,15 @@ const SQL: &str = include_str!("schema.sql");
 /// **Any change of `schema.sql` needs a new entry here**, which raises the version. Clients upgrade
 /// only schemas of lower versions, so the change would reach no existing database otherwise. A test
 /// in `tests/all/upgrade.rs` notices that, and says what else to do.
-const FLAWS: [&str; 3] = [
+const FLAWS: [&str; 4] = [
     "stopped clients in the queue delay the others by a second each, instead of two seconds in all",
     "`REINDEX TABLE` and requests wait for each other, until the server ends one of them",
     "the function `fingerprint` is missing, by which operators find an owner in the logs",
+    "each renewal needs a commit of its own, and a long transaction slows down busy keys",
 ];
+
+/// The first version that has the function `renew_batch`.
+pub(crate) const FIRST_WITH_BATCHES: usize = 5;
 
 /// The version of the schema that this crate creates.
 const VERSION: usize = 1 + FLAWS.len();
@@ -94,15 +98,16 @@ pub(crate) fn check_name(schema: &str) -> Result<()> {
 ///
 /// The client works with every version. If `migrates` is true, it upgrades an older one. If that is
 /// impossible, for instance because the user does not own the schema, it logs what is missing.
+/// Returns the version that the schema has afterwards.
 pub(crate) async fn prepare(
     pool: &Pool,
     schema: &str,
     installed: Option<usize>,
     migrates: bool,
     limit: Duration,
-) -> Result<()> {
+) -> Result<usize> {
     let installed = match installed {
-        Some(installed) if installed >= VERSION => return Ok(()),
+        Some(installed) if installed >= VERSION => return Ok(installed),
         Some(installed) => installed,
         None if migrates => {
             if schema == "public" {
@@ -110,7 +115,7 @@ pub(crate) async fn prepare(
                     "creating the tables and functions of the locks in the schema `public`"
                 );
             }
-            return migrate(pool, schema, limit).await;
+            return migrate(pool, schema, limit).await.map(|()| VERSION);
         }
         None if schema == "public" => {
             return Err(misconfigured(
@@ -129,7 +134,7 @@ pub(crate) async fn prepare(
     let mut error = None;
     if migrates {
         match migrate(pool, schema, limit).await {
-            Ok(()) => return Ok(()),
+            Ok(()) => return Ok(VERSION),
             Err(failed) => error = Some(tracing::field::display(failed)),
         }
     }
@@ -140,7 +145,7 @@ pub(crate) async fn prepare(
          connect once with `migrate=on` as its owner, or run the SQL that \
          `lock_postgres::schema_sql` returns"
     );
-    Ok(())
+    Ok(installed)
 }
 
 /// Returns what is wrong in a version of the schema, unless it is up to date.

@@ -9,6 +9,12 @@
 -- Times are microseconds since 1970 by the server's clock, which is read after the advisory lock was taken.
 -- The mode of a claim is 0 if it is exclusive, -1 if it is shared, and the semaphore's limit if it is a permit.
 --
+-- A row is looked up with `key BETWEEN name AND name ORDER BY key DESC LIMIT 1`, and written by its `ctid`. While a long
+-- transaction is open, the server keeps all old versions of a row. The index lists them by their place in the table, so
+-- the present one is nearly always the last. With `key = name`, the planner would drop the order, and read all of them.
+--
+-- An expression costs far less than a statement. So the functions avoid statements for a key with one holder or without waiters.
+--
 -- Rules for a change:
 --
 -- * It raises the version; see `FLAWS` in `schema.rs`.
@@ -26,6 +32,8 @@ DO $upgrade$
 DECLARE
     installed int;
     name text;
+    model regproc;
+    grantee_name text;
 BEGIN
 
 -- Those who upgrade at the same time wait for each other. This reads the version from the catalogue, because the
@@ -116,7 +124,8 @@ BEGIN
     IF present > deadline THEN
         RAISE EXCEPTION 'the request arrived after its deadline' USING ERRCODE = 'LK001';
     END IF;
-    WITH none AS (DELETE FROM {schema}.keys WHERE false) SELECT * INTO k FROM {schema}.keys WHERE key = name;
+    WITH none AS (DELETE FROM {schema}.keys WHERE false)
+    SELECT * INTO k FROM {schema}.keys WHERE key BETWEEN name AND name ORDER BY key DESC LIMIT 1;
     IF NOT FOUND THEN
         k.key := name;
         SELECT coalesce(max(fencing), 0) INTO k.fencing FROM {schema}.swept;
@@ -124,10 +133,12 @@ BEGIN
         k.waiters := '{}';
         k.changed := 0;
     END IF;
-    IF cardinality(k.holders) > 0 THEN
+    IF cardinality(k.holders) > 1 OR k.holders[1].ends <= present THEN
         k.holders := ARRAY(SELECT h FROM unnest(k.holders) h WHERE h.ends > present);
     END IF;
-    k.waiters := {schema}.listening(k.waiters, me);
+    IF cardinality(k.waiters) > 0 THEN
+        k.waiters := {schema}.listening(k.waiters, me);
+    END IF;
     RETURN k;
 END $$;
 
@@ -144,7 +155,7 @@ BEGIN
     k.changed := {schema}.now();
     UPDATE {schema}.keys AS old
     SET fencing = k.fencing, holders = k.holders, waiters = k.waiters, changed = k.changed
-    WHERE old.key = k.key;
+    WHERE old.ctid = (SELECT ctid FROM {schema}.keys WHERE key BETWEEN k.key AND k.key ORDER BY key DESC LIMIT 1);
     IF NOT FOUND THEN
         INSERT INTO {schema}.keys SELECT k.*;
     END IF;
@@ -157,6 +168,8 @@ LANGUAGE plpgsql IMMUTABLE AS $$
 BEGIN
     IF cardinality(holders) = 0 THEN
         RETURN true;
+    ELSIF mode = 0 THEN
+        RETURN false;
     ELSIF mode = -1 THEN
         RETURN cardinality(holders) < 1024 AND -1 = ALL (SELECT h.mode FROM unnest(holders) h);
     END IF;
@@ -168,8 +181,8 @@ END $$;
 CREATE OR REPLACE FUNCTION {schema}.place_of(me text, mode int, holders {schema}.holder[]) RETURNS int
 LANGUAGE plpgsql IMMUTABLE AS $$
 BEGIN
-    IF cardinality(holders) = 0 THEN
-        RETURN NULL;
+    IF cardinality(holders) <= 1 THEN
+        RETURN CASE WHEN holders[1].owner = me AND sign(holders[1].mode) = sign(mode) THEN 1 END;
     END IF;
     RETURN (
         SELECT h.place FROM unnest(holders) WITH ORDINALITY
@@ -190,8 +203,8 @@ END $$;
 CREATE OR REPLACE FUNCTION {schema}.without(me text, waiters {schema}.waiter[]) RETURNS {schema}.waiter[]
 LANGUAGE plpgsql IMMUTABLE AS $$
 BEGIN
-    IF cardinality(waiters) = 0 THEN
-        RETURN waiters;
+    IF cardinality(waiters) <= 1 THEN
+        RETURN CASE WHEN waiters[1].owner = me THEN '{}' ELSE waiters END;
     END IF;
     RETURN ARRAY(SELECT w FROM unnest(waiters) w WHERE w.owner <> me);
 END $$;
@@ -254,7 +267,7 @@ END $$;
 CREATE OR REPLACE FUNCTION {schema}.serve_after_leaving(k {schema}.keys) RETURNS {schema}.keys
 LANGUAGE plpgsql AS $$
 BEGIN
-    IF cardinality(k.waiters) = 0 THEN
+    IF cardinality(k.waiters) = 0 OR cardinality(k.waiters) = 1 AND k.waiters[1].queued AND k.holders[1].mode = 0 THEN
         RETURN k;
     END IF;
     k := {schema}.serve(k, NULL);
@@ -365,6 +378,61 @@ BEGIN
     END IF;
 END $$;
 
+-- Renews many leases in one transaction. Each array has one element per claim. The token of a claim that was not
+-- renewed is null, and the client then calls `renew` for it.
+--
+-- It leaves out a key that another verb has locked. So batches cannot deadlock, and one key cannot hold up the others.
+-- Clients send up to 64 claims, which is the default of `max_locks_per_transaction`.
+CREATE OR REPLACE FUNCTION {schema}.renew_batch(
+    deadline bigint, names text[], owners text[], modes int[], ttls bigint[],
+    OUT fencings bigint[], OUT seats int[], OUT present bigint
+) LANGUAGE plpgsql SET plan_cache_mode = force_generic_plan AS $$
+DECLARE
+    locked text[] := ARRAY(
+        SELECT DISTINCT name COLLATE "C" FROM unnest(names) name
+        WHERE pg_try_advisory_xact_lock(hashtextextended(name, '{schema}.keys'::regclass::oid::bigint))
+    );
+    -- Owner, kind and key of each claim, by which a holder finds its place in the arrays.
+    claims text[] := ARRAY(
+        SELECT concat_ws(' ', c.owner, sign(c.mode)::int, c.name) FROM unnest(owners, modes, names) c (owner, mode, name)
+    );
+    versions tid[];
+    renewed record;
+BEGIN
+    WITH none AS (DELETE FROM {schema}.keys WHERE false) -- see `open_key`
+    SELECT array_agg(k.ctid) INTO versions FROM unnest(locked) name, LATERAL (
+        SELECT ctid FROM {schema}.keys WHERE key BETWEEN name AND name ORDER BY key DESC LIMIT 1
+    ) k;
+    present := {schema}.now();
+    IF present > deadline THEN
+        RAISE EXCEPTION 'the request arrived after its deadline' USING ERRCODE = 'LK001';
+    END IF;
+    IF current_setting('synchronous_commit') IN ('off', 'local') THEN
+        PERFORM set_config('synchronous_commit', 'on', true);
+    END IF;
+    -- An operator's open transaction may have one of the rows. `SKIP LOCKED` would write one more WAL record per row.
+    PERFORM set_config('lock_timeout', '100ms', true);
+    fencings := array_fill(NULL::bigint, ARRAY[cardinality(names)]);
+    seats := array_fill(NULL::int, ARRAY[cardinality(names)]);
+    FOR renewed IN
+        WITH written AS (
+            UPDATE {schema}.keys k SET changed = present, holders = ARRAY(
+                SELECT ROW(h.owner, h.mode, h.seat, h.fencing, coalesce(
+                    present + ttls[array_position(claims, concat_ws(' ', h.owner, sign(h.mode)::int, k.key))], h.ends
+                ), h.note)::{schema}.holder
+                FROM unnest(k.holders) h WHERE h.ends > present
+            )
+            WHERE k.ctid = ANY (versions) RETURNING k.key, k.holders
+        )
+        SELECT array_position(claims, concat_ws(' ', h.owner, sign(h.mode)::int, k.key)) AS place, h.fencing, h.seat
+        FROM written k, unnest(k.holders) h
+    LOOP
+        CONTINUE WHEN renewed.place IS NULL;
+        fencings[renewed.place] := renewed.fencing;
+        seats[renewed.place] := renewed.seat;
+    END LOOP;
+END $$;
+
 -- Releases the key. An owner that does not hold it gets a tombstone, so that an acquisition that is still in flight
 -- will be refused.
 CREATE OR REPLACE FUNCTION {schema}.release(
@@ -396,6 +464,7 @@ CREATE OR REPLACE FUNCTION {schema}.hand_over(
 DECLARE
     k {schema}.keys := {schema}.open_key(name, deadline);
     place int := {schema}.place_of(next, next_mode, k.holders);
+    undone bool := {schema}.is_undone(name, next);
 BEGIN
     present := {schema}.now();
     -- If the call is a retry, the first attempt may already have released the key.
@@ -404,11 +473,11 @@ BEGIN
         PERFORM {schema}.release(deadline, name, me, mode);
         RETURN;
     END IF;
-    IF me <> next OR {schema}.is_undone(name, next) THEN
+    IF me <> next OR undone THEN
         k.holders := {schema}.without(me, k.holders);
         k.waiters := {schema}.without(me, k.waiters);
     END IF;
-    IF NOT {schema}.is_undone(name, next) THEN
+    IF NOT undone THEN
         place := {schema}.place_of(next, next_mode, k.holders);
         IF place IS NOT NULL THEN
             k.holders[place].ends := greatest(k.holders[place].ends, present + next_ttl);
@@ -420,7 +489,10 @@ BEGIN
         seat := k.holders[place].seat;
     END IF;
     k := {schema}.serve_after_leaving(k);
-    others := cardinality(k.waiters) > 0 AND EXISTS (SELECT FROM unnest(k.waiters) w WHERE w.queued IS NOT NULL);
+    others := k.waiters[1].queued IS NOT NULL;
+    IF NOT others AND cardinality(k.waiters) > 1 THEN
+        others := EXISTS (SELECT FROM unnest(k.waiters) w WHERE w.queued IS NOT NULL);
+    END IF;
     PERFORM {schema}.save(k, true);
 END $$;
 
@@ -428,11 +500,12 @@ END $$;
 CREATE OR REPLACE FUNCTION {schema}.inspect(name text) RETURNS TABLE (
     owner text, mode int, fencing bigint, remaining bigint, note bytea, live bigint, waiting bigint
 ) LANGUAGE sql STABLE AS $$
+    WITH k AS (SELECT * FROM {schema}.keys WHERE key BETWEEN name AND name ORDER BY key DESC LIMIT 1)
     SELECT h.owner, h.mode, h.fencing, h.ends - {schema}.now(), h.note, count(h) OVER (), (
-        SELECT count(w.queued) FROM {schema}.keys k, unnest({schema}.listening(k.waiters)) w WHERE k.key = name
+        SELECT count(w.queued) FROM k, unnest({schema}.listening(k.waiters)) w
     )
     FROM (SELECT) AS always LEFT JOIN (
-        SELECT h.* FROM {schema}.keys k, unnest(k.holders) h WHERE k.key = name AND h.ends > {schema}.now()
+        SELECT h.* FROM k, unnest(k.holders) h WHERE h.ends > {schema}.now()
     ) h ON true
     LIMIT 64
 $$;
@@ -501,16 +574,23 @@ BEGIN
     RETURN '#' || lpad(to_hex(div(hash, 4294967296)::bigint), 8, '0')
         || lpad(to_hex((hash % 4294967296)::bigint), 8, '0');
 END $$;
--- It has the privileges of `inspect`. The default ones are not in the catalogue.
-IF (SELECT proacl IS NOT NULL FROM pg_catalog.pg_proc WHERE oid = '{schema}.inspect(text)'::regprocedure) THEN
-    REVOKE EXECUTE ON FUNCTION {schema}.fingerprint(text) FROM PUBLIC;
-END IF;
-FOR name IN
-    SELECT CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END
-    FROM pg_catalog.pg_proc, aclexplode(proacl)
-    WHERE oid = '{schema}.inspect(text)'::regprocedure AND privilege_type = 'EXECUTE'
+
+-- A function that is new in this database gets the privileges of an older one. The default ones are not in the catalogue.
+FOR name, model IN
+    SELECT added.function, '{schema}.' || added.beside
+    FROM (VALUES (4, 'fingerprint', 'inspect'), (5, 'renew_batch', 'renew')) added (version, function, beside)
+    WHERE added.version > coalesce(installed, 0)
 LOOP
-    EXECUTE 'GRANT EXECUTE ON FUNCTION {schema}.fingerprint(text) TO ' || name;
+    IF (SELECT proacl IS NOT NULL FROM pg_catalog.pg_proc WHERE oid = model) THEN
+        EXECUTE format('REVOKE EXECUTE ON FUNCTION {schema}.%I FROM PUBLIC', name);
+    END IF;
+    FOR grantee_name IN
+        SELECT CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END
+        FROM pg_catalog.pg_proc, aclexplode(coalesce(proacl, acldefault('f', proowner)))
+        WHERE oid = model AND privilege_type = 'EXECUTE'
+    LOOP
+        EXECUTE format('GRANT EXECUTE ON FUNCTION {schema}.%I TO %s', name, grantee_name);
+    END LOOP;
 END LOOP;
 
 -- The settings of the functions that clients call. Functions that these call inherit them.
@@ -519,7 +599,7 @@ END LOOP;
 -- `enable_seqscan`: a plan that was cached while a table was small would read all of it later.
 -- `jit`: without `enable_seqscan`, even the scan of a table with one row seems so expensive that the server would
 -- compile it, which takes longer than any verb.
-FOREACH name IN ARRAY '{acquire, renew, release, hand_over, inspect, fingerprint, sweep, fence}'::text[] LOOP
+FOREACH name IN ARRAY '{acquire, renew, renew_batch, release, hand_over, inspect, fingerprint, sweep, fence}'::text[] LOOP
     EXECUTE format('ALTER FUNCTION {schema}.%I
         SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off', name);
 END LOOP;

@@ -105,7 +105,7 @@ impl Store {
         let sql = format!("SELECT * FROM \"{}\".{function}({placeholders})", self.schema);
         // A lock must not be lost or stay held because the application uses the whole pool. The holder
         // may even be what would free the pool.
-        let holds = matches!(function, "renew" | "release" | "hand_over");
+        let holds = matches!(function, "renew" | "renew_batch" | "release" | "hand_over");
         self.run(&sql, arguments, holds).await
     }
 

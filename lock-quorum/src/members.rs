@@ -156,6 +156,18 @@ impl Members {
         self.nodes.iter().map(|node| node.decide_reach(now, self.node_timeout)).collect()
     }
 
+    /// Records whether a node has answered a request.
+    pub(crate) fn record_health<T>(&self, node: usize, answer: &Result<T>) {
+        match answer {
+            // The next request gets a new connection, which may work.
+            Err(error) if error.is_disconnected() => {}
+            Err(error) if error.is_unavailable() => {
+                self.nodes[node].record_failure(self.clock.now());
+            }
+            _ => self.nodes[node].record_answer(),
+        }
+    }
+
     /// Proposes a token that every node is likely to take, so that one round trip is enough.
     pub(crate) fn proposal(&self) -> Option<FencingToken> {
         if !self.fences() {

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use lock_core::backend::{
-    Claim, Examine, Finding, Inspect, List, Page, ProviderInfo, Release, Revoke,
+    Claim, Examine, Finding, Grant, Inspect, List, Page, ProviderInfo, Release, RenewBatch, Revoke,
 };
 use lock_core::{Error, ErrorKind, FencingToken, Lock, LockKey, LockProvider, Occupancy, Result};
 
+use crate::batch;
 use crate::inspect::inspect;
 use crate::lock::QuorumLock;
 use crate::manage::{examine, list, revoke};
@@ -117,6 +118,11 @@ impl LockProvider for Quorum {
         self.members.lists().then_some(self as _)
     }
 
+    fn as_renew_batch(&self) -> Option<&dyn RenewBatch> {
+        let mut nodes = self.members.nodes.iter();
+        nodes.all(|node| node.provider.as_renew_batch().is_some()).then_some(self as _)
+    }
+
     fn as_revoke(&self) -> Option<&dyn Revoke> {
         self.members.revokes().then_some(self as _)
     }
@@ -159,6 +165,18 @@ impl Inspect for Quorum {
     /// token without agreement is not reported.
     async fn inspect(&self, key: &LockKey) -> Result<Occupancy> {
         inspect(&self.members, key).await
+    }
+}
+
+#[async_trait]
+#[deny(clippy::missing_trait_methods)]
+impl RenewBatch for Quorum {
+    async fn renew_batch(&self, claims: &[Claim]) -> Result<Vec<Option<Grant>>> {
+        batch::renew(&self.members, claims).await
+    }
+
+    fn group(&self, key: &LockKey) -> u64 {
+        batch::group(&self.members, key)
     }
 }
 

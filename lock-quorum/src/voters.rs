@@ -237,13 +237,7 @@ impl Voters {
 
     /// Records whether the node has answered, and returns the answer or its failure.
     fn record(&self, ask: Ask, answer: Result<Answer<Error>>) -> Answer<Error> {
-        let node = &self.members.nodes[ask.node];
-        match &answer {
-            // The next request gets a new connection, which may work.
-            Err(error) if error.is_disconnected() => {}
-            Err(error) if error.is_unavailable() => node.record_failure(self.members.clock.now()),
-            _ => node.record_answer(),
-        }
+        self.members.record_health(ask.node, &answer);
         answer.unwrap_or_else(|error| {
             let applied = error.effect() != Effect::NotApplied;
             Answer::Failed { error, applied }

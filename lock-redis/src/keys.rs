@@ -36,6 +36,11 @@ impl Prefix {
         format!("{}{SEPARATOR}settled", self.0)
     }
 
+    /// Returns the slot of a lock in a cluster.
+    pub(crate) fn slot(&self, key: &LockKey) -> u16 {
+        slot(&format!("{}{key}", self.0))
+    }
+
     /// Returns the pattern of the fences of all locks whose keys begin with `beginning`.
     pub(crate) fn fences(&self, beginning: &str) -> String {
         let mut pattern = String::new();

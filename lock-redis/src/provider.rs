@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use lock_core::backend::{
-    Claim, Examine, Inspect, List, Page, ProviderInfo, Release, Revoke, Ttl, release_for_good,
-    require_runtime,
+    Claim, Examine, Grant, Inspect, List, Page, ProviderInfo, Release, RenewBatch, Revoke, Ttl,
+    release_for_good, require_runtime,
 };
 use lock_core::{
     Capabilities, Capability, FencingToken, Lock, LockKey, LockProvider, Occupancy, Result,
@@ -188,7 +188,8 @@ impl RedisProvider {
         prefix: Prefix,
         options: &RedisOptions,
     ) -> Self {
-        let info = info().with_resending(links.may_resend());
+        // In a cluster, the driver repeats requests that were not answered.
+        let info = info().with_resending(links.is_cluster());
         let scripts = Scripts::new(options.token_retention());
         Self {
             info,
@@ -270,12 +271,28 @@ impl LockProvider for RedisProvider {
         Some(self)
     }
 
+    fn as_renew_batch(&self) -> Option<&dyn RenewBatch> {
+        Some(self)
+    }
+
     fn as_revoke(&self) -> Option<&dyn Revoke> {
         Some(self)
     }
 
     fn as_examine(&self) -> Option<&dyn Examine> {
         Some(self)
+    }
+}
+
+#[async_trait]
+impl RenewBatch for RedisProvider {
+    async fn renew_batch(&self, claims: &[Claim]) -> Result<Vec<Option<Grant>>> {
+        self.store.renew_batch(claims).await
+    }
+
+    /// In a cluster, all keys of a script must be in one slot.
+    fn group(&self, key: &LockKey) -> u64 {
+        if self.store.links.is_cluster() { self.store.prefix.slot(key).into() } else { 0 }
     }
 }
 

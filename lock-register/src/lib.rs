@@ -2,7 +2,8 @@
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 // In this order, each module imports only from earlier ones: time, records, register, name, record, transition, course,
-// turns, lock, provider.
+// turns, lock, batch, provider.
+mod batch;
 mod course;
 mod lock;
 #[cfg(test)]
@@ -18,5 +19,5 @@ mod turns;
 
 pub use provider::{RegisterProvider, describe, describe_listing};
 pub use records::{Listed, Records};
-pub use register::{Change, Found, Limits, NewRecord, Register, Write};
+pub use register::{Batches, Change, Found, Limits, NewRecord, Register, Replacement, Write};
 pub use time::Time;

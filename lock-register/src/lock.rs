@@ -164,13 +164,18 @@ fn plan<V, T: Clone>(
     if !writes {
         return Ok((Plan::Answer(Ok(answer)), None));
     }
+    let new = seal(record, most, &time)?;
+    Ok((Plan::Write(new.as_write().nonce, answer), Some(new)))
+}
+
+/// Gives a changed record a fresh nonce, and encodes it in at most `most` bytes.
+pub(crate) fn seal(mut record: Record, most: usize, time: &Time) -> Result<NewRecord> {
     record.nonce = getrandom::u64().map_err(|source| {
         Error::new(ErrorKind::Unavailable, "the system has no random numbers")
             .with_effect(Effect::NotApplied)
             .with_source(source)
     })?;
-    let new = NewRecord::new(record.write(most)?, record.nonce, record.keep(&time));
-    Ok((Plan::Write(record.nonce, answer), Some(new)))
+    Ok(NewRecord::new(record.write(most)?, record.nonce, record.keep(time)))
 }
 
 /// What is known of a key: the version of its record, the record, and the time.

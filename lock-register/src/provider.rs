@@ -3,12 +3,15 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use lock_core::backend::{Claim, Inspect, List, Page, ProviderInfo, Release, Revoke, Ttl};
+use lock_core::backend::{
+    Claim, Grant, Inspect, List, Page, ProviderInfo, Release, RenewBatch, Revoke, Ttl,
+};
 use lock_core::{
     Capabilities, Capability, Error, ErrorKind, FencingToken, Lock, LockKey, LockProvider,
     Occupancy, OwnerToken, Result,
 };
 
+use crate::batch;
 use crate::lock::{RegisterLock, read};
 use crate::name::{beginning, name};
 use crate::record::Record;
@@ -83,6 +86,10 @@ impl<R: Register> LockProvider for RegisterProvider<R> {
         self.register.as_records().is_some().then_some(self)
     }
 
+    fn as_renew_batch(&self) -> Option<&dyn RenewBatch> {
+        self.register.as_batches().is_some().then_some(self)
+    }
+
     fn as_revoke(&self) -> Option<&dyn Revoke> {
         Some(self)
     }
@@ -130,5 +137,12 @@ impl<R: Register> Inspect for RegisterProvider<R> {
         let name = name(key.as_str(), self.register.limits().name());
         let (_, record, time) = read(&*self.register, &name, key).await?;
         Ok(record.inspect(&time))
+    }
+}
+
+#[async_trait]
+impl<R: Register> RenewBatch for RegisterProvider<R> {
+    async fn renew_batch(&self, claims: &[Claim]) -> Result<Vec<Option<Grant>>> {
+        batch::renew(&*self.register, claims).await
     }
 }

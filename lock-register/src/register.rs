@@ -83,6 +83,53 @@ pub trait Register: Debug + Send + Sync + 'static {
     fn as_records(&self) -> Option<&dyn Records> {
         None
     }
+
+    /// Returns the trait that reads and writes many records at once, if the store has it.
+    fn as_batches(&self) -> Option<&dyn Batches<Self::Version>> {
+        None
+    }
+}
+
+/// Reads and writes many records at once. With it, a provider has
+/// [`RenewBatch`](lock_core::backend::RenewBatch).
+///
+/// A call has 1 to [`MAX_BATCH`](lock_core::backend::MAX_BATCH) different names.
+#[async_trait]
+pub trait Batches<V>: Send + Sync {
+    /// Does what [`Register::read`] does, for each name in its order.
+    ///
+    /// # Errors
+    ///
+    /// Any. Reading changes nothing.
+    async fn read_all(&self, names: &[&str]) -> Result<Vec<Found<V>>>;
+
+    /// Does what [`Register::swap`] does, for each record. Returns whether **all** were written.
+    ///
+    /// Otherwise, any of those that were unchanged may have been written.
+    ///
+    /// # Errors
+    ///
+    /// Any. The effect is taken as unknown.
+    async fn swap_all(&self, replacements: Vec<Replacement<V>>) -> Result<bool>;
+}
+
+/// One write of [`Batches::swap_all`].
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Replacement<V> {
+    /// The name of a record that exists.
+    pub name: String,
+    /// The version that it must still have.
+    pub expected: V,
+    /// What replaces it.
+    pub new: NewRecord,
+}
+
+impl<V> Replacement<V> {
+    /// Describes a write, for tests of a register.
+    pub fn new(name: impl Into<String>, expected: V, new: NewRecord) -> Self {
+        Self { name: name.into(), expected, new }
+    }
 }
 
 #[async_trait]
@@ -113,6 +160,10 @@ impl<R: Register + ?Sized> Register for Arc<R> {
 
     fn as_records(&self) -> Option<&dyn Records> {
         (**self).as_records()
+    }
+
+    fn as_batches(&self) -> Option<&dyn Batches<Self::Version>> {
+        (**self).as_batches()
     }
 }
 

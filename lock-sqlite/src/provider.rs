@@ -3,7 +3,9 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use lock_core::backend::{Claim, Examine, Inspect, List, ProviderInfo, Revoke, require_runtime};
+use lock_core::backend::{
+    Claim, Examine, Inspect, List, ProviderInfo, RenewBatch, Revoke, require_runtime,
+};
 use lock_core::{Error, ErrorKind, Lock, LockProvider, Result};
 use lock_register::RegisterProvider;
 
@@ -80,6 +82,10 @@ impl LockProvider for SqliteProvider {
 
     fn as_list(&self) -> Option<&dyn List> {
         self.0.as_list()
+    }
+
+    fn as_renew_batch(&self) -> Option<&dyn RenewBatch> {
+        self.0.as_renew_batch()
     }
 
     fn as_revoke(&self) -> Option<&dyn Revoke> {

@@ -4,9 +4,9 @@ use std::collections::HashSet;
 use std::future::Future;
 use std::time::Duration;
 
-use lock_core::backend::{Attempt, Claim, ProviderInfo, Release};
+use lock_core::backend::{Attempt, Claim, MAX_BATCH, ProviderInfo, Release};
 use lock_core::{LockProvider, Result};
-use lock_register::{Change, Found, NewRecord, Register, RegisterProvider, Write};
+use lock_register::{Change, Found, NewRecord, Register, RegisterProvider, Replacement, Write};
 use tokio::task::JoinSet;
 
 /// How long a case can take.
@@ -56,6 +56,7 @@ macro_rules! register_conformance {
                 the_longest_names_are_told_apart,
                 one_of_many_writers_wins,
                 an_update_is_lost_to_none,
+                if_there_are_batches_they_replace_only_what_is_unchanged,
                 the_clocks_go_on,
                 a_lock_can_be_held_and_released,
             }
@@ -138,6 +139,40 @@ pub async fn a_record_is_replaced_only_if_it_is_unchanged<R: Register>(one: R, o
     expect(&one, &name, "2").await;
     let absent = write(&one, &fresh_name(40), Some(&first), "4").await.unwrap();
     assert!(!absent, "`swap` with a version answers `false` if there is no record");
+}
+
+pub async fn if_there_are_batches_they_replace_only_what_is_unchanged<R: Register>(
+    one: R,
+    other: R,
+) {
+    let Some(batches) = one.as_batches() else { return };
+    let names: Vec<_> = (0..MAX_BATCH).map(|_| fresh_name(40)).collect();
+    let names: Vec<_> = names.iter().map(String::as_str).collect();
+    let (absent, present) = (names[0], &names[1..]);
+    for name in present {
+        assert!(write(&other, name, None, name).await.unwrap(), "`swap` creates a record");
+    }
+    let text = |name: &str| format!("é 🔒 {name}");
+    let replacement = |name: &str, version| {
+        Replacement::new(name, version, NewRecord::new(text(name).into(), fastrand::u64(..), KEEP))
+    };
+    let found = batches.read_all(&names).await.unwrap();
+    assert!(found[0].record.is_none(), "`read_all` finds no record under the new name {absent}");
+    let mut all = Vec::new();
+    for (name, found) in present.iter().zip(&found[1..]) {
+        let (version, bytes) = found.record.clone().expect("`read_all` finds each record");
+        assert_eq!(bytes, name.as_bytes(), "`read_all` answers in the order of the names");
+        all.push(replacement(name, version));
+    }
+    assert!(batches.swap_all(all).await.unwrap(), "`swap_all` replaces unchanged records");
+
+    let mut all = Vec::new();
+    for name in present {
+        all.push(replacement(name, expect(&other, name, &text(name)).await));
+    }
+    assert!(write(&other, present[7], Some(&all[7].expected), "faster").await.unwrap());
+    assert!(!batches.swap_all(all).await.unwrap(), "`swap_all` answers `false` if one has changed");
+    expect(&one, present[7], "faster").await;
 }
 
 pub async fn no_version_comes_again<R: Register>(one: R, other: R) {

@@ -130,6 +130,13 @@ impl Claim {
         self
     }
 
+    /// Replaces the ttl, as for a [batch](super::RenewBatch) that renews the lease to another one.
+    #[must_use]
+    pub fn with_ttl(mut self, ttl: Ttl) -> Self {
+        self.ttl = ttl;
+        self
+    }
+
     /// Replaces the key, for decorators that map keys, such as a namespace.
     ///
     /// # Examples

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use super::{
     Attempt, Capabilities, Capability, Claim, Effect, Examine, FencingFloor, Finding, HandOver,
     Hints, Inspect, List, Lock, LockProvider, Occupancy, Page, ProviderFactory, ProviderInfo,
-    ProviderUrl, Queue, Release, Renewal, Revoke, Subscription, Transfer,
+    ProviderUrl, Queue, Release, RenewBatch, Renewal, Revoke, Subscription, Transfer,
 };
 use crate::error::{Error, ErrorKind, Result};
 use crate::value::{FencingToken, LockKey, Ttl};
@@ -88,6 +88,11 @@ impl LockProvider for Deferred {
 
     fn as_list(&self) -> Option<&dyn List> {
         self.offered.has(Capability::List).then_some(self)
+    }
+
+    /// Nothing is held before the provider is connected.
+    fn as_renew_batch(&self) -> Option<&dyn RenewBatch> {
+        self.store.provider.get()?.as_renew_batch()
     }
 
     fn as_revoke(&self) -> Option<&dyn Revoke> {

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 
 use super::{
     Attempt, Claim, Examine, FencingFloor, HandOver, Hints, Inspect, List, Lock, LockProvider,
-    ProviderInfo, Queue, Release, Renewal, Revoke,
+    ProviderInfo, Queue, Release, RenewBatch, Renewal, Revoke,
 };
 use crate::error::Result;
 use crate::value::Ttl;
@@ -33,6 +33,10 @@ macro_rules! forward {
 
             fn as_revoke(&self) -> Option<&dyn Revoke> {
                 (**self).as_revoke()
+            }
+
+            fn as_renew_batch(&self) -> Option<&dyn RenewBatch> {
+                (**self).as_renew_batch()
             }
 
             fn as_examine(&self) -> Option<&dyn Examine> {

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 
 use super::{
     Attempt, Capabilities, Capability, Claim, Examine, FencingFloor, HandOver, Hints, Inspect,
-    List, ProviderInfo, Queue, Release, Renewal, Revoke,
+    List, ProviderInfo, Queue, Release, RenewBatch, Renewal, Revoke,
 };
 use crate::error::Result;
 use crate::value::{LockKey, OwnerToken, Ttl};
@@ -22,7 +22,8 @@ use crate::value::{LockKey, OwnerToken, Ttl};
 /// * Two locks of the same claim are interchangeable. One can renew or release what the other has
 ///   acquired, and wait in its place. A lock may cache, but what must be remembered about an owner
 ///   is in the store or in the provider.
-/// * The optional traits of a provider and its locks never change.
+/// * The optional traits of a provider and its locks never change. Only [`RenewBatch`] may come and
+///   go.
 ///
 /// # For decorators
 ///
@@ -61,7 +62,7 @@ pub trait LockProvider: Debug + Send + Sync + 'static {
 
     /// Binds a claim to this store, without any I/O.
     ///
-    /// It returns an `Arc`, because the guard, the renewal task and the undo share the lock.
+    /// It returns an `Arc`, because the guard, the renewals and the undo share the lock.
     ///
     /// # Examples
     ///
@@ -108,6 +109,14 @@ pub trait LockProvider: Debug + Send + Sync + 'static {
 
     /// Returns the trait that reports how the server is set up, if the store has it.
     fn as_examine(&self) -> Option<&dyn Examine> {
+        None
+    }
+
+    /// Returns the trait that renews many leases in one request, if the store has it.
+    ///
+    /// It is no [`Capability`], because it changes only what renewals cost. A decorator that must see
+    /// every [`Lock::renew`] returns `None`.
+    fn as_renew_batch(&self) -> Option<&dyn RenewBatch> {
         None
     }
 }

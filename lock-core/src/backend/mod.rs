@@ -14,6 +14,7 @@
 //! | [`List`] | list the keys that are held | `list` is refused |
 //! | [`Revoke`] | end a grant in place of its holder | `revoke` is refused |
 //! | [`Examine`] | report how its server is set up | `lockctl doctor` knows less |
+//! | [`RenewBatch`] | renew many leases in one request | one request per renewal |
 //! | [`Hints`] | report releases | waiters poll |
 //! | [`Queue`] | grant a key in the order of arrival | waiting clients compete |
 //! | [`HandOver`] | release and grant in one step | two requests instead of one |
@@ -54,6 +55,7 @@ mod mode;
 mod prefixed;
 mod provider_info;
 mod queue;
+mod renew_batch;
 mod revoke;
 mod subscription;
 mod url;
@@ -78,6 +80,7 @@ pub use mode::{Limit, Mode};
 pub use prefixed::{Prefixed, check_prefix};
 pub use provider_info::ProviderInfo;
 pub use queue::Queue;
+pub use renew_batch::{MAX_BATCH, RenewBatch};
 pub use revoke::{Revoke, release_for_good};
 pub use subscription::{Signal, SignalSender, Subscription};
 pub use url::ProviderUrl;

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use async_trait::async_trait;
 
 use super::{
-    Attempt, Claim, Examine, FencingFloor, HandOver, Hints, Inspect, List, Lock, LockProvider,
-    Occupancy, Page, ProviderInfo, Queue, Release, Renewal, Revoke, Transfer,
+    Attempt, Claim, Examine, FencingFloor, Grant, HandOver, Hints, Inspect, List, Lock,
+    LockProvider, Occupancy, Page, ProviderInfo, Queue, Release, RenewBatch, Renewal, Revoke,
+    Transfer,
 };
 use crate::error::{Error, ErrorKind, Result};
 use crate::value::{FencingToken, LockKey, Ttl};
@@ -151,6 +152,10 @@ impl<P: LockProvider> LockProvider for Prefixed<P> {
         self.provider.as_list().is_some().then_some(self)
     }
 
+    fn as_renew_batch(&self) -> Option<&dyn RenewBatch> {
+        self.provider.as_renew_batch().is_some().then_some(self)
+    }
+
     fn as_revoke(&self) -> Option<&dyn Revoke> {
         self.provider.as_revoke().is_some().then_some(self)
     }
@@ -195,6 +200,21 @@ impl<P: LockProvider> Revoke for Prefixed<P> {
     async fn revoke(&self, key: &LockKey, fencing: FencingToken) -> Result<Release> {
         let revoke = self.provider.as_revoke().ok_or_else(gone)?;
         revoke.revoke(&self.prefixed(key)?, fencing).await
+    }
+}
+
+#[async_trait]
+#[deny(clippy::missing_trait_methods)]
+impl<P: LockProvider> RenewBatch for Prefixed<P> {
+    async fn renew_batch(&self, claims: &[Claim]) -> Result<Vec<Option<Grant>>> {
+        let prefixed = |claim: &Claim| Ok(claim.clone().with_key(self.prefixed(claim.key())?));
+        let claims = claims.iter().map(prefixed).collect::<Result<Vec<_>>>()?;
+        self.provider.as_renew_batch().ok_or_else(gone)?.renew_batch(&claims).await
+    }
+
+    fn group(&self, key: &LockKey) -> u64 {
+        let both = self.provider.as_renew_batch().zip(self.prefixed(key).ok());
+        both.map_or(0, |(batches, key)| batches.group(&key))
     }
 }
 

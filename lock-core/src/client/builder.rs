@@ -9,7 +9,7 @@ use super::lock_client::LockClient;
 use crate::acquiring::Wait;
 use crate::backend::{Capabilities, Capability, LockProvider, ProviderInfo};
 use crate::clock::{Clock, SystemClock};
-use crate::engine::{Engine, ForeignLockers, Latency, Margins, Mint, OwnKeys};
+use crate::engine::{Engine, ForeignLockers, Latency, Margins, Mint, OwnKeys, Timetables};
 use crate::error::{Error, ErrorKind, Result};
 use crate::fairness::Fairness;
 use crate::observe::{Observer, Reporter, Source};
@@ -115,6 +115,7 @@ impl LockClient {
                 source,
                 lines: Arc::default(),
                 own: OwnKeys::default(),
+                timetables: Timetables::default(),
                 foreign: ForeignLockers::default(),
                 latency: Latency::default(),
                 request_timeout,

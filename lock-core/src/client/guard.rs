@@ -166,10 +166,7 @@ impl LockGuard {
     /// # }
     /// ```
     pub fn auto_renew(&self) {
-        let hold = &self.lease.hold;
-        if hold.mark_auto_renewing() {
-            hold.bound.runtime.spawn(keep_alive(Arc::clone(hold)));
-        }
+        keep_alive(&self.lease.hold);
     }
 
     /// Releases the lock, and confirms that it had been held until then.

@@ -25,7 +25,7 @@ pub(crate) struct Bound {
     pub(crate) claim: Claim,
     pub(crate) lock: Arc<dyn Lock>,
     /// Joins the events of one acquisition and its hold.
-    id: u64,
+    pub(super) id: u64,
 }
 
 impl Bound {

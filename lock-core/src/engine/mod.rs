@@ -7,6 +7,7 @@ pub(crate) mod line;
 mod margins;
 pub(crate) mod own;
 mod request;
+pub(crate) mod timetable;
 mod undo;
 
 use std::fmt;
@@ -19,6 +20,7 @@ pub(crate) use latency::Latency;
 pub(crate) use line::Lines;
 pub(crate) use margins::Margins;
 pub(crate) use own::OwnKeys;
+pub(crate) use timetable::Timetables;
 
 use crate::backend::{
     Capabilities, Capability, Finding, LockProvider, Occupancy, Page, Release, Verb,
@@ -41,6 +43,8 @@ pub(crate) struct Engine {
     pub(crate) lines: Arc<Lines>,
     /// The keys that this client holds or is giving back.
     pub(crate) own: OwnKeys,
+    /// When the held locks are renewed.
+    pub(crate) timetables: Timetables,
     /// The keys for which lockers of other libraries compete.
     pub(crate) foreign: ForeignLockers,
     /// The latency of the backend.

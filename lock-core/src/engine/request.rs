@@ -5,7 +5,7 @@ use std::time::Duration;
 use tracing::{Instrument as _, Level, Span};
 
 use super::{Bound, Engine};
-use crate::backend::{Verb, limited};
+use crate::backend::{Grant, Verb, limited};
 use crate::clock::Moment;
 use crate::error::{Effect, Result};
 use crate::gate::{Pass, Urgency};
@@ -69,6 +69,31 @@ impl Engine {
         let answer = answer.instrument(self.span(verb, key)).await;
         Pending::end(pending, &answer);
         answer
+    }
+
+    /// Sends one request that renews a batch, as [`Bound::request`] does. It is reported for each claim.
+    pub(crate) async fn request_batch<F: Future<Output = Result<Vec<Option<Grant>>>>>(
+        &self,
+        batch: &[&Bound],
+        limit: Duration,
+        send: impl FnMut(bool) -> F,
+    ) -> Result<Vec<Option<Grant>>> {
+        let (verb, claims, provider) = (Verb::Renew, batch.len(), self.provider.info().name());
+        if let Some(any) = batch.first() {
+            any.give_back_left();
+        }
+        let pending: Vec<_> = batch
+            .iter()
+            .map(|one| self.pending(verb, one.key(), || Some(one.identity())))
+            .collect();
+        let span = tracing::trace_span!("request", verb = verb.name(), claims, provider);
+        let answers = self.limited(limit, repeat_if_disconnected(send)).instrument(span).await;
+        // If an answer is missing or left over, nobody knows whose the others are.
+        let answers = answers.map(|all| if all.len() == claims { all } else { vec![None; claims] });
+        for (place, pending) in pending.into_iter().enumerate() {
+            Pending::end(pending, &answers.as_ref().map(|all| all[place]).map_err(Clone::clone));
+        }
+        answers
     }
 
     /// Sends one request that is about no single key, and changes nothing. It is not reported.

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
-use tokio::sync::futures::Notified;
 use tokio_util::sync::CancellationToken;
 
 use super::state::{HoldSettings, Rare, Releasing, Renewals, State};
@@ -22,7 +21,7 @@ use crate::mutex;
 use crate::observe::{EventKind, HoldOutcome, Watched};
 use crate::value::Ttl;
 
-/// One held lock, which its guard, its leases and its renewal task share.
+/// One held lock, which its guard, its leases and its renewals share.
 ///
 /// All state changes here, under one mutex. A hold that is over stays over.
 pub(crate) struct Hold {
@@ -119,12 +118,6 @@ impl Hold {
         self.state().rare.as_ref().map(|rare| rare.renewals).unwrap_or_default()
     }
 
-    /// Records that a task renews the lease. Returns false if there was one before, because there is
-    /// only one such task.
-    pub(crate) fn mark_auto_renewing(&self) -> bool {
-        !std::mem::replace(&mut self.state().auto_renewing, true)
-    }
-
     /// Returns the ttl of the last confirmed grant or renewal.
     pub(crate) fn ttl(&self) -> Ttl {
         self.state().validity.ttl()
@@ -144,13 +137,6 @@ impl Hold {
     pub(crate) fn stop_at(&self) -> Moment {
         let state = self.state();
         state.validity.stop_at(self.bound.engine.margins).min(state.hold_until())
-    }
-
-    /// Returns whether the lease lasts beyond the longest time to hold, so that it needs no
-    /// renewal.
-    pub(crate) fn lasts_to_its_limit(&self) -> bool {
-        let state = self.state();
-        state.validity.stop_at(self.bound.engine.margins) >= state.hold_until()
     }
 
     /// Returns how the hold ended, if it has.
@@ -180,6 +166,9 @@ impl Hold {
             return;
         }
         state.over = Some(outcome.clone());
+        if state.auto_renewing {
+            self.bound.engine.timetables.remove(&self.bound);
+        }
         let cancellation = state.rare.as_ref().and_then(|rare| rare.cancellation.clone());
         drop(state);
         self.changed.notify_waiters();
@@ -305,11 +294,6 @@ impl Hold {
             error = error.with_source(cause);
         }
         self.bound.name_lock(error)
-    }
-
-    /// Resolves when the deadline changes or the hold ends, at any time after this call.
-    pub(crate) fn changed(&self) -> Notified<'_> {
-        self.changed.notified()
     }
 }
 

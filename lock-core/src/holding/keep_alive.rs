@@ -1,69 +1,113 @@
-//! The task that renews a held lock.
+//! Renews held locks in the background, until they are over.
+//!
+//! Such a lock is either in the timetable of its client, or with the one task that is renewing it.
+//! That task puts it back.
 
+use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::time::Duration;
 
+use super::batch::{self, Outcome};
 use super::hold::Hold;
+use super::interval::After;
+use crate::backend::MAX_BATCH;
+use crate::engine::timetable::Timer;
 
-/// The shortest pause between two renewals. Without it, pauses of half the time that is left would
-/// become ever shorter.
-const SHORTEST: Duration = Duration::from_millis(1);
-
-/// Renews a hold until it is over.
-///
-/// * The interval is the one that was set, or else a third of the present ttl.
-/// * Each interval varies by up to a tenth. If none was set, the first one is also shorter by up to
-///   a half. So thousands of locks that were acquired together are not renewed together.
-/// * After a failure, it is a twentieth of the ttl.
-/// * It never takes more than half of the time until the hold must stop, so that there is time for
-///   a retry.
-/// * A lease that lasts beyond the longest time to hold is not renewed.
-pub(crate) async fn keep_alive(hold: Arc<Hold>) {
-    // The seed is the owner, so that a test that knows its tokens gets the same intervals again.
-    let mut rng = fastrand::Rng::with_seed(hold.bound.owner().as_u64());
-    let every = hold.renewals().every;
-    let (mut failed, mut early) = (false, if every.is_none() { 0.5 * rng.f64() } else { 0.0 });
-    while hold.over().is_none() {
-        let ttl = hold.ttl().as_duration();
-        let pause = match (failed, every) {
-            (true, _) => ttl / 20,
-            (false, Some(every)) => every,
-            (false, None) => ttl / 3,
-        };
-        let varied = 0.9 + 0.2 * rng.f64() - std::mem::take(&mut early);
-        wait(&hold, pause.mul_f64(varied)).await;
-        // It is boxed to keep this task small: ten thousand locks sleep above, and few renew.
-        failed = Box::pin(hold.renew(None)).await.is_err();
+/// Begins to renew a hold, unless that has begun before (bug B-W16).
+pub(crate) fn keep_alive(hold: &Arc<Hold>) {
+    if !std::mem::replace(&mut hold.state().auto_renewing, true) {
+        schedule(hold, After::Grant);
     }
 }
 
-/// Waits for the pause, or for half of the time that is left if that is shorter.
-///
-/// It returns at once when the hold is over. A renewal by the caller restarts the wait, because it
-/// has changed the time that is left.
-async fn wait(hold: &Hold, pause: Duration) {
-    let clock = &hold.bound.engine.clock;
-    let mut plan = None;
-    loop {
-        // Listening begins before looking, so that no change in between is missed.
-        let changed = hold.changed();
-        if hold.over().is_some() {
-            return;
+/// Enters the next renewal in the timetable.
+fn schedule(hold: &Arc<Hold>, after: After) {
+    // The state stays locked, so that neither the end nor a new deadline misses the entry.
+    let state = hold.state();
+    if state.over.is_some() {
+        return;
+    }
+    let due = hold.next_due(&state, after);
+    let timer = hold.bound.engine.timetables.insert(&hold.bound, due, Arc::<Hold>::clone(hold));
+    drop(state);
+    if let Some(timer) = timer {
+        hold.bound.runtime.spawn(dispatch(timer));
+    }
+}
+
+/// Starts a task for each request that is due. So a request that hangs delays no other.
+async fn dispatch(timer: Timer) {
+    while let Some(due) = timer.take_due().await {
+        let mut classes = BTreeMap::<_, Vec<_>>::new();
+        for hold in due.into_iter().filter_map(|held| held.downcast::<Hold>().ok()) {
+            classes.entry(class(&hold)).or_default().push(hold);
         }
-        let deadline = hold.deadline();
-        let wake = match plan {
-            Some((planned, wake)) if planned == deadline => wake,
-            _ if hold.lasts_to_its_limit() => hold.stop_at(),
-            _ => {
-                let began = clock.now();
-                began.after(pause.min(hold.stop_at().since(began) / 2).max(SHORTEST))
+        for (class, holds) in classes {
+            for holds in holds.chunks(if class.is_some() { MAX_BATCH } else { 1 }) {
+                match holds {
+                    [hold] => drop(tokio::spawn(renew_alone(Arc::clone(hold)))),
+                    _ => drop(tokio::spawn(renew_together(holds.to_vec()))),
+                }
             }
-        };
-        plan = Some((deadline, wake));
-        tokio::select! {
-            biased;
-            () = changed => {}
-            () = clock.sleep_until(wake) => return,
+        }
+        // If locks are due all the time, this loop would never let those tasks run.
+        tokio::task::consume_budget().await;
+    }
+}
+
+/// Returns what the locks of a batch have in common, or `None` for a lock that joins no batch.
+///
+/// A batch has the shortest time limit of its locks. So these limits differ by less than a factor of
+/// two: a lock with a short ttl must not make the renewals of the others fail.
+fn class(hold: &Hold) -> Option<(u64, u32)> {
+    let batches = hold.bound.engine.provider.as_renew_batch()?;
+    if hold.state().rare.as_ref().is_some_and(|rare| rare.renews_alone) {
+        return None;
+    }
+    // A panic of the backend must not end the timer (bug B-W4).
+    let group = catch_unwind(AssertUnwindSafe(|| batches.group(hold.bound.key()))).ok()?;
+    Some((group, hold.renewal_limit().as_millis().checked_ilog2()?))
+}
+
+/// Renews one lock, and returns whether that has succeeded.
+async fn renew_alone(hold: Arc<Hold>) -> bool {
+    if let Some(rare) = &mut hold.state().rare {
+        rare.renews_alone = false;
+    }
+    let is_renewed = hold.renew(None).await.is_ok();
+    schedule(&hold, if is_renewed { After::Renewal } else { After::Failure });
+    is_renewed
+}
+
+/// Renews locks in one request, and then each one that it has not confirmed.
+///
+/// If batches fail again and again, the store may be down. Then thousands of single requests would
+/// only delay its recovery. Or only batches fail, as when one key hangs. So one lock is renewed alone,
+/// as a probe. If that succeeds, the others follow it.
+async fn renew_together(holds: Vec<Arc<Hold>>) {
+    let outcomes = batch::renew(&holds).await;
+    let (mut failed, mut probe) = (Vec::new(), None);
+    for (hold, outcome) in holds.into_iter().zip(outcomes) {
+        match outcome {
+            Outcome::Done => schedule(&hold, After::Renewal),
+            Outcome::Unconfirmed => drop(tokio::spawn(renew_alone(hold))),
+            Outcome::Failed(_) if probe.is_none() && hold.state().at_risk().is_some() => {
+                probe = Some(hold);
+            }
+            Outcome::Failed(error) => {
+                hold.record_failure(error);
+                schedule(&hold, After::Failure);
+                failed.push(hold);
+            }
+        }
+    }
+    if let Some(probe) = probe
+        && Box::pin(renew_alone(probe)).await
+    {
+        for hold in failed {
+            if let Some(rare) = &mut hold.state().rare {
+                rare.renews_alone = rare.at_risk.is_some();
+            }
         }
     }
 }

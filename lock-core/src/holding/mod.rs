@@ -1,6 +1,8 @@
 //! Holding a lock: its deadline, its renewals, its release and its loss.
 
+mod batch;
 mod hold;
+mod interval;
 mod keep_alive;
 mod release;
 mod renewal;

@@ -1,9 +1,12 @@
 //! One renewal of a held lock, which never overlaps another request that changes the lease.
 
+use std::sync::MutexGuard;
 use std::time::Duration;
 
 use super::hold::Hold;
-use super::validity::Validity;
+use super::interval::After;
+use super::state::State;
+use super::validity::{Sent, Validity};
 use crate::backend::{Renewal, Verb};
 use crate::error::{Effect, Error, Operation, Result};
 use crate::gate::Urgency;
@@ -44,6 +47,14 @@ impl Hold {
         self.bound.engine.limited(self.bound.engine.request_timeout, waiting).await
     }
 
+    /// Reserves the lease for a renewal, unless a request is in flight or the hold is over.
+    pub(super) fn try_begin_renewal(&self) -> Option<LeaseChange<'_>> {
+        self.stop_if_due();
+        let mut state = self.state();
+        let is_free = state.over.is_none() && !std::mem::replace(&mut state.busy, true);
+        is_free.then(|| LeaseChange(self))
+    }
+
     /// Renews once, to a new ttl or to the present one.
     ///
     /// It never overlaps another request, so no renewal is sent after a release (law G4, bug B-W5).
@@ -57,29 +68,17 @@ impl Hold {
         let urgency = Urgency::Renewal(self.stop_at());
         let _pass = tokio::select! {
             biased;
-            pass = self.bound.engine.enter(urgency) => match pass {
-                Ok(pass) => pass,
-                Err(error) => {
-                    let error = self.bound.explain(error, Operation::Renew);
-                    return Err(self.record_failure(error));
-                }
-            },
+            pass = self.bound.engine.enter(urgency) => {
+                pass.map_err(|error| self.record_failure(error))?
+            }
             _ = self.wait_for_end() => return Err(self.lost_error()),
         };
-        let (at, ttl) = (self.now(), ttl.unwrap_or_else(|| self.ttl()));
-        let margins = self.bound.engine.margins;
+        let (limit, ttl) = (self.renewal_limit(), ttl.unwrap_or_else(|| self.ttl()));
         let mut sent = None;
         let send = |_| {
-            sent = Some(self.state().validity.send(self.now(), ttl, margins));
-            // The deadline may be earlier now, so tasks that sleep until the old one must wake up.
-            self.changed.notify_waiters();
+            sent = Some(self.record_sent(ttl));
             (*self.bound.lock).renew(ttl)
         };
-        // A request that hangs must leave time for a retry.
-        let half = self.stop_at().since(at) / 2;
-        let timeout = self.renewals().timeout.unwrap_or(Duration::MAX);
-        let most = self.bound.engine.request_timeout.min(timeout);
-        let limit = most.min(half.max(SHORTEST_LIMIT));
         let over = async {
             loop {
                 let changed = self.changed.notified();
@@ -96,15 +95,7 @@ impl Hold {
         };
         match answer {
             Ok(Renewal::Renewed(grant)) if grant.fencing == self.grant.fencing => {
-                if let Some(sent) = sent {
-                    self.apply_answer(|validity| validity.confirm(sent, margins))?;
-                }
-                if let Some(rare) = &mut self.state().rare {
-                    rare.at_risk = None;
-                }
-                let renewed = EventKind::Renewed { ttl: ttl.as_duration() };
-                self.bound.report(renewed);
-                Ok(())
+                sent.map_or(Ok(()), |sent| self.confirm(sent))
             }
             Ok(Renewal::Renewed(_) | Renewal::Lost) => {
                 self.end(HoldOutcome::Lost(Loss::NotYours));
@@ -114,30 +105,74 @@ impl Hold {
                 if error.effect() == Effect::NotApplied
                     && let Some(sent) = sent
                 {
-                    self.apply_answer(|validity| validity.refute(sent))?;
+                    self.refute(sent)?;
                 }
-                Err(self.record_failure(self.bound.explain(error, Operation::Renew)))
+                Err(self.record_failure(error))
             }
         }
+    }
+
+    /// Returns the time limit of a renewal that leaves now. One that hangs must leave time for a retry.
+    pub(super) fn renewal_limit(&self) -> Duration {
+        let half = self.stop_at().since(self.now()) / 2;
+        let timeout = self.renewals().timeout.unwrap_or(Duration::MAX);
+        self.bound.engine.request_timeout.min(timeout).min(half.max(SHORTEST_LIMIT))
+    }
+
+    /// Records that a renewal leaves. A shorter ttl brings the deadline forward.
+    pub(super) fn record_sent(&self, ttl: Ttl) -> Sent {
+        let (now, margins) = (self.now(), self.bound.engine.margins);
+        self.change_validity(self.state(), |validity| validity.send(now, ttl, margins))
+    }
+
+    /// Records and reports that a renewal took effect.
+    pub(super) fn confirm(&self, sent: Sent) -> Result<()> {
+        self.apply_answer(|validity| validity.confirm(sent, self.bound.engine.margins))?;
+        if let Some(rare) = &mut self.state().rare {
+            rare.at_risk = None;
+        }
+        self.bound.report(EventKind::Renewed { ttl: self.ttl().as_duration() });
+        Ok(())
+    }
+
+    /// Records that a renewal had no effect.
+    pub(super) fn refute(&self, sent: Sent) -> Result<()> {
+        self.apply_answer(|validity| validity.refute(sent))
     }
 
     /// Applies an answer, unless it came after the time to stop, because a loss is final.
     fn apply_answer(&self, change: impl FnOnce(&mut Validity)) -> Result<()> {
         self.stop_if_due();
-        let mut state = self.state();
+        let state = self.state();
         if state.over.is_some() {
             drop(state);
             return Err(self.lost_error());
         }
-        change(&mut state.validity);
+        self.change_validity(state, change);
+        Ok(())
+    }
+
+    /// Changes the validity, and tells those who sleep until a moment that depends on it.
+    fn change_validity<T>(
+        &self,
+        mut state: MutexGuard<'_, State>,
+        change: impl FnOnce(&mut Validity) -> T,
+    ) -> T {
+        let before = state.validity.deadline();
+        let changed = change(&mut state.validity);
+        if state.auto_renewing && state.validity.deadline() != before {
+            let due = self.next_due(&state, After::Renewal);
+            self.bound.engine.timetables.reschedule(&self.bound, due);
+        }
         drop(state);
         self.changed.notify_waiters();
-        Ok(())
+        changed
     }
 
     /// Reports a failed renewal. It means that the outcome is unknown, not that the lock is lost
     /// (law G3), unless the caller's limit of failures is reached.
-    fn record_failure(&self, cause: Error) -> Error {
+    pub(super) fn record_failure(&self, error: Error) -> Error {
+        let cause = self.bound.explain(error, Operation::Renew);
         let mut state = self.state();
         if state.over.is_some() {
             drop(state);

@@ -44,7 +44,7 @@ pub(super) struct State {
     pub(super) unbroken_since: Moment,
     /// A request that changes the lease is in flight. Two of them never overlap.
     pub(super) busy: bool,
-    /// A task renews the lease.
+    /// The lease is renewed in the background.
     pub(super) auto_renewing: bool,
     /// The lock was resumed, so the claim does not contain the note that is in the store.
     pub(super) resumed: bool,
@@ -70,6 +70,8 @@ pub(super) struct Rare {
     pub(super) failures: u64,
     /// The last failure, until a renewal succeeds.
     pub(super) at_risk: Option<AtRisk>,
+    /// The next renewal joins no batch, because batches fail where single renewals succeed.
+    pub(super) renews_alone: bool,
     /// Cancelled when the lock is lost. Made at the first request for it.
     pub(super) cancellation: Option<CancellationToken>,
 }

@@ -299,7 +299,7 @@ pub enum EventKind {
     },
     /// An acquisition whose outcome was unknown has been undone (law U1).
     Undone,
-    /// A request to the store has ended.
+    /// A request to the store has ended. A batch of renewals is reported for each of its locks.
     #[non_exhaustive]
     Request {
         /// The verb.

@@ -1,6 +1,6 @@
 //! Outcomes of requests to the store.
 
-use crate::backend::{Attempt, Occupancy, Release, Renewal, Subscription, Transfer};
+use crate::backend::{Attempt, Grant, Occupancy, Release, Renewal, Subscription, Transfer};
 use crate::error::ErrorKind;
 
 /// What the store has answered to a request, or why it has not.
@@ -29,7 +29,8 @@ pub enum RequestOutcome {
     NotHeld,
     /// The key was freed.
     Released,
-    /// The store has answered another kind of request, such as an inspection or a subscription.
+    /// The store has answered another kind of request, such as an inspection or a subscription. Or a
+    /// batch has left this renewal to a request of its own.
     Answered,
     /// The request failed with an error of this kind.
     Failed(ErrorKind),
@@ -77,6 +78,13 @@ impl Answer for Renewal {
             Self::Renewed(_) => RequestOutcome::Renewed,
             Self::Lost => RequestOutcome::NotHeld,
         }
+    }
+}
+
+/// The answer to one claim of a batch.
+impl Answer for Option<Grant> {
+    fn outcome(&self) -> RequestOutcome {
+        self.map_or(RequestOutcome::Answered, |_| RequestOutcome::Renewed)
     }
 }
 

@@ -9,6 +9,9 @@
     reason = "a test fails by panicking, and tells what it has seen"
 )]
 
+mod batches;
+#[path = "../batching/mod.rs"]
+mod batching;
 mod chaos;
 mod configuration;
 mod deferred;

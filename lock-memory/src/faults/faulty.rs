@@ -7,7 +7,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use lock_core::backend::{
     Attempt, Claim, Examine, FencingFloor, HandOver, Hints, Inspect, List, ProviderInfo, Queue,
-    Release, Renewal, Revoke, Subscription, Transfer, Ttl, Verb,
+    Release, RenewBatch, Renewal, Revoke, Subscription, Transfer, Ttl, Verb,
 };
 use lock_core::clock::{Clock, SystemClock};
 use lock_core::{Error, ErrorKind, FencingToken, Lock, LockKey, LockProvider, Occupancy, Result};
@@ -75,6 +75,11 @@ impl<P: LockProvider> LockProvider for Faulty<P> {
     /// No fault can be scripted for it, because it is about no single key.
     fn as_list(&self) -> Option<&dyn List> {
         self.provider.as_list()
+    }
+
+    /// There are no batches, so that each renewal is one call of the script.
+    fn as_renew_batch(&self) -> Option<&dyn RenewBatch> {
+        None
     }
 
     fn as_revoke(&self) -> Option<&dyn Revoke> {

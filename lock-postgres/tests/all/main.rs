@@ -7,6 +7,7 @@
     reason = "a test fails by panicking"
 )]
 
+mod batches;
 mod conformance;
 mod connecting;
 mod deployments;
@@ -14,6 +15,7 @@ mod events;
 mod factories;
 mod failover;
 mod fence;
+mod long_transactions;
 mod mistakes;
 mod outages;
 mod quorum;

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 
-use lock_core::{FencingToken, LockClient};
+use lock_core::{FencingToken, LockClient, LockProvider as _};
 use lock_postgres::tokio_postgres::Client;
 use lock_postgres::{PostgresConfig, PostgresProvider, fence, schema_sql, upgrade_sql};
 
@@ -17,8 +17,13 @@ use crate::support::{
 const FIRST: &str = include_str!("../released/v1.sql");
 
 /// The hash of the SQL of each version, the newest last.
-const HASHES: [u64; 4] =
-    [0x4279_e92d_bc19_cdc2, 0x7cb5_2ce2_90c0_319b, 0xdc4f_9c97_c48c_8924, 0x150b_0ae6_8845_7ff9];
+const HASHES: [u64; 5] = [
+    0x4279_e92d_bc19_cdc2,
+    0x7cb5_2ce2_90c0_319b,
+    0xdc4f_9c97_c48c_8924,
+    0x150b_0ae6_8845_7ff9,
+    0x348f_0f26_c94e_c8ce,
+];
 
 /// The version that this crate creates.
 const NEWEST: usize = HASHES.len();
@@ -182,12 +187,12 @@ async fn granted_privileges_survive_an_upgrade() {
     let before = strings(&admin, privileges).await;
     admin.batch_execute(&schema_sql("locks").unwrap()).await.unwrap();
     assert_eq!(version(&admin).await, NEWEST);
-    let (new, old) = strings(&admin, privileges)
-        .await
-        .into_iter()
-        .partition::<Vec<_>, _>(|one| one.starts_with("fingerprint "));
+    let (new, old) = strings(&admin, privileges).await.into_iter().partition::<Vec<_>, _>(|one| {
+        one.starts_with("fingerprint ") || one.starts_with("renew_batch ")
+    });
     assert_eq!(old, before);
-    assert_eq!(new, ["fingerprint {postgres=X/postgres,granted=X/postgres}"]);
+    let granted = |name| format!("{name} {{postgres=X/postgres,granted=X/postgres}}");
+    assert_eq!(new, ["fingerprint", "renew_batch"].map(granted));
     let locks = patient(PostgresConfig::new(config.user("granted").clone())).await;
     released(locks.lock("k").acquire().await.unwrap()).await;
 }
@@ -247,6 +252,16 @@ async fn a_client_works_on_an_older_schema_and_logs_what_is_missing() {
         let warning = warnings.last().unwrap();
         assert!(warning.contains("stopped clients") && warning.contains("migrate=on"), "{warning}");
         assert_eq!(warning.contains("permission denied"), migrates, "{warning}");
+    }
+}
+
+#[tokio::test]
+async fn t3_only_an_upgraded_schema_gets_batches() {
+    let database = old_database("locks").await;
+    for (migrates, has_batches) in [(false, false), (true, true), (false, true)] {
+        let config = PostgresConfig::new(database.config()).migrate(migrates);
+        let provider = PostgresProvider::connect(config).await.unwrap();
+        assert_eq!(provider.as_renew_batch().is_some(), has_batches);
     }
 }
 

@@ -31,10 +31,14 @@ pub(crate) struct Call<'a> {
 
 impl<'a> Call<'a> {
     pub(crate) fn new<const N: usize>(script: &'a Script, keys: [&str; N]) -> Self {
+        Self::with_keys(script, &keys)
+    }
+
+    pub(crate) fn with_keys(script: &'a Script, keys: &[&str]) -> Self {
         // With room for the arguments, so that the command need not be reallocated.
         let room = script.sha.len() + keys.iter().map(|key| key.len()).sum::<usize>() + 128;
-        let mut command = Cmd::with_capacity(N + 9, room);
-        command.arg("EVALSHA").arg(&script.sha).arg(N).arg(&keys);
+        let mut command = Cmd::with_capacity(keys.len() + 9, room);
+        command.arg("EVALSHA").arg(&script.sha).arg(keys.len()).arg(keys);
         Self { script, command, names_process: false }
     }
 

@@ -169,9 +169,7 @@ impl Links {
         tokio::try_join!(self.acquire.connect(), self.hold.connect(), backed).map(drop)
     }
 
-    /// Whether the driver may send a request twice. In a cluster, it repeats requests that were not
-    /// answered.
-    pub(crate) fn may_resend(&self) -> bool {
+    pub(crate) fn is_cluster(&self) -> bool {
         #[cfg(feature = "cluster")]
         return matches!(self.acquire, Transport::Cluster(_));
         #[cfg(not(feature = "cluster"))]

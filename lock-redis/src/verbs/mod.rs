@@ -1,6 +1,7 @@
 //! The verbs of a lock, and their scripts.
 
 mod answer;
+mod batch;
 mod bound_claim;
 mod joint;
 pub(crate) mod lock;

@@ -24,6 +24,7 @@ use crate::net::call::Script;
 pub(crate) struct Scripts {
     pub(crate) acquire: Script,
     pub(crate) renew: Script,
+    pub(crate) renew_batch: Script,
     pub(crate) mark_node: Script,
     pub(crate) raise: Script,
     pub(crate) release: Script,
@@ -56,7 +57,12 @@ impl Scripts {
         };
         Self {
             acquire: script(&[FENCE, MARK, QUEUE, include_str!("scripts/acquire.lua"), REFUSE]),
-            renew: script(&[include_str!("scripts/renew.lua")]),
+            renew: script(&[RENEW]),
+            renew_batch: script(&[
+                &function("renew", &[RENEW]),
+                &function("joint_renew", &JOINT_RENEW),
+                include_str!("scripts/renew_batch.lua"),
+            ]),
             mark_node: script(&[FENCE, MARK, include_str!("scripts/mark_node.lua")]),
             raise: script(&[FENCE, include_str!("scripts/raise.lua")]),
             release: script(&[FENCE, QUEUE, include_str!("scripts/release.lua")]),
@@ -70,7 +76,7 @@ impl Scripts {
                 include_str!("scripts/joint_acquire.lua"),
                 REFUSE,
             ]),
-            joint_renew: script(&[FENCE, HOLDERS, include_str!("scripts/joint_renew.lua")]),
+            joint_renew: script(&JOINT_RENEW),
             joint_release: script(&[
                 FENCE,
                 QUEUE,
@@ -88,6 +94,13 @@ impl Scripts {
     }
 }
 
+/// Turns the parts of a script into a function that another script can call.
+fn function(name: &str, parts: &[&str]) -> String {
+    format!("local function {name}(KEYS, ARGV)\n{}\nend", parts.join("\n"))
+}
+
+const RENEW: &str = include_str!("scripts/renew.lua");
+const JOINT_RENEW: [&str; 3] = [FENCE, HOLDERS, include_str!("scripts/joint_renew.lua")];
 const FENCE: &str = include_str!("scripts/fence.lua");
 const MARK: &str = include_str!("scripts/mark.lua");
 const QUEUE: &str = include_str!("scripts/queue.lua");

@@ -8,6 +8,7 @@
 )]
 
 mod bad_input;
+mod batches;
 mod cluster;
 mod commands;
 mod conformance;

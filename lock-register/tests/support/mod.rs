@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use lock_core::Result;
 use lock_core::backend::ProviderInfo;
 use lock_core::clock::{Clock, TokioClock};
-use lock_register::{Found, Register, RegisterProvider, Time, Write};
+use lock_register::{Batches, Found, Register, RegisterProvider, Replacement, Time, Write};
 
 #[derive(Debug)]
 pub(crate) struct Memory {
@@ -37,6 +37,30 @@ impl Register for Memory {
             records.insert(name.to_owned(), (new.nonce, new.record.to_vec()));
         }
         Ok(is_unchanged)
+    }
+
+    fn as_batches(&self) -> Option<&dyn Batches<u64>> {
+        Some(self)
+    }
+}
+
+#[async_trait]
+impl Batches<u64> for Memory {
+    async fn read_all(&self, names: &[&str]) -> Result<Vec<Found<u64>>> {
+        let mut found = Vec::new();
+        for name in names {
+            found.push(self.read(name).await?);
+        }
+        tokio::task::yield_now().await; // lets other writers come between
+        Ok(found)
+    }
+
+    async fn swap_all(&self, replacements: Vec<Replacement<u64>>) -> Result<bool> {
+        let mut all = true;
+        for one in replacements {
+            all &= self.swap(&one.name, Some(&one.expected), one.new.as_write()).await?;
+        }
+        Ok(all)
     }
 }
 

@@ -47,6 +47,15 @@ macro_rules! __cases {
                 t2_bw5_a_renewal_that_races_the_release_changes_nothing,
                 t2_a_key_is_never_free_while_its_lease_is_renewed,
             }
+            batches {
+                t3_each_claim_of_a_batch_has_its_own_answer,
+                t3_t2_each_lease_of_a_batch_gets_its_own_ttl,
+                t3_e3_m4_a_batch_renews_only_for_the_holder,
+                t3_m2_holders_of_one_key_can_share_a_batch,
+                t3_t2_a_repeated_batch_adds_nothing_and_brings_nothing_back,
+                t3_bw5_a_batch_that_races_a_release_changes_nothing,
+                t3_g2_one_loss_among_many_renewed_locks_is_reported,
+            }
             fencing {
                 f1_bf1_tokens_grow_over_grants_releases_and_expiries,
                 f1_bf3_tokens_grow_over_idle_months,

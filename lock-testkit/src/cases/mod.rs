@@ -2,6 +2,7 @@
 //! after the law (`e1`, `g2` …) and the known bug (`bl21`, `bw5` …) that it shows; the project's
 //! `LAWS.md` lists them.
 
+pub mod batches;
 mod check;
 pub mod connections;
 pub mod copies;

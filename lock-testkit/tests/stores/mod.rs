@@ -2,6 +2,7 @@
 //! of its tests.
 
 pub mod flaws_by_another_author;
+pub(crate) mod flaws_of_batches;
 pub(crate) mod flaws_of_exclusive_locks;
 pub(crate) mod flaws_of_joint_locks;
 pub(crate) mod matrix;
@@ -73,6 +74,7 @@ fn matrix_of_all_flaws_and_cases() {
     matrix::write_matrix("Flaws of exclusive locks", &flaws, flaws_of_exclusive_locks::subject);
     let flaws = flaws_of_joint_locks::flaws();
     matrix::write_matrix("Flaws of readers and permits", &flaws, flaws_of_joint_locks::subject);
+    matrix::write_matrix("Flaws of batches", &flaws_of_batches::flaws(), flaws_of_batches::subject);
     let (flaws, title) = (flaws_by_another_author::found::FLAWS, "Flaws by another author");
     matrix::write_matrix(title, flaws, flaws_by_another_author::subject);
     let (flaws, title) = (flaws_by_another_author::joint::found::FLAWS, "The same, joint locks");

@@ -41,12 +41,15 @@ const ORDERS: [(&str, &[&str]); 9] = [
         "lock-postgres",
         &[
             "error", "schema", "config", "url", "dial", "tls", "connect", "lender", "listener",
-            "store", "lock", "provider", "manage", "examine", "fence", "factory",
+            "store", "lock", "batch", "provider", "manage", "examine", "fence", "factory",
         ],
     ),
     (
         "lock-quorum",
-        &["campaign", "node", "members", "left", "voters", "lock", "inspect", "manage", "quorum"],
+        &[
+            "campaign", "node", "members", "left", "voters", "lock", "batch", "inspect", "manage",
+            "quorum",
+        ],
     ),
     (
         "lock-register",
@@ -60,6 +63,7 @@ const ORDERS: [(&str, &[&str]); 9] = [
             "course",
             "turns",
             "lock",
+            "batch",
             "provider",
         ],
     ),

@@ -1,0 +1,122 @@
+//! A store whose batches of renewals are recorded, and can go wrong. The tests of quorums include this file.
+
+#![allow(dead_code, reason = "each test file uses other parts")]
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use lock_core::backend::{Claim, Grant, ProviderInfo, RenewBatch, async_trait};
+use lock_core::{Error, ErrorKind, Lock, LockClient, LockGuard, LockKey, LockProvider, Result};
+use lock_memory::{Faults, Faulty, MemoryProvider, Verb};
+use tokio::time::sleep;
+
+pub(crate) const TTL: Duration = Duration::from_secs(30);
+
+/// What happens to every batch.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Trouble {
+    Fails(ErrorKind),
+    Panics,
+    GroupPanics,
+    /// It takes effect at once, and its answer takes this long.
+    Takes(Duration),
+    Hangs,
+    AnswersAreReversed,
+    AnAnswerIsMissing,
+}
+
+#[derive(Debug)]
+pub(crate) struct Batching {
+    pub(crate) store: MemoryProvider,
+    /// The script and the record of all other requests.
+    pub(crate) faults: Faults,
+    faulty: Faulty<MemoryProvider>,
+    trouble: Mutex<Option<Trouble>>,
+    batches: Mutex<Vec<Vec<Claim>>>,
+}
+
+impl Batching {
+    pub(crate) fn new() -> Arc<Self> {
+        let (store, faults) = (MemoryProvider::new(), Faults::new());
+        let (trouble, batches) = Default::default();
+        Arc::new(Self { faulty: faults.around(store.clone()), store, faults, trouble, batches })
+    }
+
+    pub(crate) fn set(&self, trouble: impl Into<Option<Trouble>>) {
+        *self.trouble.lock().unwrap() = trouble.into();
+    }
+
+    pub(crate) fn batches(&self) -> Vec<Vec<Claim>> {
+        self.batches.lock().unwrap().clone()
+    }
+
+    /// Counts the renewals that had a request of their own.
+    pub(crate) fn singles(&self) -> usize {
+        self.faults.count(Verb::Renew)
+    }
+}
+
+impl LockProvider for Batching {
+    fn info(&self) -> &ProviderInfo {
+        self.store.info()
+    }
+
+    fn lock(&self, claim: Claim) -> Arc<dyn Lock> {
+        self.faulty.lock(claim)
+    }
+
+    fn as_renew_batch(&self) -> Option<&dyn RenewBatch> {
+        Some(self)
+    }
+}
+
+#[async_trait]
+impl RenewBatch for Batching {
+    async fn renew_batch(&self, claims: &[Claim]) -> Result<Vec<Option<Grant>>> {
+        self.batches.lock().unwrap().push(claims.to_vec());
+        let trouble = *self.trouble.lock().unwrap();
+        match trouble {
+            Some(Trouble::Fails(kind)) => return Err(Error::new(kind, "injected")),
+            Some(Trouble::Panics) => panic!("injected"),
+            Some(Trouble::Hangs) => std::future::pending().await,
+            _ => {}
+        }
+        let mut answers = self.store.renew_batch(claims).await?;
+        match trouble {
+            Some(Trouble::Takes(time)) => sleep(time).await,
+            Some(Trouble::AnswersAreReversed) => answers.reverse(),
+            Some(Trouble::AnAnswerIsMissing) => drop(answers.remove(0)),
+            _ => {}
+        }
+        Ok(answers)
+    }
+
+    /// The first letter of a key is its group.
+    fn group(&self, key: &LockKey) -> u64 {
+        let trouble = *self.trouble.lock().unwrap();
+        assert!(!matches!(trouble, Some(Trouble::GroupPanics)), "injected");
+        key.as_str().as_bytes()[0].into()
+    }
+}
+
+/// Acquires so many renewed locks.
+pub(crate) async fn hold(
+    locks: &LockClient,
+    name: &str,
+    count: usize,
+    ttl: Duration,
+) -> Vec<LockGuard> {
+    let mut guards = Vec::new();
+    for number in 0..count {
+        let lock = locks.lock(format!("{name}{number}")).ttl(ttl).auto_renew();
+        guards.push(lock.acquire().await.unwrap());
+    }
+    guards
+}
+
+/// Releases all locks, which succeeds only if none was lost.
+pub(crate) async fn release(guards: Vec<LockGuard>) {
+    for guard in guards {
+        guard.release().await.unwrap();
+    }
+}

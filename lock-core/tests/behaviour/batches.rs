@@ -1,0 +1,205 @@
+//! Many renewed locks: their batches, and their one timer.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use lock_core::backend::{Claim, MAX_BATCH, Prefixed};
+use lock_core::loss::Loss;
+use lock_core::{ErrorKind, LockClient, LockGuard};
+use lock_memory::{Fault, Verb};
+use tokio::runtime::{Builder, Handle};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::batching::{Batching, TTL, Trouble, hold, release};
+
+const SECOND: Duration = Duration::from_secs(1);
+const TICK: Duration = Duration::from_millis(10);
+
+async fn holding(count: usize) -> (Arc<Batching>, LockClient, Vec<LockGuard>) {
+    let store = Batching::new();
+    let locks = LockClient::new(Arc::clone(&store));
+    let guards = hold(&locks, "k", count, TTL).await;
+    (store, locks, guards)
+}
+
+/// Waits for the first batch, and takes the guard of one of its claims.
+async fn in_first_batch(store: &Batching, guards: &mut Vec<LockGuard>) -> LockGuard {
+    let began = Instant::now();
+    while store.batches().is_empty() {
+        assert!(began.elapsed() < TTL, "there is no batch");
+        sleep(TICK).await;
+    }
+    let key = store.batches()[0][1].key().clone();
+    guards.swap_remove(guards.iter().position(|guard| *guard.key() == key).unwrap())
+}
+
+fn tasks() -> usize {
+    Handle::current().metrics().num_alive_tasks()
+}
+
+#[tokio::test(start_paused = true)]
+async fn t3_g5_ten_thousand_locks_need_one_task_and_twenty_requests_per_second() {
+    let (store, _, guards) = holding(10_000).await;
+    assert_eq!(tasks(), 1);
+    sleep(60 * SECOND).await;
+    let requests = store.batches().len() + store.singles();
+    assert!(requests <= 60 * 20, "{requests} requests");
+    assert_eq!(store.batches().iter().map(Vec::len).max(), Some(MAX_BATCH));
+    release(guards).await;
+    sleep(TICK).await;
+    assert_eq!(tasks(), 0);
+}
+
+/// The interval of ten seconds varies by a tenth.
+#[tokio::test(start_paused = true)]
+async fn t3_a_batch_is_never_late_and_at_most_a_tenth_early() {
+    let (store, _, guards) = holding(200).await;
+    let mut last = vec![(true, None); guards.len()];
+    for _ in 0..6_000 {
+        sleep(TICK).await;
+        for (guard, (was_fresh, renewed)) in guards.iter().zip(&mut last) {
+            let is_fresh = guard.check(TTL - SECOND).is_ok();
+            if !std::mem::replace(was_fresh, is_fresh)
+                && is_fresh
+                && let Some(before) = renewed.replace(Instant::now())
+            {
+                let interval = before.elapsed().as_millis();
+                assert!((8_090..=11_010).contains(&interval), "{interval} ms");
+            }
+        }
+    }
+    assert!(store.batches().concat().len() > 1_000);
+}
+
+#[tokio::test(start_paused = true)]
+async fn t3_g2_no_loss_hides_behind_the_success_of_others() {
+    for trouble in [None, Some(Trouble::AnswersAreReversed), Some(Trouble::AnAnswerIsMissing)] {
+        let (store, _, mut guards) = holding(500).await;
+        store.set(trouble);
+        let robbed = guards.split_off(450);
+        robbed.iter().for_each(|guard| store.store.expire_now(guard.key()));
+        sleep(11 * SECOND + TICK).await;
+        for guard in robbed {
+            let loss = timeout(Duration::ZERO, guard.lost()).await;
+            assert!(matches!(loss, Ok(Some(Loss::NotYours))), "{trouble:?}: {loss:?}");
+        }
+        sleep(TTL).await;
+        release(guards).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn t3_g3_bw4_no_lock_is_lost_if_only_batches_fail() {
+    use Trouble::{Fails, GroupPanics, Hangs, Panics};
+    for trouble in
+        [Fails(ErrorKind::Denied), Fails(ErrorKind::Unavailable), Hangs, Panics, GroupPanics]
+    {
+        for ttl in [TTL, 3 * SECOND] {
+            println!("{trouble:?}, {ttl:?}");
+            let store = Batching::new();
+            let guards = hold(&LockClient::new(Arc::clone(&store)), "k", 200, ttl).await;
+            store.set(trouble);
+            sleep(2 * ttl).await;
+            store.set(None);
+            sleep(ttl).await;
+            let singles = store.singles();
+            sleep(ttl).await;
+            assert!(store.singles() - singles < 50, "the locks return to their batches");
+            release(guards).await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn t3_g3_an_outage_causes_no_flood_of_single_requests() {
+    let (store, _, guards) = holding(5_000).await;
+    store.set(Trouble::Fails(ErrorKind::Unavailable));
+    store.faults.always(Verb::Renew, Fault::unavailable());
+    sleep(20 * SECOND).await;
+    for guard in &guards {
+        assert!(matches!(timeout(Duration::ZERO, guard.lease().at_risk()).await, Ok(Some(_))));
+    }
+    store.set(None);
+    store.faults.clear();
+    sleep(TTL).await;
+    assert!(store.singles() <= store.batches().len(), "{} single requests", store.singles());
+    release(guards).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn t3_g2_locks_that_nobody_watches_end_if_the_store_stays_silent() {
+    let (store, locks, _guards) = holding(200).await;
+    store.set(Trouble::Hangs);
+    store.faults.always(Verb::Renew, Fault::DelayAnswer(TTL));
+    sleep(26 * SECOND).await;
+    assert_eq!(locks.counts().held, 200);
+    sleep(SECOND).await;
+    assert_eq!((locks.counts().held, tasks()), (0, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn t3_g1_validity_counts_from_before_the_batch() {
+    let (store, _, mut guards) = holding(200).await;
+    store.set(Trouble::Takes(SECOND));
+    let guard = in_first_batch(&store, &mut guards).await;
+    sleep(SECOND + TICK).await;
+    assert!(guard.check(28 * SECOND).is_ok() && guard.check(29 * SECOND).is_err(), "{guard:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn t3_g4_r44_a_release_follows_the_batch_that_is_under_way() {
+    let (store, _, mut guards) = holding(200).await;
+    store.set(Trouble::Takes(SECOND));
+    let guard = in_first_batch(&store, &mut guards).await;
+    let (key, releasing) = (guard.key().clone(), tokio::spawn(guard.release()));
+    sleep(SECOND / 2).await;
+    assert_eq!(store.faults.count(Verb::Release), 0);
+    releasing.await.unwrap().unwrap();
+    sleep(TTL).await;
+    assert_eq!(store.batches().concat().iter().filter(|claim| *claim.key() == key).count(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn t3_t2_batches_follow_a_new_ttl() {
+    let (store, _, guards) = holding(200).await;
+    for guard in &guards {
+        guard.renew_to(SECOND).await.unwrap();
+    }
+    sleep(5 * SECOND).await;
+    let longest = store.batches().concat().iter().map(Claim::ttl).max().unwrap();
+    assert_eq!(longest.as_duration(), SECOND);
+    release(guards).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn t3_a_batch_has_one_group_and_similar_time_limits() {
+    let store = Batching::new();
+    let locks = LockClient::new(Prefixed::new(Arc::clone(&store), "").unwrap());
+    let mut guards = hold(&locks, "a", 200, TTL).await;
+    guards.extend(hold(&locks, "b", 200, TTL).await);
+    guards.extend(hold(&locks, "a-short", 20, SECOND).await);
+    sleep(TTL).await;
+    let class = |claim: &Claim| (claim.key().as_str().as_bytes()[0], claim.ttl());
+    assert!(store.batches().len() > 20);
+    for batch in store.batches() {
+        assert!(batch.iter().all(|claim| class(claim) == class(&batch[0])), "{batch:?}");
+    }
+    release(guards).await;
+}
+
+#[test]
+fn r22_g5_each_runtime_renews_its_own_locks() {
+    let runtime =
+        || Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
+    let (ended, idle, working) = (runtime(), runtime(), runtime());
+    let (store, locks, of_ended) = ended.block_on(holding(3));
+    let of_idle = idle.block_on(hold(&locks, "i", 3, TTL));
+    let guards = working.block_on(hold(&locks, "w", 3, TTL));
+    drop(ended);
+    working.block_on(async {
+        sleep(3 * TTL).await;
+        release(guards).await;
+    });
+    drop((idle, working, of_ended, of_idle, locks));
+    assert_eq!(Arc::strong_count(&store), 1, "a timetable keeps the client alive");
+}

@@ -1,0 +1,58 @@
+//! Renews many leases with one call of a script.
+
+use lock_core::Result;
+use lock_core::backend::{Claim, Effect, Grant, Mode};
+use redis::Value;
+
+use super::answer::{fencing, grant, senseless, words};
+use super::store::Store;
+use crate::keys::Keys;
+use crate::net::call::Call;
+use crate::net::links::Purpose;
+use crate::wait::waiters::letter;
+
+impl Store {
+    pub(crate) async fn renew_batch(&self, claims: &[Claim]) -> Result<Vec<Option<Grant>>> {
+        let name = |claim: &Claim| {
+            let keys = Keys::new(&self.prefix, claim.key(), claim.owner_token());
+            ((claim.mode() != Mode::Exclusive).then(|| keys.for_holders()), keys)
+        };
+        let named: Vec<_> = claims.iter().map(name).collect();
+        let mut all = Vec::with_capacity(2 * claims.len());
+        for (holders, keys) in &named {
+            all.extend([keys.lock(), keys.fence()]);
+            if let Some([ends, records]) = holders {
+                all.extend([keys.tombstone(), keys.queue(), ends, records]);
+            }
+        }
+        let mut call = Call::with_keys(&self.scripts.renew_batch, &all);
+        for claim in claims {
+            let owner = claim.owner_token().expose();
+            call.arg(owner).arg(claim.ttl().as_millis()).arg(letter(claim.mode()));
+        }
+        let answered = self.links.grant(Purpose::Hold, call).await;
+        // A script that was stopped has renewed its first claims.
+        let (answer, backed) = answered.map_err(|error| error.with_effect(Effect::Unknown))?;
+        let grants: Vec<_> = match &answer {
+            Value::Array(all) if all.len() == claims.len() => all.iter().map(confirmed).collect(),
+            _ => return Err(senseless(&answer)),
+        };
+        // Too few replicas must not hide a loss, so each claim is then asked for alone.
+        match backed {
+            Ok(()) => Ok(grants),
+            Err(_) if grants.contains(&None) => Ok(vec![None; claims.len()]),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+/// Returns the grant in the answer of `renew.lua` or `joint_renew.lua`, if there is one.
+fn confirmed(answer: &Value) -> Option<Grant> {
+    if let Value::BulkString(_) = answer {
+        return Some(Grant::new(Some(fencing(answer).ok()?)));
+    }
+    match words(answer).ok()? {
+        (b"granted", [token, seat]) => grant(token, seat).ok(),
+        _ => None,
+    }
+}

@@ -1,0 +1,59 @@
+//! Many renewals in one call of a script.
+
+use std::time::Duration;
+
+use any_batch::{confirmed, full_batch, held};
+use lock_core::backend::{MAX_BATCH, Mode, RenewBatch as _};
+use lock_redis::RedisProvider;
+
+use crate::support::Server;
+use crate::support::cluster::Cluster;
+
+#[path = "../../../lock-core/tests/any_batch/mod.rs"]
+mod any_batch;
+
+#[tokio::test]
+async fn t3_r26_a_batch_is_one_command_and_needs_no_memory() {
+    let server = Server::start();
+    let provider = server.provider().await;
+    let claims = full_batch(&provider).await;
+    confirmed(&provider, &claims).await; // loads the script
+    server.command("CONFIG SET maxmemory 1");
+    server.command("CONFIG RESETSTAT");
+    assert_eq!(confirmed(&provider, &claims).await, [true; MAX_BATCH]);
+    assert_eq!((server.calls("evalsha"), server.calls("eval")), (1, 0));
+}
+
+#[tokio::test]
+async fn t3_r34_r35_damaged_data_stops_no_other_renewal() {
+    let server = Server::start();
+    let provider = server.provider().await;
+    let claims = full_batch(&provider).await;
+    server.send(&["DEL", "k0\u{1f}fence{k0}"]);
+    server.send(&["SET", "k1\u{1f}ends{k1}", "no sorted set"]);
+    assert_eq!(confirmed(&provider, &claims[..4]).await, [false, false, true, true]);
+}
+
+#[tokio::test]
+async fn t3_r9_without_its_replicas_a_batch_confirms_nothing() {
+    let server = Server::start();
+    let claims = full_batch(&server.provider().await).await;
+    let config = server.config().replicas(1, Duration::from_millis(50));
+    let provider = RedisProvider::connect(config).await.unwrap();
+    assert!(provider.renew_batch(&claims).await.unwrap_err().is_unavailable());
+    server.send(&["DEL", "k0"]);
+    assert_eq!(confirmed(&provider, &claims).await, [false; MAX_BATCH]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn t3_bl33_the_groups_of_a_cluster_are_its_slots() {
+    let cluster = Cluster::start(15_000);
+    let provider = RedisProvider::connect(cluster.config().prefix("app:")).await.unwrap();
+    let mut claims = Vec::new();
+    for key in ["{tenant}1", "{tenant}2", "plain", "}a{"] {
+        let claim = held(&provider, key, Mode::Shared).await;
+        assert_eq!(provider.group(claim.key()).to_string(), cluster.slot(&format!("app:{key}")));
+        claims.push(claim);
+    }
+    assert_eq!(confirmed(&provider, &claims[..2]).await, [true; 2]);
+}
