@@ -179,7 +179,10 @@ impl RedisProvider {
         options.refuse_replicas("a pool")?;
         let prefix = Prefix::new(&options.prefix)?;
         let checks = ServerChecks::for_server(options.checks);
-        Ok(Self::over(Links::for_pool(pool, checks).await?, None, prefix, &options))
+        // A request that waits for the pool uses up its time limit. One that waits in core does not.
+        let most = pool.status().max_size.clamp(FEWEST_REQUESTS, MOST_REQUESTS);
+        let provider = Self::over(Links::for_pool(pool, checks).await?, None, prefix, &options);
+        Ok(Self { info: provider.info.with_max_requests(most), ..provider })
     }
 
     fn over(
@@ -323,6 +326,10 @@ impl Inspect for RedisProvider {
 /// How many requests are under way at most. More would not be answered sooner, but a burst of them
 /// would exceed its time limits.
 const MOST_REQUESTS: usize = 256;
+
+/// The same for a small pool. Renewals and releases do not use the pool, so they can be more than its connections.
+#[cfg(feature = "deadpool")]
+const FEWEST_REQUESTS: usize = 32;
 
 /// Describes the provider of a configuration without connecting.
 pub(crate) fn describe(config: &RedisConfig) -> (ProviderInfo, Capabilities) {

@@ -11,7 +11,7 @@ use lock_core::{Backoff, Capability, Fairness, LockClient, LockGuard, LockProvid
 use lock_redis::{RedisConfig, RedisOptions, RedisProvider};
 use tokio::task::{JoinHandle, JoinSet};
 
-use crate::support::{PASSWORD, Server, soon, until};
+use crate::support::{PASSWORD, Server, released, soon, until};
 
 const LIMIT: Duration = Duration::from_secs(30);
 const QUEUE: &str = "k\u{1f}queue{k}";
@@ -38,7 +38,8 @@ fn connections(server: &Server, kind: &str) -> usize {
 
 /// Connects a client whose requests may take long, because thousands leave at once.
 async fn busy_client(server: &Server) -> LockClient {
-    LockClient::builder(server.provider().await).request_timeout(LIMIT).build().unwrap()
+    let builder = LockClient::builder(server.provider().await);
+    builder.request_timeout(LIMIT).unavailable_after(LIMIT).build().unwrap()
 }
 
 /// Lets all waiters of two clients acquire and release once. Checks that no two hold the lock at a
@@ -57,13 +58,13 @@ async fn drain(server: &Server, count: usize, fairness: Fairness) -> u64 {
                 let before = last.swap(token, Ordering::SeqCst);
                 assert!(before < token, "{token} after {before}");
                 assert_eq!(last.load(Ordering::SeqCst), token, "two hold at a time");
-                guard.release().await.unwrap();
+                released(guard).await; // the driver waits only five seconds for an answer
             }
         })
         .collect();
     until_queued(server, if fairness == Fairness::Fifo { count } else { 2 }).await;
     server.command("CONFIG RESETSTAT");
-    holder.release().await.unwrap();
+    released(holder).await;
     // The limit is for each turn, not for all of them.
     while let Some(served) = soon(waiters.join_next()).await {
         served.unwrap();
