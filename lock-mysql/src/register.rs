@@ -20,7 +20,7 @@ const READ: &str = "
     FROM (SELECT 1) AS one LEFT JOIN lock_records ON name = ?";
 const READ_ALL: &str = "
     SELECT TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6)), name, version, record
-    FROM (SELECT 1) AS one LEFT JOIN lock_records ON name IN";
+    FROM (SELECT 1) AS one LEFT JOIN lock_records FORCE INDEX (PRIMARY) ON name IN";
 const CREATE: &str = "
     INSERT INTO lock_records (version, record, idle_from, name)
     VALUES (?, ?, TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6)) + ?, ?)";
@@ -164,7 +164,9 @@ fn padded<T>(items: &[T]) -> Vec<&T> {
 impl Batches<u64> for Table {
     async fn read_all(&self, names: &[&str]) -> Result<Vec<Found<u64>>> {
         let values: Vec<Value> = padded(names).into_iter().map(|name| (*name).into()).collect();
-        let sql = format!("{READ_ALL} ({})", vec!["?"; values.len()].join(", "));
+        // A write that waits for one row keeps the rows before it locked. So rows of open transactions are left out.
+        let sql =
+            format!("{READ_ALL} ({}) FOR UPDATE SKIP LOCKED", vec!["?"; values.len()].join(", "));
         let (rows, _) = self.connections.run(&sql, values).await?.map_err(translate)?;
         let (mut records, mut now) = (HashMap::new(), 0);
         for row in rows {
@@ -182,8 +184,9 @@ impl Batches<u64> for Table {
         let cases = "WHEN ? THEN ? ".repeat(all.len());
         let unchanged = vec!["name = ? AND version = ?"; all.len()].join(" OR ");
         // Without the index, the server would lock every row of a small table. `ELSE` gives the parameters their types.
+        // A row may have been locked since it was read. Only MariaDB can limit that wait for one statement.
         let sql = format!(
-            "UPDATE lock_records FORCE INDEX (PRIMARY)
+            "/*M! SET STATEMENT innodb_lock_wait_timeout = 1 FOR */ UPDATE lock_records FORCE INDEX (PRIMARY)
              SET version = CASE name {cases} ELSE version END, record = CASE name {cases} ELSE record END,
                  idle_from = TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))
                      + CASE name {cases} ELSE idle_from END

@@ -271,3 +271,22 @@ async fn bl36_connections_are_encrypted_and_the_server_is_verified() {
         assert!(refused.contains(says), "{options}: {refused}");
     }
 }
+
+#[tokio::test]
+async fn t3_a_batch_waits_for_no_open_transaction() {
+    let server = Server::common();
+    let provider = MysqlProvider::connect(server.config()).await.unwrap();
+    let claims = ["batch-0", "batch-1", "batch-2"]
+        .map(|key| Claim::mint(key, Duration::from_secs(600)).unwrap());
+    for claim in &claims {
+        assert!(matches!(
+            provider.lock(claim.clone()).try_acquire().await,
+            Ok(Attempt::Granted(_))
+        ));
+    }
+    let mut operator = Conn::new(server.opts()).await.unwrap();
+    operator.query_drop("BEGIN; DELETE FROM lock_records WHERE name = 'batch-1'").await.unwrap();
+    let answers = provider.as_renew_batch().unwrap().renew_batch(&claims).await.unwrap();
+    operator.query_drop("ROLLBACK").await.unwrap();
+    assert!(matches!(answers[..], [Some(_), None, Some(_)]), "{answers:?}");
+}

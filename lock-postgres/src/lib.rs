@@ -2,7 +2,7 @@
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 // In this order, each module imports only from earlier ones: error, schema, config, url, dial, tls, connect,
-// lender, listener, store, lock, provider, fence, factory.
+// lender, listener, store, lock, batch, provider, manage, examine, fence, factory.
 mod batch;
 mod config;
 mod connect;

@@ -157,7 +157,9 @@ BEGIN
     SET fencing = k.fencing, holders = k.holders, waiters = k.waiters, changed = k.changed
     WHERE old.ctid = (SELECT ctid FROM {schema}.keys WHERE key BETWEEN k.key AND k.key ORDER BY key DESC LIMIT 1);
     IF NOT FOUND THEN
-        INSERT INTO {schema}.keys SELECT k.*;
+        -- The key is new, or an operator has changed its row meanwhile.
+        INSERT INTO {schema}.keys SELECT k.* ON CONFLICT (key) DO UPDATE
+        SET fencing = k.fencing, holders = k.holders, waiters = k.waiters, changed = k.changed;
     END IF;
 END $$;
 

@@ -4,16 +4,17 @@
 //! otherwise. Everything else is left to the campaign of the claim, which repairs nodes and finds losses.
 
 use std::hash::{DefaultHasher, Hasher as _};
+use std::pin::pin;
 use std::sync::Arc;
 
-use futures_util::StreamExt as _;
-use futures_util::stream::FuturesUnordered;
 use lock_core::backend::{Claim, Grant, limited};
 use lock_core::{Error, LockKey, Result};
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
 use crate::campaign::{Campaign, Reach};
 use crate::left::release_left;
 use crate::members::Members;
+use crate::voters::LATEST;
 
 /// The answers of one node, in the order of the claims.
 type Grants = Vec<Option<Grant>>;
@@ -32,56 +33,78 @@ pub(crate) async fn renew(members: &Arc<Members>, claims: &[Claim]) -> Result<Gr
     let majority = Campaign::<Error>::majority_of(members.nodes.len());
     let answers = ask_all(members, claims.into(), majority).await?;
     let agreed = |place: usize| {
+        if members.doubts.take(&claims[place]) {
+            return None;
+        }
         let token = |node: &Grants| Some(node[place]?.fencing.filter(|_| members.fences()));
-        let tokens = answers.iter().map(token).collect::<Option<Vec<_>>>()?;
-        let votes = |token| tokens.iter().filter(|other| **other == token).count();
-        tokens.iter().copied().find(|token| votes(*token) >= majority).map(Grant::new)
+        let first = token(answers.first()?)?;
+        answers.iter().all(|node| token(node) == Some(first)).then(|| Grant::new(first))
     };
     Ok((0..claims.len()).map(agreed).collect())
 }
 
-/// Returns the answers of a majority, and those of the other reliable nodes that come in time.
+/// Returns the answers of the first majority.
 async fn ask_all(
     members: &Arc<Members>,
     claims: Arc<[Claim]>,
     majority: usize,
 ) -> Result<Vec<Grants>> {
     let reach = members.decide_reach();
-    let mut awaited = reach.iter().filter(|reach| **reach == Reach::Awaited).count();
+    let enough = reach.iter().filter(|reach| **reach == Reach::Awaited).count() >= majority;
+    let (reply, mut replies) = unbounded_channel();
     // These are tasks, so that a node for which nobody waits keeps its leases too.
-    let mut requests: FuturesUnordered<_> = (0..reach.len())
-        .filter(|node| reach[*node] != Reach::Skipped || awaited < majority)
-        .map(|node| tokio::spawn(ask(Arc::clone(members), node, Arc::clone(&claims))))
-        .collect();
-    // Only the answer of a node shows that it needs a repair. But a slow node must not cost a lease.
-    let shortest = claims.iter().map(|claim| claim.ttl().as_duration()).min().unwrap_or_default();
-    let mut patience = members.clock.sleep(shortest / 20);
+    for node in (0..reach.len()).filter(|node| reach[*node] != Reach::Skipped || !enough) {
+        tokio::spawn(ask(Arc::clone(members), node, Arc::clone(&claims), reply.clone()));
+    }
+    drop(reply);
     let (mut answers, mut errors) = (Vec::new(), Vec::new());
-    while answers.len() < majority || awaited > 0 {
-        let next = tokio::select! {
-            biased;
-            next = requests.next() => next,
-            () = &mut patience, if answers.len() >= majority => None,
-        };
-        let Some(Ok((node, answer))) = next else { break };
-        awaited -= usize::from(reach[node] == Reach::Awaited);
-        match answer {
-            Ok(grants) if grants.len() == claims.len() => answers.push(grants),
-            Err(error) if error.is_unavailable() => errors.push((node, error)),
-            _ => answers.push(vec![None; claims.len()]), // it may accept single renewals
+    while answers.len() < majority {
+        match replies.recv().await {
+            Some((_, Ok(grants))) => answers.push(grants),
+            Some((node, Err(error))) => errors.push((node, error)),
+            None => return Err(members.failure(errors)),
         }
     }
-    if answers.len() < majority { Err(members.failure(errors)) } else { Ok(answers) }
+    Ok(answers)
 }
 
-async fn ask(members: Arc<Members>, node: usize, claims: Arc<[Claim]>) -> (usize, Result<Grants>) {
-    let request = async {
+/// Asks one node, and replies within its time limit. A later answer still shows what it has lost.
+async fn ask(
+    members: Arc<Members>,
+    node: usize,
+    claims: Arc<[Claim]>,
+    reply: UnboundedSender<(usize, Result<Grants>)>,
+) {
+    let (mut request, mut is_over) = (pin!(request(&members, node, &claims)), false);
+    let in_time = async {
+        let answer = request.as_mut().await;
+        is_over = true;
+        answer
+    };
+    let answer = limited(&*members.clock, members.node_timeout, in_time).await;
+    members.record_health(node, &answer);
+    let _ = reply.send((node, answer));
+    drop(reply);
+    if !is_over {
+        members.record_health(node, &request.await);
+    }
+}
+
+async fn request(members: &Members, node: usize, claims: &[Claim]) -> Result<Grants> {
+    let answer = async {
         match members.nodes[node].provider.as_renew_batch() {
-            Some(batches) => batches.renew_batch(&claims).await,
-            None => Ok(vec![None; claims.len()]),
+            Some(batches) => batches.renew_batch(claims).await,
+            None => Ok(Vec::new()),
         }
     };
-    let answer = limited(&*members.clock, members.node_timeout, request).await;
-    members.record_health(node, &answer);
-    (node, answer)
+    let limit = members.node_timeout.saturating_add(LATEST);
+    let grants = match limited(&*members.clock, limit, answer).await {
+        Ok(grants) if grants.len() == claims.len() => grants,
+        Err(error) if error.is_unavailable() => return Err(error),
+        _ => vec![None; claims.len()], // the node may accept single renewals
+    };
+    for (claim, _) in claims.iter().zip(&grants).filter(|(_, grant)| grant.is_none()) {
+        members.doubts.add(claim, members.clock.now());
+    }
+    Ok(grants)
 }

@@ -2,6 +2,7 @@
 
 mod batch;
 mod campaign;
+mod doubts;
 mod inspect;
 mod left;
 mod lock;

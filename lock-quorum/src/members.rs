@@ -9,6 +9,7 @@ use lock_core::clock::{Clock, Moment, SystemClock};
 use lock_core::{Capabilities, Capability, Error, ErrorKind, FencingToken, Result};
 
 use crate::campaign::{Campaign, Reach};
+use crate::doubts::Doubts;
 use crate::node::Node;
 
 /// How far ahead of the nodes' clocks a token is proposed.
@@ -41,6 +42,7 @@ pub(crate) struct Members {
     lead: AtomicI64,
     /// Claims for which no task listens any more, although some nodes may still hold the key for them.
     left: Mutex<Vec<Left>>,
+    pub(crate) doubts: Doubts,
 }
 
 /// A claim that was left. It may be released once its user is gone, because the user could acquire with it again.
@@ -106,8 +108,20 @@ impl Members {
         let ours = i64::try_from(ours.as_micros()).unwrap_or_default();
         let lead = ours.saturating_sub(micros(clock.now()));
         let lead = AtomicI64::new(lead);
-        let left = Mutex::default();
-        Ok(Self { info, clock, nodes, node_timeout, fences, inspects, lists, revokes, lead, left })
+        let (left, doubts) = Default::default();
+        Ok(Self {
+            info,
+            clock,
+            nodes,
+            node_timeout,
+            fences,
+            inspects,
+            lists,
+            revokes,
+            lead,
+            left,
+            doubts,
+        })
     }
 
     fn left(&self) -> MutexGuard<'_, Vec<Left>> {

@@ -21,7 +21,7 @@ use lock_core::{Error, ErrorKind, Result};
 /// A request without an answer may take effect at any time. So after one slow release, the claim
 /// could never ask that node to acquire again. With another node of three cut off, it could never be
 /// granted.
-const LATEST: Duration = Duration::from_secs(1);
+pub(crate) const LATEST: Duration = Duration::from_secs(1);
 
 /// The claim and its campaign. The future of a verb and the listeners of earlier verbs share them.
 pub(crate) struct Voters {

@@ -34,6 +34,12 @@ pub(crate) fn translate(error: RedisError) -> Error {
     }
 }
 
+/// Whether the server has refused a command because its keys are in different slots.
+pub(crate) fn crosses_slots(error: &Error) -> bool {
+    let source = std::error::Error::source(error).and_then(|source| source.downcast_ref());
+    source.map(RedisError::kind) == Some(RedisKind::Server(ServerErrorKind::CrossSlot))
+}
+
 /// Refuses settings that cannot work.
 pub(crate) fn misconfigured<T>(message: impl Into<Cow<'static, str>>) -> Result<T> {
     Err(Error::new(ErrorKind::Misconfigured, message))

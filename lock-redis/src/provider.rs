@@ -196,7 +196,14 @@ impl RedisProvider {
         let scripts = Scripts::new(options.token_retention());
         Self {
             info,
-            store: Arc::new(Store { links, subscriber, scripts, prefix, node_mark: None }),
+            store: Arc::new(Store {
+                has_slots: links.is_cluster().into(),
+                links,
+                subscriber,
+                scripts,
+                prefix,
+                node_mark: None,
+            }),
         }
     }
 
@@ -215,7 +222,8 @@ impl RedisProvider {
         let info = info().with_ttls(Ttl::MIN..=settle.unwrap_or(Ttl::MAX));
         let node_mark = settle.map(|time| (prefix.mark(), time));
         let scripts = Scripts::new(options.node_token_retention()?);
-        let store = Store { links, subscriber: None, scripts, prefix, node_mark };
+        let store =
+            Store { links, subscriber: None, scripts, prefix, node_mark, has_slots: false.into() };
         Ok(Self { info, store: Arc::new(store) })
     }
 
@@ -293,9 +301,8 @@ impl RenewBatch for RedisProvider {
         self.store.renew_batch(claims).await
     }
 
-    /// In a cluster, all keys of a script must be in one slot.
     fn group(&self, key: &LockKey) -> u64 {
-        if self.store.links.is_cluster() { self.store.prefix.slot(key).into() } else { 0 }
+        self.store.group(key)
     }
 }
 

@@ -98,6 +98,8 @@ pub trait Register: Debug + Send + Sync + 'static {
 pub trait Batches<V>: Send + Sync {
     /// Does what [`Register::read`] does, for each name in its order.
     ///
+    /// Report a record as absent if its write would have to wait. Its leases are then renewed alone.
+    ///
     /// # Errors
     ///
     /// Any. Reading changes nothing.

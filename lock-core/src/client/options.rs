@@ -310,6 +310,9 @@ impl Acquire {
     /// The first renewal comes up to half an interval early, so that locks acquired together are
     /// not renewed together. [`run`](Acquire::run) renews without this.
     ///
+    /// If the store renews in [batches](crate::backend::RenewBatch), a renewal may come up to a tenth of
+    /// its interval earlier, to share a request with others.
+    ///
     /// # Examples
     ///
     /// ```
@@ -334,7 +337,7 @@ impl Acquire {
     /// Renews the lease at this interval while the lock is held.
     ///
     /// Each interval varies by up to a tenth, so that locks acquired together are not renewed
-    /// together.
+    /// together. A renewal that joins a batch comes up to another tenth earlier.
     ///
     /// # Examples
     ///

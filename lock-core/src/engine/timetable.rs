@@ -3,6 +3,7 @@
 use std::any::Any;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use tokio::runtime;
 use tokio::sync::Notify;
@@ -19,6 +20,8 @@ pub(crate) type Held = Arc<dyn Any + Send + Sync>;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Due {
     pub(crate) at: Moment,
+    /// The time from now until then.
+    pub(crate) pause: Duration,
     /// From this moment on, it may fill up the batch of another lock.
     pub(crate) earliest: Moment,
 }
@@ -36,8 +39,9 @@ struct Timetable {
     /// Where each lock is in `locks`. In the lock itself, this would also enlarge those that are never
     /// renewed.
     due: HashMap<u64, Moment>,
-    /// Until when the timer sleeps.
+    /// Until when the timer sleeps, and for how long in all.
     wakes_at: Moment,
+    sleeps_for: Duration,
     wake: Arc<Notify>,
 }
 
@@ -80,8 +84,9 @@ impl Timetable {
     fn insert(&mut self, id: u64, due: Due, held: Held) {
         self.due.insert(id, due.at);
         self.locks.insert((due.at, id), (due.earliest, held));
-        if due.at < self.wakes_at {
-            self.wakes_at = due.at;
+        // A sleep does not count the time of a suspend. So it may still have its whole length to go,
+        // whatever the clock shows.
+        if due.at < self.wakes_at || due.pause < self.sleeps_for {
             self.wake.notify_one();
         }
     }
@@ -98,7 +103,7 @@ impl Timetable {
             let (&(at, id), &(earliest, _)) = (next.key(), next.get());
             let has_room = !taken.len().is_multiple_of(MAX_BATCH);
             if now < if has_room { earliest } else { at } {
-                self.wakes_at = at;
+                (self.wakes_at, self.sleeps_for) = (at, at.since(now));
                 break;
             }
             self.due.remove(&id);

@@ -9,24 +9,23 @@ use crate::error::{Effect, Error};
 use crate::gate::Urgency;
 
 /// What a batch has done for one lock.
-#[derive(Clone)]
 pub(super) enum Outcome {
-    /// The lock is renewed, or it is over.
-    Done,
+    Renewed,
     /// The lock needs a request of its own.
     Unconfirmed,
-    /// The store was unavailable.
+    /// The store was unavailable for this request.
     Failed(Error),
+    /// The store has answered no request at all for a while.
+    NotSent(Error),
 }
 
-/// Renews locks of one client, and returns the outcomes in their order.
-pub(super) async fn renew(holds: &[Arc<Hold>]) -> Vec<Outcome> {
+/// Renews locks of one client. Reports one outcome for each as soon as it is known, unless all are over
+/// before.
+pub(super) async fn renew(holds: &[Arc<Hold>], report: impl FnMut(&Arc<Hold>, Outcome)) {
     tokio::select! {
         biased;
-        outcomes = request(holds) => {
-            outcomes.unwrap_or_else(|| vec![Outcome::Unconfirmed; holds.len()])
-        }
-        () = wait_for_ends(holds) => vec![Outcome::Done; holds.len()],
+        () = request(holds, report) => {}
+        () = wait_for_ends(holds) => {}
     }
 }
 
@@ -39,37 +38,41 @@ async fn wait_for_ends(holds: &[Arc<Hold>]) {
     }
 }
 
-/// Sends the batch. Returns `None` if there is nothing to send.
-async fn request(holds: &[Arc<Hold>]) -> Option<Vec<Outcome>> {
-    let engine = &holds.first()?.bound.engine;
-    let batches = engine.provider.as_renew_batch()?;
-    let urgency = Urgency::Renewal(holds.iter().map(|hold| hold.stop_at()).min()?);
-    let _pass = match engine.enter(urgency).await {
-        Ok(pass) => pass,
-        Err(error) => return Some(vec![Outcome::Failed(error); holds.len()]),
+async fn request(holds: &[Arc<Hold>], mut report: impl FnMut(&Arc<Hold>, Outcome)) {
+    let Some(urgent) = holds.iter().min_by_key(|hold| hold.stop_at()) else { return };
+    let engine = &urgent.bound.engine;
+    let Some(batches) = engine.provider.as_renew_batch() else {
+        return holds.iter().for_each(|hold| report(hold, Outcome::Unconfirmed));
     };
-    // The leases are reserved only now. A release waits for its lease while it has a place at the
-    // gate, so the two would wait for each other.
-    let changes: Vec<_> = holds.iter().map(|hold| hold.try_begin_renewal()).collect();
-    let places: Vec<_> = (0..holds.len()).filter(|place| changes[*place].is_some()).collect();
-    let members = || places.iter().map(|place| &holds[*place]);
-
-    let limit = members().map(|hold| hold.renewal_limit()).min()?;
-    let bounds: Vec<_> = members().map(|hold| &hold.bound).collect();
+    let _pass = match engine.enter(Urgency::Renewal(urgent.stop_at())).await {
+        Ok(pass) => pass,
+        Err(error) => {
+            return holds.iter().for_each(|hold| report(hold, Outcome::NotSent(error.clone())));
+        }
+    };
+    // The leases are reserved only now, so that no release waits for a batch that has not left.
+    let mut members = Vec::new();
+    for hold in holds {
+        hold.stop_if_due();
+        match hold.try_begin_change().filter(|_| hold.over().is_none()) {
+            Some(change) => members.push((hold, change)),
+            None => report(hold, Outcome::Unconfirmed),
+        }
+    }
+    let holds = || members.iter().map(|(hold, _)| *hold);
+    let Some(limit) = holds().map(|hold| hold.renewal_limit()).min() else { return };
+    let bounds: Vec<_> = holds().map(|hold| &hold.bound).collect();
     let claims: Vec<_> =
-        members().map(|hold| hold.bound.claim.clone().with_ttl(hold.ttl())).collect();
+        holds().map(|hold| hold.bound.claim.clone().with_ttl(hold.ttl())).collect();
     let mut sent = Vec::new();
     let send = |_| {
-        sent = members().zip(&claims).map(|(hold, claim)| hold.record_sent(claim.ttl())).collect();
+        sent = holds().map(|hold| hold.record_sent(hold.ttl())).collect();
         batches.renew_batch(&claims)
     };
     let answers = engine.request_batch(&bounds, limit, send).await;
-
-    let mut outcomes = vec![Outcome::Unconfirmed; holds.len()];
-    for (number, (place, sent)) in places.into_iter().zip(sent).enumerate() {
-        outcomes[place] = apply(&holds[place], sent, answers.as_ref().map(|all| all[number]));
+    for (place, ((hold, _change), sent)) in members.into_iter().zip(sent).enumerate() {
+        report(hold, apply(hold, sent, answers.as_ref().map(|all| all[place])));
     }
-    Some(outcomes)
 }
 
 /// Applies the answer to one lock. A lock that has ended meanwhile ignores it.
@@ -77,7 +80,7 @@ fn apply(hold: &Hold, sent: Sent, answer: Result<Option<Grant>, &Error>) -> Outc
     match answer {
         Ok(Some(grant)) if grant.fencing == hold.grant.fencing => {
             let _ = hold.confirm(sent);
-            Outcome::Done
+            Outcome::Renewed
         }
         Ok(_) => Outcome::Unconfirmed,
         Err(error) => {

@@ -32,10 +32,11 @@ impl Hold {
     pub(super) fn next_due(&self, state: &State, after: After) -> Due {
         let engine = &self.bound.engine;
         let stop_at = state.validity.stop_at(engine.margins);
-        if stop_at >= state.hold_until() {
-            return Due { at: state.hold_until(), earliest: state.hold_until() };
-        }
         let (now, ttl) = (self.now(), state.validity.ttl().as_duration());
+        if stop_at >= state.hold_until() {
+            let at = state.hold_until();
+            return Due { at, pause: at.since(now), earliest: at };
+        }
         // A test that knows its tokens and owns the clock gets the same intervals again.
         let age = u64::try_from(now.since(self.since).as_nanos()).unwrap_or_default();
         let mut rng = fastrand::Rng::with_seed(self.bound.owner().as_u64() ^ age);
@@ -50,6 +51,6 @@ impl Hold {
         let pause = varied.min(stop_at.since(now) / 2).max(SHORTEST);
         let at = now.after(pause);
         let has_batches = engine.provider.as_renew_batch().is_some();
-        Due { at, earliest: if has_batches { at.before(pause / 10) } else { at } }
+        Due { at, pause, earliest: if has_batches { at.before(pause / 10) } else { at } }
     }
 }

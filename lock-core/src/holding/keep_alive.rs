@@ -60,12 +60,12 @@ async fn dispatch(timer: Timer) {
 /// A batch has the shortest time limit of its locks. So these limits differ by less than a factor of
 /// two: a lock with a short ttl must not make the renewals of the others fail.
 fn class(hold: &Hold) -> Option<(u64, u32)> {
-    let batches = hold.bound.engine.provider.as_renew_batch()?;
-    if hold.state().rare.as_ref().is_some_and(|rare| rare.renews_alone) {
+    if hold.state().rare.as_ref().is_some_and(|rare| rare.avoids_batches()) {
         return None;
     }
     // A panic of the backend must not end the timer (bug B-W4).
-    let group = catch_unwind(AssertUnwindSafe(|| batches.group(hold.bound.key()))).ok()?;
+    let group = || Some(hold.bound.engine.provider.as_renew_batch()?.group(hold.bound.key()));
+    let group = catch_unwind(AssertUnwindSafe(group)).ok()??;
     Some((group, hold.renewal_limit().as_millis().checked_ilog2()?))
 }
 
@@ -81,26 +81,24 @@ async fn renew_alone(hold: Arc<Hold>) -> bool {
 
 /// Renews locks in one request, and then each one that it has not confirmed.
 ///
-/// If batches fail again and again, the store may be down. Then thousands of single requests would
+/// If a batch fails, the store may be down. Then thousands of single requests would
 /// only delay its recovery. Or only batches fail, as when one key hangs. So one lock is renewed alone,
 /// as a probe. If that succeeds, the others follow it.
 async fn renew_together(holds: Vec<Arc<Hold>>) {
-    let outcomes = batch::renew(&holds).await;
     let (mut failed, mut probe) = (Vec::new(), None);
-    for (hold, outcome) in holds.into_iter().zip(outcomes) {
-        match outcome {
-            Outcome::Done => schedule(&hold, After::Renewal),
-            Outcome::Unconfirmed => drop(tokio::spawn(renew_alone(hold))),
-            Outcome::Failed(_) if probe.is_none() && hold.state().at_risk().is_some() => {
-                probe = Some(hold);
-            }
-            Outcome::Failed(error) => {
-                hold.record_failure(error);
-                schedule(&hold, After::Failure);
-                failed.push(hold);
-            }
+    let follow_up = |hold: &Arc<Hold>, outcome| match outcome {
+        Outcome::Renewed => schedule(hold, After::Renewal),
+        Outcome::Unconfirmed => drop(tokio::spawn(renew_alone(Arc::clone(hold)))),
+        Outcome::Failed(_) if probe.is_none() && hold.over().is_none() => {
+            probe = Some(Arc::clone(hold));
         }
-    }
+        Outcome::Failed(error) | Outcome::NotSent(error) => {
+            hold.record_failure(error);
+            schedule(hold, After::Failure);
+            failed.push(Arc::clone(hold));
+        }
+    };
+    batch::renew(&holds, follow_up).await;
     if let Some(probe) = probe
         && Box::pin(renew_alone(probe)).await
     {

@@ -57,9 +57,21 @@ impl Hold {
     ///
     /// The hold is over from the first call on, even if the backend fails. `pass` admits the first
     /// request.
-    async fn complete_release(&self, pass: Result<Option<Pass<'_>>>) -> Result<ReleaseOutcome> {
+    async fn complete_release<'a>(
+        &'a self,
+        pass: Result<Option<Pass<'a>>>,
+    ) -> Result<ReleaseOutcome> {
         self.end(HoldOutcome::GivenBack);
-        let change = self.begin_change().await;
+        let (change, pass) = match self.try_begin_change() {
+            Some(change) => (Ok(change), pass),
+            // A batch goes on for its other locks, and may hang. Releases that wait for it must not
+            // occupy the gate. Afterwards they are as urgent as renewals, because their leases run out.
+            None => {
+                drop(pass);
+                let change = self.begin_change().await;
+                (change, self.bound.engine.enter(Urgency::Renewal(self.stop_at())).await)
+            }
+        };
         let explain = |error| self.bound.explain(error, Operation::Release);
         let (known, stray) = {
             let state = self.state();

@@ -38,8 +38,8 @@ impl Hold {
         let waiting = async {
             loop {
                 let changed = self.changed.notified();
-                if !std::mem::replace(&mut self.state().busy, true) {
-                    return Ok(LeaseChange(self));
+                if let Some(change) = self.try_begin_change() {
+                    return Ok(change);
                 }
                 changed.await;
             }
@@ -47,12 +47,10 @@ impl Hold {
         self.bound.engine.limited(self.bound.engine.request_timeout, waiting).await
     }
 
-    /// Reserves the lease for a renewal, unless a request is in flight or the hold is over.
-    pub(super) fn try_begin_renewal(&self) -> Option<LeaseChange<'_>> {
-        self.stop_if_due();
-        let mut state = self.state();
-        let is_free = state.over.is_none() && !std::mem::replace(&mut state.busy, true);
-        is_free.then(|| LeaseChange(self))
+    /// Reserves the next request that changes the lease, unless one is in flight.
+    pub(super) fn try_begin_change(&self) -> Option<LeaseChange<'_>> {
+        let was_busy = std::mem::replace(&mut self.state().busy, true);
+        (!was_busy).then(|| LeaseChange(self))
     }
 
     /// Renews once, to a new ttl or to the present one.

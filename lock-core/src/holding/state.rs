@@ -77,6 +77,14 @@ pub(super) struct Rare {
 }
 
 impl Rare {
+    /// Whether the next renewal joins no batch. The last one before the holder gives up never does:
+    /// a batch can fail because of another key.
+    pub(super) fn avoids_batches(&self) -> bool {
+        let failures = self.at_risk.as_ref().map_or(0, |risk| risk.failures);
+        self.renews_alone
+            || self.renewals.max_failures.is_some_and(|most| failures >= most.get() - 1)
+    }
+
     /// Begins with what the caller has set, if anything.
     pub(super) fn new(settings: HoldSettings, sent: Moment) -> Option<Box<Self>> {
         let HoldSettings { max_hold, renewals } = settings;

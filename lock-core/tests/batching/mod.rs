@@ -30,6 +30,7 @@ pub(crate) struct Batching {
     pub(crate) store: MemoryProvider,
     /// The script and the record of all other requests.
     pub(crate) faults: Faults,
+    info: ProviderInfo,
     faulty: Faulty<MemoryProvider>,
     trouble: Mutex<Option<Trouble>>,
     batches: Mutex<Vec<Vec<Claim>>>,
@@ -39,7 +40,15 @@ impl Batching {
     pub(crate) fn new() -> Arc<Self> {
         let (store, faults) = (MemoryProvider::new(), Faults::new());
         let (trouble, batches) = Default::default();
-        Arc::new(Self { faulty: faults.around(store.clone()), store, faults, trouble, batches })
+        let info = store.info().clone().with_max_requests(10);
+        Arc::new(Self {
+            info,
+            faulty: faults.around(store.clone()),
+            store,
+            faults,
+            trouble,
+            batches,
+        })
     }
 
     pub(crate) fn set(&self, trouble: impl Into<Option<Trouble>>) {
@@ -58,7 +67,7 @@ impl Batching {
 
 impl LockProvider for Batching {
     fn info(&self) -> &ProviderInfo {
-        self.store.info()
+        &self.info
     }
 
     fn lock(&self, claim: Claim) -> Arc<dyn Lock> {

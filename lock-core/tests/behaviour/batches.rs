@@ -1,9 +1,10 @@
 //! Many renewed locks: their batches, and their one timer.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use lock_core::backend::{Claim, MAX_BATCH, Prefixed};
+use lock_core::clock::{Clock, Moment, Sleep, TokioClock};
 use lock_core::loss::Loss;
 use lock_core::{ErrorKind, LockClient, LockGuard};
 use lock_memory::{Fault, Verb};
@@ -202,4 +203,55 @@ fn r22_g5_each_runtime_renews_its_own_locks() {
     });
     drop((idle, working, of_ended, of_idle, locks));
     assert_eq!(Arc::strong_count(&store), 1, "a timetable keeps the client alive");
+}
+
+#[tokio::test(start_paused = true)]
+async fn t3_g3_nobody_gives_up_because_of_a_batch() {
+    let (store, locks, mut guards) = holding(0).await;
+    store.set(Trouble::Fails(ErrorKind::Unavailable));
+    for number in 0..100 {
+        let most = (1 + number % 2).try_into().unwrap();
+        let lock = locks.lock(format!("k{number}")).auto_renew().max_renewal_failures(most);
+        guards.push(lock.acquire().await.unwrap());
+    }
+    sleep(TTL).await;
+    release(guards).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn t3_g4_releases_that_wait_for_a_batch_delay_no_other_request() {
+    let (store, locks, mut guards) = holding(5_000).await;
+    store.set(Trouble::Hangs);
+    let _keeps_the_batch = in_first_batch(&store, &mut guards).await;
+    let batch = store.batches().remove(0);
+    assert!(batch.len() > 10, "the releases would not fill the gate");
+    guards.retain(|guard| batch.iter().all(|claim| claim.key() != guard.key()));
+    sleep(TICK).await;
+    timeout(TICK, locks.lock("other").acquire()).await.unwrap().unwrap().forget();
+}
+
+/// Shows the time of a suspend, which its sleeps do not count, as the clock of Linux does.
+#[derive(Debug, Default)]
+struct Suspended(TokioClock, Mutex<Duration>);
+
+impl Clock for Suspended {
+    fn now(&self) -> Moment {
+        self.0.now().after(*self.1.lock().unwrap())
+    }
+
+    fn sleep_until(&self, moment: Moment) -> Sleep {
+        self.0.sleep(moment.since(self.now()))
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn r2_a_lock_that_is_acquired_after_a_suspend_is_renewed() {
+    let clock = Arc::new(Suspended::default());
+    let locks = LockClient::builder(Batching::new()).clock(Arc::clone(&clock)).build().unwrap();
+    let _before = hold(&locks, "long", 1, 3_600 * SECOND).await;
+    sleep(TICK).await;
+    *clock.1.lock().unwrap() = 1_800 * SECOND;
+    let after = hold(&locks, "short", 1, TTL).await;
+    sleep(2 * TTL).await;
+    release(after).await;
 }

@@ -22,7 +22,7 @@ const HASHES: [u64; 5] = [
     0x7cb5_2ce2_90c0_319b,
     0xdc4f_9c97_c48c_8924,
     0x150b_0ae6_8845_7ff9,
-    0x348f_0f26_c94e_c8ce,
+    0xe1ff_80f2_98c3_70c9,
 ];
 
 /// The version that this crate creates.

@@ -1,17 +1,24 @@
 //! Renews many leases with one call of a script.
 
-use lock_core::Result;
+use std::sync::atomic::Ordering;
+
 use lock_core::backend::{Claim, Effect, Grant, Mode};
+use lock_core::{LockKey, Result};
 use redis::Value;
 
 use super::answer::{fencing, grant, senseless, words};
 use super::store::Store;
+use crate::error::crosses_slots;
 use crate::keys::Keys;
 use crate::net::call::Call;
 use crate::net::links::Purpose;
 use crate::wait::waiters::letter;
 
 impl Store {
+    pub(crate) fn group(&self, key: &LockKey) -> u64 {
+        if self.has_slots.load(Ordering::Relaxed) { self.prefix.slot(key).into() } else { 0 }
+    }
+
     pub(crate) async fn renew_batch(&self, claims: &[Claim]) -> Result<Vec<Option<Grant>>> {
         let name = |claim: &Claim| {
             let keys = Keys::new(&self.prefix, claim.key(), claim.owner_token());
@@ -31,6 +38,10 @@ impl Store {
             call.arg(owner).arg(claim.ttl().as_millis()).arg(letter(claim.mode()));
         }
         let answered = self.links.grant(Purpose::Hold, call).await;
+        if answered.as_ref().is_err_and(crosses_slots) {
+            self.has_slots.store(true, Ordering::Relaxed);
+            return Ok(vec![None; claims.len()]);
+        }
         // A script that was stopped has renewed its first claims.
         let (answer, backed) = answered.map_err(|error| error.with_effect(Effect::Unknown))?;
         let grants: Vec<_> = match &answer {

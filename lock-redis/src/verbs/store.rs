@@ -1,6 +1,7 @@
 //! What the locks of one provider share, and the request about a key.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use lock_core::backend::{Claim, Mode, Page, Ttl};
 use lock_core::{Error, ErrorKind, FencingToken, Holder, LockKey, Occupancy, OwnerToken, Result};
@@ -26,6 +27,9 @@ pub(crate) struct Store {
     /// The key of the node mark, and for how long the node grants nothing without it. Only for a
     /// node of a quorum.
     pub(crate) node_mark: Option<(String, Ttl)>,
+    /// The keys of a script must be in one slot. A service may have shards behind one address, which only
+    /// its refusal of a batch shows.
+    pub(crate) has_slots: AtomicBool,
 }
 
 /// The largest number of holders of a key, see `holders.lua`.

@@ -6,8 +6,8 @@ use any_batch::{confirmed, full_batch, held};
 use lock_core::backend::{MAX_BATCH, Mode, RenewBatch as _};
 use lock_redis::RedisProvider;
 
-use crate::support::Server;
 use crate::support::cluster::Cluster;
+use crate::support::{Server, until};
 
 #[path = "../../../lock-core/tests/any_batch/mod.rs"]
 mod any_batch;
@@ -56,4 +56,18 @@ async fn t3_bl33_the_groups_of_a_cluster_are_its_slots() {
         claims.push(claim);
     }
     assert_eq!(confirmed(&provider, &claims[..2]).await, [true; 2]);
+}
+
+/// A cluster of one node stands for a service with shards behind one address.
+#[tokio::test]
+async fn t3_bl33_a_server_that_refuses_keys_of_two_slots_gets_batches_per_slot() {
+    let server = Server::with(&["--cluster-enabled", "yes", "--cluster-port", "BUS"]);
+    server.command("CLUSTER ADDSLOTSRANGE 0 16383");
+    until(|| server.command("CLUSTER INFO").contains("cluster_state:ok")).await;
+    let provider = server.provider().await;
+    let claims = full_batch(&provider).await;
+    let are_one_group = || provider.group(claims[0].key()) == provider.group(claims[1].key());
+    assert!(are_one_group());
+    assert_eq!(confirmed(&provider, &claims).await, [false; MAX_BATCH]);
+    assert!(!are_one_group());
 }

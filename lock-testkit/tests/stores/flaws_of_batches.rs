@@ -137,7 +137,7 @@ impl RenewBatch for Flawed {
                 answers.iter_mut().for_each(|answer| *answer = answer.or(success));
             }
             Some(Flaw::StopsAtTheFirstFailure) => {
-                answers[failure.unwrap_or(claims.len())..].fill(None)
+                answers[failure.unwrap_or(claims.len())..].fill(None);
             }
             Some(Flaw::AnswersAreReversed) => answers.reverse(),
             Some(Flaw::FailuresHaveNoAnswer) => answers.retain(Option::is_some),
