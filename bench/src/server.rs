@@ -65,10 +65,13 @@ impl Server {
         self.port
     }
 
+    pub(crate) fn process(&self) -> u32 {
+        self.child.id()
+    }
+
     /// Pauses the process: its connections stay open, and it answers nothing.
     pub(crate) fn freeze(&self) -> Result<()> {
-        let stopped =
-            Command::new("kill").args(["-STOP", &self.child.id().to_string()]).status()?;
+        let stopped = Command::new("kill").args(["-STOP", &self.process().to_string()]).status()?;
         ensure!(stopped.success(), "`{PROGRAM}` cannot be paused");
         Ok(())
     }

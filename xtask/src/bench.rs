@@ -6,11 +6,16 @@ use std::process::ExitCode;
 use crate::run::{Result, cargo, run};
 
 /// Builds every program of the benchmarks, and runs them with the given arguments. Those with
-/// PostgreSQL are a package of their own.
+/// PostgreSQL are packages of their own.
 pub(crate) fn bench(args: &[&str]) -> Result<ExitCode> {
     if args == ["postgres"] {
         let postgres = cargo("run --release --manifest-path bench/postgres/Cargo.toml");
         return run(postgres).map(|()| ExitCode::SUCCESS);
+    }
+    if let ["scale", args @ ..] = args {
+        let mut scale = cargo("run --release --manifest-path bench/scale/Cargo.toml --");
+        scale.args(args);
+        return run(scale).map(|()| ExitCode::SUCCESS);
     }
     run(cargo("build --release --manifest-path bench/Cargo.toml"))?;
     let mut bench = cargo("run --quiet --release --manifest-path bench/Cargo.toml --");

@@ -37,7 +37,7 @@ usage: cargo xtask <command>
   matrix           counts which conformance cases find which flawed store, in an hour
   bench [--quick] [scenario…]
                    measures our locks against floors and other crates; `bench postgres` measures
-                   those in PostgreSQL; see bench/README.md
+                   those in PostgreSQL, `bench scale` how costs grow; see bench/README.md
   interop [--quick]
                    measures our locks against libraries of Python and Node.js, which it installs
                    below target/

@@ -19,6 +19,11 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const ACQUIRE: &str = "SELECT * FROM locks.acquire($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)";
 const RELEASE: &str = "SELECT * FROM locks.release($1, $2, $3, $4)";
 
+const LOCK: &str = "SELECT pg_advisory_lock($1)";
+const TOKENS: &str = "CREATE TABLE IF NOT EXISTS tokens (key bigint PRIMARY KEY, token bigint)";
+const LOCK_WITH_TOKEN: &str = "INSERT INTO tokens SELECT $1, 1 FROM pg_advisory_lock($1::bigint)
+    ON CONFLICT (key) DO UPDATE SET token = tokens.token + 1 RETURNING token";
+
 /// A kind of lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -30,6 +35,8 @@ pub(crate) enum Kind {
     DistributedLock,
     /// `pg_advisory_lock`, which occupies a connection from the acquisition to the release.
     Advisory,
+    /// The same, and a counter in a table that gives each grant a fencing token.
+    AdvisoryWithToken,
 }
 
 impl Kind {
@@ -39,6 +46,7 @@ impl Kind {
             Self::Raw => "raw",
             Self::DistributedLock => "distributed-lock",
             Self::Advisory => "advisory lock",
+            Self::AdvisoryWithToken => "advisory lock and token",
         }
     }
 }
@@ -48,7 +56,8 @@ pub(crate) enum Client {
     Ours(LockClient),
     Raw(Pool),
     DistributedLock(PostgresLockProvider),
-    Advisory(Pool),
+    /// With the statement that acquires.
+    Advisory(Pool, &'static str),
 }
 
 /// What a holder has until it releases.
@@ -71,7 +80,12 @@ impl Client {
                 Self::ours(&format!("{url}?migrate=on&connections={connections}")).await?
             }
             Kind::Raw => Self::Raw(pool()?),
-            Kind::Advisory => Self::Advisory(pool()?),
+            Kind::Advisory => Self::Advisory(pool()?, LOCK),
+            Kind::AdvisoryWithToken => {
+                let pool = pool()?;
+                pool.get().await?.batch_execute(TOKENS).await?;
+                Self::Advisory(pool, LOCK_WITH_TOKEN)
+            }
             Kind::DistributedLock => {
                 let pool = PgPoolOptions::new().max_connections(u32::try_from(connections)?);
                 let pool = pool.connect(url).await?;
@@ -122,11 +136,11 @@ impl Client {
             Self::DistributedLock(provider) => {
                 Guard::DistributedLock(provider.create_lock(key).acquire(None).await?)
             }
-            Self::Advisory(pool) => {
+            Self::Advisory(pool, lock) => {
                 let mut hasher = DefaultHasher::new();
                 key.hash(&mut hasher);
                 let (connection, key) = (pool.get().await?, hasher.finish().cast_signed());
-                let lock = connection.prepare_cached("SELECT pg_advisory_lock($1)").await?;
+                let lock = connection.prepare_cached(lock).await?;
                 connection.execute(&lock, &[&key]).await?;
                 Guard::Advisory { connection, key }
             }

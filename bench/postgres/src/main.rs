@@ -55,7 +55,7 @@ const DELAY: Duration = Duration::from_micros(500);
 async fn main() -> Result<()> {
     let folder = std::env::var_os("CARGO_MANIFEST_DIR")
         .map_or_else(|| "bench/postgres".into(), PathBuf::from);
-    let mut page = Page::begin(folder.join("../results"))?;
+    let mut page = Page::begin(&folder.join("../results"), "postgres.md")?;
     page.say(&format!(
         "# Locks in PostgreSQL\n\n{}; {} cores. A number is the median over the rounds, followed by the \
          smallest – the largest. [README](../README.md#postgresql) describes how each is measured.",
@@ -80,9 +80,9 @@ fn url(port: u16) -> String {
 
 /// Measures every contender on one server.
 async fn on(page: &mut Page, url: &str) -> Result<()> {
-    use Kind::{Advisory, DistributedLock, Ours, Raw};
+    use Kind::{Advisory, AdvisoryWithToken, DistributedLock, Ours, Raw};
     let everybody = [Ours, Raw, DistributedLock, Advisory];
-    let who_waits = [Ours, DistributedLock, Advisory];
+    let who_waits = [Ours, DistributedLock, Advisory, AdvisoryWithToken];
 
     let mut records = connect(url, &everybody, 1, POOL).await?;
     rounds(page, "One task on its own key", &mut records, 15, measure::alone).await?;
@@ -94,8 +94,10 @@ async fn on(page: &mut Page, url: &str) -> Result<()> {
         let mut records = connect(url, &who_waits, clients, POOL_OF_WAITERS / clients).await?;
         let title = format!("16 tasks on one key, clients: {clients}");
         rounds(page, &title, &mut records, 7, measure::one_key).await?;
-        let ratio = ratio(&records, DistributedLock, TURNS);
-        goal(page, "turns/s of ours / distributed-lock > 1", &ratio, |ratio| ratio > 1.0)?;
+        for other in [DistributedLock, Advisory, AdvisoryWithToken] {
+            let what = format!("turns/s of ours / {} > 1", other.name());
+            goal(page, &what, &ratio(&records, other, TURNS), |ratio| ratio > 1.0)?;
+        }
         goal(page, "Jain's index of ours ≥ 0.99", &records[0].values(JAIN), |jain| jain >= 0.99)?;
     }
 

@@ -3,24 +3,23 @@
 
 use std::fs::{self, File};
 use std::io::Write;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
 
 pub(crate) struct Page {
-    folder: PathBuf,
+    partial: PathBuf,
+    complete: PathBuf,
     file: File,
     failures: usize,
 }
 
-/// The page while it is written, and its final name.
-const PARTIAL: &str = "partial.postgres.md";
-const NAME: &str = "postgres.md";
-
 impl Page {
-    pub(crate) fn begin(folder: PathBuf) -> Result<Self> {
-        fs::create_dir_all(&folder)?;
-        Ok(Self { file: File::create(folder.join(PARTIAL))?, folder, failures: 0 })
+    /// Begins a page. It gets its name when it is complete.
+    pub(crate) fn begin(folder: &Path, name: &str) -> Result<Self> {
+        fs::create_dir_all(folder)?;
+        let (partial, complete) = (folder.join(format!("partial.{name}")), folder.join(name));
+        Ok(Self { file: File::create(&partial)?, partial, complete, failures: 0 })
     }
 
     pub(crate) fn say(&mut self, text: &str) -> Result<()> {
@@ -36,7 +35,7 @@ impl Page {
 
     /// Replaces the page of the last complete run. Fails if anything has failed.
     pub(crate) fn end(self) -> Result<()> {
-        fs::rename(self.folder.join(PARTIAL), self.folder.join(NAME))?;
+        fs::rename(self.partial, self.complete)?;
         ensure!(self.failures == 0, "{} measurements failed, see above", self.failures);
         Ok(())
     }

@@ -48,12 +48,16 @@ impl Postgres {
         }
         bail!("`postgres` ended ten times before it answered")
     }
+
+    pub(crate) fn process(&self) -> u32 {
+        self.child.id()
+    }
 }
 
 impl Drop for Postgres {
     fn drop(&mut self) {
         // After this signal the server ends its sessions, and leaves no process behind.
-        let _ = Command::new("kill").args(["-QUIT", &self.child.id().to_string()]).status();
+        let _ = Command::new("kill").args(["-QUIT", &self.process().to_string()]).status();
         let _ = self.child.wait();
     }
 }

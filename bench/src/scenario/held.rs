@@ -33,7 +33,7 @@ pub(super) const HELD: Scenario = Scenario {
     measure,
     goals: &[
         at_most(Plain::NAME, BYTES, 400.0),
-        at_most(Renewed::NAME, BYTES, 1024.0),
+        at_most(Renewed::NAME, BYTES, 640.0),
         Goal { bound: NeverAbove(0.0), ..at_most(Renewed::NAME, MISSED, 0.0) },
     ],
 };
@@ -59,7 +59,7 @@ fn measure(setting: &Setting, entry: &'static Entry) -> Result<Sample> {
     sample
         .metric(BYTES, holding.bytes as f64 / LOCKS as f64)
         .metric(MISSED, (LOCKS - released.held) as f64)
-        .metric("renewals/100 ms", median(&calls))
+        .metric("requests/100 ms", median(&calls))
         .metric("busiest 100 ms", largest(&calls))
         .series("renewals", calls);
     Ok(sample)
