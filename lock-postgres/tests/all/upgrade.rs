@@ -224,7 +224,8 @@ static LOG: LazyLock<Log> = LazyLock::new(|| {
     let log = Log::default();
     let writer = log.clone();
     let subscriber = tracing_subscriber::fmt().with_max_level(tracing::Level::WARN);
-    subscriber.with_ansi(false).with_writer(move || writer.clone()).init();
+    // The digits of a time could be those that a test looks for.
+    subscriber.without_time().with_ansi(false).with_writer(move || writer.clone()).init();
     // Other tests may have reached a place that logs, which is then remembered as unobserved.
     tracing::callsite::rebuild_interest_cache();
     log
