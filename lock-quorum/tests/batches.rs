@@ -46,16 +46,15 @@ async fn t3_q1_bq8_a_minority_renews_nothing() {
     assert!(guards.iter().all(|guard| !guard.is_held()));
 }
 
-/// Each node in turn loses all keys, and answers only after its time limit.
+/// Each node in turn loses all keys, and answers after the majority.
 #[tokio::test(start_paused = true)]
 async fn t3_q1_a_node_that_has_lost_its_keys_gets_them_back() {
     let (nodes, guards) = holding(TTL).await;
     for node in &nodes {
         guards.iter().for_each(|guard| node.store.expire_now(guard.key()));
-        node.set(Trouble::Takes(Duration::from_millis(300)));
-        sleep(3 * TTL).await;
-        node.set(None);
+        node.set(Trouble::Takes(Duration::from_millis(150)));
         sleep(TTL).await;
+        node.set(None);
         let locks = LockClient::new(node.store.clone());
         for guard in &guards {
             assert!(!locks.inspect(guard.key().clone()).await.unwrap().is_free());

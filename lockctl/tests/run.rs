@@ -76,7 +76,7 @@ fn the_command_knows_its_lock_and_no_secret() {
 #[test]
 fn signals_reach_the_command_and_all_that_it_has_started() {
     let home = Home::new();
-    let text = "sh -c 'echo $$ > inner; sleep 100' & trap 'echo heard; exit 3' USR1; wait; wait";
+    let text = "trap 'echo heard; exit 3' USR1; sh -c 'echo $$ > inner; sleep 100' & wait; wait";
     let running = home.start("run k", text);
     let inner = home.read("inner");
     running.signal("-USR1");
@@ -88,8 +88,8 @@ fn signals_reach_the_command_and_all_that_it_has_started() {
 #[test]
 fn what_a_command_leaves_behind_ends_before_the_next_holder_begins() {
     let home = Home::new();
-    let left =
-        "(trap '' TERM; echo > ready; while :; do sleep 0.05; done) & echo $! > left; sleep 0.2";
+    let left = "(trap '' TERM; echo > ready; while :; do sleep 0.05; done) & echo $! > left; \
+         until [ -s ready ]; do sleep 0.05; done";
     let running = home.start("run k --grace 200ms", left);
     let left = home.read("left");
     home.read("ready");

@@ -30,7 +30,7 @@ impl Kind {
 
 pub(crate) enum Store {
     Redis(redis::Server),
-    Postgres { server: Postgres, admin: Client, runtime: Runtime },
+    Postgres { server: Postgres, admin: Box<Client>, runtime: Runtime },
 }
 
 /// What a server has done since its start.
@@ -62,7 +62,7 @@ impl Store {
         let (admin, connection) =
             runtime.block_on(tokio_postgres::connect(&url(&server), NoTls))?;
         runtime.spawn(connection);
-        let store = Self::Postgres { server, admin, runtime };
+        let store = Self::Postgres { server, admin: Box::new(admin), runtime };
         store.run(&lock_postgres::schema_sql("locks")?)?;
         Ok(store)
     }

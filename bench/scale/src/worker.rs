@@ -59,7 +59,7 @@ pub(crate) fn main(job: &Job) -> Result<()> {
             Order::Report => {}
             Order::Hold(locks) => guards = runtime.block_on(work.hold(locks))?,
             Order::Cycle(times) => {
-                runtime.block_on(runtime.spawn(Arc::clone(&work).cycle(times)))??
+                runtime.block_on(runtime.spawn(Arc::clone(&work).cycle(times)))??;
             }
             Order::Compete(tasks) => {
                 (0..tasks).for_each(|_| drop(runtime.spawn(Arc::clone(&work).compete())));

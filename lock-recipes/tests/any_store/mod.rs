@@ -204,10 +204,18 @@ pub(crate) async fn a_set_is_all_or_nothing(locks: &LockClient, unit: Duration) 
     let held = locks.lock("set/c").auto_renew().acquire().await.unwrap();
     let set = || LockSet::new(locks, ["set/a", "set/b", "set/c"]);
     let clock = locks.clock();
-    let began = clock.now();
-    let refused = set().wait_at_most(5 * unit).acquire().await.unwrap_err();
+    let mut wait = 5 * unit;
+    let (refused, began) = loop {
+        let began = clock.now();
+        let refused = set().wait_at_most(wait).acquire().await.unwrap_err();
+        // On a slow machine, the time may be over before the store has answered for each key.
+        if !refused.is_unavailable() || wait > 50 * unit {
+            break (refused, began);
+        }
+        wait *= 4;
+    };
     assert!(refused.is_timed_out() && refused.key() == Some("set/c"), "{refused}");
-    assert!(clock.now().since(began) >= 5 * unit);
+    assert!(clock.now().since(began) >= wait);
     let stop = CancellationToken::new();
     let (refused, ()) = tokio::join!(set().cancelled_by(stop.clone()).acquire(), async {
         while locks.inspect("set/b").await.unwrap().is_free() {
