@@ -14,7 +14,7 @@ use crate::LAST_REQUESTS;
 use crate::args::{AcquireArgs, Fair, LockArgs, RenewArgs, StoreArgs, WaitArgs};
 use crate::end::{Failure, Result};
 use crate::say;
-use crate::signals::{Signals, ends};
+use crate::signals::{Signals, ends, stop_waiting};
 use crate::store::label;
 
 impl WaitArgs {
@@ -99,8 +99,7 @@ pub(crate) async fn acquire(
         loop {
             let signal = signals.next().await;
             if ends(signal) {
-                let code = u8::try_from(128 + signal.as_raw()).unwrap_or(u8::MAX);
-                return Failure::new(code, "stopped while waiting for the lock");
+                return stop_waiting(signal);
             }
         }
     };

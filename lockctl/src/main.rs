@@ -16,15 +16,12 @@ mod store;
 mod terminal;
 
 use std::io::Write as _;
-use std::os::unix::process::CommandExt as _;
 use std::process::ExitCode;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use args::{Cli, Command};
 use clap::{CommandFactory as _, Parser as _};
 use end::{Failure, Result};
-use rustix::process::{Signal, kill_current_process_group};
 
 /// How long releases that go on in the background may take.
 pub(crate) const LAST_REQUESTS: Duration = Duration::from_secs(2);
@@ -61,12 +58,7 @@ fn end(ended: Result<u8>) -> ExitCode {
         }
         failure.code
     });
-    if run::WAS_INTERRUPTED.load(Ordering::Relaxed) {
-        // The terminal has sent the signal to the command alone. A script around this process has to see it as well, and
-        // that this process was ended by it.
-        let _ = kill_current_process_group(Signal::INT);
-        let _ = std::process::Command::new("sh").args(["-c", "kill -INT $$"]).exec();
-    }
+    signals::Interrupt::raise();
     ExitCode::from(code)
 }
 

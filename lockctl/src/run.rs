@@ -6,7 +6,6 @@ use std::ffi::OsString;
 use std::io::ErrorKind as Io;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::Command;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use lock_core::{Acquire, CancellationToken, Lease, LockClient};
@@ -19,7 +18,7 @@ use crate::end::{self, Failure, Result};
 use crate::group::{Group, exit_code};
 use crate::lock::{describe, note};
 use crate::say;
-use crate::signals::{Signals, ends, is_passed_on};
+use crate::signals::{Interrupt, Signals, ends, is_passed_on, stop_waiting};
 
 /// How long a command may take to end, if nothing else limits it.
 const GRACE: Duration = Duration::from_secs(10);
@@ -34,9 +33,6 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The pause before a candidate asks a store again that does not answer.
 const PAUSE: Duration = Duration::from_secs(1);
-
-/// Whether the user has ended the command by Ctrl-C. Then a script around this process has to end as well.
-pub(crate) static WAS_INTERRUPTED: AtomicBool = AtomicBool::new(false);
 
 /// `lockctl run`
 pub(crate) async fn run(locks: &LockClient, args: RunArgs) -> Result<u8> {
@@ -166,10 +162,7 @@ impl<'a> Task<'a> {
         let result = tokio::select! {
             biased;
             result = doing => result,
-            signal = self.hear() => {
-                let code = u8::try_from(128 + signal.as_raw()).unwrap_or(u8::MAX);
-                Err(Failure::new(code, "stopped while waiting for the lock"))
-            }
+            signal = self.hear() => Err(stop_waiting(signal)),
             never = self.show_progress() => match never {},
         };
         say::end_progress();
@@ -247,11 +240,12 @@ impl<'a> Task<'a> {
         let (status, had_terminal) = group
             .status()
             .map_err(|error| Failure::new(71, format!("cannot wait for the command: {error}")))?;
-        if had_terminal
-            && status.signal() == Some(Signal::INT.as_raw())
-            && self.ended_by.get().is_none()
-        {
-            WAS_INTERRUPTED.store(true, Ordering::Relaxed);
+        if status.signal() == Some(Signal::INT.as_raw()) {
+            match self.ended_by.get() {
+                Some(Signal::INT) => Interrupt::OfThisProcess.record(),
+                None if had_terminal => Interrupt::OfTheCommand.record(),
+                _ => {}
+            }
         }
         Ok(exit_code(status))
     }

@@ -1,10 +1,15 @@
 //! The signals that this process gets.
 
 use std::io;
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
+use std::sync::OnceLock;
 use std::task::Poll;
 
-use rustix::process::Signal;
+use rustix::process::{Signal, kill_current_process_group};
 use tokio::signal::unix::{SignalKind, signal};
+
+use crate::end::Failure;
 
 /// The signals that are passed on to a command.
 const PASSED_ON: [Signal; 7] = [
@@ -28,6 +33,46 @@ pub(crate) fn is_passed_on(signal: Signal) -> bool {
 /// Returns whether a signal ends a program that does not care.
 pub(crate) fn ends(signal: Signal) -> bool {
     [Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT].contains(&signal)
+}
+
+/// Returns how this process ends after a signal has ended its wait for a lock.
+pub(crate) fn stop_waiting(signal: Signal) -> Failure {
+    if signal == Signal::INT {
+        Interrupt::OfThisProcess.record();
+    }
+    let code = u8::try_from(128 + signal.as_raw()).unwrap_or(u8::MAX);
+    Failure::new(code, "stopped while waiting for the lock")
+}
+
+/// A SIGINT, as Ctrl-C sends it, that has ended the command or the wait.
+///
+/// Bash ends a script only if it has got the signal itself, and the program that it waits for was ended by it. After the
+/// exit code 130, it goes on.
+#[derive(Debug)]
+pub(crate) enum Interrupt {
+    /// This process has got the signal. If it came from the terminal, a script around this process has got it too.
+    OfThisProcess,
+    /// The command had the terminal, so nobody else has got the signal.
+    OfTheCommand,
+}
+
+static INTERRUPT: OnceLock<Interrupt> = OnceLock::new();
+
+impl Interrupt {
+    /// Keeps it until the lock is released.
+    pub(crate) fn record(self) {
+        let _ = INTERRUPT.set(self);
+    }
+
+    /// Ends this process by the signal, if one was recorded.
+    pub(crate) fn raise() {
+        let Some(interrupt) = INTERRUPT.get() else { return };
+        if matches!(interrupt, Self::OfTheCommand) {
+            let _ = kill_current_process_group(Signal::INT);
+        }
+        // `exec` removes our handler without unsafe code. The first process of a container survives the signal.
+        let _ = Command::new("sh").args(["-c", "kill -INT $$; exit 130"]).exec();
+    }
 }
 
 /// Hears the signals from its beginning on. Before that, they would end this process, and leave a command behind.

@@ -1,4 +1,6 @@
 //! Commands under a lock. Each test is about a way in which other tools have failed their users.
+//!
+//! A command that waits for a signal ends with `exec`, because a process that `sh` is about to start misses the signal.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test fails by panicking")]
 
@@ -7,9 +9,12 @@ use std::io::Write as _;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use support::{Ended, Home, is_alive, kill, wait};
+use support::{Ended, Home, is_alive, kill, wait, wait_for_handlers};
 
 mod support;
+
+/// A terminal makes SIGINT of it.
+const CONTROL_C: &str = "\x03";
 
 /// Ignores the signal that asks it to end, and notes its process.
 const STUBBORN: &str = "trap '' TERM; echo $$ > pid; while :; do sleep 0.05; done";
@@ -52,7 +57,7 @@ fn the_exit_code_tells_what_has_happened() {
 #[test]
 fn a_key_that_is_held_has_an_exit_code_of_its_own() {
     let home = Home::new();
-    let holder = home.start("run k --note backup@host-3", "echo > began; sleep 100");
+    let holder = home.start("run k --note backup@host-3", "echo > began; exec sleep 100");
     home.read("began");
     let busy = home.run("run k --no-wait -- true");
     assert_eq!(busy.code, Some(75), "{busy:?}");
@@ -76,7 +81,8 @@ fn the_command_knows_its_lock_and_no_secret() {
 #[test]
 fn signals_reach_the_command_and_all_that_it_has_started() {
     let home = Home::new();
-    let text = "trap 'echo heard; exit 3' USR1; sh -c 'echo $$ > inner; sleep 100' & wait; wait";
+    let text =
+        "trap 'echo heard; exit 3' USR1; sh -c 'echo $$ > inner; exec sleep 100' & wait; wait";
     let running = home.start("run k", text);
     let inner = home.read("inner");
     running.signal("-USR1");
@@ -101,15 +107,10 @@ fn what_a_command_leaves_behind_ends_before_the_next_holder_begins() {
 #[test]
 fn a_signal_ends_the_wait() {
     let home = Home::new();
-    let holder = home.start("run k", "echo > began; sleep 100");
+    let holder = home.start("run k", "echo > began; exec sleep 100");
     home.read("began");
     let waiter = home.start("run k --forever", "echo > wrong");
-    wait("it handles SIGTERM", || {
-        let status = fs::read_to_string(format!("/proc/{}/status", waiter.0.id())).unwrap();
-        let (_, caught) = status.split_once("SigCgt:\t").unwrap();
-        let caught = u64::from_str_radix(caught.lines().next().unwrap(), 16).unwrap();
-        caught >> 14 & 1 == 1
-    });
+    wait_for_handlers(&waiter.0.id().to_string());
     waiter.signal("-TERM");
     assert_eq!(waiter.end().code, Some(143));
     holder.signal("-INT");
@@ -187,7 +188,8 @@ fn a_job_is_done_once_in_each_period() {
 #[test]
 fn whoever_loses_the_lead_leads_again() {
     let home = Home::new();
-    let leader = home.start("lead k --ttl 2s", "echo $LOCK_HELD_FENCING_TOKEN >> terms; sleep 100");
+    let leader =
+        home.start("lead k --ttl 2s", "echo $LOCK_HELD_FENCING_TOKEN >> terms; exec sleep 100");
     home.read("terms");
     let first = home.token("k");
     home.run(&format!("release k --force --yes --fencing-token {first}"));
@@ -202,39 +204,46 @@ fn whoever_loses_the_lead_leads_again() {
 #[test]
 fn a_command_can_use_the_terminal() {
     let home = Home::new();
-    let program = env!("CARGO_BIN_EXE_lockctl");
     // The shell reads once more, so it has to have the terminal again.
-    let text = format!("{program} run k -- sh -c 'read a; echo got $a'; read b; echo then $b");
-    let mut command = std::process::Command::new("/usr/bin/env");
-    command
-        .args(["--default-signal", "script", "-qec", &text, "/dev/null"])
-        .env("HOME", home.0.path())
-        .env("SHELL", "/bin/sh");
-    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-    let mut input = child.stdin.take().unwrap();
-    input.write_all(b"one\ntwo\n").unwrap();
-    let ended = support::Running(child).end();
+    let text = r#""$PROGRAM" run k -- sh -c 'read a; echo got $a'; read b; echo then $b"#;
+    let mut script = home.start_in_terminal("/bin/sh", text);
+    script.press("one\ntwo\n");
+    let ended = script.end();
     assert!(ended.out.contains("got one") && ended.out.contains("then two"), "{ended:?}");
 }
 
 #[test]
 fn control_c_ends_the_script_around_it_too() {
-    let home = Home::new();
-    let program = env!("CARGO_BIN_EXE_lockctl");
-    let text = format!(
-        "for n in 1 2 3; do {program} run k -- sh -c 'echo $$ > pid; sleep 100'; done; echo > wrong"
-    );
-    let mut command = std::process::Command::new("/usr/bin/env");
-    command
-        .args(["--default-signal", "script", "-qec", &text, "/dev/null"])
-        .current_dir(home.0.path());
-    command.env("HOME", home.0.path()).env("SHELL", "/bin/bash");
-    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-    let mut input = child.stdin.take().unwrap();
-    let process = home.read("pid");
-    input.write_all(b"\x03").unwrap(); // the terminal makes a signal of it
-    support::Running(child).end();
-    assert!(!is_alive(&process) && !home.path("wrong").exists());
+    // A command that has read a line has the terminal. One that writes to a file does not get it.
+    for (first, output) in [("read line", ""), (":", "> log")] {
+        let home = Home::new();
+        let text = format!(
+            r#""$PROGRAM" run k -c '{first}; echo $$ > pid; exec sleep 100' {output}; echo > wrong"#
+        );
+        let mut script = home.start_in_terminal("/bin/bash", &text);
+        script.press("\n");
+        let process = home.read("pid");
+        script.press(CONTROL_C);
+        script.end();
+        assert!(!is_alive(&process) && !home.path("wrong").exists(), "{text}");
+        assert_eq!(home.run("run k --no-wait -- true").code, Some(0), "{text}");
+    }
+}
+
+#[test]
+fn control_c_ends_a_script_that_waits_for_the_lock() {
+    for args in ["run k --forever -- true", "lead k -- true", "acquire k --forever --token-file b"]
+    {
+        let home = Home::new();
+        assert_eq!(home.run("acquire k --ttl 10m --token-file a").code, Some(0));
+        let text = format!(r#"sh -c 'echo $$ > pid; exec "$PROGRAM" {args}'; echo > wrong"#);
+        let mut script = home.start_in_terminal("/bin/bash", &text);
+        wait_for_handlers(&home.read("pid"));
+        script.press(CONTROL_C);
+        let ended = script.end();
+        assert!(ended.out.contains("stopped while waiting"), "{args}: {ended:?}");
+        assert!(!home.path("wrong").exists(), "{args}: it went on without the lock");
+    }
 }
 
 #[test]
@@ -255,8 +264,8 @@ fn a_command_goes_on_after_the_end_of_its_terminal_if_it_was_told_so() {
 #[test]
 fn a_job_shows_who_runs_it() {
     let home = Home::new();
-    let job =
-        home.start("run nightly --once-per 7d --note backup@host-3", "echo > began; sleep 100");
+    let job = home
+        .start("run nightly --once-per 7d --note backup@host-3", "echo > began; exec sleep 100");
     home.read("began");
     let listed = home.run("inspect nightly");
     assert!(listed.out.contains("backup@host-3"), "{listed:?}");

@@ -4,6 +4,7 @@
 
 use std::ffi::OsStr;
 use std::fs;
+use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
@@ -26,9 +27,17 @@ impl Home {
     }
 
     pub(crate) fn lockctl<A: AsRef<OsStr>>(&self, args: impl IntoIterator<Item = A>) -> Command {
+        self.command(env!("CARGO_BIN_EXE_lockctl"), args)
+    }
+
+    fn command<A: AsRef<OsStr>>(
+        &self,
+        program: &str,
+        args: impl IntoIterator<Item = A>,
+    ) -> Command {
         let mut command = Command::new("/usr/bin/env");
         // The shell around the tests may have told them to ignore some.
-        command.args(["--default-signal", env!("CARGO_BIN_EXE_lockctl")]);
+        command.args(["--default-signal", program]);
         command
             .env_clear()
             .env("HOME", self.0.path())
@@ -47,6 +56,13 @@ impl Home {
         let mut command = self.lockctl(options.split(' '));
         command.args(["-c", text]).stdout(Stdio::piped()).stderr(Stdio::piped());
         Running(command.spawn().unwrap())
+    }
+
+    /// Runs a script that has a terminal, in the background. `$PROGRAM` is the program.
+    pub(crate) fn start_in_terminal(&self, shell: &str, text: &str) -> Running {
+        let mut command = self.command("script", ["-qec", text, "/dev/null"]);
+        command.env("SHELL", shell).env("PROGRAM", env!("CARGO_BIN_EXE_lockctl"));
+        Running(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap())
     }
 
     /// Waits until a file exists that a command makes, and returns its text.
@@ -72,6 +88,11 @@ pub(crate) struct Running(pub(crate) Child);
 impl Running {
     pub(crate) fn signal(&self, signal: &str) {
         kill(signal, &self.0.id().to_string());
+    }
+
+    /// Presses keys on its terminal.
+    pub(crate) fn press(&mut self, keys: &str) {
+        self.0.stdin.as_mut().unwrap().write_all(keys.as_bytes()).unwrap();
     }
 
     /// Waits for the end.
@@ -104,6 +125,16 @@ pub(crate) fn kill(signal: &str, process: &str) {
 pub(crate) fn is_alive(process: &str) -> bool {
     fs::read_to_string(format!("/proc/{process}/stat"))
         .is_ok_and(|stat| !stat.rsplit_once(") ").unwrap().1.starts_with(['Z', 'X']))
+}
+
+/// Waits until the program handles SIGINT and SIGTERM.
+pub(crate) fn wait_for_handlers(process: &str) {
+    wait("it handles signals", || {
+        let status = fs::read_to_string(format!("/proc/{process}/status")).unwrap();
+        let (_, caught) = status.split_once("SigCgt:\t").unwrap();
+        let caught = u64::from_str_radix(caught.lines().next().unwrap(), 16).unwrap();
+        [2, 15].iter().all(|signal| caught >> (signal - 1) & 1 == 1)
+    });
 }
 
 pub(crate) fn wait(what: &str, mut is_so: impl FnMut() -> bool) {
