@@ -189,11 +189,13 @@ async fn n1_r41_a_release_wakes_a_waiter_whose_session_has_ended() {
     let acquire = others.lock("k").wait_forever().retry(Backoff::fixed(TTL));
     let waiter = tokio::spawn(acquire.acquire());
     let admin = connect(&server.config()).await;
-    // A session that ends within its first second is not replaced at once.
+    // A subscription that ends within its first second is not opened again at once. The client
+    // counts that second from the answer to `LISTEN`, which it has got before it queues.
+    until(async || inspected(&locks, "k").await.waiting() == Some(1)).await;
+    tokio::time::sleep(ms(1_100)).await;
     let cut = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity
-               WHERE usename = 'cut' AND query LIKE '%LISTEN%'
-               AND query_start < clock_timestamp() - interval '1.2 s'";
-    until(async || !admin.query(cut, &[]).await.unwrap().is_empty()).await;
+               WHERE usename = 'cut' AND query LIKE '%LISTEN%'";
+    assert_eq!(admin.query(cut, &[]).await.unwrap().len(), 1);
     released(guard).await;
     let next = soon(waiter).await.unwrap().unwrap();
     released(next).await;
