@@ -8,7 +8,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 
 use lock_core::backend::{
-    Attempt, Claim, FencingFloor, HandOver, Hints, Mode, Queue, Release, Renewal, Ttl,
+    Attempt, Claim, Effect, FencingFloor, HandOver, Hints, Mode, Queue, Release, Renewal, Ttl,
 };
 use lock_core::{Error, ErrorKind, FencingToken, Lock, Result};
 
@@ -141,7 +141,10 @@ impl Lock for QuorumLock {
         match self.put(Motion::Release).await? {
             Outcome::Passed(_) => Ok(Release::Released),
             Outcome::Refused(_) | Outcome::Split(_) | Outcome::Undone => Ok(Release::NotHeld),
-            Outcome::Failed(errors) => Err(self.voters.members.failure(errors)),
+            // Even if no node has got the release yet, it is repeated in the background.
+            Outcome::Failed(errors) => {
+                Err(self.voters.members.failure(errors).with_effect(Effect::Unknown))
+            }
         }
     }
 

@@ -161,6 +161,23 @@ async fn u1_q1_a_release_that_a_node_refuses_is_not_sent_for_ever() {
     assert!((5..20).contains(&asked), "asked {asked} times");
 }
 
+#[tokio::test(start_paused = true)]
+async fn g4_q1_a_failed_release_that_the_quorum_has_repeated_is_no_loss() {
+    let (_, faults, quorum) = three();
+    let locks = LockClient::new(quorum);
+    let guard = locks.lock("k").ttl(Duration::from_secs(60)).acquire().await.unwrap();
+    tokio::time::sleep(Duration::from_secs(1)).await; // the last node has answered
+    for node in &faults {
+        node.next(Verb::Release, 1, Fault::unavailable());
+    }
+    let failed = guard.release_or_keep().await.unwrap_err();
+    let effect = failed.error().effect();
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    assert!(locks.inspect("k").await.unwrap().is_free());
+    failed.into_guard().unwrap().release().await.unwrap();
+    assert_eq!(effect, Effect::Unknown);
+}
+
 async fn inspect(quorum: &Quorum) -> lock_core::Result<Occupancy> {
     let key = claim(Duration::from_secs(60)).key().clone();
     quorum.as_inspect().unwrap().inspect(&key).await
