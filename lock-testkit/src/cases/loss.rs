@@ -189,7 +189,9 @@ pub async fn g3_bw3_one_lost_answer_is_no_loss(subject: &Subject) {
 /// A renewal that panics is a renewal that failed: the next one follows, the process lives.
 pub async fn g3_bw4_a_panicking_renewal_is_a_failure_not_the_end(subject: &Subject) {
     let (client, faults) = subject.faulty_client();
-    let guard = renewed_guard(subject, &client).await;
+    // The lease is long, because a panic that prints a backtrace can take many seconds.
+    let acquire = client.lock(subject.key("k")).ttl(subject.long()).renew_every(subject.units(4));
+    let guard = acquire.acquire().await.unwrap();
     faults.next(Verb::Renew, 1, Fault::Panic);
     let risk = guard.at_risk().await.expect("law G3: a panic should be reported as a risk");
     let names_it = risk.cause.to_string().contains("panicked");
