@@ -109,6 +109,7 @@ conformance!(mariadb, || async {
             Capability::ServerClock,
             Capability::SharedLocks,
         ])
+        .also_expects([Capability::List, Capability::Revoke])
         .cut_with(move || {
             let own = Arc::clone(&cutting);
             async move { own.cut().await }

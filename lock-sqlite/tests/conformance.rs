@@ -70,6 +70,7 @@ conformance!(sqlite, || async {
             Capability::ServerClock,
             Capability::SharedLocks,
         ])
+        .also_expects([Capability::List, Capability::Revoke])
         .lose_data_with(move || {
             open(&losing).execute_batch("DELETE FROM lock_records").unwrap();
             async {}

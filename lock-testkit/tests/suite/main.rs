@@ -30,6 +30,7 @@ fn the_reference_store_passes_every_case() {
         let expiring = store.clone();
         Subject::new(store.clone())
             .expects(Capability::ALL.iter().copied())
+            .also_expects([Capability::List, Capability::Revoke])
             .another(store)
             .neighbour(other)
             .expire_with(move |key| {

@@ -2,6 +2,7 @@
 
 use std::future::pending;
 
+use lock_core::Capability;
 use lock_core::clock::SystemClock;
 use lock_memory::MemoryProvider;
 use lock_testkit::{Pace, Subject, cases, check};
@@ -16,6 +17,17 @@ fn a_store_on_another_clock_is_refused_in_virtual_time() {
     let message = refusal.downcast::<String>().unwrap();
     assert!(message.contains("`ProviderInfo::with_clock`"), "{message}");
     assert!(check("mine", Pace::Real, cases::all().remove(0), store).is_ok());
+}
+
+/// The subject takes its list from `Capability::ALL`, and its store has only traits of version 0.1.0.
+#[test]
+fn a_new_capability_is_demanded_only_by_its_name() {
+    let case = case("bl38_capabilities_are_the_expected_ones");
+    assert!(check("mine", Pace::Paused, case, || async { subject(None) }).is_ok());
+    let lists = || async { subject(None).also_expects([Capability::List]) };
+    let message =
+        check("mine", Pace::Paused, case, lists).unwrap_err().downcast::<String>().unwrap();
+    assert!(message.contains("List, which the provider lacks"), "{message}");
 }
 
 #[test]
