@@ -46,11 +46,11 @@ pub(crate) fn stop_waiting(signal: Signal) -> Failure {
 
 /// A SIGINT, as Ctrl-C sends it, that has ended the command or the wait.
 ///
-/// Bash ends a script only if it has got the signal itself, and the program that it waits for was ended by it. After the
-/// exit code 130, it goes on.
+/// Bash ends a script only if the signal reaches Bash and also kills the running program. If that
+/// program exits with code 130 instead, the script goes on.
 #[derive(Debug)]
 pub(crate) enum Interrupt {
-    /// This process has got the signal. If it came from the terminal, a script around this process has got it too.
+    /// This process got the signal. A terminal sends it to the calling script as well.
     OfThisProcess,
     /// The command had the terminal, so nobody else has got the signal.
     OfTheCommand,
@@ -59,7 +59,7 @@ pub(crate) enum Interrupt {
 static INTERRUPT: OnceLock<Interrupt> = OnceLock::new();
 
 impl Interrupt {
-    /// Keeps it until the lock is released.
+    /// Records the signal for [`raise`](Self::raise), which runs after the release.
     pub(crate) fn record(self) {
         let _ = INTERRUPT.set(self);
     }
@@ -70,7 +70,8 @@ impl Interrupt {
         if matches!(interrupt, Self::OfTheCommand) {
             let _ = kill_current_process_group(Signal::INT);
         }
-        // `exec` removes our handler without unsafe code. The first process of a container survives the signal.
+        // `exec` removes our handler without unsafe code. `exit` is for the first process of a
+        // container, which survives the signal.
         let _ = Command::new("sh").args(["-c", "kill -INT $$; exit 130"]).exec();
     }
 }

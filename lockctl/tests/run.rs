@@ -1,6 +1,7 @@
 //! Commands under a lock. Each test is about a way in which other tools have failed their users.
 //!
-//! A command that waits for a signal ends with `exec`, because a process that `sh` is about to start misses the signal.
+//! A command that waits for a signal ends with `exec`, because a process that `sh` is about to
+//! start misses the signal.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test fails by panicking")]
 
@@ -13,7 +14,7 @@ use support::{Ended, Home, is_alive, kill, wait, wait_for_handlers};
 
 mod support;
 
-/// A terminal makes SIGINT of it.
+/// Ctrl-C, which a terminal turns into SIGINT.
 const CONTROL_C: &str = "\x03";
 
 /// Ignores the signal that asks it to end, and notes its process.

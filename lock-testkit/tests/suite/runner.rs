@@ -19,7 +19,7 @@ fn a_store_on_another_clock_is_refused_in_virtual_time() {
     assert!(check("mine", Pace::Real, cases::all().remove(0), store).is_ok());
 }
 
-/// The subject takes its list from `Capability::ALL`, and its store has only traits of version 0.1.0.
+/// The subject takes its list from `Capability::ALL`. Its store lacks `List` and `Revoke`.
 #[test]
 fn a_new_capability_is_demanded_only_by_its_name() {
     let case = case("bl38_capabilities_are_the_expected_ones");
