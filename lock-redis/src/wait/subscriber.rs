@@ -104,9 +104,9 @@ impl Subscriber {
 
     /// Records that such an attempt was answered. `joined` says that the owner is new in the queue.
     ///
-    /// If the owner was in the queue before, the server has removed it, because nobody received what it
-    /// published to the owner's channel. So the subscription is open at another server, such as the
-    /// former master after a planned failover.
+    /// The server removes an owner from the queue if nobody receives what it publishes to the
+    /// owner's channel. Then the subscription is open at another server, such as the former master
+    /// after a planned failover.
     pub(crate) fn record_answer(&self, id: WaiterId, joined: bool) {
         let has_lost_its_place = self.waiters.record_answer(id, joined);
         if !has_lost_its_place {

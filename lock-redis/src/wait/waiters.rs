@@ -55,6 +55,8 @@ struct Waiter {
     place: Option<Place>,
     /// The store has put it in line.
     in_line: bool,
+    /// An attempt that takes a place has been answered since it last subscribed.
+    answered: bool,
     /// How many attempts that take a place are unanswered. A copy of one may take the place late.
     unanswered: u32,
     /// Whether a prepared request of it may be sent, or be on its way; see `follow.rs`.
@@ -113,12 +115,13 @@ impl Waiters {
             shard: None,
             place: None,
             in_line: false,
+            answered: false,
             unanswered: 0,
             followed: false,
             seen,
         };
         let waiter = waiters.entry(id.0).or_insert(fresh);
-        (waiter.sender, waiter.shard, waiter.seen) = (sender, shard, seen);
+        (waiter.sender, waiter.shard, waiter.answered, waiter.seen) = (sender, shard, false, seen);
         self.count.store(waiters.len(), Ordering::Release);
         subscription
     }
@@ -146,15 +149,18 @@ impl Waiters {
     }
 
     /// Records that such an attempt was answered. `joined` says that the owner is new in the queue.
-    /// Returns whether it was in line before.
+    ///
+    /// Returns whether it has lost a place during its present subscription. An earlier place may have
+    /// ended with a grant, or with the subscription before.
     pub(super) fn record_answer(&self, id: WaiterId, joined: bool) -> bool {
         let mut waiters = self.lock();
         let Some(waiter) = waiters.get_mut(&id.0) else { return false };
         waiter.unanswered = waiter.unanswered.saturating_sub(1);
+        let was_answered = std::mem::replace(&mut waiter.answered, true);
         if !joined || waiter.place != Some(Place::Line) {
             return false;
         }
-        std::mem::replace(&mut waiter.in_line, true)
+        std::mem::replace(&mut waiter.in_line, true) && was_answered
     }
 
     /// Records that a prepared request of an owner may be sent at any time; see `follow.rs`.

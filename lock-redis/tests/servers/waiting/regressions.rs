@@ -4,14 +4,14 @@ use std::future::poll_fn;
 use std::task::Poll;
 use std::time::Duration;
 
-use lock_core::backend::{Claim, Release, Ttl};
+use lock_core::backend::{Attempt, Claim, Release, Signal, Ttl};
 use lock_core::{
-    Backoff, Fairness, LockClient, LockGuard, LockKey, LockProvider, Metadata, OwnerToken,
+    Backoff, Fairness, Lock, LockClient, LockGuard, LockKey, LockProvider, Metadata, OwnerToken,
 };
 use tokio::task::JoinHandle;
 
 use super::{LIMIT, QUEUE, connections, ms, until, until_queued};
-use crate::support::Server;
+use crate::support::{Server, soon};
 
 const FENCE: &str = "k\u{1f}fence{k}";
 
@@ -214,4 +214,29 @@ async fn e2_a_confirmation_after_a_renewal_does_not_cut_the_lease() {
     let left = server.send(&["PTTL", "k"]);
     let left: u64 = left.trim().trim_start_matches(':').parse().unwrap();
     assert!(left > 50_000, "renewed to a minute, then acquired again for 10 s: {left} ms are left");
+}
+
+/// An application that chooses its owner tokens waits with the same one again.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn m3_an_owner_that_queues_again_after_its_lease_costs_nobody_a_place() {
+    let server = Server::start();
+    let p = server.provider().await;
+    let [first, again, third, last] = [(); 4].map(|()| p.lock(claim("k", s(60))));
+    let enqueue = async |lock: &dyn Lock| {
+        let queue = lock.as_queue().unwrap();
+        let subscription = queue.subscribe().await.unwrap();
+        assert!(matches!(queue.try_acquire_or_enqueue().await.unwrap(), Attempt::Held(_)));
+        subscription
+    };
+    let _ = first.try_acquire().await.unwrap();
+    let subscription = enqueue(&*again).await;
+    let _ = first.release().await.unwrap();
+    assert!(matches!(again.try_acquire().await.unwrap(), Attempt::Granted(_)));
+    drop(subscription);
+    server.expire("k");
+    let _ = third.try_acquire().await.unwrap();
+    let mut of_last = enqueue(&*last).await;
+    let _subscription = enqueue(&*again).await;
+    let _ = third.release().await.unwrap();
+    assert_eq!(soon(of_last.next()).await, Some(Signal::Granted));
 }
