@@ -1,7 +1,7 @@
 //! Renews many leases with one request to each node (laws Q1, T3).
 //!
-//! A batch confirms only the plain case: a majority has renewed with one token, and no node has said
-//! otherwise. Everything else is left to the campaign of the claim, which repairs nodes and finds losses.
+//! A batch confirms a claim if a majority has renewed its grant, and no node has said otherwise.
+//! Everything else is left to the campaign of the claim, which repairs nodes and finds losses.
 
 use std::hash::{DefaultHasher, Hasher as _};
 use std::pin::pin;
@@ -14,6 +14,7 @@ use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use crate::campaign::{Campaign, Reach};
 use crate::left::release_left;
 use crate::members::Members;
+use crate::uneven::Uneven;
 use crate::voters::LATEST;
 
 /// The answers of one node, in the order of the claims.
@@ -28,7 +29,11 @@ pub(crate) fn group(members: &Members, key: &LockKey) -> u64 {
     hasher.finish()
 }
 
-pub(crate) async fn renew(members: &Arc<Members>, claims: &[Claim]) -> Result<Grants> {
+pub(crate) async fn renew(
+    members: &Arc<Members>,
+    uneven: &Uneven,
+    claims: &[Claim],
+) -> Result<Grants> {
     release_left(members);
     let majority = Campaign::<Error>::majority_of(members.nodes.len());
     let answers = ask_all(members, claims.into(), majority).await?;
@@ -36,19 +41,23 @@ pub(crate) async fn renew(members: &Arc<Members>, claims: &[Claim]) -> Result<Gr
         if members.doubts.take(&claims[place]) {
             return None;
         }
-        let token = |node: &Grants| Some(node[place]?.fencing.filter(|_| members.fences()));
-        let first = token(answers.first()?)?;
-        answers.iter().all(|node| token(node) == Some(first)).then(|| Grant::new(first))
+        let token = |grants: &Grants| Some(grants[place]?.fencing.filter(|_| members.fences()));
+        if let Some(voters) = uneven.find(&claims[place]) {
+            let renewals = answers.iter().filter_map(|(node, all)| Some((*node, token(all)?)));
+            return voters.campaign().token_kept_by(renewals).map(|kept| Grant::new(Some(kept)));
+        }
+        let first = token(&answers.first()?.1)?;
+        answers.iter().all(|(_, grants)| token(grants) == Some(first)).then(|| Grant::new(first))
     };
     Ok((0..claims.len()).map(agreed).collect())
 }
 
-/// Returns the answers of the first majority.
+/// Returns the answers of the first majority, each with the number of its node.
 async fn ask_all(
     members: &Arc<Members>,
     claims: Arc<[Claim]>,
     majority: usize,
-) -> Result<Vec<Grants>> {
+) -> Result<Vec<(usize, Grants)>> {
     let reach = members.decide_reach();
     let enough = reach.iter().filter(|reach| **reach == Reach::Awaited).count() >= majority;
     let (reply, mut replies) = unbounded_channel();
@@ -60,7 +69,7 @@ async fn ask_all(
     let (mut answers, mut errors) = (Vec::new(), Vec::new());
     while answers.len() < majority {
         match replies.recv().await {
-            Some((_, Ok(grants))) => answers.push(grants),
+            Some((node, Ok(grants))) => answers.push((node, grants)),
             Some((node, Err(error))) => errors.push((node, error)),
             None => return Err(members.failure(errors)),
         }

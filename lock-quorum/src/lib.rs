@@ -12,6 +12,7 @@ mod members;
 mod model;
 mod node;
 mod quorum;
+mod uneven;
 mod voters;
 
 pub use quorum::Quorum;

@@ -15,6 +15,7 @@ use lock_core::{Error, ErrorKind, FencingToken, Lock, Result};
 use crate::campaign::{Motion, Outcome, Reach};
 use crate::left::release_left;
 use crate::members::Members;
+use crate::uneven::Uneven;
 use crate::voters::{Hearing, Voters};
 
 /// The longest pauses after split votes in a row. The last split is reported as contention.
@@ -35,13 +36,14 @@ const SPLITS: [Duration; 8] = [
 /// One claim to a majority of the nodes.
 pub(crate) struct QuorumLock {
     pub(crate) voters: Arc<Voters>,
+    uneven: Arc<Uneven>,
     /// Held by one verb at a time, because a campaign has one motion.
     turn: tokio::sync::Mutex<()>,
 }
 
 impl QuorumLock {
-    pub(crate) fn new(members: Arc<Members>, claim: Claim) -> Self {
-        Self { voters: Voters::new(members, claim), turn: tokio::sync::Mutex::new(()) }
+    pub(crate) fn new(members: Arc<Members>, uneven: Arc<Uneven>, claim: Claim) -> Self {
+        Self { voters: Voters::new(members, claim), uneven, turn: tokio::sync::Mutex::new(()) }
     }
 
     async fn put(&self, motion: Motion) -> Result<Outcome<Error>> {
@@ -112,6 +114,7 @@ impl QuorumLock {
 impl Drop for QuorumLock {
     /// Releases what a refused claim may have left at a node that has not answered.
     fn drop(&mut self) {
+        self.uneven.remove(&self.voters.claim);
         if !self.voters.campaign().leaves_traces() {
             return;
         }
@@ -131,7 +134,12 @@ impl Lock for QuorumLock {
 
     async fn renew(&self, ttl: Ttl) -> Result<Renewal> {
         match self.put(Motion::Renew(ttl)).await? {
-            Outcome::Passed(fencing) => Ok(Renewal::renewed(fencing)),
+            Outcome::Passed(fencing) => {
+                if self.voters.campaign().is_uneven() {
+                    self.uneven.add(&self.voters);
+                }
+                Ok(Renewal::renewed(fencing))
+            }
             Outcome::Refused(_) | Outcome::Split(_) | Outcome::Undone => Ok(Renewal::Lost),
             Outcome::Failed(errors) => Err(self.voters.members.failure(errors)),
         }

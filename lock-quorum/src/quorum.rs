@@ -16,6 +16,7 @@ use crate::lock::QuorumLock;
 use crate::manage::{examine, list, revoke};
 use crate::members::Members;
 use crate::node::Node;
+use crate::uneven::Uneven;
 
 /// Keeps locks on a majority of independent nodes, after Redlock, with fencing tokens.
 ///
@@ -42,6 +43,7 @@ use crate::node::Node;
 #[derive(Clone)]
 pub struct Quorum {
     members: Arc<Members>,
+    uneven: Arc<Uneven>,
 }
 
 impl Quorum {
@@ -68,7 +70,8 @@ impl Quorum {
     /// ```
     pub fn new<P: LockProvider>(nodes: impl IntoIterator<Item = P>) -> Result<Self> {
         let nodes = nodes.into_iter().map(|node| Node::new(Arc::new(node))).collect();
-        Ok(Self { members: Arc::new(Members::new(nodes, Self::DEFAULT_NODE_TIMEOUT)?) })
+        let members = Arc::new(Members::new(nodes, Self::DEFAULT_NODE_TIMEOUT)?);
+        Ok(Self { members, uneven: Arc::default() })
     }
 
     /// Sets how long one node may take to answer before the others decide without it.
@@ -96,7 +99,8 @@ impl Quorum {
             return Err(Error::new(ErrorKind::Misconfigured, message));
         }
         let nodes = self.members.nodes.iter().map(Node::renewed).collect();
-        Ok(Self { members: Arc::new(Members::new(nodes, limit)?) })
+        let members = Arc::new(Members::new(nodes, limit)?);
+        Ok(Self { members, uneven: Arc::default() })
     }
 }
 
@@ -107,7 +111,7 @@ impl LockProvider for Quorum {
     }
 
     fn lock(&self, claim: Claim) -> Arc<dyn Lock> {
-        Arc::new(QuorumLock::new(Arc::clone(&self.members), claim))
+        Arc::new(QuorumLock::new(Arc::clone(&self.members), Arc::clone(&self.uneven), claim))
     }
 
     fn as_inspect(&self) -> Option<&dyn Inspect> {
@@ -172,7 +176,7 @@ impl Inspect for Quorum {
 #[deny(clippy::missing_trait_methods)]
 impl RenewBatch for Quorum {
     async fn renew_batch(&self, claims: &[Claim]) -> Result<Vec<Option<Grant>>> {
-        batch::renew(&self.members, claims).await
+        batch::renew(&self.members, &self.uneven, claims).await
     }
 
     fn group(&self, key: &LockKey) -> u64 {

@@ -9,9 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use batching::{Batching, TTL, Trouble, hold, release};
-use lock_core::{ErrorKind, LockClient, LockGuard};
+use lock_core::backend::Claim;
+use lock_core::{ErrorKind, LockClient, LockGuard, LockProvider};
 use lock_memory::{Fault, Verb};
 use lock_quorum::Quorum;
+use lock_testkit::{Outcome, Pace, Subject, cases, check};
 use tokio::time::sleep;
 
 async fn holding(ttl: Duration) -> ([Arc<Batching>; 3], Vec<LockGuard>) {
@@ -59,5 +61,53 @@ async fn t3_q1_a_node_that_has_lost_its_keys_gets_them_back() {
         for guard in &guards {
             assert!(!locks.inspect(guard.key().clone()).await.unwrap().is_free());
         }
+    }
+}
+
+/// Lets a node lose all keys, and waits until they are repaired. The node grants them with new tokens.
+async fn restart(node: &Batching, guards: &[LockGuard]) {
+    guards.iter().for_each(|guard| node.store.expire_now(guard.key()));
+    sleep(2 * TTL).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn t3_q1_batches_go_on_after_each_node_was_repaired() {
+    let (nodes, guards) = holding(TTL).await;
+    for node in &nodes {
+        restart(node, &guards).await;
+        node.faults.forget_calls();
+        sleep(TTL).await;
+        assert_eq!(node.singles(), 0);
+    }
+    release(guards).await;
+}
+
+/// The lease ends at a majority. Then copies of the acquisition arrive there.
+#[tokio::test(start_paused = true)]
+async fn t3_q1_g2_a_new_grant_is_not_taken_for_a_repaired_one() {
+    let (nodes, mut guards) = holding(TTL).await;
+    restart(&nodes[0], &guards).await;
+    let lost = guards.swap_remove(150);
+    let claim = Claim::new(lost.key().clone(), *lost.owner_token(), TTL.try_into().unwrap());
+    for node in &nodes[1..] {
+        node.store.expire_now(lost.key());
+        let _ = node.store.lock(claim.clone()).try_acquire().await.unwrap();
+    }
+    sleep(TTL / 2).await;
+    assert!(!lost.is_held());
+    release(guards).await;
+}
+
+#[test]
+fn t3_q1_the_suite_accepts_a_node_that_has_missed_an_acquisition() {
+    for case in cases::all().into_iter().filter(|case| case.name.starts_with("t3_")) {
+        let outcome = check("missed", Pace::Paused, case, || async {
+            let nodes = [(); 3].map(|()| Batching::new());
+            let refusal = lock_core::Error::new(ErrorKind::Denied, "injected");
+            // The first three attempts measure the latency.
+            nodes[0].faults.next(Verb::TryAcquire, 4, Fault::Fail(refusal));
+            Subject::new(Quorum::new(nodes).unwrap())
+        });
+        assert!(matches!(outcome, Ok(Outcome::Shown)), "{case:?}");
     }
 }

@@ -35,14 +35,12 @@ impl<E: Clone> Campaign<E> {
         if !self.fences {
             return Some(None);
         }
-        // A renewal changes no token. So the agreed one stays, also if some nodes have not been
-        // raised to it yet.
-        let same = |peer: &&Peer<E>| peer.vote_token() == Some(peer.token);
+        let votes = self.peers.iter().enumerate();
+        let votes = votes.filter_map(|(node, peer)| Some((node, peer.vote_token()?)));
         if matches!(self.motion, Motion::Renew(_))
-            && self.fencing.is_some()
-            && self.peers.iter().filter(same).count() >= self.majority()
+            && let Some(token) = self.token_kept_by(votes)
         {
-            return Some(self.fencing);
+            return Some(Some(token));
         }
         let mut tokens: Vec<_> = self.peers.iter().filter_map(Peer::vote_token).collect();
         tokens.sort_unstable_by(|a, b| b.cmp(a));
@@ -56,6 +54,23 @@ impl<E: Clone> Campaign<E> {
         // These grants are new, so the old ones are lost. The holder knows another token than this
         // one, so core takes the answer for a loss.
         Some(tokens[self.majority() - 1])
+    }
+
+    /// Returns the agreed token, if a majority has renewed the grants that this campaign knows of.
+    /// Each renewal is the number of a node, and the token that it has answered with.
+    ///
+    /// A renewal changes no token. So the agreed one stays, also if some nodes have another.
+    pub(crate) fn token_kept_by(
+        &self,
+        renewals: impl Iterator<Item = (usize, Option<FencingToken>)>,
+    ) -> Option<FencingToken> {
+        let known = renewals.filter(|(node, token)| self.peers[*node].token == *token);
+        self.fencing.filter(|_| known.count() >= self.majority())
+    }
+
+    /// Returns whether a node may have another token than the agreed one.
+    pub(crate) fn is_uneven(&self) -> bool {
+        self.fencing.is_some() && self.peers.iter().any(|peer| peer.token != self.fencing)
     }
 
     fn is_of_a_majority(&self, token: Option<FencingToken>) -> bool {

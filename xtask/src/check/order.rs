@@ -47,8 +47,8 @@ const ORDERS: [(&str, &[&str]); 9] = [
     (
         "lock-quorum",
         &[
-            "campaign", "node", "doubts", "members", "left", "voters", "lock", "batch", "inspect",
-            "manage", "quorum",
+            "campaign", "node", "doubts", "members", "left", "voters", "uneven", "lock", "batch",
+            "inspect", "manage", "quorum",
         ],
     ),
     (
