@@ -104,12 +104,13 @@ conformance!(mariadb, || async {
             Capability::Fencing,
             Capability::FencingFloor,
             Capability::Inspect,
+            Capability::List,
             Capability::Metadata,
+            Capability::Revoke,
             Capability::Semaphores,
             Capability::ServerClock,
             Capability::SharedLocks,
         ])
-        .also_expects([Capability::List, Capability::Revoke])
         .cut_with(move || {
             let own = Arc::clone(&cutting);
             async move { own.cut().await }

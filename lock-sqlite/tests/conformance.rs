@@ -65,12 +65,13 @@ conformance!(sqlite, || async {
             Capability::Fencing,
             Capability::FencingFloor,
             Capability::Inspect,
+            Capability::List,
             Capability::Metadata,
+            Capability::Revoke,
             Capability::Semaphores,
             Capability::ServerClock,
             Capability::SharedLocks,
         ])
-        .also_expects([Capability::List, Capability::Revoke])
         .lose_data_with(move || {
             open(&losing).execute_batch("DELETE FROM lock_records").unwrap();
             async {}

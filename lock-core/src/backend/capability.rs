@@ -53,7 +53,24 @@ pub enum Capability {
 }
 
 impl Capability {
-    /// Every capability of this version.
+    /// The ten capabilities of version 0.1.0. For every capability, see [`KNOWN`](Self::KNOWN).
+    ///
+    /// This list never grows. So a program that requires it keeps working with its store.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use lock_core::{Capability, LockClient};
+    ///
+    /// let locks = LockClient::new(lock_memory::MemoryProvider::new());
+    /// locks.require(Capability::ALL.iter().copied())?;
+    /// # Ok::<(), lock_core::Error>(())
+    /// ```
+    pub const ALL: &[Self] = Self::KNOWN.split_at(10).0;
+
+    /// Every capability of this version, the newest last.
+    ///
+    /// **Do not require this list**, because later versions add to it.
     ///
     /// # Examples
     ///
@@ -61,11 +78,11 @@ impl Capability {
     /// use lock_core::{Capabilities, Capability};
     ///
     /// let store = lock_memory::MemoryProvider::new();
-    /// for one in Capability::ALL {
+    /// for one in Capability::KNOWN {
     ///     println!("{one}: {}", Capabilities::of(&store).has(*one));
     /// }
     /// ```
-    pub const ALL: &[Self] = &[
+    pub const KNOWN: &[Self] = &[
         Self::Fencing,
         Self::FencingFloor,
         Self::HandOver,
@@ -146,7 +163,7 @@ impl Capabilities {
     /// assert!(some.iter().eq([Capability::Fencing, Capability::Hints]));
     /// ```
     pub fn iter(self) -> impl Iterator<Item = Capability> {
-        Capability::ALL.iter().copied().filter(move |one| self.has(*one))
+        Capability::KNOWN.iter().copied().filter(move |one| self.has(*one))
     }
 
     /// Checks that the provider with this name has the capabilities that the application needs.

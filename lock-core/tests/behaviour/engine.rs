@@ -24,7 +24,7 @@ fn seconds(count: u64) -> Duration {
 fn pointers_and_decorators_hide_no_ability() {
     let store = MemoryProvider::builder().as_stand_in().build();
     let all = Capabilities::of(&store);
-    assert_eq!(all.iter().count(), Capability::ALL.len(), "the fake has every one");
+    assert_eq!(all.iter().count(), Capability::KNOWN.len(), "the fake has every one");
     assert_eq!(Capabilities::of(&Arc::new(store.clone())), all);
     let boxed = Box::new(store.clone()) as Box<dyn LockProvider>;
     assert_eq!(Capabilities::of(&Box::new(Arc::new(boxed))), all);

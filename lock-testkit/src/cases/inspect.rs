@@ -293,7 +293,7 @@ fn assert_names_what_is_missing(error: &Error, missing: &str) {
 
 /// What an application requires is checked when it starts, by name of provider and capability.
 pub async fn w3_bl38_a_missing_capability_is_named_at_start_up(subject: &Subject) {
-    for capability in Capability::ALL.iter().copied() {
+    for capability in Capability::KNOWN.iter().copied() {
         let built = subject.client_builder().require([capability]).build();
         if subject.has(capability) {
             built.unwrap();
@@ -313,16 +313,13 @@ pub async fn w3_bl38_a_missing_capability_is_named_at_start_up(subject: &Subject
 /// is forgotten would never be tested.
 pub async fn bl38_capabilities_are_the_expected_ones(subject: &Subject) {
     if let Some(expected) = subject.expected() {
-        let counts = |one: &Capability| {
-            !matches!(one, Capability::CrossProcess | Capability::List | Capability::Revoke)
+        // A suite that was written before these two must not fail because a new version adds them.
+        let is_new = |one: Capability| matches!(one, Capability::List | Capability::Revoke);
+        let shown = |one: &Capability| {
+            *one != Capability::CrossProcess && (expected.has(*one) || !is_new(*one))
         };
-        let expected: Capabilities = expected.iter().filter(counts).collect();
-        let has: Capabilities = subject.capabilities().iter().filter(counts).collect();
+        let has: Capabilities = subject.capabilities().iter().filter(shown).collect();
         assert!(has == expected, "bug B-L38: `Subject::expects` says {expected:?}, not {has:?}");
-    }
-    for one in &subject.also_expected {
-        let has = subject.capabilities().has(*one);
-        assert!(has, "bug B-L38: `Subject::also_expects` says {one:?}, which the provider lacks");
     }
 }
 

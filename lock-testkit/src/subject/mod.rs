@@ -41,7 +41,6 @@ pub struct Subject {
     expected: Option<Capabilities>,
     clock: Arc<dyn Clock>,
     hooks: Hooks,
-    pub(crate) also_expected: Vec<Capability>,
     unit: Option<Duration>,
     late: Duration,
     granularity: Duration,
@@ -67,7 +66,6 @@ impl Subject {
             neighbour: None,
             clock: brought.unwrap_or_else(|| Arc::new(SystemClock)),
             hooks: Hooks::default(),
-            also_expected: Vec::new(),
             unit: None,
             late: Duration::ZERO,
             granularity: Duration::ZERO,
@@ -120,10 +118,7 @@ impl Subject {
     /// **Without this, an optional trait that the provider forgets to return is never tested**,
     /// because the cases for a missing capability are skipped.
     ///
-    /// [`Capability::CrossProcess`] is ignored, because the suite runs in one process. So are
-    /// [`Capability::List`] and [`Capability::Revoke`], because a suite that names
-    /// [`Capability::ALL`] must not fail when that list grows. Declare these two with
-    /// [`also_expects`](Self::also_expects).
+    /// [`Capability::CrossProcess`] is ignored, because the suite runs in one process.
     ///
     /// # Examples
     ///
@@ -136,25 +131,8 @@ impl Subject {
     /// ```
     #[must_use]
     pub fn expects(mut self, capabilities: impl IntoIterator<Item = Capability>) -> Self {
-        self.expected = Some(capabilities.into_iter().collect());
-        self
-    }
-
-    /// Declares capabilities that [`expects`](Self::expects) ignores. A case fails if the provider
-    /// lacks one of them.
-    ///
-    /// # Examples
-    ///
-    /// ```
-    /// use lock_core::Capability::{List, Revoke};
-    /// use lock_memory::MemoryProvider;
-    /// use lock_testkit::Subject;
-    ///
-    /// let subject = Subject::new(MemoryProvider::new()).also_expects([List, Revoke]);
-    /// ```
-    #[must_use]
-    pub fn also_expects(mut self, capabilities: impl IntoIterator<Item = Capability>) -> Self {
-        self.also_expected.extend(capabilities);
+        let shown = |one: &Capability| *one != Capability::CrossProcess;
+        self.expected = Some(capabilities.into_iter().filter(shown).collect());
         self
     }
 

@@ -29,8 +29,7 @@ fn the_reference_store_passes_every_case() {
         let (store, other) = (MemoryProvider::new(), MemoryProvider::new());
         let expiring = store.clone();
         Subject::new(store.clone())
-            .expects(Capability::ALL.iter().copied())
-            .also_expects([Capability::List, Capability::Revoke])
+            .expects(Capability::KNOWN.iter().copied())
             .another(store)
             .neighbour(other)
             .expire_with(move |key| {

@@ -24,10 +24,12 @@ fn a_store_on_another_clock_is_refused_in_virtual_time() {
 fn a_new_capability_is_demanded_only_by_its_name() {
     let case = case("bl38_capabilities_are_the_expected_ones");
     assert!(check("mine", Pace::Paused, case, || async { subject(None) }).is_ok());
-    let lists = || async { subject(None).also_expects([Capability::List]) };
+    let lists = || async {
+        subject(None).expects(Capability::ALL.iter().copied().chain([Capability::List]))
+    };
     let message =
         check("mine", Pace::Paused, case, lists).unwrap_err().downcast::<String>().unwrap();
-    assert!(message.contains("List, which the provider lacks"), "{message}");
+    assert!(message.contains("SharedLocks, List}, not"), "{message}");
 }
 
 #[test]
