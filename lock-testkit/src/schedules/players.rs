@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::fmt;
 use std::time::Duration;
 
-use lock_core::backend::{Claim, Effect, Mode, Signal, Subscription, Ttl};
+use lock_core::backend::{Claim, Effect, Mode, Signal, Subscription, Transfer, Ttl};
 use lock_core::clock::Moment;
 use lock_core::{Capability, FencingToken, LockKey, Metadata, OwnerFingerprint, OwnerToken};
 
@@ -44,6 +44,8 @@ pub(super) struct Players<'a> {
     /// For each key, the earliest time at which a grant of the queue that is still unconfirmed may
     /// have begun.
     unconfirmed: Vec<Option<Moment>>,
+    /// For each key, when an owner first subscribed to it.
+    awaited: Vec<Option<Moment>>,
 }
 
 impl<'a> Players<'a> {
@@ -65,6 +67,7 @@ impl<'a> Players<'a> {
             told: Vec::new(),
             began: subject.clock().now(),
             unconfirmed: vec![None; menu.keys],
+            awaited: vec![None; menu.keys],
         };
         for _ in 0..OWNERS {
             let player = players.fresh(Mode::Exclusive);
@@ -233,6 +236,7 @@ impl<'a> Players<'a> {
         }
         let player = &mut self.players[number];
         if matches!(verb, Verb::Enqueue | Verb::Listen) && player.subscriptions[key].is_none() {
+            self.awaited[key].get_or_insert(self.began);
             for _ in 0..TRIES {
                 match player.locks[key].subscribe().await {
                     Ok(subscription) => {
@@ -320,6 +324,9 @@ impl<'a> Players<'a> {
     /// Checks an answer against the model, and drops the subscriptions that are no longer needed.
     fn compare(&mut self, number: usize, key: usize, sent: Sent, answer: Answer) -> Outcome {
         self.mind_the_window(key);
+        if matches!(sent.verb, Verb::Release | Verb::HandOver(_)) {
+            self.mind_a_break(key);
+        }
         self.model.compare(key, sent.request, answer)?;
         self.watch_the_window(key);
         match (sent.verb, answer) {
@@ -337,6 +344,16 @@ impl<'a> Players<'a> {
         let now = self.subject.clock().now();
         let is_old = |since: Moment| now.since(since) > Signal::CONFIRM_WINDOW / 2;
         if !self.subject.is_exact() && self.unconfirmed[key].is_some_and(is_old) {
+            self.model.give_up(key);
+        }
+    }
+
+    /// In real time, stops checking a key that a release may leave free for other libraries (law X1).
+    fn mind_a_break(&mut self, key: usize) {
+        let now = self.subject.clock().now();
+        let is_due = |since: Moment| now.since(since) > Transfer::LONGEST_UNBROKEN * 9 / 10;
+        let has_waiters = self.players.iter().any(|player| player.subscriptions[key].is_some());
+        if !self.subject.is_exact() && has_waiters && self.awaited[key].is_some_and(is_due) {
             self.model.give_up(key);
         }
     }
