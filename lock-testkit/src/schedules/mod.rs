@@ -2,6 +2,7 @@
 
 mod players;
 mod step;
+mod transcript;
 
 use std::time::Duration;
 
@@ -64,7 +65,7 @@ async fn play(
     let mut players = Players::new(subject, menu, name, number % 2 == 1);
     for (at, step) in (1..).zip(steps) {
         if let Err(why) = players.step(*step).await {
-            let why = format!("{why}\nThe schedule, with each answer:{players}");
+            let why = format!("{why}\nThe schedule, with each answer:{}", players.transcript);
             return Err(Failed { steps: at, why });
         }
     }

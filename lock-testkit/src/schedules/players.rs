@@ -1,7 +1,6 @@
 //! Plays a schedule: sends its requests to a store, and compares the answers with the model.
 
 use std::collections::HashMap;
-use std::fmt;
 use std::time::Duration;
 
 use lock_core::backend::{Claim, Effect, Mode, Signal, Subscription, Transfer, Ttl};
@@ -10,6 +9,7 @@ use lock_core::{Capability, FencingToken, LockKey, Metadata, OwnerFingerprint, O
 
 use super::OWNERS;
 use super::step::{Menu, Step, Verb, Who};
+use super::transcript::{Told, Transcript};
 use crate::Subject;
 use crate::at_once::polled;
 use crate::handle::Handle;
@@ -37,8 +37,7 @@ pub(super) struct Players<'a> {
     model: Model,
     /// Whether the key is inspected after each request, which shows the effects on others.
     watches: bool,
-    /// What has been done so far.
-    told: Vec<Told>,
+    pub(super) transcript: Transcript,
     /// When the current step began.
     began: Moment,
     /// For each key, the earliest time at which a grant of the queue that is still unconfirmed may
@@ -64,7 +63,7 @@ impl<'a> Players<'a> {
             owners: HashMap::new(),
             model: Model::new(menu.keys, habits),
             watches: watches && subject.has(Capability::Inspect),
-            told: Vec::new(),
+            transcript: Transcript::default(),
             began: subject.clock().now(),
             unconfirmed: vec![None; menu.keys],
             awaited: vec![None; menu.keys],
@@ -111,7 +110,7 @@ impl<'a> Players<'a> {
 
     pub(super) async fn step(&mut self, step: Step) -> Outcome {
         self.began = self.subject.clock().now();
-        self.told.push(Told::Step(step));
+        self.transcript.add(Told::Step(step));
         match step {
             Step::Send(who, key, verb) => {
                 let Some(number) = self.number(who, key) else { return Ok(()) };
@@ -305,7 +304,7 @@ impl<'a> Players<'a> {
             let sent = self.request(number, key, verb);
             match self.send(number, key, sent).await {
                 Ok(answer) => {
-                    self.told.push(Told::Request(key, sent.request, answer));
+                    self.transcript.add(Told::Request(key, sent.request, answer));
                     self.compare(number, key, sent, answer)?;
                     return Ok(answer);
                 }
@@ -433,34 +432,6 @@ impl<'a> Players<'a> {
             let _ = lock.release().await.map_err(|error| error.to_string())?;
         }
         Ok(())
-    }
-}
-
-/// Something that was done in a schedule.
-enum Told {
-    Step(Step),
-    Request(usize, Request, Answer),
-}
-
-/// Lists what has been done.
-impl fmt::Display for Players<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut lines = Vec::new();
-        for told in &self.told {
-            lines.push(match told {
-                Told::Request(key, request, answer) => format!("key {key}: {request}: {answer:?}"),
-                Told::Step(Step::Drop(..)) => "the next request is a dropped one".to_owned(),
-                Told::Step(Step::Expire(key)) => format!("key {key}: its lease ends"),
-                Told::Step(Step::Pass(millis)) => format!("{millis} ms pass"),
-                Told::Step(Step::Cut) => {
-                    "all connections are cut, and the waiters queue again".into()
-                }
-                Told::Step(Step::LoseData) => "the store loses its data".into(),
-                Told::Step(Step::Inspect(key)) => format!("key {key} is inspected"),
-                Told::Step(Step::Send(..) | Step::Replace(..) | Step::RenewAll(_)) => continue,
-            });
-        }
-        (1..).zip(lines).try_for_each(|(number, line)| write!(f, "\n{number:>3}. {line}"))
     }
 }
 
