@@ -44,7 +44,8 @@ macro_rules! __tests {
         $($(
             #[test]
             fn $case() {
-                $crate::run(module_path!(), $pace, $crate::__case!($family $case), $subject);
+                let case = $crate::cases::named(stringify!($case));
+                $crate::run(module_path!(), $pace, case, $subject);
             }
         )*)*
     };

@@ -62,6 +62,13 @@ pub fn all() -> Vec<Case> {
     crate::__cases! { __list }
 }
 
+/// Finds a case for a test. A test that called its function instead would compile it once more.
+#[doc(hidden)]
+pub fn named(name: &str) -> Case {
+    let found = all().into_iter().find(|case| case.name == name);
+    found.unwrap_or_else(|| panic!("there is no case `{name}`"))
+}
+
 #[doc(hidden)]
 pub fn case(
     name: &'static str,
