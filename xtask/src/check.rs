@@ -83,7 +83,9 @@ fn no_features() -> Result<String> {
 /// Checks the benchmarks, which are a workspace of their own.
 fn benchmarks() -> Result<String> {
     run(cargo("fmt --manifest-path bench/Cargo.toml --all --check"))?;
-    quiet("clippy --locked --manifest-path bench/Cargo.toml --all-targets -- -D warnings")
+    quiet(
+        "clippy --locked --manifest-path bench/Cargo.toml --workspace --all-targets -- -D warnings",
+    )
 }
 
 fn docs() -> Result<String> {
