@@ -135,9 +135,7 @@ impl Lock for QuorumLock {
     async fn renew(&self, ttl: Ttl) -> Result<Renewal> {
         match self.put(Motion::Renew(ttl)).await? {
             Outcome::Passed(fencing) => {
-                if self.voters.campaign().is_uneven() {
-                    self.uneven.add(&self.voters);
-                }
+                self.uneven.record_renewal(&self.voters);
                 Ok(Renewal::renewed(fencing))
             }
             Outcome::Refused(_) | Outcome::Split(_) | Outcome::Undone => Ok(Renewal::Lost),

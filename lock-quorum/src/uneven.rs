@@ -22,8 +22,13 @@ impl Uneven {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn add(&self, voters: &Arc<Voters>) {
-        self.all().insert(name(&voters.claim), Arc::clone(voters));
+    /// Records a single renewal. It replaces what an earlier lock of that claim has left here.
+    pub(crate) fn record_renewal(&self, voters: &Arc<Voters>) {
+        if voters.campaign().is_uneven() {
+            self.all().insert(name(&voters.claim), Arc::clone(voters));
+        } else {
+            self.remove(&voters.claim);
+        }
     }
 
     /// Removes the entry of a claim. Another lock of that claim adds itself with its next renewal.

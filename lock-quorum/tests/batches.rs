@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use batching::{Batching, TTL, Trouble, hold, release};
-use lock_core::backend::Claim;
+use lock_core::backend::{Claim, RenewBatch as _};
 use lock_core::{ErrorKind, LockClient, LockGuard, LockProvider};
 use lock_memory::{Fault, Verb};
 use lock_quorum::Quorum;
@@ -96,6 +96,24 @@ async fn t3_q1_g2_a_new_grant_is_not_taken_for_a_repaired_one() {
     sleep(TTL / 2).await;
     assert!(!lost.is_held());
     release(guards).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn t3_q1_a_lost_lock_does_not_judge_the_next_grant_of_its_claim() {
+    let nodes = [(); 3].map(|()| Batching::new());
+    let (quorum, claim) = (Quorum::new(nodes.clone()).unwrap(), Claim::mint("k", TTL).unwrap());
+    let (lost, next) = (quorum.lock(claim.clone()), quorum.lock(claim.clone()));
+    let _ = lost.try_acquire().await.unwrap();
+    sleep(TTL / 3).await;
+    nodes[0].store.expire_now(claim.key());
+    let _ = lost.renew(claim.ttl()).await.unwrap();
+    sleep(2 * TTL).await;
+    // Every node takes this token.
+    let floor = lock_core::FencingToken::new(1 << 52).unwrap();
+    let _ = next.as_fencing_floor().unwrap().try_acquire_above(floor).await.unwrap();
+    sleep(TTL / 3).await;
+    let _ = next.renew(claim.ttl()).await.unwrap();
+    assert!(quorum.renew_batch(&[claim]).await.unwrap()[0].is_some());
 }
 
 #[test]

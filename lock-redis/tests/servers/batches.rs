@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use any_batch::{confirmed, full_batch, held};
-use lock_core::backend::{MAX_BATCH, Mode, RenewBatch as _};
-use lock_redis::RedisProvider;
+use lock_core::LockProvider as _;
+use lock_core::backend::{Attempt, Claim, MAX_BATCH, Mode, RenewBatch as _, Renewal};
+use lock_redis::{RedisProvider, RedlockConfig};
 
 use crate::support::cluster::Cluster;
-use crate::support::{Server, until};
+use crate::support::{Server, soon, until};
 
 #[path = "../../../lock-core/tests/any_batch/mod.rs"]
 mod any_batch;
@@ -70,4 +71,33 @@ async fn t3_bl33_a_server_that_refuses_keys_of_two_slots_gets_batches_per_slot()
     assert!(are_one_group());
     assert_eq!(confirmed(&provider, &claims).await, [false; MAX_BATCH]);
     assert!(!are_one_group());
+}
+
+/// Each server in turn loses the key, and grants it again with a token of its own.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn t3_q1_batches_go_on_after_each_server_of_a_quorum_was_repaired() {
+    let servers = [(); 3].map(|()| Server::start());
+    let config = RedlockConfig::new(servers.iter().map(Server::config));
+    let quorum = config.node_timeout(Duration::from_secs(30)).connect().await.unwrap();
+    let claims = [Claim::mint("k", Duration::from_secs(600)).unwrap()];
+    let lock = quorum.lock(claims[0].clone());
+    let Attempt::Granted(grant) = lock.try_acquire().await.unwrap() else { panic!("it is free") };
+    let renew =
+        async || assert_eq!(lock.renew(claims[0].ttl()).await.unwrap(), Renewal::Renewed(grant));
+    let holds = |server: &Server| server.command("EXISTS k").starts_with(":1");
+    until(|| servers.iter().all(holds)).await;
+    soon(async {
+        for server in &servers {
+            server.expire("k");
+            while !holds(server) {
+                renew().await;
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+            let batches = quorum.as_renew_batch().unwrap();
+            while batches.renew_batch(&claims).await.unwrap() != [Some(grant)] {
+                renew().await;
+            }
+        }
+    })
+    .await;
 }
