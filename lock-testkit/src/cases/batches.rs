@@ -84,7 +84,8 @@ async fn expect_answers(subject: &Subject, all: &[Expected]) {
             );
             if answer != *expected {
                 is_complete = false;
-                match lock.renew(claim.ttl()).await.unwrap() {
+                // The ttl is that of the acquisition, so that only a batch sets the new one.
+                match lock.renew(lock.claim().ttl()).await.unwrap() {
                     Renewal::Renewed(grant) if Some(grant) == *expected => {}
                     other => lock.failure().of("a renewal of its grant", other),
                 }

@@ -124,6 +124,9 @@ impl<'a> Players<'a> {
                     self.subscribe_for(number, key, verb).await?;
                     let request = self.request(number, key, verb);
                     polled(polls, self.send(number, key, request)).await;
+                    if matches!(verb, Verb::Release | Verb::HandOver(_)) {
+                        self.mind_a_break(key);
+                    }
                     // The dropped request may arrive after an undo that has freed the key. The one
                     // that finds nothing leaves a tombstone.
                     let mut answer = Answer::Released;
@@ -323,10 +326,10 @@ impl<'a> Players<'a> {
     /// Checks an answer against the model, and drops the subscriptions that are no longer needed.
     fn compare(&mut self, number: usize, key: usize, sent: Sent, answer: Answer) -> Outcome {
         self.mind_the_window(key);
-        if matches!(sent.verb, Verb::Release | Verb::HandOver(_)) {
+        self.model.compare(key, sent.request, answer)?;
+        if matches!(answer, Answer::Released | Answer::Refused) {
             self.mind_a_break(key);
         }
-        self.model.compare(key, sent.request, answer)?;
         self.watch_the_window(key);
         match (sent.verb, answer) {
             (_, Answer::Held(_)) | (Verb::Renew(_) | Verb::Raise(_), Answer::NotHeld) => {}
@@ -347,7 +350,7 @@ impl<'a> Players<'a> {
         }
     }
 
-    /// In real time, stops checking a key that a release may leave free for other libraries (law X1).
+    /// In real time, stops checking a key that a release may have left free for other libraries (law X1).
     fn mind_a_break(&mut self, key: usize) {
         let now = self.subject.clock().now();
         let is_due = |since: Moment| now.since(since) > Transfer::LONGEST_UNBROKEN * 9 / 10;

@@ -119,6 +119,8 @@ impl Subject {
     /// because the cases for a missing capability are skipped.
     ///
     /// [`Capability::CrossProcess`] is ignored, because the suite runs in one process.
+    /// A provider may have [`Capability::List`] and [`Capability::Revoke`] without declaring them,
+    /// because suites of version 0.1.0 cannot name them.
     ///
     /// # Examples
     ///
