@@ -4,7 +4,7 @@
 
 use std::ffi::OsStr;
 use std::fs;
-use std::io::Write as _;
+use std::io::{Read, Write as _, read_to_string};
 use std::path::PathBuf;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
@@ -98,8 +98,21 @@ impl Running {
     /// Waits for the end.
     pub(crate) fn end(mut self) -> Ended {
         wait("the program ends", || self.0.try_wait().unwrap().is_some());
-        Ended::from(self.0.wait_with_output().unwrap())
+        let code = self.0.wait().unwrap().code();
+        Ended { code, out: text(self.0.stdout.take()), err: text(self.0.stderr.take()) }
     }
+}
+
+/// Ends the program of a test that has failed.
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+fn text(pipe: Option<impl Read>) -> String {
+    pipe.map(|pipe| read_to_string(pipe).unwrap()).unwrap_or_default()
 }
 
 /// How a program has ended.
