@@ -105,8 +105,8 @@ impl Subscriber {
     /// Records that such an attempt was answered. `joined` says that the owner is new in the queue.
     ///
     /// The server removes an owner from the queue if nobody receives what it publishes to the
-    /// owner's channel. Then the subscription is open at another server, such as the former master
-    /// after a planned failover.
+    /// owner's channel. If that happens during a subscription, the subscription is open at another
+    /// server, such as the former master after a planned failover.
     pub(crate) fn record_answer(&self, id: WaiterId, joined: bool) {
         let has_lost_its_place = self.waiters.record_answer(id, joined);
         if !has_lost_its_place {
