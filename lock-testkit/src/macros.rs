@@ -44,8 +44,9 @@ macro_rules! __tests {
         $($(
             #[test]
             fn $case() {
-                let case = $crate::cases::named(stringify!($case));
-                $crate::run(module_path!(), $pace, case, $subject);
+                $crate::run(
+                    module_path!(), $pace, $crate::cases::named(stringify!($case)), $subject,
+                );
             }
         )*)*
     };

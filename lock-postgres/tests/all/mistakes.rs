@@ -7,7 +7,7 @@ use lock_testkit::{Pace, cases, check};
 
 /// Replaces `right` with `wrong` in the SQL, and expects the case to fail.
 fn is_caught(right: &'static str, wrong: &'static str, by: &str) {
-    let case = cases::all().into_iter().find(|case| case.name == by).expect("a case of this name");
+    let case = cases::named(by);
     let outcome = check("mistakes", Pace::default(), case, move || with_mistake(right, wrong));
     assert!(outcome.is_err(), "{by} does not find `{wrong}`");
 }

@@ -13,14 +13,11 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
-use lock_testkit::{Case, Pace, Subject, cases, check};
+pub(crate) use lock_testkit::cases::named as case;
+use lock_testkit::{Pace, Subject, cases, check};
 use matrix::Finding;
 
 use crate::PACE;
-
-pub(crate) fn case(name: &str) -> Case {
-    cases::all().into_iter().find(|case| case.name == name).expect("a case of this name")
-}
 
 /// Returns the law or bug that the name of a case begins with.
 fn law_of(case: &'static str) -> &'static str {
