@@ -2,6 +2,7 @@
 
 mod players;
 mod step;
+mod timing;
 mod transcript;
 
 use std::time::Duration;

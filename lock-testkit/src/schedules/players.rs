@@ -3,12 +3,13 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use lock_core::backend::{Claim, Effect, Mode, Signal, Subscription, Transfer, Ttl};
+use lock_core::backend::{Claim, Effect, Mode, Subscription, Ttl};
 use lock_core::clock::Moment;
 use lock_core::{Capability, FencingToken, LockKey, Metadata, OwnerFingerprint, OwnerToken};
 
 use super::OWNERS;
 use super::step::{Menu, Step, Verb, Who};
+use super::timing::Timing;
 use super::transcript::{Told, Transcript};
 use crate::Subject;
 use crate::at_once::polled;
@@ -40,11 +41,8 @@ pub(super) struct Players<'a> {
     pub(super) transcript: Transcript,
     /// When the current step began.
     began: Moment,
-    /// For each key, the earliest time at which a grant of the queue that is still unconfirmed may
-    /// have begun.
-    unconfirmed: Vec<Option<Moment>>,
-    /// For each key, when an owner first subscribed to it.
-    awaited: Vec<Option<Moment>>,
+    /// By the number of the key.
+    timings: Vec<Timing>,
 }
 
 impl<'a> Players<'a> {
@@ -65,8 +63,7 @@ impl<'a> Players<'a> {
             watches: watches && subject.has(Capability::Inspect),
             transcript: Transcript::default(),
             began: subject.clock().now(),
-            unconfirmed: vec![None; menu.keys],
-            awaited: vec![None; menu.keys],
+            timings: vec![Timing::default(); menu.keys],
         };
         for _ in 0..OWNERS {
             let player = players.fresh(Mode::Exclusive);
@@ -238,7 +235,7 @@ impl<'a> Players<'a> {
         }
         let player = &mut self.players[number];
         if matches!(verb, Verb::Enqueue | Verb::Listen) && player.subscriptions[key].is_none() {
-            self.awaited[key].get_or_insert(self.began);
+            self.timings[key].record_subscription(self.began);
             for _ in 0..TRIES {
                 match player.locks[key].subscribe().await {
                     Ok(subscription) => {
@@ -344,25 +341,22 @@ impl<'a> Players<'a> {
     /// In real time, stops checking a key before an unconfirmed grant of its queue may have ended.
     fn mind_the_window(&mut self, key: usize) {
         let now = self.subject.clock().now();
-        let is_old = |since: Moment| now.since(since) > Signal::CONFIRM_WINDOW / 2;
-        if !self.subject.is_exact() && self.unconfirmed[key].is_some_and(is_old) {
+        if !self.subject.is_exact() && self.timings[key].grant_may_lapse(now) {
             self.model.give_up(key);
         }
     }
 
-    /// In real time, stops checking a key that a release may have left free for other libraries (law X1).
+    /// In real time, stops checking a key that a release may have left free for other libraries.
     fn mind_a_break(&mut self, key: usize) {
         let now = self.subject.clock().now();
-        let is_due = |since: Moment| now.since(since) > Transfer::LONGEST_UNBROKEN * 9 / 10;
         let has_waiters = self.players.iter().any(|player| player.subscriptions[key].is_some());
-        if !self.subject.is_exact() && has_waiters && self.awaited[key].is_some_and(is_due) {
+        if !self.subject.is_exact() && has_waiters && self.timings[key].break_may_be_due(now) {
             self.model.give_up(key);
         }
     }
 
     fn watch_the_window(&mut self, key: usize) {
-        let since = self.unconfirmed[key].unwrap_or(self.began);
-        self.unconfirmed[key] = self.model.is_unconfirmed(key).then_some(since);
+        self.timings[key].record_step(self.began, self.model.is_unconfirmed(key));
     }
 
     /// Replaces the owner of a number, after the old owner has left every queue.
