@@ -55,7 +55,7 @@ struct Waiter {
     place: Option<Place>,
     /// The store has put it in line.
     in_line: bool,
-    /// An attempt that takes a place has been answered since it last subscribed.
+    /// Since the waiter last subscribed, the store has answered an attempt that takes a place.
     answered: bool,
     /// How many attempts that take a place are unanswered. A copy of one may take the place late.
     unanswered: u32,

@@ -23,7 +23,7 @@ fn key(subject: &Subject, name: impl std::fmt::Display) -> LockKey {
     subject.key(&format!("{{batch}}{name}"))
 }
 
-/// Returns a lock of the provider that gets the batches, as a client has one provider for both.
+/// Returns a lock of the provider that gets the batches. A client also uses only one provider.
 fn bind(subject: &Subject, claim: Claim) -> Handle {
     subject.bind_at(subject.provider(), claim)
 }

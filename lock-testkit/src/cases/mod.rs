@@ -62,7 +62,7 @@ pub fn all() -> Vec<Case> {
     crate::__cases! { __list }
 }
 
-/// Finds a case for a test. A test that called its function instead would compile it once more.
+/// Finds a case by its name. Tests use this, because a direct call would compile the case again.
 #[doc(hidden)]
 pub fn named(name: &str) -> Case {
     let found = all().into_iter().find(|case| case.name == name);
