@@ -237,8 +237,8 @@ impl fmt::Debug for Moment {
 /// It is the default for stores outside this process. A clock without suspended time is not safe: a
 /// laptop that slept through its lease would still believe that it held the lock.
 ///
-/// **No clock shows that the host of a virtual machine has paused it.** After such a pause, a holder relies on
-/// its lease until the next renewal, and only fencing protects the data.
+/// **No clock shows that the host of a virtual machine has paused it.** After such a pause, a
+/// holder relies on its lease until the next renewal, and only fencing protects the data.
 ///
 /// | system | clock |
 /// |---|---|

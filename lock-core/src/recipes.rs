@@ -1,12 +1,13 @@
-//! Recipes: a job runs at most once per period, a service shuts down, and a program without `async` takes a lock.
+//! Recipes: a job runs at most once per period, a service shuts down, and a program without `async`
+//! takes a lock.
 //!
 //! This module has no code. The programs are complete, and compile as they are here.
 //!
 //! # Only one of N replicas
 //!
-//! **A lock alone does not make a job run only once.** If N replicas wait for the lock, the job runs
-//! N times, one after the other. A replica that starts later finds the lock free, and runs the job
-//! again. Choose what you need:
+//! **A lock alone does not make a job run only once.** If N replicas wait for the lock, the job
+//! runs N times, one after the other. A replica that starts later finds the lock free, and runs the
+//! job again. Choose what you need:
 //!
 //! | you want | use |
 //! |---|---|
@@ -106,5 +107,6 @@
 //! * **Release the guard before the runtime ends.** A guard that is dropped later cannot reach the store. Its key
 //!   stays locked until the client sends its next request on another runtime, or until the ttl ends.
 //!
-//! In async code, run work that blocks for long with [`spawn_blocking`](tokio::task::spawn_blocking).
-//! Otherwise it may hold up the renewals, like all other tasks of the runtime.
+//! In async code, run work that blocks for long with
+//! [`spawn_blocking`](tokio::task::spawn_blocking). Otherwise it may hold up the renewals, like all
+//! other tasks of the runtime.

@@ -22,10 +22,10 @@ use crate::waiters::Waiting;
 /// [`CrossProcess`](lock_core::Capability::CrossProcess), unless it is built
 /// [as a stand-in](MemoryBuilder::as_stand_in).
 ///
-/// It has every other capability, so it suits the tests of code that uses another store in production.
-/// Clones share the store. The store and its clients use the clock of tokio, or the clock that
-/// [`MemoryBuilder::clock`] sets. A test can therefore control the time with a paused runtime or a
-/// [`ManualClock`](crate::ManualClock).
+/// It has every other capability, so it suits the tests of code that uses another store in
+/// production. Clones share the store. The store and its clients use the clock of tokio, or the
+/// clock that [`MemoryBuilder::clock`] sets. A test can therefore control the time with a paused
+/// runtime or a [`ManualClock`](crate::ManualClock).
 ///
 /// # Examples
 ///

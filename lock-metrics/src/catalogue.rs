@@ -14,7 +14,8 @@ pub enum Kind {
     Histogram,
 }
 
-/// One metric. All have the labels `provider` and `client`, and a `class` if the observer was given one.
+/// One metric. All have the labels `provider` and `client`, and a `class` if the observer was given
+/// one.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct Metric {

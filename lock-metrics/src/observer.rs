@@ -39,9 +39,11 @@ pub struct MetricsObserver {
 
 #[derive(Default)]
 struct State {
-    /// The metrics of each client and set of labels, because looking them up takes longer than counting.
+    /// The metrics of each client and set of labels, because looking them up takes longer than
+    /// counting.
     metrics: HashMap<Place, Handle>,
-    /// What the gauges and the counter of dropped events show of each client. Clients that hold nothing are left out.
+    /// What the gauges and the counter of dropped events show of each client. Clients that hold
+    /// nothing are left out.
     shown: HashMap<u64, Counts>,
     /// The clients and classes whose counters are there. See [`MetricsObserver::begin_at_zero`].
     begun: HashSet<(u64, &'static str)>,
@@ -73,7 +75,8 @@ impl MetricsObserver {
 
     /// Adds a label `class` to everything that is about a key.
     ///
-    /// Return one of a few names. Keys themselves are no labels, because a service may use millions of them.
+    /// Return one of a few names. Keys themselves are no labels, because a service may use millions
+    /// of them.
     ///
     /// # Examples
     ///
@@ -157,8 +160,8 @@ impl MetricsObserver {
         }
     }
 
-    /// Shows the counters of trouble with zero. Otherwise, Prometheus would see the first loss as the beginning of a counter, and
-    /// not as a change.
+    /// Shows the counters of trouble with zero. Otherwise, Prometheus would see the first loss as
+    /// the beginning of a counter, and not as a change.
     fn begin_at_zero(&self, event: &Event) {
         let class = self.classify.map_or("", |classify| classify(event.key()));
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);

@@ -14,14 +14,15 @@ fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// Does something while the events of a client are recorded. The recorder of a test is that of its thread, and the
-/// observer has a thread of its own, so there is one recorder for all.
+/// Does something while the events of a client are recorded. The recorder of a test is that of its
+/// thread, and the observer has a thread of its own, so there is one recorder for all.
 fn recorder() -> &'static PrometheusHandle {
     static RECORDER: std::sync::OnceLock<PrometheusHandle> = std::sync::OnceLock::new();
     RECORDER.get_or_init(|| PrometheusBuilder::new().install_recorder().unwrap())
 }
 
-/// Returns a number that is shown with these labels, whatever other labels there are. Zero if it is missing.
+/// Returns a number that is shown with these labels, whatever other labels there are. Zero if it is
+/// missing.
 fn shown(name: &str, labels: &[&str]) -> f64 {
     let text = recorder().render();
     let is_it = |line: &&str| {

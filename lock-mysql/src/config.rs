@@ -53,7 +53,8 @@ impl MysqlConfig {
         self
     }
 
-    /// Sets the largest number of requests under way, each on a connection of its own. The default is 10.
+    /// Sets the largest number of requests under way, each on a connection of its own. The default
+    /// is 10.
     #[must_use]
     pub fn connections(mut self, most: usize) -> Self {
         self.connections = most.max(1);

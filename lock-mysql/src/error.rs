@@ -100,7 +100,8 @@ fn is_read_only(code: u16) -> bool {
     matches!(code, 1290 | 1792 | 1836)
 }
 
-/// Classifies the errors after which nothing was written, by their codes, which MariaDB and MySQL share.
+/// Classifies the errors after which nothing was written, by their codes, which MariaDB and MySQL
+/// share.
 fn classify(error: &ServerError) -> Option<(ErrorKind, &'static str)> {
     use ErrorKind::{Denied, Misconfigured, Unavailable};
     Some(match error.code {

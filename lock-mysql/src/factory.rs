@@ -10,7 +10,8 @@ use lock_register::Limits;
 use crate::config::MysqlConfig;
 use crate::provider::{MysqlProvider, info};
 
-/// Returns the factory to register with a [`ProviderRegistry`](lock_core::registry::ProviderRegistry).
+/// Returns the factory to register with a
+/// [`ProviderRegistry`](lock_core::registry::ProviderRegistry).
 ///
 /// It accepts the URLs that [`MysqlConfig::from_url`] documents.
 ///

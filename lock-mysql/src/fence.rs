@@ -13,17 +13,19 @@ const RECORD: &str = "
 const LONGEST: usize = 1024;
 const READ: &str = "SELECT writer, latest FROM lock_resources WHERE resource = ? FOR UPDATE";
 
-/// Fails if a later holder has already called this function for the resource. Otherwise records the token.
+/// Fails if a later holder has already called this function for the resource. Otherwise records the
+/// token.
 ///
-/// **`fence` does not check whether you still hold the lock.** An old holder can write until the next holder calls
-/// `fence`. Call it first in the transaction, and read whatever the write depends on after it, with `FOR UPDATE`:
-/// other reads show what was there when the transaction first read.
+/// **`fence` does not check whether you still hold the lock.** An old holder can write until the
+/// next holder calls `fence`. Call it first in the transaction, and read whatever the write depends
+/// on after it, with `FOR UPDATE`: other reads show what was there when the transaction first read.
 ///
-/// The row of the resource stays locked until the transaction ends, so that no later holder can write in between.
+/// The row of the resource stays locked until the transaction ends, so that no later holder can
+/// write in between.
 ///
 /// `resource` is a name of your choice for everything that the lock protects. For a
-/// [semaphore](lock_core::LockClient::semaphore), append the [seat](lock_core::Lease::seat). The token may come from
-/// any store.
+/// [semaphore](lock_core::LockClient::semaphore), append the [seat](lock_core::Lease::seat). The
+/// token may come from any store.
 ///
 /// # Errors
 ///
@@ -51,9 +53,11 @@ pub async fn fence(
     admit(transaction, resource, token, false).await
 }
 
-/// Does the same as [`fence`] for a reader, that is, the holder of a [shared lock](lock_core::Acquire::shared).
+/// Does the same as [`fence`] for a reader, that is, the holder of a [shared
+/// lock](lock_core::Acquire::shared).
 ///
-/// Readers do not make each other's tokens stale, but their transactions on one resource wait for each other.
+/// Readers do not make each other's tokens stale, but their transactions on one resource wait for
+/// each other.
 ///
 /// # Errors
 ///

@@ -1,8 +1,8 @@
 #![doc = include_str!("../README.md")]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
-// In this order, each module imports only from earlier ones: error, config, tls, url, connections, schema,
-// register, provider, fence, factory.
+// In this order, each module imports only from earlier ones: error, config, tls, url, connections,
+// schema, register, provider, fence, factory.
 mod config;
 mod connections;
 mod error;

@@ -13,8 +13,8 @@ use mysql_async::{Params, Row, Value, from_row_opt};
 use crate::connections::{Answer, Connections};
 use crate::error::{is_conflict, translate};
 
-/// The time is that at which the statement began, in UTC, so no time zone matters. It may be a little early, which
-/// does no harm: it is after the moment at which the request was sent.
+/// The time is that at which the statement began, in UTC, so no time zone matters. It may be a
+/// little early, which does no harm: it is after the moment at which the request was sent.
 const READ: &str = "
     SELECT TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6)), version, record
     FROM (SELECT 1) AS one LEFT JOIN lock_records ON name = ?";
@@ -69,8 +69,8 @@ impl Table {
         self.sweep.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes that a record was created. Now and then, deletes the idle ones among the next records. These are twice
-    /// as many as were created, so the table does not grow for ever.
+    /// Notes that a record was created. Now and then, deletes the idle ones among the next records.
+    /// These are twice as many as were created, so the table does not grow for ever.
     async fn note_created(&self) -> Result<()> {
         let last = {
             let mut sweep = self.sweep();
@@ -155,7 +155,8 @@ impl Register for Table {
     }
 }
 
-/// Repeats items until their number is a power of two. The server prepares a statement for each number.
+/// Repeats items until their number is a power of two. The server prepares a statement for each
+/// number.
 fn padded<T>(items: &[T]) -> Vec<&T> {
     items.iter().cycle().take(items.len().next_power_of_two()).collect()
 }
@@ -164,7 +165,8 @@ fn padded<T>(items: &[T]) -> Vec<&T> {
 impl Batches<u64> for Table {
     async fn read_all(&self, names: &[&str]) -> Result<Vec<Found<u64>>> {
         let values: Vec<Value> = padded(names).into_iter().map(|name| (*name).into()).collect();
-        // A write that waits for one row keeps the rows before it locked. So rows of open transactions are left out.
+        // A write that waits for one row keeps the rows before it locked. So rows of open
+        // transactions are left out.
         let sql =
             format!("{READ_ALL} ({}) FOR UPDATE SKIP LOCKED", vec!["?"; values.len()].join(", "));
         let (rows, _) = self.connections.run(&sql, values).await?.map_err(translate)?;
@@ -183,8 +185,9 @@ impl Batches<u64> for Table {
         let all = padded(&replacements);
         let cases = "WHEN ? THEN ? ".repeat(all.len());
         let unchanged = vec!["name = ? AND version = ?"; all.len()].join(" OR ");
-        // Without the index, the server would lock every row of a small table. `ELSE` gives the parameters their types.
-        // A row may have been locked since it was read. Only MariaDB can limit that wait for one statement.
+        // Without the index, the server would lock every row of a small table. `ELSE` gives the
+        // parameters their types. A row may have been locked since it was read. Only MariaDB can
+        // limit that wait for one statement.
         let sql = format!(
             "/*M! SET STATEMENT innodb_lock_wait_timeout = 1 FOR */ UPDATE lock_records FORCE INDEX (PRIMARY)
              SET version = CASE name {cases} ELSE version END, record = CASE name {cases} ELSE record END,

@@ -64,7 +64,8 @@ fn encrypted(
     Ok(server.ssl_opts(tls))
 }
 
-/// Chooses the cryptography of `rustls`, which panics without a choice. An application that has chosen keeps its own.
+/// Chooses the cryptography of `rustls`, which panics without a choice. An application that has
+/// chosen keeps its own.
 #[cfg(feature = "tls")]
 pub(crate) fn prepare() {
     let _ = rustls::crypto::ring::default_provider().install_default();

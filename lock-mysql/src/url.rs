@@ -52,8 +52,8 @@ impl MysqlConfig {
     /// | `ca` | the roots of Mozilla | a PEM file with the root certificates |
     /// | `cert` and `key` | none | PEM files with the certificate of the client |
     ///
-    /// Most URLs of other clients can be used as they are, such as those with `ssl-mode=VERIFY_CA`, `ssl-ca` and
-    /// `charset`.
+    /// Most URLs of other clients can be used as they are, such as those with `ssl-mode=VERIFY_CA`,
+    /// `ssl-ca` and `charset`.
     ///
     /// # Errors
     ///

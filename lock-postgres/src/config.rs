@@ -64,8 +64,8 @@ pub(crate) enum Source {
 impl PostgresConfig {
     /// Configures a provider that connects to a server with a pool of its own.
     ///
-    /// **TLS is used only if the [`SslMode`] is `Require`.** If there are several hosts, or a name leads to
-    /// several addresses, the provider connects to the primary among them.
+    /// **TLS is used only if the [`SslMode`] is `Require`.** If there are several hosts, or a name
+    /// leads to several addresses, the provider connects to the primary among them.
     pub fn new(server: Config) -> Self {
         Self::with_source(Source::Server(Box::new(server)))
     }
@@ -131,8 +131,8 @@ impl PostgresConfig {
     /// Sets the maximum size of the provider's own pool. The default is 10.
     ///
     /// Each request occupies one connection while it runs. One more connection listens for
-    /// notifications once somebody waits. While the pool is exhausted, renewals and releases open up to
-    /// four more.
+    /// notifications once somebody waits. While the pool is exhausted, renewals and releases open
+    /// up to four more.
     pub fn connections(mut self, most: usize) -> Self {
         self.connections = most;
         self
@@ -157,7 +157,8 @@ impl PostgresConfig {
         self
     }
 
-    /// Sets the PEM files with the certificate of the client and its key, for servers that require one.
+    /// Sets the PEM files with the certificate of the client and its key, for servers that require
+    /// one.
     ///
     /// It matters only if the [`SslMode`] of the server is `Require`.
     #[cfg(feature = "tls")]

@@ -40,9 +40,10 @@ const SESSION: Settings = Settings {
 const DIRECT: Settings =
     Settings { options: "-c locks.direct=on", shown_by: "locks.direct", value: "on" };
 
-/// The classes of errors that have nothing to do with these settings: a refused login, an unknown database,
-/// and a server that accepts no connection at present. After any other error, the connection is tried without
-/// the settings, because each pooler refuses them with a code of its own.
+/// The classes of errors that have nothing to do with these settings: a refused login, an unknown
+/// database, and a server that accepts no connection at present. After any other error, the
+/// connection is tried without the settings, because each pooler refuses them with a code of its
+/// own.
 const OTHER_REASONS: [&str; 4] = ["28", "3D", "53", "57"];
 
 /// The oldest supported version, as `server_version_num`.
@@ -51,8 +52,9 @@ const OLDEST: i32 = 140_000;
 /// How long a connection may be idle before the kernel sends a keepalive probe.
 const SILENCE: Duration = Duration::from_secs(3);
 
-/// How long the server has for each set of checks, and for creating or upgrading the schema, in connect timeouts.
-/// The latter takes less than a second, but clients that start together do it one after the other.
+/// How long the server has for each set of checks, and for creating or upgrading the schema, in
+/// connect timeouts. The latter takes less than a second, but clients that start together do it one
+/// after the other.
 const CHECKS: u32 = 5;
 const MIGRATION: u32 = 15;
 
@@ -232,8 +234,8 @@ async fn check_server(connection: &Client, pooled: bool) -> Result<()> {
     Ok(())
 }
 
-/// Rejects an address to listen on where no notification would arrive: that of a pooler, of a standby, or of
-/// another server or database.
+/// Rejects an address to listen on where no notification would arrive: that of a pooler, of a
+/// standby, or of another server or database.
 async fn check_listen(config: &PostgresConfig, listen: &Config, locks: &Client) -> Result<()> {
     let cannot = |error: Error| {
         Error::new(error.kind(), "cannot connect to the address in `listen`").with_source(error)

@@ -45,14 +45,14 @@ pub(crate) async fn dial<T: MakeTlsConnect<Socket>>(
     spread(server, v4, v6).connect(tls).await
 }
 
-/// Gives each address a share of the time limit, so that an unresponsive one leaves time for the others. By
-/// itself, the driver would give each of them the whole limit.
+/// Gives each address a share of the time limit, so that an unresponsive one leaves time for the
+/// others. By itself, the driver would give each of them the whole limit.
 fn spread(server: &Config, v4: u32, v6: u32) -> Config {
     let mut server = server.clone();
     server.connect_timeout(connect_timeout(&server) / (v4 + v6).max(1));
     if v4 + v6 > 1 {
-        // The driver may wait for a server that accepts the connection and does not answer. In a random order,
-        // the next attempt can start with another one.
+        // The driver may wait for a server that accepts the connection and does not answer. In a
+        // random order, the next attempt can start with another one.
         server.load_balance_hosts(LoadBalanceHosts::Random);
     }
     // One server may have an address of each kind.

@@ -127,8 +127,8 @@ const LOGIN: &str =
     "the server refused the login; check the user name, the password and `pg_hba.conf`";
 const NO_DATABASE: &str = "the server has no database of this name";
 
-/// Errors that poolers and managed services report with codes of another meaning, by a part of their text in
-/// lower case.
+/// Errors that poolers and managed services report with codes of another meaning, by a part of
+/// their text in lower case.
 const BY_TEXT: [(&str, ErrorKind, &str); 12] = [
     ("host \"[local]\"", ErrorKind::Denied, LOGIN),
     (

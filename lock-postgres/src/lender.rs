@@ -17,12 +17,12 @@ use tokio::time::timeout;
 
 use crate::error::{translate_connecting, translate_pool};
 
-/// How long a request on which a lock depends waits for the pool. Then it gets a connection beyond the
-/// pool's limit.
+/// How long a request on which a lock depends waits for the pool. Then it gets a connection beyond
+/// the pool's limit.
 const PATIENCE: Duration = Duration::from_millis(500);
 
-/// How long other requests wait for the pool of an application. This is less than the time limit of a
-/// request, so that the client learns that nothing was sent.
+/// How long other requests wait for the pool of an application. This is less than the time limit of
+/// a request, so that the client learns that nothing was sent.
 const LONGEST_WAIT: Duration = Duration::from_millis(1500);
 
 /// The largest number of connections beyond the pool's limit. Many requests at once must not use up
@@ -32,9 +32,10 @@ const MOST_EXTRA: usize = 4;
 /// How long a connection may still take to open after its request was given up, and how long it may
 /// take to answer.
 ///
-/// The first requests of a session are the slowest. If a busy server were too slow for them, and their
-/// connections were closed at once, it would never get beyond first requests. But a request that waits
-/// for a lock in the database must end soon, and the server ends it when the connection is closed.
+/// The first requests of a session are the slowest. If a busy server were too slow for them, and
+/// their connections were closed at once, it would never get beyond first requests. But a request
+/// that waits for a lock in the database must end soon, and the server ends it when the connection
+/// is closed.
 const OPENING: Duration = Duration::from_secs(5);
 const ANSWERING: Duration = Duration::from_secs(1);
 
@@ -126,8 +127,8 @@ impl Lender {
         }
     }
 
-    /// Takes note that a connection turned out to be closed. Each idle one is then checked before its
-    /// next request, because the server may have closed it too.
+    /// Takes note that a connection turned out to be closed. Each idle one is then checked before
+    /// its next request, because the server may have closed it too.
     pub(crate) fn suspect_idle(&self) {
         self.extras.idle().clear();
         self.suspects.store(self.pool.status().available, Ordering::Relaxed);
@@ -160,8 +161,8 @@ impl Extras {
     }
 }
 
-/// A connection for one request. If it is dropped before the answer, it is used again once the answer
-/// has arrived.
+/// A connection for one request. If it is dropped before the answer, it is used again once the
+/// answer has arrived.
 pub(crate) struct Lent {
     /// `None` after it was given back.
     connection: Option<Connection>,

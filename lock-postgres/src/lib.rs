@@ -1,8 +1,8 @@
 #![doc = include_str!("../README.md")]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
-// In this order, each module imports only from earlier ones: error, schema, config, url, dial, tls, connect,
-// lender, listener, store, lock, batch, provider, manage, examine, fence, factory.
+// In this order, each module imports only from earlier ones: error, schema, config, url, dial, tls,
+// connect, lender, listener, store, lock, batch, provider, manage, examine, fence, factory.
 mod batch;
 mod config;
 mod connect;

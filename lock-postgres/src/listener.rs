@@ -102,8 +102,8 @@ impl Session {
     }
 }
 
-/// The session of an open connection. Dropping this ends the subscriptions, also if the runtime of the
-/// connection has ended. The waiters then subscribe again and retry.
+/// The session of an open connection. Dropping this ends the subscriptions, also if the runtime of
+/// the connection has ended. The waiters then subscribe again and retry.
 struct Listening(Session);
 
 impl Drop for Listening {

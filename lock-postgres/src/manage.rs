@@ -11,12 +11,12 @@ use tokio_postgres::types::Type;
 use crate::lock::{column, duration, fencing, mode};
 use crate::provider::PostgresProvider;
 
-/// Lists the holders of some keys, in one row each. A key without holders has a row as well, so that the listing goes on
-/// behind it.
+/// Lists the holders of some keys, in one row each. A key without holders has a row as well, so
+/// that the listing goes on behind it.
 ///
-/// A page looks at a limited number of keys, because most of them may be idle. It is no function of the schema, so it
-/// also works on a schema that was not upgraded. It calls only `inspect`, which has a search path of its own: that of the
-/// session may have functions of other users.
+/// A page looks at a limited number of keys, because most of them may be idle. It is no function of
+/// the schema, so it also works on a schema that was not upgraded. It calls only `inspect`, which
+/// has a search path of its own: that of the session may have functions of other users.
 const LIST: &str = r#"
     SELECT k.key, h.owner, h.mode, h.fencing, h.remaining, h.note,
         coalesce(h.live, 0) AS live, coalesce(h.waiting, 0) AS waiting

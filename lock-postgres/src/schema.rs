@@ -32,13 +32,13 @@ const VERSION: usize = 1 + FLAWS.len();
 
 /// Returns the SQL that creates or upgrades the tables and functions, for your own migration tool.
 ///
-/// Run it as the owner of the schema, or as a user who may create it. You may run it again, and while
-/// clients are working. If the schema is up to date or newer, nothing changes. `migrate=on` runs the
-/// same SQL.
+/// Run it as the owner of the schema, or as a user who may create it. You may run it again, and
+/// while clients are working. If the schema is up to date or newer, nothing changes. `migrate=on`
+/// runs the same SQL.
 ///
-/// There are two statements. The second one contains semicolons between dollar quotes. The first one
-/// needs the privilege `CREATE` on the database, even if the schema exists. [`upgrade_sql`] returns
-/// only the second one.
+/// There are two statements. The second one contains semicolons between dollar quotes. The first
+/// one needs the privilege `CREATE` on the database, even if the schema exists. [`upgrade_sql`]
+/// returns only the second one.
 ///
 /// # Errors
 ///
@@ -93,8 +93,8 @@ pub(crate) fn check_name(schema: &str) -> Result<()> {
     ))
 }
 
-/// Prepares a schema for a client, if its version `installed` is not the present one. Creates it if `migrates` is
-/// true and it is missing, which may take as long as `limit`.
+/// Prepares a schema for a client, if its version `installed` is not the present one. Creates it if
+/// `migrates` is true and it is missing, which may take as long as `limit`.
 ///
 /// The client works with every version. If `migrates` is true, it upgrades an older one. If that is
 /// impossible, for instance because the user does not own the schema, it logs what is missing.

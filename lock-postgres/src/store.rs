@@ -103,8 +103,8 @@ impl Store {
     ) -> Result<Result<Vec<Row>, Error>> {
         let placeholders = PLACEHOLDERS[..arguments.len()].join(", ");
         let sql = format!("SELECT * FROM \"{}\".{function}({placeholders})", self.schema);
-        // A lock must not be lost or stay held because the application uses the whole pool. The holder
-        // may even be what would free the pool.
+        // A lock must not be lost or stay held because the application uses the whole pool. The
+        // holder may even be what would free the pool.
         let holds = matches!(function, "renew" | "renew_batch" | "release" | "hand_over");
         self.run(&sql, arguments, holds).await
     }

@@ -78,8 +78,8 @@ mod verified {
         misconfigured(format!("the file `{file}` in `{name}` cannot be read")).with_source(error)
     }
 
-    /// Verifies a server as usual, and also accepts one whose own certificate is in `ca`. Only that server has
-    /// the key for it. `rustls` itself refuses a certificate that has signed itself.
+    /// Verifies a server as usual, and also accepts one whose own certificate is in `ca`. Only that
+    /// server has the key for it. `rustls` itself refuses a certificate that has signed itself.
     #[derive(Debug)]
     struct Verifier {
         usual: Arc<WebPkiServerVerifier>,

@@ -74,10 +74,10 @@ impl PostgresConfig {
     /// | `application_name` (`lock-postgres` by default) | the name of the sessions in `pg_stat_activity` and in the server's log |
     /// | `options` | further settings of the sessions, such as `-c search_path=app` |
     ///
-    /// The options of libpq with the names `host`, `port`, `user`, `password`, `dbname`, `sslrootcert`,
-    /// `sslcert`, `sslkey`, `channel_binding` and `target_session_attrs` are accepted too, and so are
-    /// `ssl=true`, `connection_limit` and `pgbouncer`. So most URLs of consoles and frameworks can be used
-    /// as they are.
+    /// The options of libpq with the names `host`, `port`, `user`, `password`, `dbname`,
+    /// `sslrootcert`, `sslcert`, `sslkey`, `channel_binding` and `target_session_attrs` are
+    /// accepted too, and so are `ssl=true`, `connection_limit` and `pgbouncer`. So most URLs of
+    /// consoles and frameworks can be used as they are.
     ///
     /// # Errors
     ///
@@ -154,7 +154,8 @@ fn server(url: &ProviderUrl, given: &UrlOptions) -> Result<Config> {
     Ok(server)
 }
 
-/// Builds the configuration of the listening connection. What its address leaves out is as for the others.
+/// Builds the configuration of the listening connection. What its address leaves out is as for the
+/// others.
 fn listener(address: &str, others: &Config, given: &UrlOptions) -> Result<Config> {
     let address = address.split_once("://").map_or(address, |(_, address)| address);
     let url = ProviderUrl::parse(&format!("postgres://{address}"))?;

@@ -1,4 +1,5 @@
-//! The claims that a node has left unconfirmed in a batch, perhaps after a majority had confirmed them.
+//! The claims that a node has left unconfirmed in a batch, perhaps after a majority had confirmed
+//! them.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -7,7 +8,8 @@ use lock_core::backend::Claim;
 use lock_core::clock::Moment;
 use lock_core::{LockKey, OwnerToken};
 
-/// Each claim with the end of its lease. The next batch leaves it to its campaign, which repairs the node.
+/// Each claim with the end of its lease. The next batch leaves it to its campaign, which repairs
+/// the node.
 #[derive(Default)]
 pub(crate) struct Doubts(Mutex<HashMap<(LockKey, OwnerToken), Moment>>);
 

@@ -27,8 +27,8 @@ struct Seen {
 /// Owner and token are those that a majority reports. The key is free if no owner can have a
 /// majority, whatever the missing nodes would answer. In any other case the answer is an error.
 ///
-/// While an owner acquires, its token may still grow. It is larger than those of earlier holders all
-/// the same.
+/// While an owner acquires, its token may still grow. It is larger than those of earlier holders
+/// all the same.
 pub(crate) async fn inspect(members: &Members, key: &LockKey) -> Result<Occupancy> {
     let (mut last, mut unlisted) = (Vec::new(), None);
     for _ in 0..=INSPECTIONS {

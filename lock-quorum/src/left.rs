@@ -1,7 +1,8 @@
-//! Claims that are over while some nodes may still hold the key for them, and whose runtime has ended.
+//! Claims that are over while some nodes may still hold the key for them, and whose runtime has
+//! ended.
 //!
-//! A runtime takes its tasks with it, and with them the releases that were not yet confirmed. The next request of
-//! the quorum, on whichever runtime, has them repeated.
+//! A runtime takes its tasks with it, and with them the releases that were not yet confirmed. The
+//! next request of the quorum, on whichever runtime, has them repeated.
 
 use std::sync::{Arc, Weak};
 

@@ -20,8 +20,8 @@ use crate::voters::{Hearing, Voters};
 
 /// The longest pauses after split votes in a row. The last split is reported as contention.
 ///
-/// Clients that have split the nodes among them must come back one after the other. So each pause is
-/// a random part of these.
+/// Clients that have split the nodes among them must come back one after the other. So each pause
+/// is a random part of these.
 const SPLITS: [Duration; 8] = [
     Duration::from_millis(2),
     Duration::from_millis(4),

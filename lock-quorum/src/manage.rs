@@ -19,7 +19,8 @@ const LONGER: u32 = 5;
 /// How many keys are inspected at the same time.
 const AT_ONCE: usize = 32;
 
-/// Where a listing goes on: the number of a node, how many nodes were listed before, and the page of the node.
+/// Where a listing goes on: the number of a node, how many nodes were listed before, and the page
+/// of the node.
 struct Place<'a> {
     node: usize,
     listed: usize,
@@ -37,8 +38,8 @@ impl<'a> Place<'a> {
 
 /// Lists keys of one node after the other, with the holders that a majority names.
 ///
-/// Each majority has a node in common with all nodes but a minority. So these are enough, and nodes that fail are left
-/// out.
+/// Each majority has a node in common with all nodes but a minority. So these are enough, and nodes
+/// that fail are left out.
 pub(crate) async fn list(members: &Members, prefix: &str, page: Option<&str>) -> Result<Page> {
     let size = members.nodes.len();
     let needed = size - Campaign::<Error>::majority_of(size) + 1;
@@ -110,8 +111,9 @@ pub(crate) async fn examine(members: &Members) -> Vec<Finding> {
 
 /// Ends the grant with this fencing token.
 ///
-/// The nodes may have other tokens for its owner: a majority has agreed on this one, and a node that was restarted has a larger
-/// one. So the owner is looked for, and each node ends the grant that it has for this owner.
+/// The nodes may have other tokens for its owner: a majority has agreed on this one, and a node
+/// that was restarted has a larger one. So the owner is looked for, and each node ends the grant
+/// that it has for this owner.
 pub(crate) async fn revoke(
     members: &Members,
     key: &LockKey,

@@ -19,8 +19,8 @@ use crate::node::Node;
 /// second round trip would be needed.
 const LEAD_MICROS: i64 = 5_000;
 
-/// The largest number of requests under way. A node has little time to answer, and counts as dead if it
-/// needs more. So the answers to a burst must not wait for each other.
+/// The largest number of requests under way. A node has little time to answer, and counts as dead
+/// if it needs more. So the answers to a burst must not wait for each other.
 const MOST_REQUESTS: usize = 32;
 
 /// The nodes of one quorum, and what all its locks know about them.
@@ -40,12 +40,14 @@ pub(crate) struct Members {
     /// How far the nodes' tokens are ahead of our clock, in µs. This is a guess, which answers
     /// correct. A wrong guess costs a second round trip, and breaks no promise.
     lead: AtomicI64,
-    /// Claims for which no task listens any more, although some nodes may still hold the key for them.
+    /// Claims for which no task listens any more, although some nodes may still hold the key for
+    /// them.
     left: Mutex<Vec<Left>>,
     pub(crate) doubts: Doubts,
 }
 
-/// A claim that was left. It may be released once its user is gone, because the user could acquire with it again.
+/// A claim that was left. It may be released once its user is gone, because the user could acquire
+/// with it again.
 pub(crate) struct Left {
     pub(crate) claim: Claim,
     pub(crate) user: Weak<()>,
@@ -192,7 +194,8 @@ impl Members {
         FencingToken::new(u64::try_from(proposed).ok()?)
     }
 
-    /// Learns from a node's token how far its clock is ahead. A token that was proposed shows nothing.
+    /// Learns from a node's token how far its clock is ahead. A token that was proposed shows
+    /// nothing.
     pub(crate) fn learn(&self, sent: Moment, floor: Option<FencingToken>, token: FencingToken) {
         let lead = i64::try_from(token.as_u64()).unwrap_or(i64::MAX).saturating_sub(micros(sent));
         match floor {
@@ -205,8 +208,8 @@ impl Members {
     /// Makes one error of those of the nodes.
     pub(crate) fn failure(&self, errors: Vec<(usize, Error)>) -> Error {
         let size = self.nodes.len();
-        // If the nodes of a majority fail for one reason, that is the reason. Otherwise, the quorum is
-        // out of reach.
+        // If the nodes of a majority fail for one reason, that is the reason. Otherwise, the quorum
+        // is out of reach.
         let needed = Campaign::<Error>::majority_of(size);
         let same = |kind| errors.iter().filter(|(_, error)| error.kind() == kind).count();
         let kind = errors.iter().map(|(_, error)| error.kind()).find(|kind| same(*kind) >= needed);

@@ -16,9 +16,9 @@ use lock_core::{Error, LockProvider};
 #[derive(Debug)]
 pub(crate) struct Node {
     pub(crate) provider: Arc<dyn LockProvider>,
-    /// When to ask a node that has failed again, in ns; zero for a node that works. The request that
-    /// moves this time forward is the only one that is sent. So a frozen node is asked once per time
-    /// limit, however many locks there are.
+    /// When to ask a node that has failed again, in ns; zero for a node that works. The request
+    /// that moves this time forward is the only one that is sent. So a frozen node is asked once
+    /// per time limit, however many locks there are.
     again: AtomicU64,
 }
 
@@ -32,8 +32,8 @@ impl Node {
         Self::new(Arc::clone(&self.provider))
     }
 
-    /// Decides how to treat the node now. After a failure, one request at a time finds out whether it
-    /// is back, and nobody waits for it.
+    /// Decides how to treat the node now. After a failure, one request at a time finds out whether
+    /// it is back, and nobody waits for it.
     pub(crate) fn decide_reach(&self, now: Moment, every: Duration) -> Reach {
         let (now, again) = (nanos(now), self.again.load(Ordering::Relaxed));
         if again == 0 {

@@ -19,8 +19,8 @@ use lock_core::{Error, ErrorKind, Result};
 /// How long to listen for a late answer, after the time limit of the node.
 ///
 /// A request without an answer may take effect at any time. So after one slow release, the claim
-/// could never ask that node to acquire again. With another node of three cut off, it could never be
-/// granted.
+/// could never ask that node to acquire again. With another node of three cut off, it could never
+/// be granted.
 pub(crate) const LATEST: Duration = Duration::from_secs(1);
 
 /// The claim and its campaign. The future of a verb and the listeners of earlier verbs share them.
@@ -74,8 +74,8 @@ impl Drop for Listener {
     }
 }
 
-/// Answers that nobody has heard to the end. If their runtime ends before, a claim that is over then is left to the
-/// next request.
+/// Answers that nobody has heard to the end. If their runtime ends before, a claim that is over
+/// then is left to the next request.
 struct Unheard {
     voters: Arc<Voters>,
     is_heard: bool,

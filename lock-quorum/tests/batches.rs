@@ -64,7 +64,8 @@ async fn t3_q1_a_node_that_has_lost_its_keys_gets_them_back() {
     }
 }
 
-/// Lets a node lose all keys, and waits until they are repaired. The node grants them with new tokens.
+/// Lets a node lose all keys, and waits until they are repaired. The node grants them with new
+/// tokens.
 async fn restart(node: &Batching, guards: &[LockGuard]) {
     guards.iter().for_each(|guard| node.store.expire_now(guard.key()));
     sleep(2 * TTL).await;

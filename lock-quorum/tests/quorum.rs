@@ -68,7 +68,8 @@ async fn u1_q1_an_owner_that_a_majority_has_seen_release_is_refused() {
     assert!(matches!(answer, Ok(Attempt::Undone)), "{answer:?}");
 }
 
-/// A release that comes after the lease has ended leaves a tombstone, also that of a failed attempt.
+/// A release that comes after the lease has ended leaves a tombstone, also that of a failed
+/// attempt.
 #[tokio::test(start_paused = true)]
 async fn u1_q1_a_late_undo_is_no_release_by_the_owner() {
     let second = Duration::from_secs(1);
@@ -373,8 +374,8 @@ fn runtime() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap()
 }
 
-/// The first attempt was refused, and an answer to it is still to come when the runtime ends. The next runtime must not
-/// take this for a claim that is over.
+/// The first attempt was refused, and an answer to it is still to come when the runtime ends. The
+/// next runtime must not take this for a claim that is over.
 #[test]
 fn e1_r22_a_lock_that_was_granted_at_last_survives_its_runtime() {
     let (stores, [slow, _, _], quorum) = three();

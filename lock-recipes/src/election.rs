@@ -78,8 +78,8 @@ impl Election {
         }
     }
 
-    /// Sets the ttl of the lock. If the leader dies, another candidate can lead when it has passed. The default is 10
-    /// seconds.
+    /// Sets the ttl of the lock. If the leader dies, another candidate can lead when it has passed.
+    /// The default is 10 seconds.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = ttl;
         self
@@ -103,8 +103,8 @@ impl Election {
     ///
     /// # Errors
     ///
-    /// Those for which it could never lead: the key is invalid, or the store lacks [`Capability::Fencing`],
-    /// [`Capability::Inspect`] or [`Capability::Metadata`].
+    /// Those for which it could never lead: the key is invalid, or the store lacks
+    /// [`Capability::Fencing`], [`Capability::Inspect`] or [`Capability::Metadata`].
     pub fn candidate(self, name: impl AsRef<str>) -> Result<Candidate> {
         self.locks.require([Capability::Fencing, Capability::Metadata])?;
         check_time(&self.locks, self.ttl)?;
@@ -162,7 +162,8 @@ pub struct Candidate {
 }
 
 impl Candidate {
-    /// Does the work whenever this candidate leads, until the work returns or the candidate is stopped.
+    /// Does the work whenever this candidate leads, until the work returns or the candidate is
+    /// stopped.
     ///
     /// | event | effect |
     /// |---|---|
@@ -171,8 +172,8 @@ impl Candidate {
     /// | the lease is lost | the work is dropped at its next await point, before another candidate leads. This one stands again |
     /// | the store does not answer | the candidate keeps standing |
     ///
-    /// **A paused leader does not notice that its term is over.** Give its writes the [term](Term::number), and let what
-    /// is written to refuse smaller ones.
+    /// **A paused leader does not notice that its term is over.** Give its writes the
+    /// [term](Term::number), and let what is written to refuse smaller ones.
     ///
     /// # Errors
     ///
@@ -230,8 +231,8 @@ impl Candidate {
 
     /// Returns for how long this candidate has not known who leads, for a readiness check.
     ///
-    /// It is zero for the leader, and about one [interval](Election::interval) for the others, unless the store does not
-    /// answer.
+    /// It is zero for the leader, and about one [interval](Election::interval) for the others,
+    /// unless the store does not answer.
     pub fn unknown_for(&self) -> Duration {
         self.view.unknown_for(&self.locks)
     }
@@ -259,9 +260,11 @@ pub struct Term {
 }
 
 impl Term {
-    /// Returns the number of the term, which is a fencing token: larger than that of every term before.
+    /// Returns the number of the term, which is a fencing token: larger than that of every term
+    /// before.
     pub fn number(&self) -> FencingToken {
-        // The store has declared fencing, so each grant has a token. Otherwise the smallest is refused everywhere.
+        // The store has declared fencing, so each grant has a token. Otherwise the smallest is
+        // refused everywhere.
         self.lease.fencing_token().unwrap_or(SMALLEST)
     }
 

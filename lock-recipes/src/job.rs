@@ -27,8 +27,8 @@ const SHORT: Duration = Duration::from_secs(1);
 /// | another occurrence is still running | this call waits: two runs never overlap |
 /// | the store does not answer | this call waits, for as long as the occurrence is remembered |
 ///
-/// **If the replica dies after the work and before the store remembers it, the work is done again.** Give its writes the
-/// fencing token of the lease, or make them refuse a second time.
+/// **If the replica dies after the work and before the store remembers it, the work is done
+/// again.** Give its writes the fencing token of the lease, or make them refuse a second time.
 ///
 /// The keys `<name>/pause` and `<name>/done/…` belong to the job too. It needs
 /// [`Capability::SharedLocks`](lock_core::Capability::SharedLocks).
@@ -125,13 +125,13 @@ impl Job {
     /// # Errors
     ///
     /// That of the work, and those of [`Acquire::run`]. A run that took longer than
-    /// [`at_most`](JobBuilder::at_most) is [`ErrorKind::Lost`]. If the store could not remember the occurrence, the error
-    /// says so.
+    /// [`at_most`](JobBuilder::at_most) is [`ErrorKind::Lost`]. If the store could not remember the
+    /// occurrence, the error says so.
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future gives up waiting, or drops the work. Then another replica does it again, even if only the last
-    /// step was missing.
+    /// Dropping the future gives up waiting, or drops the work. Then another replica does it again,
+    /// even if only the last step was missing.
     pub async fn run<T, E, W, F>(&self, occurrence: Occurrence, work: W) -> Result<Run<T>, E>
     where
         W: FnOnce(Lease) -> F,
@@ -178,7 +178,8 @@ impl Job {
         unless_held(lock.run(|lease| self.work(lease, None, now, &mut work)).await)
     }
 
-    /// Does the work of one run, while this replica has the lock. Waits until `end` for the distance to the run before.
+    /// Does the work of one run, while this replica has the lock. Waits until `end` for the
+    /// distance to the run before.
     async fn work<T, E, W, F>(
         &self,
         lease: Lease,
@@ -264,33 +265,35 @@ impl Job {
 impl JobBuilder {
     /// Sets for how long an occurrence is remembered. The default is a day.
     ///
-    /// Choose more than the clocks and timers of the replicas differ, and more than the longest run. An occurrence that
-    /// a replica asks for later is done again.
+    /// Choose more than the clocks and timers of the replicas differ, and more than the longest
+    /// run. An occurrence that a replica asks for later is done again.
     pub fn remember(mut self, time: Duration) -> Self {
         self.remember = time;
         self
     }
 
-    /// Sets the shortest time from the beginning of one run to that of the next. [`run`](Job::run) waits until it is
-    /// over, and [`run_now`](Job::run_now) skips a run that comes earlier.
+    /// Sets the shortest time from the beginning of one run to that of the next. [`run`](Job::run)
+    /// waits until it is over, and [`run_now`](Job::run_now) skips a run that comes earlier.
     ///
-    /// Choose less than the time between two occurrences. It also applies after work that fails, and not after a replica
-    /// that dies.
+    /// Choose less than the time between two occurrences. It also applies after work that fails,
+    /// and not after a replica that dies.
     pub fn at_least(mut self, time: Duration) -> Self {
         self.at_least = time;
         self
     }
 
-    /// Sets the longest time for a run. Work that takes longer is dropped at its next await point, before another run
-    /// can start.
+    /// Sets the longest time for a run. Work that takes longer is dropped at its next await point,
+    /// before another run can start.
     ///
-    /// **It does not stop tasks and threads that the work has started.** They have to look at the lease.
+    /// **It does not stop tasks and threads that the work has started.** They have to look at the
+    /// lease.
     pub fn at_most(mut self, time: Duration) -> Self {
         self.at_most = Some(time);
         self
     }
 
-    /// Sets how long [`run`](Job::run) waits for a run elsewhere. The default is as long as an occurrence is remembered.
+    /// Sets how long [`run`](Job::run) waits for a run elsewhere. The default is as long as an
+    /// occurrence is remembered.
     ///
     /// **A call that does not wait cannot take over** when the replica that runs the job dies.
     pub fn wait_at_most(mut self, time: Duration) -> Self {
@@ -298,14 +301,15 @@ impl JobBuilder {
         self
     }
 
-    /// Sets the ttl of the lock, which is renewed while the job runs. If a replica dies, another one can take over when
-    /// it has passed. The default is that of the client.
+    /// Sets the ttl of the lock, which is renewed while the job runs. If a replica dies, another
+    /// one can take over when it has passed. The default is that of the client.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = Some(ttl);
         self
     }
 
-    /// Adds a note for others to read, as [`Acquire::metadata`] does. It is stored while the job runs.
+    /// Adds a note for others to read, as [`Acquire::metadata`] does. It is stored while the job
+    /// runs.
     pub fn note<M>(mut self, note: M) -> Self
     where
         M: TryInto<Metadata>,
@@ -315,8 +319,8 @@ impl JobBuilder {
         self
     }
 
-    /// Stops waiting and working when the token is cancelled, as [`Acquire::cancelled_by`] does. The work has the
-    /// time `grace` to end.
+    /// Stops waiting and working when the token is cancelled, as [`Acquire::cancelled_by`] does.
+    /// The work has the time `grace` to end.
     pub fn cancelled_by(mut self, token: CancellationToken, grace: Duration) -> Self {
         self.lock = self.lock.cancelled_by(token).grace(grace);
         self
@@ -326,8 +330,8 @@ impl JobBuilder {
     ///
     /// # Errors
     ///
-    /// Those for which no run could succeed: a name or a time is invalid, or the store lacks a capability, or keeps no
-    /// lease for as long as an occurrence has to be remembered.
+    /// Those for which no run could succeed: a name or a time is invalid, or the store lacks a
+    /// capability, or keeps no lease for as long as an occurrence has to be remembered.
     pub fn build(self) -> Result<Job> {
         let Self { locks, mut lock, name, remember, wait, ttl, at_least, at_most } = self;
         LockKey::new(&name)?;

@@ -48,7 +48,8 @@ impl Leadership {
         name.filter(|name| !name.is_empty()).map(ToString::to_string)
     }
 
-    /// Returns whether two states differ for somebody who watches. The time that a lease has left does not count.
+    /// Returns whether two states differ for somebody who watches. The time that a lease has left
+    /// does not count.
     fn differs(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Unknown, Self::Unknown) | (Self::Nobody, Self::Nobody) => false,
@@ -72,8 +73,9 @@ impl Leadership {
 ///
 /// # Errors
 ///
-/// [`ErrorKind::Unsupported`](lock_core::ErrorKind::Unsupported) if the store cannot tell who holds a key, and
-/// [`ErrorKind::Misconfigured`](lock_core::ErrorKind::Misconfigured) without a tokio runtime.
+/// [`ErrorKind::Unsupported`](lock_core::ErrorKind::Unsupported) if the store cannot tell who holds
+/// a key, and [`ErrorKind::Misconfigured`](lock_core::ErrorKind::Misconfigured) without a tokio
+/// runtime.
 ///
 /// # Examples
 ///
@@ -160,8 +162,8 @@ impl View {
         matches!(&*self.states.borrow(), Leadership::Leading(lease) if lease.is_held())
     }
 
-    /// Takes an answer of the store. A term that is smaller than one before is an old answer, or that of a store which
-    /// has forgotten terms, so nobody knows who leads.
+    /// Takes an answer of the store. A term that is smaller than one before is an old answer, or
+    /// that of a store which has forgotten terms, so nobody knows who leads.
     fn see(&self, locks: &LockClient, answer: Result<Occupancy, Error>) {
         let now = match answer {
             Ok(occupancy) => {

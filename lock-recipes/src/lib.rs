@@ -1,7 +1,8 @@
 #![doc = include_str!("../README.md")]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
-// In this order, each module imports only from earlier ones: memory, once, occurrence, job, leadership, election, set.
+// In this order, each module imports only from earlier ones: memory, once, occurrence, job,
+// leadership, election, set.
 mod election;
 mod job;
 mod leadership;

@@ -12,7 +12,8 @@ const PROBE: Duration = Duration::from_secs(5);
 /// How long a new note waits for a free key. What has the key for longer is no probe, but a note.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// What others see of a key that is locked in order to remember something. Nobody is at work under it.
+/// What others see of a key that is locked in order to remember something. Nobody is at work under
+/// it.
 pub const REMEMBERED: &str = "remembered by lock-recipes";
 
 /// How long a request is repeated while the store does not answer.
@@ -26,7 +27,8 @@ pub(crate) struct Memory {
 }
 
 impl Memory {
-    /// Checks that the store can remember for this time. `longest` is the longest key of the recipe.
+    /// Checks that the store can remember for this time. `longest` is the longest key of the
+    /// recipe.
     pub(crate) fn new(locks: &LockClient, time: Duration, longest: &str) -> Result<Self> {
         locks.require([Capability::SharedLocks])?;
         locks.info().check_key(&LockKey::new(longest)?)?;
@@ -36,8 +38,8 @@ impl Memory {
 
     /// Returns whether the note is there.
     ///
-    /// This is an attempt and no inspection. In a quorum, a server that may have forgotten its notes takes part in an
-    /// inspection, but grants nothing.
+    /// This is an attempt and no inspection. In a quorum, a server that may have forgotten its
+    /// notes takes part in an inspection, but grants nothing.
     pub(crate) async fn has(&self, note: &str) -> Result<bool> {
         let probe = self.locks.lock(note).shared().ttl(PROBE).no_wait();
         match self.patiently(|| probe.clone().acquire()).await {

@@ -19,8 +19,8 @@ use std::time::{Duration, SystemTime};
 pub struct Occurrence(String);
 
 impl Occurrence {
-    /// Takes the time that the schedule says. **Do not take the present time**: each replica reads another one, so each
-    /// would run the job.
+    /// Takes the time that the schedule says. **Do not take the present time**: each replica reads
+    /// another one, so each would run the job.
     pub fn at(scheduled: SystemTime) -> Self {
         /// The end of the year 9999, after which that format ends.
         const END: Duration = Duration::from_secs(253_402_300_800);
@@ -31,14 +31,15 @@ impl Occurrence {
         })
     }
 
-    /// Takes the latest start of a period by the clock of this replica. Periods are counted from 1970 in UTC, so those of a
-    /// day begin at midnight in UTC.
+    /// Takes the latest start of a period by the clock of this replica. Periods are counted from
+    /// 1970 in UTC, so those of a day begin at midnight in UTC.
     ///
-    /// Use it if a scheduler does not tell the scheduled time, and starts each run in a task of its own. **In a loop that
-    /// waits for each run, use a [`Schedule`].** Otherwise, a time is lost while the loop waits.
+    /// Use it if a scheduler does not tell the scheduled time, and starts each run in a task of its
+    /// own. **In a loop that waits for each run, use a [`Schedule`].** Otherwise, a time is lost
+    /// while the loop waits.
     ///
-    /// **Do not use it for a daily schedule in local time.** When the clocks change, two of its runs can be in one day of
-    /// UTC. Use [`named`](Self::named) with the local date.
+    /// **Do not use it for a daily schedule in local time.** When the clocks change, two of its
+    /// runs can be in one day of UTC. Use [`named`](Self::named) with the local date.
     ///
     /// A period below a millisecond counts as one.
     ///
@@ -56,7 +57,8 @@ impl Occurrence {
         Self::at(SystemTime::UNIX_EPOCH + latest(now(), period))
     }
 
-    /// Takes a name that the scheduler gave to the run, such as that of a Job which a Kubernetes `CronJob` has made.
+    /// Takes a name that the scheduler gave to the run, such as that of a Job which a Kubernetes
+    /// `CronJob` has made.
     pub fn named(name: impl Into<String>) -> Self {
         Self(name.into())
     }
@@ -114,8 +116,8 @@ impl Schedule {
 
     /// Waits until the job is due, by the clock of this replica.
     ///
-    /// If that was while the caller was busy, it returns at once. After a pause of more than a day, it goes on with the
-    /// times of the last day.
+    /// If that was while the caller was busy, it returns at once. After a pause of more than a day,
+    /// it goes on with the times of the last day.
     ///
     /// # Cancel safety
     ///

@@ -50,8 +50,8 @@ pub enum Skipped {
 
 /// Does work once for each key, such as the id of a payment: an idempotency key.
 ///
-/// **If the process dies after the work and before the store remembers it, the work is done again.** Make its writes
-/// refuse a second time, or give them the fencing token.
+/// **If the process dies after the work and before the store remembers it, the work is done
+/// again.** Make its writes refuse a second time, or give them the fencing token.
 ///
 /// It needs [`Capability::SharedLocks`](lock_core::Capability::SharedLocks).
 ///
@@ -92,7 +92,8 @@ impl Once {
     ///
     /// # Errors
     ///
-    /// Those for which no work could be remembered: the store lacks a capability, or keeps no lease for so long.
+    /// Those for which no work could be remembered: the store lacks a capability, or keeps no lease
+    /// for so long.
     pub fn new(locks: &LockClient, name: impl Into<String>, remember: Duration) -> Result<Self> {
         let name = name.into();
         let memory = Memory::new(locks, remember, &format!("{name}/done/1"))?;
@@ -105,13 +106,14 @@ impl Once {
     ///
     /// # Errors
     ///
-    /// That of the work, and those of [`run`](lock_core::Acquire::run). If the store could not remember the work, the
-    /// error says so.
+    /// That of the work, and those of [`run`](lock_core::Acquire::run). If the store could not
+    /// remember the work, the error says so.
     ///
     /// # Cancel safety
     ///
-    /// **Dropping the future drops the work, and the next call does it again**, even if only the last step was missing.
-    /// A web framework drops the handler when its client disconnects, so call this in a task of its own there.
+    /// **Dropping the future drops the work, and the next call does it again**, even if only the
+    /// last step was missing. A web framework drops the handler when its client disconnects, so
+    /// call this in a task of its own there.
     pub async fn run<T, E, W, F>(&self, key: impl AsRef<str>, work: W) -> Result<Run<T>, E>
     where
         W: FnOnce(Lease) -> F,

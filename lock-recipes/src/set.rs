@@ -17,11 +17,11 @@ const WAIT: Duration = Duration::from_secs(30);
 
 /// Several keys that are locked together.
 ///
-/// Every set takes its keys in the same order, so sets never block each other for ever. What it has is renewed while it
-/// waits for the rest, and is given back if it does not get all.
+/// Every set takes its keys in the same order, so sets never block each other for ever. What it has
+/// is renewed while it waits for the rest, and is given back if it does not get all.
 ///
-/// **Do not hold another lock while a set waits.** Two processes can then wait for each other until one of them gives
-/// up.
+/// **Do not hold another lock while a set waits.** Two processes can then wait for each other until
+/// one of them gives up.
 ///
 /// # Examples
 ///
@@ -63,9 +63,9 @@ impl LockSet {
 
     /// Adds keys in another store.
     ///
-    /// The order of the keys is that of the [names of the clients](lock_core::ClientBuilder::name), and then that of the
-    /// keys. **So a store must have the same name in every process, and no store may have two names.** A set with one key
-    /// of a store under two names waits for itself.
+    /// The order of the keys is that of the [names of the clients](lock_core::ClientBuilder::name),
+    /// and then that of the keys. **So a store must have the same name in every process, and no
+    /// store may have two names.** A set with one key of a store under two names waits for itself.
     ///
     /// # Examples
     ///
@@ -274,8 +274,8 @@ impl SetGuard {
     ///
     /// # Errors
     ///
-    /// An error of a release, first of all that a key was [lost](ErrorKind::Lost). The other keys are given back all
-    /// the same.
+    /// An error of a release, first of all that a key was [lost](ErrorKind::Lost). The other keys
+    /// are given back all the same.
     ///
     /// # Cancel safety
     ///

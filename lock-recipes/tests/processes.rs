@@ -27,7 +27,8 @@ use lock_recipes::{Election, Job, Occurrence, Term};
 #[path = "../../lock-core/tests/any_process/mod.rs"]
 mod any_process;
 
-/// The schedule has an occurrence per minute, and the clocks of the processes run this much faster than time.
+/// The schedule has an occurrence per minute, and the clocks of the processes run this much faster
+/// than time.
 const SPEED: u32 = 600;
 const MINUTE: Duration = Duration::from_secs(60);
 /// What the clocks differ by, in minutes.

@@ -27,7 +27,8 @@ pub(crate) fn translate(error: RedisError) -> Error {
     }
     let (kind, effect, message) = denied_by_a_cluster(&error).unwrap_or_else(|| classify(&error));
     let translated = Error::new(kind, message).with_effect(effect);
-    // Servers repeat the arguments of a command that they do not know. Those of `HELLO` contain the password.
+    // Servers repeat the arguments of a command that they do not know. Those of `HELLO` contain the
+    // password.
     match error.to_string().contains("args beginning with") {
         true => translated,
         false => translated.with_source(error),
@@ -107,9 +108,9 @@ const NO_PERMISSION: &str = "the server's ACL denies this user the command";
 const NO_RESP3: &str = "the server does not speak the protocol RESP3; use Redis 6 or later, and turn RESP3 \
                         on if the service has a setting for it";
 
-/// Classifies the error of a cluster of which no node let this user in. The driver reports it as one
-/// of the connection, and keeps what a node has answered as text: the code in quotes, or its own
-/// name of the code.
+/// Classifies the error of a cluster of which no node let this user in. The driver reports it as
+/// one of the connection, and keeps what a node has answered as text: the code in quotes, or its
+/// own name of the code.
 fn denied_by_a_cluster(error: &RedisError) -> Option<(ErrorKind, Effect, &'static str)> {
     if error.kind() != RedisKind::Io {
         return None;
@@ -163,7 +164,8 @@ fn is_denied_to_a_script(detail: &str) -> bool {
         || detail.contains("ACL failure in script")
 }
 
-/// Returns the error of a command that a script has run. Redis 6 puts it into the text of another error.
+/// Returns the error of a command that a script has run. Redis 6 puts it into the text of another
+/// error.
 fn within_a_script(detail: &str) -> Option<&str> {
     Some(detail.strip_prefix("Error running script")?.rsplit_once(": -")?.1)
 }

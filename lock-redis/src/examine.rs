@@ -22,8 +22,8 @@ impl Examine for RedisProvider {
     }
 }
 
-/// Judges the `INFO` of a server. Each grant waits for this many replicas. A server that `settles` is a node of a quorum: it
-/// may forget its locks, because it grants none for a while then.
+/// Judges the `INFO` of a server. Each grant waits for this many replicas. A server that `settles`
+/// is a node of a quorum: it may forget its locks, because it grants none for a while then.
 fn judge(info: &InfoDict, waits_for: u32, settles: bool) -> Vec<Finding> {
     let text = |name| info.get::<String>(name).unwrap_or_default();
     let number = |name| info.get::<u64>(name).unwrap_or_default();

@@ -153,8 +153,9 @@ fn add_sibling(text: &mut String, lock: usize, name: [&str; 2]) {
         text.extend_from_within(..end);
         text.push('}');
     } else if hash_tag(lock) == lock {
-        // This is the rare case. The key has no hash tag, and its braces leave no room for one in the
-        // sibling, so the whole sibling is hashed. A number is appended that makes the slots equal.
+        // This is the rare case. The key has no hash tag, and its braces leave no room for one in
+        // the sibling, so the whole sibling is hashed. A number is appended that makes the slots
+        // equal.
         let number = number_into(slot(lock), crc16(crc16(0, plain), SEPARATOR));
         text.push_str(SEPARATOR);
         text.push_str(&number.to_string());

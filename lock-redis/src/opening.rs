@@ -10,7 +10,8 @@ use crate::error::{is_cut_short, is_tls_alert, translate};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Peer {
     Server,
-    /// The driver asks the sentinels and the master that they name, and does not say whose error it was.
+    /// The driver asks the sentinels and the master that they name, and does not say whose error it
+    /// was.
     #[cfg_attr(not(feature = "sentinel"), allow(dead_code))]
     Sentinels,
 }
@@ -41,7 +42,8 @@ pub(crate) fn explain(error: RedisError, peer: Peer, over_tls: Option<bool>) -> 
     if peer == Peer::Sentinels { explain_sentinels(error) } else { translate(error) }
 }
 
-/// Translates the error of connecting to a cluster, in which the driver reports those of the nodes as text.
+/// Translates the error of connecting to a cluster, in which the driver reports those of the nodes
+/// as text.
 #[cfg(feature = "cluster")]
 pub(crate) fn explain_cluster(error: RedisError) -> Error {
     let text = error.to_string();

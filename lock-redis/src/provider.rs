@@ -179,7 +179,8 @@ impl RedisProvider {
         options.refuse_replicas("a pool")?;
         let prefix = Prefix::new(&options.prefix)?;
         let checks = ServerChecks::for_server(options.checks);
-        // A request that waits for the pool uses up its time limit. One that waits in core does not.
+        // A request that waits for the pool uses up its time limit. One that waits in core does
+        // not.
         let most = pool.status().max_size.clamp(FEWEST_REQUESTS, MOST_REQUESTS);
         let provider = Self::over(Links::for_pool(pool, checks).await?, None, prefix, &options);
         Ok(Self { info: provider.info.with_max_requests(most), ..provider })
@@ -250,8 +251,8 @@ impl RedisProvider {
 
 /// Makes closed connections to one server at a time, and the subscriber beside them.
 ///
-/// A new connection may lead to another server: the sentinels may name another master, or the address
-/// may have moved. So it ends the subscription at the old one.
+/// A new connection may lead to another server: the sentinels may name another master, or the
+/// address may have moved. So it ends the subscription at the old one.
 fn prepare(
     endpoint: Endpoint,
     options: &RedisOptions,
@@ -334,7 +335,8 @@ impl Inspect for RedisProvider {
 /// would exceed its time limits.
 const MOST_REQUESTS: usize = 256;
 
-/// The same for a small pool. Renewals and releases do not use the pool, so they can be more than its connections.
+/// The same for a small pool. Renewals and releases do not use the pool, so they can be more than
+/// its connections.
 #[cfg(feature = "deadpool")]
 const FEWEST_REQUESTS: usize = 32;
 

@@ -210,7 +210,8 @@ impl RedlockConfig {
         Ok((quorum.info().clone(), Capabilities::of(&quorum)))
     }
 
-    /// Prepares the nodes, which connect at their first request. Returns them with their time limit.
+    /// Prepares the nodes, which connect at their first request. Returns them with their time
+    /// limit.
     fn prepare(self) -> Result<(Vec<RedisProvider>, Duration)> {
         if self.nodes.is_empty() {
             return misconfigured("the quorum has no nodes; write `redlock://host1,host2,host3`");

@@ -54,8 +54,8 @@ impl<T, E> Course<T, E> {
     pub(crate) fn read(&mut self, nonce: Option<u64>) -> Next<T, E> {
         match (self.sent.take(), self.unknown.take()) {
             (Some((sent, answer)), _) if nonce == Some(sent) => Next::Answer(answer),
-            // Any other nonce proves nothing, not even that of the record before: the write may still be under
-            // way.
+            // Any other nonce proves nothing, not even that of the record before: the write may
+            // still be under way.
             (_, Some(error)) => Next::Unknown(error),
             _ => Next::Step,
         }

@@ -1,8 +1,8 @@
 #![doc = include_str!("../README.md")]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
-// In this order, each module imports only from earlier ones: time, records, register, name, record, transition, course,
-// turns, lock, batch, provider.
+// In this order, each module imports only from earlier ones: time, records, register, name, record,
+// transition, course, turns, lock, batch, provider.
 mod batch;
 mod course;
 mod lock;

@@ -20,7 +20,8 @@ use crate::time::Time;
 use crate::transition::Step;
 use crate::turns::{Lines, Turns};
 
-/// How long a verb lets others go first. A lock depends on renewals and releases, so acquisitions wait longer.
+/// How long a verb lets others go first. A lock depends on renewals and releases, so acquisitions
+/// wait longer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Haste {
     Renewing,
@@ -29,7 +30,8 @@ enum Haste {
 }
 
 impl Haste {
-    /// How long a verb pauses after another process was faster, `tries` times before. A try took `took`.
+    /// How long a verb pauses after another process was faster, `tries` times before. A try took
+    /// `took`.
     fn pause(self, tries: u32, took: Duration) -> Duration {
         let factor = 2_u32.saturating_pow(tries).min(LONGEST_PAUSE);
         let longest = took.max(Duration::from_millis(1)) * factor;

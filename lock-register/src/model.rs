@@ -1,7 +1,8 @@
 //! Checks the verbs in every order of events that two clients can meet on one record.
 //!
-//! Writes can be lost, late or repeated, and so can their answers. The transition and the course are those of the
-//! provider; only the store and the network are models. Broken variants show that the checks find mistakes.
+//! Writes can be lost, late or repeated, and so can their answers. The transition and the course
+//! are those of the provider; only the store and the network are models. Broken variants show that
+//! the checks find mistakes.
 
 use std::time::Duration;
 

@@ -9,8 +9,9 @@ const HASH: usize = 2 + 32;
 
 /// Returns the name of the record of a key, with at most `longest` bytes.
 ///
-/// Every byte is escaped by itself, so keys with a common beginning have names with a common beginning. The name
-/// of a long key is a readable beginning and a hash. `==` stands between them, which no escaped key contains.
+/// Every byte is escaped by itself, so keys with a common beginning have names with a common
+/// beginning. The name of a long key is a readable beginning and a hash. `==` stands between them,
+/// which no escaped key contains.
 pub(crate) fn name(key: &str, longest: usize) -> String {
     let (mut name, cut) = escape(key, longest);
     if name.len() > longest {
@@ -23,7 +24,8 @@ pub(crate) fn name(key: &str, longest: usize) -> String {
     name
 }
 
-/// Returns how the names of all keys begin that begin with `prefix`. Names of other keys may begin so, too.
+/// Returns how the names of all keys begin that begin with `prefix`. Names of other keys may begin
+/// so, too.
 pub(crate) fn beginning(prefix: &str, longest: usize) -> String {
     let (mut name, cut) = escape(prefix, longest);
     name.truncate(cut);

@@ -18,8 +18,8 @@ const FORMAT: u32 = 1;
 /// A larger fencing token is damaged. Counting on from it could begin again at zero.
 const MOST_FENCING: u64 = 1 << 62;
 
-/// How long a record is kept after the last lease and tombstone have ended. With it, the last fencing token is
-/// remembered, should the time of day be set back.
+/// How long a record is kept after the last lease and tombstone have ended. With it, the last
+/// fencing token is remembered, should the time of day be set back.
 const IDLE: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Everything that a store keeps about a key, as JSON. Times are µs.
@@ -38,7 +38,8 @@ pub(crate) struct Record {
     pub(crate) era: String,
     #[serde(default)]
     pub(crate) holders: Vec<Lease>,
-    /// The tombstones: owners that can never acquire the key again, and until when that is remembered.
+    /// The tombstones: owners that can never acquire the key again, and until when that is
+    /// remembered.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) undone: BTreeMap<String, u64>,
     #[serde(flatten)]
@@ -109,8 +110,8 @@ impl Record {
         }
     }
 
-    /// Reads the record of a key. A record that this version does not understand is an error, so that it is
-    /// never overwritten.
+    /// Reads the record of a key. A record that this version does not understand is an error, so
+    /// that it is never overwritten.
     pub(crate) fn read(key: &LockKey, bytes: &[u8]) -> Result<Self> {
         let record = Self::read_any(bytes)?;
         if record.key != key.as_str() {

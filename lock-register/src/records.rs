@@ -5,11 +5,12 @@ use lock_core::Result;
 
 use crate::time::Time;
 
-/// Lists records by their names. With it, a store has [`Capability::List`](lock_core::Capability::List).
+/// Lists records by their names. With it, a store has
+/// [`Capability::List`](lock_core::Capability::List).
 #[async_trait]
 pub trait Records: Send + Sync {
-    /// Returns records whose names begin with `prefix` and come after `after` in byte order: the first ones, at most a thousand
-    /// or so. None at all means that there are no more.
+    /// Returns records whose names begin with `prefix` and come after `after` in byte order: the
+    /// first ones, at most a thousand or so. None at all means that there are no more.
     ///
     /// # Errors
     ///

@@ -1,4 +1,5 @@
-//! What a store has to offer: reading a record with its version, and writing it if the version is unchanged.
+//! What a store has to offer: reading a record with its version, and writing it if the version is
+//! unchanged.
 
 use std::fmt::{self, Debug};
 use std::sync::Arc;
@@ -13,8 +14,8 @@ use crate::time::Time;
 
 /// A store of records, each under a name, that are replaced only if they are unchanged.
 ///
-/// Two methods make a store a backend: [`RegisterProvider`](crate::RegisterProvider) keeps the laws of a lock
-/// on top of them.
+/// Two methods make a store a backend: [`RegisterProvider`](crate::RegisterProvider) keeps the laws
+/// of a lock on top of them.
 #[async_trait]
 pub trait Register: Debug + Send + Sync + 'static {
     /// The version of a record, such as a number or an ETag.
@@ -32,8 +33,8 @@ pub trait Register: Debug + Send + Sync + 'static {
     /// Any. A read changes nothing.
     async fn read(&self, name: &str) -> Result<Found<Self::Version>>;
 
-    /// Writes a record if the present one has the version `expected`, or if there is none and `expected` is
-    /// `None`. Returns whether it did.
+    /// Writes a record if the present one has the version `expected`, or if there is none and
+    /// `expected` is `None`. Returns whether it did.
     ///
     /// # For implementors
     ///
@@ -48,8 +49,9 @@ pub trait Register: Debug + Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// An error whose [`Effect`](lock_core::backend::Effect) is `Unknown` if the record was written, may have
-    /// been, or may still be. An error with the effect `NotApplied` only if none of these is possible.
+    /// An error whose [`Effect`](lock_core::backend::Effect) is `Unknown` if the record was
+    /// written, may have been, or may still be. An error with the effect `NotApplied` only if none
+    /// of these is possible.
     async fn swap(
         &self,
         name: &str,
@@ -57,11 +59,11 @@ pub trait Register: Debug + Send + Sync + 'static {
         new: Write<'_>,
     ) -> Result<bool>;
 
-    /// Reads a record, and writes what `change` makes of it, if it is unchanged until then. Returns `false` if it
-    /// was not.
+    /// Reads a record, and writes what `change` makes of it, if it is unchanged until then. Returns
+    /// `false` if it was not.
     ///
-    /// The default calls [`read`](Self::read) and [`swap`](Self::swap). A store whose requests block a thread saves time by
-    /// doing both in one go.
+    /// The default calls [`read`](Self::read) and [`swap`](Self::swap). A store whose requests
+    /// block a thread saves time by doing both in one go.
     ///
     /// # Errors
     ///
@@ -98,7 +100,8 @@ pub trait Register: Debug + Send + Sync + 'static {
 pub trait Batches<V>: Send + Sync {
     /// Does what [`Register::read`] does, for each name in its order.
     ///
-    /// Report a record as absent if its write would have to wait. Its leases are then renewed alone.
+    /// Report a record as absent if its write would have to wait. Its leases are then renewed
+    /// alone.
     ///
     /// # Errors
     ///
@@ -192,10 +195,11 @@ impl<V: Debug> Debug for Found<V> {
 pub struct Write<'a> {
     /// The bytes of the record. They are JSON, so they are also valid text.
     pub record: &'a [u8],
-    /// A random number that no other write has. A store without versions of its own can use it as the version.
+    /// A random number that no other write has. A store without versions of its own can use it as
+    /// the version.
     pub nonce: u64,
-    /// How long the store has to keep the record, by the clock that leases end by. After that time without
-    /// another write, the store can delete it. It can also keep it for ever.
+    /// How long the store has to keep the record, by the clock that leases end by. After that time
+    /// without another write, the store can delete it. It can also keep it for ever.
     pub keep: Duration,
 }
 
@@ -223,14 +227,16 @@ impl Debug for Write<'_> {
 pub struct Change<V>(Box<dyn FnOnce(Found<V>) -> Option<NewRecord> + Send>);
 
 impl<V> Change<V> {
-    /// Describes a change by a function. It returns the new record, or `None` if nothing is to be written.
+    /// Describes a change by a function. It returns the new record, or `None` if nothing is to be
+    /// written.
     pub fn new(change: impl FnOnce(Found<V>) -> Option<NewRecord> + Send + 'static) -> Self {
         Self(Box::new(change))
     }
 }
 
 impl<V: Clone> Change<V> {
-    /// Returns the version of the record that was found, and the new record, if one is to be written.
+    /// Returns the version of the record that was found, and the new record, if one is to be
+    /// written.
     pub fn apply(self, found: Found<V>) -> (Option<V>, Option<NewRecord>) {
         let version = found.record.as_ref().map(|(version, _)| version.clone());
         (version, self.0(found))
@@ -288,8 +294,8 @@ pub struct Limits {
 }
 
 impl Default for Limits {
-    /// Records of 1 MiB, 200 holders per key, and names of 250 bytes. Each request of a holder writes the records of
-    /// all.
+    /// Records of 1 MiB, 200 holders per key, and names of 250 bytes. Each request of a holder
+    /// writes the records of all.
     fn default() -> Self {
         Self { record: 1 << 20, holders: Limit::new(200).unwrap_or(Limit::MAX), name: 250 }
     }
@@ -313,7 +319,8 @@ impl Limits {
         self
     }
 
-    /// Sets the length of the longest name, in bytes. It is at least [`SHORTEST_NAME`](Self::SHORTEST_NAME).
+    /// Sets the length of the longest name, in bytes. It is at least
+    /// [`SHORTEST_NAME`](Self::SHORTEST_NAME).
     ///
     /// Names consist of lower-case letters, digits, `-`, `_` and `=`.
     #[must_use]

@@ -20,16 +20,17 @@ impl Time {
 
     /// Adds a second clock, by which leases end. It never steps, but may start again.
     ///
-    /// `era` names the present run of that clock, such as the boot of a host. Times of different eras cannot be
-    /// compared. So the first verb that finds a lease of another era gives it its whole ttl again.
+    /// `era` names the present run of that clock, such as the boot of a host. Times of different
+    /// eras cannot be compared. So the first verb that finds a lease of another era gives it its
+    /// whole ttl again.
     #[must_use]
     pub fn with_lease_clock(mut self, now: Duration, era: impl Into<Arc<str>>) -> Self {
         (self.lease, self.era) = (now, era.into());
         self
     }
 
-    /// Sets how far two readings of the clock can be wrong against each other, for example a second for a clock
-    /// that shows whole seconds. Leases end later by as much.
+    /// Sets how far two readings of the clock can be wrong against each other, for example a second
+    /// for a clock that shows whole seconds. Leases end later by as much.
     #[must_use]
     pub fn with_error(mut self, error: Duration) -> Self {
         self.error = error;

@@ -25,8 +25,8 @@ pub(crate) struct Step<T> {
 }
 
 impl Record {
-    /// Removes what has ended. If the clock has begun a new era, every lease gets its whole ttl again. Returns
-    /// whether it did, because nothing would ever end if that was not written.
+    /// Removes what has ended. If the clock has begun a new era, every lease gets its whole ttl
+    /// again. Returns whether it did, because nothing would ever end if that was not written.
     fn advance(&mut self, time: &Time) -> bool {
         let now = micros(time.lease());
         let is_new = self.era != time.era();
@@ -41,8 +41,8 @@ impl Record {
         is_new && !(self.holders.is_empty() && self.undone.is_empty())
     }
 
-    /// Finds the lease of a claim. An owner that holds the key in another mode does not hold it for this claim
-    /// (law M4).
+    /// Finds the lease of a claim. An owner that holds the key in another mode does not hold it for
+    /// this claim (law M4).
     fn find(&mut self, claim: &Claim) -> Option<&mut Lease> {
         let owner = claim.owner_token().expose();
         self.holders
@@ -50,8 +50,8 @@ impl Record {
             .find(|lease| lease.owner == owner && lease.mode().is_kind_of(claim.mode()))
     }
 
-    /// Answers an attempt. A new grant gets a fencing token of at least `floor`, and a key has at most `most`
-    /// holders.
+    /// Answers an attempt. A new grant gets a fencing token of at least `floor`, and a key has at
+    /// most `most` holders.
     pub(crate) fn attempt(
         &mut self,
         claim: &Claim,
@@ -93,8 +93,8 @@ impl Record {
         Ok(Step { answer, writes: true })
     }
 
-    /// Returns the longest time that a refused claim has to wait if no lease is renewed. A permit waits for the
-    /// first of the other permits to end. Every other claim waits for all holders.
+    /// Returns the longest time that a refused claim has to wait if no lease is renewed. A permit
+    /// waits for the first of the other permits to end. Every other claim waits for all holders.
     fn remaining(&self, mode: Mode, time: &Time) -> Option<Duration> {
         let ends = self.holders.iter().map(|lease| lease.ends);
         let permits = self.holders.iter().all(|lease| lease.mode().limit().is_some());
@@ -114,8 +114,8 @@ impl Record {
         }
     }
 
-    /// Releases the key, or leaves a tombstone. The record is always written, also if the key had none: after
-    /// that, an acquisition that is still on its way finds another version.
+    /// Releases the key, or leaves a tombstone. The record is always written, also if the key had
+    /// none: after that, an acquisition that is still on its way finds another version.
     pub(crate) fn release(&mut self, claim: &Claim, time: &Time) -> Step<Release> {
         self.advance(time);
         let owner = claim.owner_token().expose();

@@ -1,4 +1,5 @@
-//! Leases of an earlier run of the clock, as after a restart of the host, and clocks that are not exact.
+//! Leases of an earlier run of the clock, as after a restart of the host, and clocks that are not
+//! exact.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 

@@ -9,7 +9,8 @@ use lock_register::Limits;
 
 use crate::provider::{SqliteProvider, info};
 
-/// Returns the factory to register with a [`ProviderRegistry`](lock_core::registry::ProviderRegistry).
+/// Returns the factory to register with a
+/// [`ProviderRegistry`](lock_core::registry::ProviderRegistry).
 ///
 /// It accepts URLs with an absolute path, such as `sqlite:///var/lib/app/locks.db`.
 ///

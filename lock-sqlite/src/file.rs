@@ -10,14 +10,15 @@ use rusqlite::{Connection, ErrorCode, OpenFlags};
 use crate::error::translate;
 use crate::host;
 
-/// How long a statement waits for another process that writes. This is less than the time limit of a request.
+/// How long a statement waits for another process that writes. This is less than the time limit of
+/// a request.
 const PATIENCE: Duration = Duration::from_millis(900);
 
 /// How long opening waits for other processes that create the same file.
 const OPENING: Duration = Duration::from_secs(5);
 
-/// The records, and what is needed to find the idle ones: the boot and the time of the last write, in µs since
-/// that boot, and how many µs the record has to be kept after it.
+/// The records, and what is needed to find the idle ones: the boot and the time of the last write,
+/// in µs since that boot, and how many µs the record has to be kept after it.
 const TABLE: &str = "
     CREATE TABLE IF NOT EXISTS lock_records (
         id INTEGER PRIMARY KEY,
@@ -57,7 +58,8 @@ pub(crate) fn locate(path: &Path) -> Result<PathBuf> {
     Ok(file)
 }
 
-/// SQLite keeps the latest changes in a second file in the same folder, under the name of the first.
+/// SQLite keeps the latest changes in a second file in the same folder, under the name of the
+/// first.
 #[cfg(unix)]
 fn has_other_names(file: &Path) -> bool {
     std::fs::metadata(file).is_ok_and(|found| std::os::unix::fs::MetadataExt::nlink(&found) > 1)
@@ -99,7 +101,8 @@ fn try_open(path: &Path) -> rusqlite::Result<Connection> {
     }
     let journal: String = connection.query_row("PRAGMA journal_mode", [], |row| row.get(0))?;
     if journal == "wal" {
-        // The last commits before a power failure can be lost. No process has survived that, either.
+        // The last commits before a power failure can be lost. No process has survived that,
+        // either.
         connection.execute_batch("PRAGMA synchronous = NORMAL")?;
     }
     connection.execute_batch(TABLE)?;

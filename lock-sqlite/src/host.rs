@@ -64,7 +64,8 @@ fn read_boot() -> std::io::Result<String> {
     Err(std::io::ErrorKind::Unsupported.into())
 }
 
-/// Refuses a folder on a network, whose hosts share neither the memory that SQLite needs nor a clock.
+/// Refuses a folder on a network, whose hosts share neither the memory that SQLite needs nor a
+/// clock.
 #[cfg(any(target_os = "linux", target_os = "android"))]
 pub(crate) fn refuse_network(folder: &Path) -> Result<()> {
     /// The types of network file systems, as `statfs` reports them.

@@ -12,7 +12,8 @@ use lock_register::RegisterProvider;
 use crate::file::locate;
 use crate::register::File;
 
-/// How many requests can be under way. More would only wait for the file, each in a thread of its own.
+/// How many requests can be under way. More would only wait for the file, each in a thread of its
+/// own.
 const MOST_REQUESTS: usize = 32;
 
 /// Keeps locks in a SQLite file, for the processes of one host.
@@ -41,12 +42,13 @@ pub struct SqliteProvider(RegisterProvider<File>);
 impl SqliteProvider {
     /// Opens a database file, and creates it if there is none. Its folder must exist.
     ///
-    /// The file can be that of an application. The locks have a table of their own there, `lock_records`.
+    /// The file can be that of an application. The locks have a table of their own there,
+    /// `lock_records`.
     ///
     /// # Errors
     ///
-    /// [`ErrorKind::Misconfigured`] for a path that cannot hold locks, such as one on a network file system.
-    /// [`ErrorKind::Denied`] if this user cannot write there.
+    /// [`ErrorKind::Misconfigured`] for a path that cannot hold locks, such as one on a network
+    /// file system. [`ErrorKind::Denied`] if this user cannot write there.
     pub async fn open(path: impl AsRef<Path>) -> Result<Self> {
         require_runtime()?;
         let path = path.as_ref().to_owned();

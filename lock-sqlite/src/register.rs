@@ -46,7 +46,8 @@ impl File {
     pub(crate) fn open(path: &Path) -> Result<Self> {
         let (boot, reader, writer) = (host::boot()?, file::open(path)?, file::open(path)?);
         let mut sweep = Sweep::default();
-        // This writes. Otherwise, a file that cannot be written would be noticed by the first lock only.
+        // This writes. Otherwise, a file that cannot be written would be noticed by the first lock
+        // only.
         sweep.step(&writer, &boot, now()).map_err(|error| translate(path, error))?;
         Ok(Self(Arc::new(Shared {
             path: path.to_owned(),
@@ -106,8 +107,9 @@ fn micros(duration: Duration) -> i64 {
     i64::try_from(duration.as_micros()).unwrap_or(i64::MAX)
 }
 
-/// Runs a statement in a thread that may block. It waits for the connection first, so a busy file blocks one thread
-/// per connection. The statement goes on if its caller leaves, for as long as SQLite waits.
+/// Runs a statement in a thread that may block. It waits for the connection first, so a busy file
+/// blocks one thread per connection. The statement goes on if its caller leaves, for as long as
+/// SQLite waits.
 async fn blocking<C: Send + 'static, T: Send + 'static>(
     shared: &Arc<Shared>,
     connection: &Arc<Mutex<C>>,

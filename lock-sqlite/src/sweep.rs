@@ -23,8 +23,8 @@ pub(crate) struct Sweep {
 }
 
 impl Sweep {
-    /// Notes that a record was created. Looks at the next records if that is due. This is twice as many as were
-    /// created, so the table does not grow for ever.
+    /// Notes that a record was created. Looks at the next records if that is due. This is twice as
+    /// many as were created, so the table does not grow for ever.
     pub(crate) fn note_created(
         &mut self,
         connection: &Connection,

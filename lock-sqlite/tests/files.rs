@@ -1,4 +1,5 @@
-//! Files that several processes create, that are busy, or that cannot be used, and the URLs that name them.
+//! Files that several processes create, that are busy, or that cannot be used, and the URLs that
+//! name them.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -71,7 +72,8 @@ async fn w3_a_path_that_cannot_hold_locks_is_refused_with_what_would_be_right() 
     assert!(std::fs::read_to_string(&text).unwrap().starts_with("These are notes"));
 }
 
-/// A second name in another folder, as a container has that gets the file alone, would hide the latest locks.
+/// A second name in another folder, as a container has that gets the file alone, would hide the
+/// latest locks.
 #[tokio::test]
 async fn e1_a_file_with_two_names_is_refused() {
     let (folder, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());

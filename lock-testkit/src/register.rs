@@ -18,11 +18,12 @@ const WRITERS: usize = 8;
 
 const KEEP: Duration = Duration::from_secs(60);
 
-/// Makes a `#[test]` of every case for the two methods of a [`Register`], in a module of the given name.
+/// Makes a `#[test]` of every case for the two methods of a [`Register`], in a module of the given
+/// name.
 ///
-/// The closure connects to the store. Each case calls it twice, and both connections need to see the same
-/// records. The cases take seconds. If they pass, run [`conformance!`](crate::conformance) on a
-/// [`RegisterProvider`].
+/// The closure connects to the store. Each case calls it twice, and both connections need to see
+/// the same records. The cases take seconds. If they pass, run [`conformance!`](crate::conformance)
+/// on a [`RegisterProvider`].
 ///
 /// # Examples
 ///
@@ -303,8 +304,8 @@ pub async fn a_lock_can_be_held_and_released<R: Register>(one: R, other: R) {
     assert_eq!(second.release().await.unwrap(), Release::Released);
 }
 
-/// Compares a cycle of a client, which acquires and releases a key, with the same four requests without a client.
-/// Prints the median of both, and their ratio.
+/// Compares a cycle of a client, which acquires and releases a key, with the same four requests
+/// without a client. Prints the median of both, and their ratio.
 ///
 /// This is no test. A store calls it from an ignored one, in optimized code.
 #[allow(clippy::print_stdout, reason = "this is what it is for")]

@@ -12,9 +12,10 @@ use clap_complete::Shell;
 /// Without `--url` and `--provider`, the locks are in a file of this user. Then they exclude
 /// the processes of this user on this host.
 ///
-/// A command that is run under a lock ends before somebody else can have the lock, and so does all that it has started.
-/// If lockctl itself is killed by SIGKILL or stopped by SIGSTOP, the command goes on. The variable `LOCK_HELD_FENCING_TOKEN`
-/// helps then. Let the command send it with every write, and let the resource refuse smaller ones.
+/// A command that is run under a lock ends before somebody else can have the lock, and so does all
+/// that it has started. If lockctl itself is killed by SIGKILL or stopped by SIGSTOP, the command
+/// goes on. The variable `LOCK_HELD_FENCING_TOKEN` helps then. Let the command send it with every
+/// write, and let the resource refuse smaller ones.
 #[derive(Debug, Parser)]
 #[command(name = "lockctl", version, max_term_width = 100, after_help = EXIT_CODES)]
 pub(crate) struct Cli {
@@ -41,8 +42,8 @@ Exit codes: that of the command, or 128 + the signal that ended it
 pub(crate) struct StoreArgs {
     /// The store, such as `redis://db-1` or `postgres://app@db-1/app`.
     ///
-    /// Other users of this host can see the arguments. So put a URL with a password into the variable `LOCK_<NAME>_URL`, and
-    /// use `--provider NAME`.
+    /// Other users of this host can see the arguments. So put a URL with a password into the
+    /// variable `LOCK_<NAME>_URL`, and use `--provider NAME`.
     #[arg(long, global = true, conflicts_with = "provider")]
     pub(crate) url: Option<String>,
     /// The name of a store in the variables `LOCK_<NAME>_URL`, as the services use it.
@@ -98,7 +99,8 @@ pub(crate) struct KeyArgs {
 /// How a lock is acquired.
 #[derive(Args, Debug)]
 pub(crate) struct LockArgs {
-    /// After this time, others can have the lock if this host dies. `run` and `lead` renew it. [default: 30s]
+    /// After this time, others can have the lock if this host dies. `run` and `lead` renew it.
+    /// [default: 30s]
     #[arg(long, value_parser = time, value_name = "TIME")]
     pub(crate) ttl: Option<Duration>,
     /// A note that others see. [default: the host and the process, with the user if USER is set]
@@ -144,8 +146,8 @@ pub(crate) enum Fair {
 /// What is run.
 #[derive(Args, Debug)]
 pub(crate) struct CommandArgs {
-    /// How long the command may take to end after SIGTERM, before it gets SIGKILL. If the lock is about to be lost, this
-    /// can only shorten the time.
+    /// How long the command may take to end after SIGTERM, before it gets SIGKILL. If the lock is
+    /// about to be lost, this can only shorten the time.
     #[arg(long, value_parser = time, value_name = "TIME")]
     pub(crate) grace: Option<Duration>,
     /// Run this text by `sh -c`.
@@ -164,15 +166,16 @@ pub(crate) struct RunArgs {
     pub(crate) lock: LockArgs,
     #[command(flatten)]
     pub(crate) wait: WaitArgs,
-    /// Skip the command if it began less than this time ago, on any host. It does not wait for a run elsewhere. With
-    /// `--once-per`, it waits for the rest of this time.
+    /// Skip the command if it began less than this time ago, on any host. It does not wait for a
+    /// run elsewhere. With `--once-per`, it waits for the rest of this time.
     #[arg(long, value_parser = time, value_name = "TIME", conflicts_with_all = ["shared", "permits", "fairness"])]
     pub(crate) at_least: Option<Duration>,
     /// Stop a command that takes longer.
     #[arg(long, value_parser = time, value_name = "TIME")]
     pub(crate) at_most: Option<Duration>,
-    /// Run the command once in each period on all hosts together, such as `1h`. Periods begin in UTC. The others wait until it
-    /// is done, however long that takes, because one of them has to take over if the host dies.
+    /// Run the command once in each period on all hosts together, such as `1h`. Periods begin in
+    /// UTC. The others wait until it is done, however long that takes, because one of them has to
+    /// take over if the host dies.
     #[arg(long, value_parser = time, value_name = "PERIOD", conflicts_with_all = ["shared", "permits", "fairness"])]
     pub(crate) once_per: Option<Duration>,
     #[command(flatten)]

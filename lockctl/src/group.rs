@@ -15,13 +15,14 @@ use crate::terminal::Terminal;
 /// The time between two looks at processes that have to end.
 const STEP: Duration = Duration::from_millis(10);
 
-/// How long a killed process may take to end, while nothing else can be done. It takes longer only if the system hangs.
+/// How long a killed process may take to end, while nothing else can be done. It takes longer only
+/// if the system hangs.
 const KILLED: Duration = Duration::from_secs(2);
 
 /// A command, and all processes that it has started, unless they have left its group.
 ///
-/// The number of a group can belong to another one as soon as its first process was waited for. So that is the last
-/// step, and signals are sent before.
+/// The number of a group can belong to another one as soon as its first process was waited for. So
+/// that is the last step, and signals are sent before.
 #[derive(Debug)]
 pub(crate) struct Group {
     first: Child,
@@ -31,7 +32,8 @@ pub(crate) struct Group {
 }
 
 impl Group {
-    /// Starts the command. It gets the terminal, unless it is part of a pipe, whose other parts may need it.
+    /// Starts the command. It gets the terminal, unless it is part of a pipe, whose other parts may
+    /// need it.
     pub(crate) fn start(command: &mut Command) -> io::Result<Self> {
         let terminal = Terminal::open();
         let first = command.process_group(0).spawn()?;
@@ -62,8 +64,8 @@ impl Group {
         !matches!(waitid(WaitId::Pid(self.id), options), Ok(None))
     }
 
-    /// If the command was stopped, does what its user expects. Returns whether this process was stopped as well, for any
-    /// time. Then the command still has to be [resumed](Self::resume).
+    /// If the command was stopped, does what its user expects. Returns whether this process was
+    /// stopped as well, for any time. Then the command still has to be [resumed](Self::resume).
     pub(crate) fn heed_stop(&self) -> bool {
         let options = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG;
         let Ok(Some(status)) = waitid(WaitId::Pid(self.id), options) else { return false };
@@ -77,7 +79,8 @@ impl Group {
         false
     }
 
-    /// Stops the command and this process, so that the shell goes on. Returns when the shell continues this process.
+    /// Stops the command and this process, so that the shell goes on. Returns when the shell
+    /// continues this process.
     pub(crate) fn stop_with_it(&self) -> bool {
         self.signal(Signal::STOP);
         if self.terminal.is_of(self.id) {
@@ -90,7 +93,8 @@ impl Group {
         true
     }
 
-    /// Tells all processes to end, kills those that are left after this time, and waits until they have ended.
+    /// Tells all processes to end, kills those that are left after this time, and waits until they
+    /// have ended.
     pub(crate) async fn end(&self, grace: Duration) {
         let began = Instant::now();
         self.signal(Signal::TERM);
@@ -103,7 +107,8 @@ impl Group {
         }
     }
 
-    /// Waits for a moment until what the command has left behind ends by itself, such as a program that writes its log.
+    /// Waits for a moment until what the command has left behind ends by itself, such as a program
+    /// that writes its log.
     pub(crate) async fn settle(&self, limit: Duration) {
         let began = Instant::now();
         while self.is_alive() && began.elapsed() < limit {
@@ -115,7 +120,8 @@ impl Group {
         !self.has_ended() || has_members(self.id)
     }
 
-    /// Returns how the command has ended, and whether it had the terminal. After that, the group is not known any more.
+    /// Returns how the command has ended, and whether it had the terminal. After that, the group is
+    /// not known any more.
     pub(crate) fn status(mut self) -> io::Result<(ExitStatus, bool)> {
         self.is_over = true;
         let had_terminal = self.return_terminal();
@@ -151,8 +157,8 @@ impl Drop for Group {
     }
 }
 
-/// Returns whether a group has processes that have not ended. On other systems than Linux, it says no. Then the
-/// processes have got the signals, but are not waited for.
+/// Returns whether a group has processes that have not ended. On other systems than Linux, it says
+/// no. Then the processes have got the signals, but are not waited for.
 fn has_members(group: Pid) -> bool {
     let Ok(processes) = std::fs::read_dir("/proc") else { return false };
     processes.flatten().any(|process| {

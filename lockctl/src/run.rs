@@ -157,7 +157,8 @@ impl<'a> Task<'a> {
         acquire.grace(self.grace()).run(|lease| self.work(lease)).await?
     }
 
-    /// Does something, and heeds signals meanwhile. Before the command has started, a signal ends it.
+    /// Does something, and heeds signals meanwhile. Before the command has started, a signal ends
+    /// it.
     async fn heed<T>(&self, doing: impl Future<Output = Result<T>>) -> Result<T> {
         let result = tokio::select! {
             biased;
@@ -205,7 +206,8 @@ impl<'a> Task<'a> {
         }
     }
 
-    /// Runs the command until it ends, or until it has to stop. It is killed if this future is dropped.
+    /// Runs the command until it ends, or until it has to stop. It is killed if this future is
+    /// dropped.
     async fn work(&self, lease: Lease) -> Result<u8> {
         self.has_started.set(true);
         say::end_progress();

@@ -18,7 +18,8 @@ const STEP: Duration = Duration::from_secs(1);
 /// How old a token of this project can be at most.
 const OLDEST: Duration = Duration::from_secs(10 * 365 * 24 * 60 * 60);
 
-/// Returns for how long a lock has been held. Most stores make their fencing tokens of the time, in µs since 1970.
+/// Returns for how long a lock has been held. Most stores make their fencing tokens of the time, in
+/// µs since 1970.
 fn held_for(holder: &Holder) -> Option<Duration> {
     let granted = Duration::from_micros(holder.fencing()?.as_u64());
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).ok()?;

@@ -22,8 +22,8 @@ const PASSED_ON: [Signal; 7] = [
     Signal::WINCH,
 ];
 
-/// The signals that are heard for other reasons: the command has ended or stopped, the user stops this process, or
-/// another part of a pipe wants the terminal, which must not stop this process.
+/// The signals that are heard for other reasons: the command has ended or stopped, the user stops
+/// this process, or another part of a pipe wants the terminal, which must not stop this process.
 const OTHERS: [Signal; 4] = [Signal::CHILD, Signal::TSTP, Signal::TTIN, Signal::TTOU];
 
 pub(crate) fn is_passed_on(signal: Signal) -> bool {
@@ -76,7 +76,8 @@ impl Interrupt {
     }
 }
 
-/// Hears the signals from its beginning on. Before that, they would end this process, and leave a command behind.
+/// Hears the signals from its beginning on. Before that, they would end this process, and leave a
+/// command behind.
 #[derive(Debug)]
 pub(crate) struct Signals(Vec<(Signal, tokio::signal::unix::Signal)>);
 
@@ -103,7 +104,8 @@ impl Signals {
     }
 }
 
-/// Returns the signals that this process ignores, one bit for each. On other systems than Linux, none is known.
+/// Returns the signals that this process ignores, one bit for each. On other systems than Linux,
+/// none is known.
 fn ignored() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));

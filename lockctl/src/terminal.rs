@@ -36,7 +36,8 @@ impl Terminal {
         let _ = before.thread_set_mask();
     }
 
-    /// Whether a shell can continue this process after it was stopped. Below `ssh`, for instance, there may be none.
+    /// Whether a shell can continue this process after it was stopped. Below `ssh`, for instance,
+    /// there may be none.
     pub(crate) fn has_shell() -> bool {
         getsid(getppid()).is_ok_and(|theirs| getsid(None).is_ok_and(|ours| ours == theirs))
     }

@@ -69,7 +69,8 @@ fn selects_a_package(arguments: &[&str]) -> bool {
     options.any(|word| word.starts_with("-p") || word.starts_with("--package"))
 }
 
-/// Lists the parts: the test targets that `cargo test` leaves out, as `crate/target`, and [`PARTS`].
+/// Lists the parts: the test targets that `cargo test` leaves out, as `crate/target`, and
+/// [`PARTS`].
 fn part_names() -> Result<Vec<String>> {
     let mut names = manifest::tests_left_out()?;
     names.extend(PARTS.map(|(name, _)| name.to_owned()));

@@ -1,5 +1,5 @@
-//! Measures how the costs of locks grow, on Redis and PostgreSQL. Writes a page and a plot for each curve
-//! to `results/scale`.
+//! Measures how the costs of locks grow, on Redis and PostgreSQL. Writes a page and a plot for each
+//! curve to `results/scale`.
 
 #![allow(
     clippy::print_stdout,
@@ -15,7 +15,8 @@ mod store;
 mod team;
 mod worker;
 
-// These are included by path, because the other packages offer programs, and no library of their parts.
+// These are included by path, because the other packages offer programs, and no library of their
+// parts.
 #[allow(dead_code, reason = "the other benchmarks use the rest")]
 #[path = "../../src/clock.rs"]
 mod clock;

@@ -82,7 +82,8 @@ impl Store {
         Ok(runtime.block_on(admin.batch_execute(sql))?)
     }
 
-    /// Writes what so many held locks of ours would have written. Acquiring a million takes minutes.
+    /// Writes what so many held locks of ours would have written. Acquiring a million takes
+    /// minutes.
     pub(crate) fn fill(&self, keys: u32) -> Result<()> {
         let Self::Redis(server) = self else {
             self.run(&format!(

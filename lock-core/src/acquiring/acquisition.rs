@@ -155,8 +155,8 @@ impl Acquisition {
         Ok(Next::Ask { last: false })
     }
 
-    /// Waits for the answer to a release of this client that is under way. Otherwise, a guard that was
-    /// just dropped would seem to be another owner.
+    /// Waits for the answer to a release of this client that is under way. Otherwise, a guard that
+    /// was just dropped would seem to be another owner.
     async fn wait_until_given_back(&mut self) {
         let Engine { own, clock, request_timeout, .. } = &*self.bound.engine;
         if !own.is_giving_back(self.bound.key()) {

@@ -71,8 +71,8 @@ impl Acquisition {
         }
     }
 
-    /// Waits until the provider can work on one more request. Meanwhile, a holder in this client may
-    /// hand the key over.
+    /// Waits until the provider can work on one more request. Meanwhile, a holder in this client
+    /// may hand the key over.
     async fn enter<'a>(&mut self, engine: &'a Engine) -> Result<Entered<'a>> {
         let Some(gate) = engine.provider.info().gate() else { return Ok(Entered::Admitted(None)) };
         let pass = gate.enter_at_once(Urgency::Other, engine.request_timeout, &*engine.clock);

@@ -65,8 +65,8 @@ impl Seen {
         since
     }
 
-    /// Makes the error with which the acquisition ends. It claims no more than is known. `ours` says
-    /// that this client itself holds the key.
+    /// Makes the error with which the acquisition ends. It claims no more than is known. `ours`
+    /// says that this client itself holds the key.
     pub(super) fn error(&self, kind: ErrorKind, why: &str, now: Moment, ours: bool) -> Error {
         if let Some(failure) = &self.failure {
             return failure.clone();

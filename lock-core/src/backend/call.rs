@@ -59,7 +59,8 @@ pub async fn limited<T>(
     }
 }
 
-/// Refuses to go on outside of a tokio runtime, where drivers would panic. Call it before connecting.
+/// Refuses to go on outside of a tokio runtime, where drivers would panic. Call it before
+/// connecting.
 ///
 /// # Errors
 ///

@@ -43,8 +43,8 @@ pub enum Capability {
     SharedLocks,
     /// Locks also exclude the other processes that use the store.
     ///
-    /// **Require it in every service of which several replicas run.** A store in memory lacks it: each
-    /// process would grant the same lock.
+    /// **Require it in every service of which several replicas run.** A store in memory lacks it:
+    /// each process would grant the same lock.
     CrossProcess,
     /// The keys that are held can be listed (law I2, [`List`](super::List)).
     List,

@@ -12,8 +12,8 @@ use super::{
 use crate::error::{Error, ErrorKind, Result};
 use crate::value::{FencingToken, LockKey, Ttl};
 
-/// Connects at its first request. It offers what the factory derives from the URL, also later, because the
-/// capabilities of a provider never change.
+/// Connects at its first request. It offers what the factory derives from the URL, also later,
+/// because the capabilities of a provider never change.
 #[derive(Debug)]
 pub(crate) struct Deferred {
     info: ProviderInfo,
@@ -45,10 +45,11 @@ impl Deferred {
 }
 
 impl Store {
-    /// Returns the provider, and connects it first if necessary. An error means that nothing was sent.
+    /// Returns the provider, and connects it first if necessary. An error means that nothing was
+    /// sent.
     ///
-    /// Connecting goes on if the caller gives up, because a request may have less time than connecting
-    /// takes.
+    /// Connecting goes on if the caller gives up, because a request may have less time than
+    /// connecting takes.
     async fn connected(self: &Arc<Self>) -> Result<Arc<dyn LockProvider>> {
         if let Some(provider) = self.provider.get() {
             return Ok(Arc::clone(provider));

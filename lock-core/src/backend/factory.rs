@@ -106,8 +106,8 @@ pub trait ProviderFactory: Debug + Send + Sync + 'static {
     /// Lists the schemes by which other clients name this kind of store, each with the
     /// [scheme](Self::schemes) that it stands for. There are none by default.
     ///
-    /// A registry changes such a scheme before it calls the other methods. If another factory serves the
-    /// scheme itself, that one has precedence.
+    /// A registry changes such a scheme before it calls the other methods. If another factory
+    /// serves the scheme itself, that one has precedence.
     ///
     /// # Examples
     ///
@@ -120,11 +120,11 @@ pub trait ProviderFactory: Debug + Send + Sync + 'static {
         &[]
     }
 
-    /// Describes the provider that [`connect`](Self::connect) would return, as far as the URL determines
-    /// it, without connecting.
+    /// Describes the provider that [`connect`](Self::connect) would return, as far as the URL
+    /// determines it, without connecting.
     ///
-    /// With this, a URL may have the option `connect=lazy`, and a registry makes the provider even while
-    /// the store is down. Return the [`ProviderInfo`] of the provider, and those of its
+    /// With this, a URL may have the option `connect=lazy`, and a registry makes the provider even
+    /// while the store is down. Return the [`ProviderInfo`] of the provider, and those of its
     /// [capabilities](Capabilities::of) that do not depend on the store. The default is `None`.
     ///
     /// # Errors

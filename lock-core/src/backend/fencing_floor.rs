@@ -113,8 +113,8 @@ pub trait FencingFloor: Send + Sync {
 
 /// Checks that a fencing token can be raised to `to`, so that the next grant has a number left.
 ///
-/// Call it first in [`FencingFloor::raise`]. All backends then refuse the same tokens, with the same
-/// error.
+/// Call it first in [`FencingFloor::raise`]. All backends then refuse the same tokens, with the
+/// same error.
 ///
 /// # Errors
 ///

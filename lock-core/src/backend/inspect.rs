@@ -195,8 +195,8 @@ impl Occupancy {
     /// report it.
     ///
     /// All waiters of one client may be a single claim in the store (see
-    /// [`Fairness`](crate::Fairness)). A store may also count waiters whose process has ended, until the key
-    /// is released.
+    /// [`Fairness`](crate::Fairness)). A store may also count waiters whose process has ended,
+    /// until the key is released.
     pub fn waiting(&self) -> Option<usize> {
         self.waiting
     }

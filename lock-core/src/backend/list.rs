@@ -40,7 +40,8 @@ pub trait List: Send + Sync {
     ///
     /// # Errors
     ///
-    /// Those of the store. [`ErrorKind::Denied`](crate::ErrorKind::Denied) if this user may not list keys.
+    /// Those of the store. [`ErrorKind::Denied`](crate::ErrorKind::Denied) if this user may not
+    /// list keys.
     ///
     /// # Cancel safety
     ///

@@ -114,8 +114,8 @@ pub trait LockProvider: Debug + Send + Sync + 'static {
 
     /// Returns the trait that renews many leases in one request, if the store has it.
     ///
-    /// It is no [`Capability`], because it changes only what renewals cost. A decorator that must see
-    /// every [`Lock::renew`] returns `None`.
+    /// It is no [`Capability`], because it changes only what renewals cost. A decorator that must
+    /// see every [`Lock::renew`] returns `None`.
     fn as_renew_batch(&self) -> Option<&dyn RenewBatch> {
         None
     }
@@ -145,8 +145,8 @@ pub trait LockProvider: Debug + Send + Sync + 'static {
 ///   time-out. A limit in the client does not stop a request that has left.
 ///
 /// A verb may block its thread for a short local operation, such as a small file. To wait for other
-/// processes, it must use `await`. Work in `spawn_blocking` goes on after the future was dropped, so
-/// it needs a time limit as well.
+/// processes, it must use `await`. Work in `spawn_blocking` goes on after the future was dropped,
+/// so it needs a time limit as well.
 ///
 /// # Examples
 ///
@@ -257,11 +257,11 @@ pub trait Lock: Debug + Send + Sync + 'static {
     /// A repeated request never shortens the lease, because it may be an old one that arrives after
     /// a renewal.
     ///
-    /// **Fencing tokens.** Grant the larger of the time of the store, in microseconds since 1970, and
-    /// the last token + 1. Then tokens keep growing after the store has lost its data. A counter alone
-    /// is enough only if nothing that a token protects outlives the store. One counter may serve all
-    /// keys. Keep it until no holder of an earlier token can still write. Tokens above
-    /// [`FencingToken::MAX_RAISE`](crate::FencingToken::MAX_RAISE) cannot be raised.
+    /// **Fencing tokens.** Grant the larger of the time of the store, in microseconds since 1970,
+    /// and the last token + 1. Then tokens keep growing after the store has lost its data. A
+    /// counter alone is enough only if nothing that a token protects outlives the store. One
+    /// counter may serve all keys. Keep it until no holder of an earlier token can still write.
+    /// Tokens above [`FencingToken::MAX_RAISE`](crate::FencingToken::MAX_RAISE) cannot be raised.
     ///
     /// **Other modes.** The table is for exclusive claims. [`Mode`](super::Mode) has the rules for
     /// shared claims and permits. A store without them refuses such claims with
@@ -312,7 +312,8 @@ pub trait Lock: Debug + Send + Sync + 'static {
     ///
     /// Those of the store. A key that this owner does not hold is the answer
     /// [`Lost`](Renewal::Lost), not an error.
-    /// [`ErrorKind::Foreign`](crate::ErrorKind::Foreign) is possible where an attempt fails with it.
+    /// [`ErrorKind::Foreign`](crate::ErrorKind::Foreign) is possible where an attempt fails with
+    /// it.
     ///
     /// # Cancel safety
     ///
@@ -363,7 +364,8 @@ pub trait Lock: Debug + Send + Sync + 'static {
     ///
     /// Those of the store. A key that this owner does not hold is the answer
     /// [`NotHeld`](Release::NotHeld), not an error.
-    /// [`ErrorKind::Foreign`](crate::ErrorKind::Foreign) is possible where an attempt fails with it.
+    /// [`ErrorKind::Foreign`](crate::ErrorKind::Foreign) is possible where an attempt fails with
+    /// it.
     ///
     /// # Cancel safety
     ///

@@ -22,8 +22,8 @@
 //!
 //! Six capabilities are no traits. A provider declares them in its [`ProviderInfo`]: fencing,
 //! metadata, that leases end by the clock of the server, shared locks, semaphores, and that other
-//! processes are excluded. Shared locks and semaphores are [modes](Mode) of a claim. A store without them
-//! supports exclusive locks only.
+//! processes are excluded. Shared locks and semaphores are [modes](Mode) of a claim. A store
+//! without them supports exclusive locks only.
 //!
 //! Core does this for you: owner tokens, checks of ttls, waiting, retries, renewals, detection of
 //! losses, the undo of requests whose answer was lost, time limits and events.

@@ -55,12 +55,13 @@ const MAX_LEN: usize = 256;
 
 /// Checks that an application may put `prefix` before every key.
 ///
-/// [`Prefixed::new`] calls it. Call it in a store that applies prefixes itself, so that the rule and
-/// the error are the same for every store.
+/// [`Prefixed::new`] calls it. Call it in a store that applies prefixes itself, so that the rule
+/// and the error are the same for every store.
 ///
 /// # Errors
 ///
-/// [`ErrorKind::Misconfigured`] when the prefix is longer than 256 bytes or has a control character.
+/// [`ErrorKind::Misconfigured`] when the prefix is longer than 256 bytes or has a control
+/// character.
 ///
 /// # Examples
 ///
@@ -93,8 +94,8 @@ impl<P: LockProvider> Prefixed<P> {
     ///
     /// # Errors
     ///
-    /// [`ErrorKind::Misconfigured`] when the prefix is longer than 256 bytes, leaves no bytes for the
-    /// keys of the provider, or has a control character.
+    /// [`ErrorKind::Misconfigured`] when the prefix is longer than 256 bytes, leaves no bytes for
+    /// the keys of the provider, or has a control character.
     ///
     /// # Examples
     ///

@@ -160,8 +160,8 @@ impl ProviderInfo {
         self
     }
 
-    /// Declares that only this process sees the locks, so that other processes are not excluded. The
-    /// provider then lacks [`Capability::CrossProcess`].
+    /// Declares that only this process sees the locks, so that other processes are not excluded.
+    /// The provider then lacks [`Capability::CrossProcess`].
     ///
     /// # Examples
     ///
@@ -298,9 +298,9 @@ impl ProviderInfo {
     /// Sets how many requests the provider can work on at the same time, such as the number of its
     /// connections. The default is no limit.
     ///
-    /// Core lets further requests wait: renewals first, by the time that their locks have left, then
-    /// releases, then the others. The time limit of a request begins when core sends it. So a burst
-    /// of acquisitions takes longer, but it costs no lock.
+    /// Core lets further requests wait: renewals first, by the time that their locks have left,
+    /// then releases, then the others. The time limit of a request begins when core sends it. So a
+    /// burst of acquisitions takes longer, but it costs no lock.
     ///
     /// # Examples
     ///
@@ -382,11 +382,11 @@ impl ProviderInfo {
         Err(Error::new(ErrorKind::Invalid, message))
     }
 
-    /// Sets how many readers or permits can hold a key at the same time. The default is no limit for
-    /// readers, and [`Limit::MAX`] for permits.
+    /// Sets how many readers or permits can hold a key at the same time. The default is no limit
+    /// for readers, and [`Limit::MAX`] for permits.
     ///
-    /// Core refuses larger semaphores before any request. The store refuses a reader that is one too
-    /// many, with [`ErrorKind::Unsupported`].
+    /// Core refuses larger semaphores before any request. The store refuses a reader that is one
+    /// too many, with [`ErrorKind::Unsupported`].
     ///
     /// # Examples
     ///

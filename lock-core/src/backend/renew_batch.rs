@@ -42,9 +42,9 @@ pub trait RenewBatch: Send + Sync {
     ///
     /// # For implementors
     ///
-    /// There are 1 to [`MAX_BATCH`] claims, all of one [group](Self::group). They may differ in mode
-    /// and ttl. Several of them may have one key, or one owner. Return one answer for each, in their
-    /// order:
+    /// There are 1 to [`MAX_BATCH`] claims, all of one [group](Self::group). They may differ in
+    /// mode and ttl. Several of them may have one key, or one owner. Return one answer for each, in
+    /// their order:
     ///
     /// | the claim | answer | effect |
     /// |---|---|---|
@@ -56,9 +56,9 @@ pub trait RenewBatch: Send + Sync {
     ///
     /// # Errors
     ///
-    /// Those of the whole request. [`Unavailable`](crate::ErrorKind::Unavailable) counts as a failed
-    /// renewal of each claim. After any other error, core renews each claim alone. The effect is
-    /// *not applied* only if no lease has changed.
+    /// Those of the whole request. [`Unavailable`](crate::ErrorKind::Unavailable) counts as a
+    /// failed renewal of each claim. After any other error, core renews each claim alone. The
+    /// effect is *not applied* only if no lease has changed.
     ///
     /// # Cancel safety
     ///

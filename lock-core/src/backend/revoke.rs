@@ -37,8 +37,8 @@ pub trait Revoke: Send + Sync {
     /// | has a grant with this token | [`Released`](Release::Released) | as if its owner had released the key; the owner gets a tombstone (law U1) |
     /// | has none | [`NotHeld`](Release::NotHeld) | none |
     ///
-    /// This need not be one step. Find the owner of the grant, and call [`release_for_good`] with a lock of that
-    /// owner. An owner token belongs to one acquisition, so no later holder is hit.
+    /// This need not be one step. Find the owner of the grant, and call [`release_for_good`] with a
+    /// lock of that owner. An owner token belongs to one acquisition, so no later holder is hit.
     ///
     /// # Errors
     ///
@@ -65,8 +65,8 @@ const MOST_RELEASES: usize = 10;
 pub async fn release_for_good(lock: &dyn Lock) -> Result<Release> {
     let answer = lock.release().await?;
     let mut last = answer;
-    // A release by an owner that holds nothing leaves a tombstone. It refuses copies of earlier requests that are still on
-    // their way. One of them may have arrived in between.
+    // A release by an owner that holds nothing leaves a tombstone. It refuses copies of earlier
+    // requests that are still on their way. One of them may have arrived in between.
     for _ in 0..MOST_RELEASES {
         if last == Release::NotHeld {
             break;

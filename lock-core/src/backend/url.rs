@@ -39,16 +39,17 @@ pub struct ProviderUrl {
     separated: Vec<String>,
 }
 
-/// The options by which stores choose where they keep keys. Earlier versions read a `+` in them as a
-/// space. If this version read it as a plus sign, the two would use different keys, and both would grant
-/// the same lock.
+/// The options by which stores choose where they keep keys. Earlier versions read a `+` in them as
+/// a space. If this version read it as a plus sign, the two would use different keys, and both
+/// would grant the same lock.
 const PLACES: [&str; 5] = ["prefix", "schema", "table", "namespace", "socket"];
 
 impl ProviderUrl {
     /// Parses `scheme://[user[:password]@][host[:port],…][/path][?option=value&…]`.
     ///
-    /// White space and quotes around the URL are ignored, and so are line breaks in it and `jdbc:` in front of
-    /// it. Every part is percent-decoded, and nothing else in it changes. In particular, a `+` is a plus sign.
+    /// White space and quotes around the URL are ignored, and so are line breaks in it and `jdbc:`
+    /// in front of it. Every part is percent-decoded, and nothing else in it changes. In
+    /// particular, a `+` is a plus sign.
     ///
     /// # Errors
     ///
@@ -154,8 +155,8 @@ impl ProviderUrl {
         Ok(Self { url, ..self.clone() })
     }
 
-    /// Returns the hosts and their ports, with IPv6 addresses in brackets. The hosts are decoded, so that
-    /// one may be a path, such as that of a socket.
+    /// Returns the hosts and their ports, with IPv6 addresses in brackets. The hosts are decoded,
+    /// so that one may be a path, such as that of a socket.
     pub fn hosts(&self) -> &[(String, Option<u16>)] {
         &self.hosts
     }
@@ -251,11 +252,11 @@ impl ProviderUrl {
         self.options_or(known, &[])
     }
 
-    /// Returns the options as [`options`](Self::options) does, and also accepts the names that other
-    /// clients use for them.
+    /// Returns the options as [`options`](Self::options) does, and also accepts the names that
+    /// other clients use for them.
     ///
-    /// `others` has pairs: the other name, and the name that the result has for it. Errors list only those in
-    /// `known`.
+    /// `others` has pairs: the other name, and the name that the result has for it. Errors list
+    /// only those in `known`.
     ///
     /// # Errors
     ///

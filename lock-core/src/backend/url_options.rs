@@ -122,7 +122,8 @@ impl UrlOptions {
     ///
     /// # Errors
     ///
-    /// [`ErrorKind::Misconfigured`](crate::ErrorKind::Misconfigured) when only one of them is there.
+    /// [`ErrorKind::Misconfigured`](crate::ErrorKind::Misconfigured) when only one of them is
+    /// there.
     ///
     /// # Examples
     ///
@@ -144,8 +145,8 @@ impl UrlOptions {
         }
     }
 
-    /// Returns what the address of the URL says, or else the option of this name. Some clients write the user as
-    /// an option, for example.
+    /// Returns what the address of the URL says, or else the option of this name. Some clients
+    /// write the user as an option, for example.
     ///
     /// # Errors
     ///

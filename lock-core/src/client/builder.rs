@@ -317,8 +317,9 @@ impl ClientBuilder {
     /// The limit is a duration. Some libraries take a fraction of the ttl instead: their 0.1 with a
     /// ttl of 8 s is a limit of 800 ms here.
     ///
-    /// The limit begins when the request is sent. Before that, it may wait for others, if the provider
-    /// [works on a limited number](crate::backend::ProviderInfo::with_max_requests) at the same time.
+    /// The limit begins when the request is sent. Before that, it may wait for others, if the
+    /// provider [works on a limited number](crate::backend::ProviderInfo::with_max_requests) at the
+    /// same time.
     ///
     /// # Examples
     ///

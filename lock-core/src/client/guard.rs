@@ -22,8 +22,9 @@ use crate::value::OwnerToken;
 /// Prefer [`release`](LockGuard::release), which reports whether the lock had been held until then.
 ///
 /// A dropped guard releases in the background, on the runtime on which it was acquired. It retries
-/// for a limited time. It never blocks and never panics. If that runtime has ended, the next request of
-/// the client on another one releases the key. If the process ends first, the ttl frees the key.
+/// for a limited time. It never blocks and never panics. If that runtime has ended, the next
+/// request of the client on another one releases the key. If the process ends first, the ttl frees
+/// the key.
 ///
 /// # Examples
 ///

@@ -48,18 +48,20 @@ impl LockClient {
         self.engine.examine().await
     }
 
-    /// Ends the grant of a key that has this fencing token, in place of its holder. Returns whether there was one.
+    /// Ends the grant of a key that has this fencing token, in place of its holder. Returns whether
+    /// there was one.
     ///
-    /// **The holder may still be at work.** It learns of its loss at its next renewal, or when its ttl ends. Until then, only
-    /// the fencing token keeps its writes out.
+    /// **The holder may still be at work.** It learns of its loss at its next renewal, or when its
+    /// ttl ends. Until then, only the fencing token keeps its writes out.
     ///
-    /// [`inspect`](Self::inspect) shows the token. If the key has passed on to another holder meanwhile, nothing happens.
+    /// [`inspect`](Self::inspect) shows the token. If the key has passed on to another holder
+    /// meanwhile, nothing happens.
     ///
     /// # Errors
     ///
     /// [`ErrorKind::Unsupported`](crate::ErrorKind::Unsupported) if the provider lacks
-    /// [`Capability::Revoke`](crate::Capability::Revoke), and those of the store. After an error, the grant may have been
-    /// ended. Calling it again is safe.
+    /// [`Capability::Revoke`](crate::Capability::Revoke), and those of the store. After an error,
+    /// the grant may have been ended. Calling it again is safe.
     ///
     /// # Cancel safety
     ///
@@ -96,8 +98,8 @@ impl LockClient {
 
 /// Lists the keys that are held, page by page. [`LockClient::list`] begins it.
 ///
-/// A key that is held during the whole listing is listed once. One that is acquired or released meanwhile may be
-/// missing.
+/// A key that is held during the whole listing is listed once. One that is acquired or released
+/// meanwhile may be missing.
 #[must_use = "nothing is listed until `next_page` is called"]
 pub struct Listing {
     engine: Arc<Engine>,
@@ -115,13 +117,14 @@ enum Next {
 }
 
 impl Listing {
-    /// Returns the next keys, each with its holders, or `None` if there are no more. A page can be empty.
+    /// Returns the next keys, each with its holders, or `None` if there are no more. A page can be
+    /// empty.
     ///
     /// # Errors
     ///
     /// [`ErrorKind::Unsupported`](crate::ErrorKind::Unsupported) if the provider lacks
-    /// [`Capability::List`](crate::Capability::List), and those of the store. Calling it again after an error asks for
-    /// the same page.
+    /// [`Capability::List`](crate::Capability::List), and those of the store. Calling it again
+    /// after an error asks for the same page.
     ///
     /// # Cancel safety
     ///

@@ -310,8 +310,8 @@ impl Acquire {
     /// The first renewal comes up to half an interval early, so that locks acquired together are
     /// not renewed together. [`run`](Acquire::run) renews without this.
     ///
-    /// If the store renews in [batches](crate::backend::RenewBatch), a renewal may come up to a tenth of
-    /// its interval earlier, to share a request with others.
+    /// If the store renews in [batches](crate::backend::RenewBatch), a renewal may come up to a
+    /// tenth of its interval earlier, to share a request with others.
     ///
     /// # Examples
     ///
@@ -368,8 +368,8 @@ impl Acquire {
     /// Limits how long each renewal may take.
     ///
     /// Two limits apply in any case: the
-    /// [request timeout](crate::ClientBuilder::request_timeout), and half of the time until the lock
-    /// would be declared lost. This limit can only shorten them.
+    /// [request timeout](crate::ClientBuilder::request_timeout), and half of the time until the
+    /// lock would be declared lost. This limit can only shorten them.
     ///
     /// # Examples
     ///

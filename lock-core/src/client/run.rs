@@ -26,8 +26,8 @@ impl Acquire {
     /// | the lock was held for its [longest time](Acquire::max_hold) | none | [`ErrorKind::Lost`](crate::ErrorKind::Lost) |
     /// | the token was cancelled | `limit`; a lease that is renewed is renewed meanwhile | that of the work |
     ///
-    /// A lease that is about to end has its [stop margin](crate::ClientBuilder::stop_margin) left: by
-    /// default a tenth of the ttl, and at most 5 seconds. For a longer grace, set a longer stop
+    /// A lease that is about to end has its [stop margin](crate::ClientBuilder::stop_margin) left:
+    /// by default a tenth of the ttl, and at most 5 seconds. For a longer grace, set a longer stop
     /// margin.
     ///
     /// Without a grace, the work is dropped at its next await point. After that, only the

@@ -1,4 +1,5 @@
-//! A claim with all that serves it: its lock, the engine, and the runtime for work in the background.
+//! A claim with all that serves it: its lock, the engine, and the runtime for work in the
+//! background.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -84,8 +85,8 @@ impl Bound {
         });
     }
 
-    /// Gives back the claims whose runtime has ended before they were given back. Otherwise, a guard that is
-    /// dropped at the end of one test would keep its key from the next one.
+    /// Gives back the claims whose runtime has ended before they were given back. Otherwise, a
+    /// guard that is dropped at the end of one test would keep its key from the next one.
     pub(crate) fn give_back_left(&self) {
         for claim in self.engine.own.take_left() {
             // The runtime of this request works now; that of its lock may have ended as well.
@@ -95,9 +96,11 @@ impl Bound {
     }
 }
 
-/// Counts one task in the background, until it ends. If its runtime drops it before, its claim is left.
+/// Counts one task in the background, until it ends. If its runtime drops it before, its claim is
+/// left.
 ///
-/// The `TaskTracker` of `tokio-util` would count as well, and add `futures-util` to the dependencies.
+/// The `TaskTracker` of `tokio-util` would count as well, and add `futures-util` to the
+/// dependencies.
 struct Background {
     engine: Arc<Engine>,
     claim: Option<Claim>,

@@ -33,8 +33,8 @@ struct Line {
     /// The number of the next waiter. It only grows, so numbers are unique within a line.
     arrivals: u64,
     facts: Facts,
-    /// The number of waiters that are eligible for a hand-over. While it is zero, a release searches
-    /// no line.
+    /// The number of waiters that are eligible for a hand-over. While it is zero, a release
+    /// searches no line.
     eligible: usize,
 }
 

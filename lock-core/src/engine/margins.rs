@@ -71,7 +71,8 @@ impl Margins {
         Ok(ttl)
     }
 
-    /// Checks that a ttl is longer than its stop margin too, and returns how much of it can be used.
+    /// Checks that a ttl is longer than its stop margin too, and returns how much of it can be
+    /// used.
     pub(crate) fn usable_part(self, ttl: Ttl) -> Result<Duration> {
         let margin = self.stop(ttl);
         let usable = self.validity(ttl).saturating_sub(margin);

@@ -91,7 +91,8 @@ impl OwnKeys {
     }
 }
 
-/// The first request that gives a key back in the background. Dropping this means that it has ended.
+/// The first request that gives a key back in the background. Dropping this means that it has
+/// ended.
 pub(crate) struct GivingBack {
     engine: Arc<Engine>,
     key: LockKey,

@@ -14,8 +14,8 @@ use crate::value::LockKey;
 
 /// How often a request is sent at most, if its connections turn out to be closed.
 ///
-/// One more copy is enough after a pause. But if several runtimes share a client, the new connection may
-/// belong to one that ends just then, and so may the next.
+/// One more copy is enough after a pause. But if several runtimes share a client, the new
+/// connection may belong to one that ends just then, and so may the next.
 const MOST_COPIES: u32 = 10;
 
 impl Bound {
@@ -71,7 +71,8 @@ impl Engine {
         answer
     }
 
-    /// Sends one request that renews a batch, as [`Bound::request`] does. It is reported for each claim.
+    /// Sends one request that renews a batch, as [`Bound::request`] does. It is reported for each
+    /// claim.
     pub(crate) async fn request_batch<F: Future<Output = Result<Vec<Option<Grant>>>>>(
         &self,
         batch: &[&Bound],

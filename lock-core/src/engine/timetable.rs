@@ -36,8 +36,8 @@ pub(crate) struct Timetables(Mutex<HashMap<runtime::Id, Timetable>>);
 struct Timetable {
     /// Each lock with [`Due::earliest`], by [`Due::at`] and the number of its acquisition.
     locks: BTreeMap<(Moment, u64), (Moment, Held)>,
-    /// Where each lock is in `locks`. In the lock itself, this would also enlarge those that are never
-    /// renewed.
+    /// Where each lock is in `locks`. In the lock itself, this would also enlarge those that are
+    /// never renewed.
     due: HashMap<u64, Moment>,
     /// Until when the timer sleeps, and for how long in all.
     wakes_at: Moment,
@@ -84,8 +84,8 @@ impl Timetable {
     fn insert(&mut self, id: u64, due: Due, held: Held) {
         self.due.insert(id, due.at);
         self.locks.insert((due.at, id), (due.earliest, held));
-        // A sleep does not count the time of a suspend. So it may still have its whole length to go,
-        // whatever the clock shows.
+        // A sleep does not count the time of a suspend. So it may still have its whole length to
+        // go, whatever the clock shows.
         if due.at < self.wakes_at || due.pause < self.sleeps_for {
             self.wake.notify_one();
         }

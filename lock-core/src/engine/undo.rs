@@ -25,8 +25,8 @@ const MOST_DENIALS: usize = 10;
 impl Bound {
     /// Undoes an acquisition whose outcome is unknown, in the background (law U1).
     ///
-    /// `queued` is true if the owner may have a place in the queue of the store. `event` is false if
-    /// there is nothing to report, because the owner only leaves that queue.
+    /// `queued` is true if the owner may have a place in the queue of the store. `event` is false
+    /// if there is nothing to report, because the owner only leaves that queue.
     ///
     /// The release of a backend compares the owner, so this is harmless if the request never
     /// arrived. The tombstone of the release makes it harmless if the request arrives later.

@@ -157,8 +157,8 @@ impl Error {
 
     /// Sets whether the request failed because its connection turned out to be closed.
     ///
-    /// Core sends such a request again, at once and within the same time limit. The backend must use a
-    /// new connection for it. Set this only for a connection that was open before, and not if
+    /// Core sends such a request again, at once and within the same time limit. The backend must
+    /// use a new connection for it. Set this only for a connection that was open before, and not if
     /// the server cannot be reached.
     ///
     /// # Examples

@@ -4,7 +4,8 @@ use std::error::Error as StdError;
 
 use super::{Error, ErrorKind};
 
-/// Parts of the messages of `rustls`, and what they mean to an operator. The first one that fits counts.
+/// Parts of the messages of `rustls`, and what they mean to an operator. The first one that fits
+/// counts.
 const MEANINGS: [(&str, &str); 17] = [
     ("KeyMismatch", "the private key in `key` does not belong to the certificate in `cert`"),
     (
@@ -66,8 +67,8 @@ const MEANINGS: [(&str, &str); 17] = [
 
 /// Explains an error of connecting, if `rustls` or a driver over it reports that TLS failed.
 ///
-/// The error is [`ErrorKind::Misconfigured`], because a retry would fail in the same way. Its message says
-/// what to change, and calls the settings `ca`, `cert` and `key`.
+/// The error is [`ErrorKind::Misconfigured`], because a retry would fail in the same way. Its
+/// message says what to change, and calls the settings `ca`, `cert` and `key`.
 ///
 /// # Examples
 ///

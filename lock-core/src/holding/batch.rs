@@ -19,8 +19,8 @@ pub(super) enum Outcome {
     NotSent(Error),
 }
 
-/// Renews locks of one client. Reports one outcome for each as soon as it is known, unless all are over
-/// before.
+/// Renews locks of one client. Reports one outcome for each as soon as it is known, unless all are
+/// over before.
 pub(super) async fn renew(holds: &[Arc<Hold>], report: impl FnMut(&Arc<Hold>, Outcome)) {
     tokio::select! {
         biased;

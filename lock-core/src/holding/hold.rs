@@ -144,8 +144,8 @@ impl Hold {
         self.state().over.clone()
     }
 
-    /// Counts and reports the hold. If there is an observer, its thread notices the end of a lease that
-    /// nobody watches.
+    /// Counts and reports the hold. If there is an observer, its thread notices the end of a lease
+    /// that nobody watches.
     pub(crate) fn begin(self: &Arc<Self>, resumed: bool) {
         let Engine { source, own, reporter, .. } = &*self.bound.engine;
         source.numbers.begin_hold();

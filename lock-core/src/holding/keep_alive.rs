@@ -57,8 +57,8 @@ async fn dispatch(timer: Timer) {
 
 /// Returns what the locks of a batch have in common, or `None` for a lock that joins no batch.
 ///
-/// A batch has the shortest time limit of its locks. So these limits differ by less than a factor of
-/// two: a lock with a short ttl must not make the renewals of the others fail.
+/// A batch has the shortest time limit of its locks. So these limits differ by less than a factor
+/// of two: a lock with a short ttl must not make the renewals of the others fail.
 fn class(hold: &Hold) -> Option<(u64, u32)> {
     if hold.state().rare.as_ref().is_some_and(|rare| rare.avoids_batches()) {
         return None;
@@ -82,8 +82,8 @@ async fn renew_alone(hold: Arc<Hold>) -> bool {
 /// Renews locks in one request, and then each one that it has not confirmed.
 ///
 /// If a batch fails, the store may be down. Then thousands of single requests would
-/// only delay its recovery. Or only batches fail, as when one key hangs. So one lock is renewed alone,
-/// as a probe. If that succeeds, the others follow it.
+/// only delay its recovery. Or only batches fail, as when one key hangs. So one lock is renewed
+/// alone, as a probe. If that succeeds, the others follow it.
 async fn renew_together(holds: Vec<Arc<Hold>>) {
     let (mut failed, mut probe) = (Vec::new(), None);
     let follow_up = |hold: &Arc<Hold>, outcome| match outcome {

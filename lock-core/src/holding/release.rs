@@ -65,7 +65,8 @@ impl Hold {
         let (change, pass) = match self.try_begin_change() {
             Some(change) => (Ok(change), pass),
             // A batch goes on for its other locks, and may hang. Releases that wait for it must not
-            // occupy the gate. Afterwards they are as urgent as renewals, because their leases run out.
+            // occupy the gate. Afterwards they are as urgent as renewals, because their leases run
+            // out.
             None => {
                 drop(pass);
                 let change = self.begin_change().await;

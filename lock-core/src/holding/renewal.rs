@@ -110,7 +110,8 @@ impl Hold {
         }
     }
 
-    /// Returns the time limit of a renewal that leaves now. One that hangs must leave time for a retry.
+    /// Returns the time limit of a renewal that leaves now. One that hangs must leave time for a
+    /// retry.
     pub(super) fn renewal_limit(&self) -> Duration {
         let half = self.stop_at().since(self.now()) / 2;
         let timeout = self.renewals().timeout.unwrap_or(Duration::MAX);

@@ -48,8 +48,8 @@ pub(super) struct State {
     pub(super) auto_renewing: bool,
     /// The lock was resumed, so the claim does not contain the note that is in the store.
     pub(super) resumed: bool,
-    /// State that only few locks have. It is boxed to keep a hold small, because ten thousand may be
-    /// held.
+    /// State that only few locks have. It is boxed to keep a hold small, because ten thousand may
+    /// be held.
     pub(super) rare: Option<Box<Rare>>,
     /// Set once, and never changed after that: the first end stays.
     pub(super) over: Option<HoldOutcome>,

@@ -35,8 +35,8 @@ struct Stray {
     until: Moment,
 }
 
-/// A request in flight. Dropping it without [`Validity::confirm`] or [`Validity::refute`] means that
-/// its outcome is unknown.
+/// A request in flight. Dropping it without [`Validity::confirm`] or [`Validity::refute`] means
+/// that its outcome is unknown.
 #[must_use]
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sent {

@@ -17,8 +17,8 @@ use crate::value::{FencingToken, LockKey, OwnerFingerprint};
 /// An event of a lock.
 ///
 /// Events contain no owner token. Use [`client`](Event::client), [`provider`](Event::provider) and
-/// the names of kinds and outcomes as labels of metrics. Use the key in logs only, because there may
-/// be very many keys.
+/// the names of kinds and outcomes as labels of metrics. Use the key in logs only, because there
+/// may be very many keys.
 ///
 /// # Examples
 ///
@@ -91,7 +91,8 @@ impl Event {
         self.source.client.as_deref()
     }
 
-    /// Returns the number of the client in this process. Clones of a client have the same number, and no others.
+    /// Returns the number of the client in this process. Clones of a client have the same number,
+    /// and no others.
     pub fn client_id(&self) -> u64 {
         self.source.id
     }

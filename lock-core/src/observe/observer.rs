@@ -26,7 +26,8 @@ use crate::error::{Error, ErrorKind, Result};
 /// | waits for [`LockClient::flush`](crate::LockClient::flush) | it waits forever |
 /// | has events left when the process exits | these events are lost, unless [`LockClient::drain`](crate::LockClient::drain) was awaited |
 ///
-/// The thread also reports the end of a lease that nobody watches. That event may be a fifth of a second late.
+/// The thread also reports the end of a lease that nobody watches. That event may be a fifth of a
+/// second late.
 ///
 /// # Examples
 ///

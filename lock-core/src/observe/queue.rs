@@ -13,7 +13,8 @@ use crate::mutex;
 /// The number of events that may wait for a slow observer.
 const MOST: u64 = 4096;
 
-/// How long the thread rests after each batch. To wake it for each event would take longer than a lock does.
+/// How long the thread rests after each batch. To wake it for each event would take longer than a
+/// lock does.
 const REST: Duration = Duration::from_millis(20);
 
 /// The time between two looks at the holds that nobody watches.

@@ -29,8 +29,8 @@ pub enum RequestOutcome {
     NotHeld,
     /// The key was freed.
     Released,
-    /// The store has answered another kind of request, such as an inspection or a subscription. Or a
-    /// batch has left this renewal to a request of its own.
+    /// The store has answered another kind of request, such as an inspection or a subscription. Or
+    /// a batch has left this renewal to a request of its own.
     Answered,
     /// The request failed with an error of this kind.
     Failed(ErrorKind),

@@ -135,7 +135,8 @@ impl LocksConfig {
     ///
     /// # Errors
     ///
-    /// [`ErrorKind::Misconfigured`](crate::ErrorKind::Misconfigured), with the name of the provider:
+    /// [`ErrorKind::Misconfigured`](crate::ErrorKind::Misconfigured), with the name of the
+    /// provider:
     ///
     /// | what | rule |
     /// |---|---|

@@ -69,16 +69,17 @@ impl LocksConfig {
     /// | any other `LOCK_<NAME>_…` of a provider | is refused |
     /// | any other variable, even if it begins with `LOCK_` | is ignored |
     ///
-    /// White space and quotes around a value are ignored. An empty variable counts as unset, except that of
-    /// a URL, which is refused.
+    /// White space and quotes around a value are ignored. An empty variable counts as unset, except
+    /// that of a URL, which is refused.
     ///
-    /// Kubernetes adds variables such as `LOCK_JOBS_SERVICE_HOST` to every container if there is a service
-    /// named `lock-jobs`. They are ignored.
+    /// Kubernetes adds variables such as `LOCK_JOBS_SERVICE_HOST` to every container if there is a
+    /// service named `lock-jobs`. They are ignored.
     ///
     /// # Errors
     ///
     /// As [`with_vars`](LocksConfig::with_vars), and
-    /// [`ErrorKind::Misconfigured`](crate::ErrorKind::Misconfigured) when a URL is not valid Unicode.
+    /// [`ErrorKind::Misconfigured`](crate::ErrorKind::Misconfigured) when a URL is not valid
+    /// Unicode.
     ///
     /// # Examples
     ///
@@ -210,8 +211,8 @@ where
     ours
 }
 
-/// Reads a URL from its variable, or from the file that another variable names. Returns the name of the
-/// provider with it, or `None` if the variable is not one of these.
+/// Reads a URL from its variable, or from the file that another variable names. Returns the name of
+/// the provider with it, or `None` if the variable is not one of these.
 fn url<'a>(
     variable: &'a str,
     values: &[String],

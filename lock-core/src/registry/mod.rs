@@ -84,8 +84,8 @@ impl ProviderRegistry {
 
     /// Adds the factory of a backend, and replaces those that serve its schemes.
     ///
-    /// A test can replace a store by a factory of its own for the same scheme. It is simpler to give the code
-    /// under test a `LockClient` of the fake.
+    /// A test can replace a store by a factory of its own for the same scheme. It is simpler to
+    /// give the code under test a `LockClient` of the fake.
     ///
     /// # Examples
     ///
@@ -128,10 +128,11 @@ impl ProviderRegistry {
     ///
     /// # While the store is down
     ///
-    /// Connecting fails, so that a wrong setting is found at start-up. With the option `connect=lazy` in
-    /// the URL, it succeeds in any case: the first request connects, and reports what is wrong. The client
-    /// has only the [capabilities](LockClient::capabilities) that the URL alone determines. A store
-    /// supports this if its factory [describes](ProviderFactory::describe) its providers.
+    /// Connecting fails, so that a wrong setting is found at start-up. With the option
+    /// `connect=lazy` in the URL, it succeeds in any case: the first request connects, and reports
+    /// what is wrong. The client has only the [capabilities](LockClient::capabilities) that the URL
+    /// alone determines. A store supports this if its factory
+    /// [describes](ProviderFactory::describe) its providers.
     ///
     /// # Errors
     ///
@@ -233,7 +234,8 @@ impl ProviderRegistry {
     ///
     /// Those of [`connect`](ProviderRegistry::connect), with the name of the provider in the
     /// message, those of [`LocksConfig::check`], and
-    /// [`ErrorKind::Misconfigured`](crate::ErrorKind::Misconfigured) when there is no provider at all.
+    /// [`ErrorKind::Misconfigured`](crate::ErrorKind::Misconfigured) when there is no provider at
+    /// all.
     ///
     /// # Cancel safety
     ///

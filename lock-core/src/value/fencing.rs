@@ -33,12 +33,12 @@ use crate::error::{Error, ErrorKind};
 ///
 /// The statement admits the same token again, because one writer may write twice. A store that was
 /// split may grant one token to two owners (law F1). Where that matters, keep the
-/// [fingerprint](crate::OwnerFingerprint) of the owner in a column as well. Refuse an equal token of
-/// another owner, as [`FencingGate`](crate::fencing::FencingGate) does.
+/// [fingerprint](crate::OwnerFingerprint) of the owner in a column as well. Refuse an equal token
+/// of another owner, as [`FencingGate`](crate::fencing::FencingGate) does.
 ///
 /// If what is written depends on what was read, read the row and its token in the transaction of
-/// the write, and refuse a token that is larger. Otherwise a writer that has lost its lock can still
-/// write between the reading and the writing of the next holder, which then overwrites it.
+/// the write, and refuse a token that is larger. Otherwise a writer that has lost its lock can
+/// still write between the reading and the writing of the next holder, which then overwrites it.
 ///
 /// # Examples
 ///

@@ -1,8 +1,8 @@
-//! What happens to every client one day: a burst of work, a pause, and several runtimes. The tests of
-//! the stores include this file.
+//! What happens to every client one day: a burst of work, a pause, and several runtimes. The tests
+//! of the stores include this file.
 //!
-//! Environment variables make the tests larger: `LOCK_TEST_JOBS`, `LOCK_TEST_HELD`, `LOCK_TEST_SECONDS`,
-//! `LOCK_TEST_PAUSES` and `LOCK_TEST_RUNTIMES`.
+//! Environment variables make the tests larger: `LOCK_TEST_JOBS`, `LOCK_TEST_HELD`,
+//! `LOCK_TEST_SECONDS`, `LOCK_TEST_PAUSES` and `LOCK_TEST_RUNTIMES`.
 
 #![allow(clippy::print_stdout, reason = "the tests report what they measure")]
 
@@ -16,8 +16,8 @@ use tokio::task::JoinSet;
 /// The limit for what takes a moment, on a loaded machine.
 const SOON: Duration = Duration::from_secs(30);
 
-/// Makes a client whose requests have more time than these tests. So a request that hangs makes its test fail, and a slow
-/// machine does not.
+/// Makes a client whose requests have more time than these tests. So a request that hangs makes its
+/// test fail, and a slow machine does not.
 #[allow(dead_code, reason = "the store in memory is never slow")]
 pub(crate) fn patient(provider: impl LockProvider) -> LockClient {
     LockClient::builder(provider).request_timeout(2 * SOON).build().unwrap()
@@ -60,7 +60,8 @@ pub(crate) async fn a_burst_costs_time_and_no_lock(locks: LockClient) {
     after.unwrap().release().await.unwrap();
 }
 
-/// An operator ends a grant while its holder releases and the next one acquires. The next one keeps the key.
+/// An operator ends a grant while its holder releases and the next one acquires. The next one keeps
+/// the key.
 pub(crate) async fn no_revocation_harms_a_successor(locks: LockClient) {
     let races = from_env("LOCK_TEST_RACES", 200);
     let (mut ended, began) = (0, Instant::now());
@@ -88,8 +89,8 @@ pub(crate) async fn no_revocation_harms_a_successor(locks: LockClient) {
     );
 }
 
-/// Holds many renewed locks for some time, and loses none of them. On a machine that is too slow for the ttl, it
-/// does so again with a longer one.
+/// Holds many renewed locks for some time, and loses none of them. On a machine that is too slow
+/// for the ttl, it does so again with a longer one.
 pub(crate) async fn many_renewed_locks_are_kept(locks: LockClient) {
     let (count, seconds) =
         (from_env("LOCK_TEST_HELD", 500), from_env("LOCK_TEST_SECONDS", 5) as u64);
@@ -123,8 +124,8 @@ async fn renewed_for(locks: &LockClient, count: usize, time: Duration, ttl: Dura
 /// Sends each kind of request after a pause in which the server has closed all connections. Each
 /// succeeds at the first attempt.
 ///
-/// `connect` makes a client for a current-thread runtime. `cut` closes its connections. It blocks, so
-/// the client can notice nothing meanwhile.
+/// `connect` makes a client for a current-thread runtime. `cut` closes its connections. It blocks,
+/// so the client can notice nothing meanwhile.
 pub(crate) fn the_first_request_after_a_pause_succeeds(
     connect: impl AsyncFnOnce() -> LockClient,
     cut: impl Fn(),
@@ -161,8 +162,8 @@ pub(crate) fn the_first_request_after_a_pause_succeeds(
     println!("{rounds} of {rounds} for each verb");
 }
 
-/// Runs tests side by side that share a client, as a `static` is shared. Each has a runtime of its own,
-/// and the runtime that has connected ends first.
+/// Runs tests side by side that share a client, as a `static` is shared. Each has a runtime of its
+/// own, and the runtime that has connected ends first.
 pub(crate) fn one_client_serves_many_runtimes(connect: impl AsyncFnOnce() -> LockClient) {
     const TESTS: usize = 8;
     let rounds = from_env("LOCK_TEST_RUNTIMES", 10);

@@ -28,8 +28,8 @@ pub(crate) fn log() -> BufWriter<File> {
     BufWriter::new(File::create(env::var_os(LOG).unwrap()).unwrap())
 }
 
-/// Notes that the process relies on a lock now, with which token, and how long it had waited. Returns `false` if the
-/// lock is not held.
+/// Notes that the process relies on a lock now, with which token, and how long it had waited.
+/// Returns `false` if the lock is not held.
 pub(crate) fn rely_on(log: &mut BufWriter<File>, lease: &Lease, waited: Duration) -> bool {
     // A lock that is valid now was valid at a time that was read before.
     let now = SystemClock.now().since_start().as_micros();

@@ -1,4 +1,5 @@
-//! A store whose batches of renewals are recorded, and can go wrong. The tests of quorums include this file.
+//! A store whose batches of renewals are recorded, and can go wrong. The tests of quorums include
+//! this file.
 
 #![allow(dead_code, reason = "each test file uses other parts")]
 

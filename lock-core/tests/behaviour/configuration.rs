@@ -1,4 +1,5 @@
-//! Values as operators leave them: quotes, line breaks, files with secrets, variables of Kubernetes.
+//! Values as operators leave them: quotes, line breaks, files with secrets, variables of
+//! Kubernetes.
 
 use std::io::Write as _;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! What the suite cannot show: object safety, a clock in the test's hand, races in great number, and
-//! signals of a store-side queue.
+//! What the suite cannot show: object safety, a clock in the test's hand, races in great number,
+//! and signals of a store-side queue.
 
 use std::fmt::Debug;
 use std::sync::Arc;

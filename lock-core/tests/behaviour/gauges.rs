@@ -178,7 +178,8 @@ impl World {
                     2 => Fault::DelayAnswer(millis / 4),
                     _ => Fault::Late(millis / 4),
                 };
-                // Calls that a step awaits must end without the clock, which the step does not move.
+                // Calls that a step awaits must end without the clock, which the step does not
+                // move.
                 let ends = matches!(fault, Fault::Fail(_) | Fault::LoseAnswer);
                 if ends || verb == Verb::TryAcquire {
                     self.faults.next(verb, 1, fault);

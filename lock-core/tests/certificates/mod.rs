@@ -12,8 +12,8 @@ pub(crate) fn ca() -> PathBuf {
     certificate("ca.crt")
 }
 
-/// Returns a file beside that certificate: `server.crt` and `server.key`, which are for `localhost`, or `self.crt`
-/// and `self.key`, which have signed themselves.
+/// Returns a file beside that certificate: `server.crt` and `server.key`, which are for
+/// `localhost`, or `self.crt` and `self.key`, which have signed themselves.
 pub(crate) fn certificate(name: &str) -> PathBuf {
     CERTIFICATES.path().join(name)
 }

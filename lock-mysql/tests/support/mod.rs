@@ -26,8 +26,8 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    /// Starts a server with an empty database `app`, and a user `app` with the password `s3cret` and the rights of
-    /// the README.
+    /// Starts a server with an empty database `app`, and a user `app` with the password `s3cret`
+    /// and the rights of the README.
     pub(crate) fn start(settings: &[&str]) -> Self {
         let folder = tempfile::tempdir().unwrap();
         std::fs::set_permissions(folder.path(), PermissionsExt::from_mode(0o777)).unwrap();

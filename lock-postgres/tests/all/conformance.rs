@@ -1,4 +1,5 @@
-//! The conformance suite, with every hook. `tests/behind_a_pooler.rs` runs it in another deployment.
+//! The conformance suite, with every hook. `tests/behind_a_pooler.rs` runs it in another
+//! deployment.
 
 use lock_testkit::conformance;
 

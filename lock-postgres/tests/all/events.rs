@@ -73,8 +73,8 @@ fn r22_one_client_serves_many_runtimes() {
     any_client::one_client_serves_many_runtimes(async || patient(&database).await);
 }
 
-/// The requests that have all connections of the application's pool wait for the lock, and its holder
-/// has to release it without one.
+/// The requests that have all connections of the application's pool wait for the lock, and its
+/// holder has to release it without one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn r25_a_release_needs_no_connection_of_an_exhausted_pool() {
     let database = Database::create().await;

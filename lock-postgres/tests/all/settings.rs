@@ -102,8 +102,8 @@ async fn n1_an_address_to_listen_on_that_is_a_pooler_is_refused() {
     assert!(refusal.is_unavailable() && refusal.to_string().contains("`listen`"), "{refusal}");
 }
 
-/// The pooler accepts the settings of a session and ignores them, and the server's own settings look
-/// like them.
+/// The pooler accepts the settings of a session and ignores them, and the server's own settings
+/// look like them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn n1_a_pooler_that_ignores_settings_is_recognised() {
     let server = Server::with(&["fsync=off", "client_connection_check_interval=1s"]);

@@ -1,4 +1,5 @@
-//! Clients that are stopped while they wait in the queue, and how much they delay those behind them.
+//! Clients that are stopped while they wait in the queue, and how much they delay those behind
+//! them.
 
 use std::time::{Duration, Instant};
 
@@ -64,7 +65,8 @@ impl Queue {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bp5_stopped_clients_delay_a_live_one_by_two_seconds() {
     let idle = Queue::of_stopped_clients(6, 2).await.idle().await;
-    // The windows take 1,937 ms in all, instead of twelve seconds; the rest is for a loaded machine.
+    // The windows take 1,937 ms in all, instead of twelve seconds; the rest is for a loaded
+    // machine.
     assert!(idle < Duration::from_secs(4), "idle for {idle:?}");
 }
 

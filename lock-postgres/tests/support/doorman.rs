@@ -23,7 +23,8 @@ impl Doorman {
         Self::start(Some(server), code, message)
     }
 
-    /// Lets everybody in, and then answers nothing, as a pooler without a free connection to its server.
+    /// Lets everybody in, and then answers nothing, as a pooler without a free connection to its
+    /// server.
     pub(crate) fn lets_wait() -> Self {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let port = listener.local_addr().unwrap().port();

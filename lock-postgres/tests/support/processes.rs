@@ -80,8 +80,8 @@ pub(crate) fn give_away(path: &Path) {
     }
 }
 
-/// Returns the folder in `LOCK_TEST_POSTGRES`, or that of the newest installed version where Debian puts it.
-/// Otherwise, returns an empty path, and the programs are found on the `PATH`.
+/// Returns the folder in `LOCK_TEST_POSTGRES`, or that of the newest installed version where Debian
+/// puts it. Otherwise, returns an empty path, and the programs are found on the `PATH`.
 fn programs() -> PathBuf {
     if let Some(folder) = std::env::var_os("LOCK_TEST_POSTGRES") {
         return folder.into();

@@ -29,8 +29,8 @@ impl<E: Clone> Campaign<E> {
         (pending == 0 || !matches!(defeat, Outcome::Failed(_))).then_some(defeat)
     }
 
-    /// Returns the token that a majority has agreed on, after that majority has voted for the motion.
-    /// Returns `None` while there is no agreement.
+    /// Returns the token that a majority has agreed on, after that majority has voted for the
+    /// motion. Returns `None` while there is no agreement.
     fn agreed(&self) -> Option<Option<FencingToken>> {
         if !self.fences {
             return Some(None);

@@ -21,8 +21,8 @@ pub(crate) enum Motion {
 pub(crate) enum Outcome<E> {
     /// A majority agrees, with this fencing token.
     Passed(Option<FencingToken>),
-    /// The claim cannot have the key, or does not hold it any more. The time is how long others hold
-    /// it, if that is known.
+    /// The claim cannot have the key, or does not hold it any more. The time is how long others
+    /// hold it, if that is known.
     Refused(Option<Duration>),
     /// Several claims have got some nodes each, so perhaps nobody has a majority. Trying again soon
     /// may help. The time is as for [`Refused`](Self::Refused).
@@ -68,11 +68,13 @@ pub(crate) enum Request {
 pub(crate) enum Answer<E> {
     /// The request took effect. The token is that of the grant.
     Yes(Option<FencingToken>),
-    /// This owner does not hold the key. The time is how long another one holds it, if that is known.
+    /// This owner does not hold the key. The time is how long another one holds it, if that is
+    /// known.
     No(Option<Duration>),
     /// This owner has released, so the node grants it nothing any more.
     Undone,
-    /// The request failed. With `applied`, it may have taken effect all the same, or may do so later.
+    /// The request failed. With `applied`, it may have taken effect all the same, or may do so
+    /// later.
     Failed { error: E, applied: bool },
 }
 

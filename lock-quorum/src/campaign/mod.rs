@@ -182,8 +182,8 @@ impl<E: Clone> Campaign<E> {
         ready < self.majority() && self.peers.iter().any(Peer::may_be_ready)
     }
 
-    /// Whether this claim can never acquire again. Too many nodes have not confirmed a release, which
-    /// could free a later grant.
+    /// Whether this claim can never acquire again. Too many nodes have not confirmed a release,
+    /// which could free a later grant.
     pub(crate) fn is_spent(&self) -> bool {
         let open = self.peers.iter().filter(|peer| !peer.has_lost_a_release()).count();
         open < self.majority()
@@ -350,8 +350,8 @@ impl<E: Clone> Campaign<E> {
         }
     }
 
-    /// After a majority has renewed, acquires again at the nodes that have lost the key. This is safe,
-    /// because an acquisition never overwrites another holder (law E1).
+    /// After a majority has renewed, acquires again at the nodes that have lost the key. This is
+    /// safe, because an acquisition never overwrites another holder (law E1).
     fn repair(&mut self, asks: &mut Vec<Ask>) {
         if !matches!(self.outcome, Some(Outcome::Passed(_))) {
             return;

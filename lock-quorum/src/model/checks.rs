@@ -1,7 +1,7 @@
 //! What holds in which worlds, and what is found in broken ones.
 //!
-//! Plain `cargo test` checks small worlds, which take seconds without optimization. Every flaw shows
-//! in one of them. `cargo xtask test model` checks the large ones as well.
+//! Plain `cargo test` checks small worlds, which take seconds without optimization. Every flaw
+//! shows in one of them. `cargo xtask test model` checks the large ones as well.
 
 use stateright::{Checker, Model};
 

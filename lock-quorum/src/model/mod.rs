@@ -1,7 +1,8 @@
 //! Checks the protocol of a quorum in every order of events that a small quorum can meet.
 //!
-//! The events are requests, answers, losses, repetitions and expiries. The campaigns are those of the
-//! provider; only nodes and network are models. Broken variants show that the checks find mistakes.
+//! The events are requests, answers, losses, repetitions and expiries. The campaigns are those of
+//! the provider; only nodes and network are models. Broken variants show that the checks find
+//! mistakes.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test fails by panicking")]
 
@@ -16,8 +17,8 @@ use crate::campaign::{Answer, Ask, Campaign, Motion, Outcome, Reach, Request};
 use lock_core::FencingToken;
 use lock_core::backend::Ttl;
 
-/// The length of a tick, and that of a lease in ticks. With these, the safety margins of a lease are
-/// just above one tick.
+/// The length of a tick, and that of a lease in ticks. With these, the safety margins of a lease
+/// are just above one tick.
 const TICK: Duration = Duration::from_millis(2);
 const LEASE: u8 = 3;
 
@@ -235,7 +236,8 @@ impl World {
         }
     }
 
-    /// Returns whether the model can deliver this answer at once. A delay would lead to no new state.
+    /// Returns whether the model can deliver this answer at once. A delay would lead to no new
+    /// state.
     fn is_heard_at_once(&self, client: &Client, ask: Ask, answer: &Answer<()>) -> bool {
         let decided = matches!(client.stage, Stage::Holding | Stage::Done);
         match (ask.request, answer) {

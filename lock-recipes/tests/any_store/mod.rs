@@ -14,7 +14,8 @@ use lock_recipes::{
 };
 use tokio::task::JoinSet;
 
-/// For how long occurrences are remembered. A quorum keeps no lease for longer than a minute by default.
+/// For how long occurrences are remembered. A quorum keeps no lease for longer than a minute by
+/// default.
 const REMEMBER: Duration = Duration::from_secs(50);
 const TTL: Duration = Duration::from_secs(2);
 

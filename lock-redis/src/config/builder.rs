@@ -197,8 +197,8 @@ impl RedisConfig {
         self
     }
 
-    /// Shows this certificate to servers that require one, as Redis does by default with TLS. Both files are
-    /// in the PEM format. Has no effect without TLS.
+    /// Shows this certificate to servers that require one, as Redis does by default with TLS. Both
+    /// files are in the PEM format. Has no effect without TLS.
     ///
     /// # Examples
     ///

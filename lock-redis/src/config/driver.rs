@@ -118,7 +118,8 @@ impl RedisConfig {
     fn server_client(&self, address: ConnectionAddr) -> Result<Client> {
         let mut user = RedisConnectionInfo::default()
             .set_protocol(ProtocolVersion::RESP3)
-            // Most users may not run `CLIENT SETINFO`, and each refusal would be in the server's `ACL LOG`.
+            // Most users may not run `CLIENT SETINFO`, and each refusal would be in the server's
+            // `ACL LOG`.
             .set_skip_set_lib_name()
             .set_db(self.database.into());
         if let Some(name) = &self.user {

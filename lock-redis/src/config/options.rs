@@ -132,9 +132,9 @@ impl RedisOptions {
 
     /// Turns the check of the eviction policy on or off; it is on by default.
     ///
-    /// **A server that evicts keys deletes held locks under memory pressure.** Turn this off for a service
-    /// that does not report its policy, such as Redis Cloud, once you have set the policy to `noeviction`
-    /// there. The other [checks](Self::server_checks) stay on.
+    /// **A server that evicts keys deletes held locks under memory pressure.** Turn this off for a
+    /// service that does not report its policy, such as Redis Cloud, once you have set the policy
+    /// to `noeviction` there. The other [checks](Self::server_checks) stay on.
     ///
     /// # Examples
     ///

@@ -63,8 +63,8 @@ impl RedisConfig {
     /// | `sentinel_user` | [`sentinel_user`](Self::sentinel_user) |
     /// | `sentinel_password` | [`sentinel_password`](Self::sentinel_password) |
     ///
-    /// Each set-up refuses the options that it does not support, and lists those that it does. The names that
-    /// redis-py has for them are accepted as well, such as `ssl_ca_certs`.
+    /// Each set-up refuses the options that it does not support, and lists those that it does. The
+    /// names that redis-py has for them are accepted as well, such as `ssl_ca_certs`.
     ///
     /// # Errors
     ///

@@ -95,8 +95,9 @@ impl Nodes {
         answer.map_err(|error| error.with_effect(Effect::Unknown))
     }
 
-    /// Returns some of the strings that match a pattern, from one master after the other. `from` is "0", or what the last
-    /// answer says: all masters, the number of the present one, and where to begin there.
+    /// Returns some of the strings that match a pattern, from one master after the other. `from` is
+    /// "0", or what the last answer says: all masters, the number of the present one, and where to
+    /// begin there.
     ///
     /// If other servers are masters when one is done, the listing begins again.
     pub(crate) async fn scan(&self, pattern: &str, from: &str) -> Result<Scanned> {

@@ -149,8 +149,8 @@ impl Connection {
         move || slot.lock().discard()
     }
 
-    /// Closes the connection if it was opened before `moment`. Another connection to the same server
-    /// turned out to be closed since then, so this one may be closed as well.
+    /// Closes the connection if it was opened before `moment`. Another connection to the same
+    /// server turned out to be closed since then, so this one may be closed as well.
     pub(crate) fn close_if_older(&self, moment: Instant) {
         let mut present = self.slot.lock();
         if present.since.is_some_and(|since| since < moment) {
@@ -212,8 +212,8 @@ impl Connection {
     }
 }
 
-/// Notices that the runtime of a listening connection has ended, and with it the driver's task. Nothing
-/// else would report that to the waiters of other runtimes.
+/// Notices that the runtime of a listening connection has ended, and with it the driver's task.
+/// Nothing else would report that to the waiters of other runtimes.
 struct Watch {
     slot: Weak<Slot>,
     generation: u64,

@@ -113,7 +113,8 @@ impl Transport {
         match self {
             Self::Connection(connection) => {
                 let request = async |opened: &mut MultiplexedConnection, process: Option<&str>| {
-                    // A place means nothing to another process. So a listing begins again after a failover.
+                    // A place means nothing to another process. So a listing begins again after a
+                    // failover.
                     let process = format!("{}@", process.unwrap_or_default());
                     let from = from.strip_prefix(&process).unwrap_or("0");
                     let answer: Value = scan::command(pattern, from).query_async(opened).await?;
@@ -248,7 +249,8 @@ impl Links {
         self.backed.as_ref().map_or(0, |backed| backed.replicas.count)
     }
 
-    /// Returns some of the strings that match a pattern. `from` is "0" at first, and then what the last answer says.
+    /// Returns some of the strings that match a pattern. `from` is "0" at first, and then what the
+    /// last answer says.
     pub(crate) async fn scan(&self, pattern: &str, from: &str) -> Result<Scanned> {
         let sent = Instant::now();
         let answer = self.acquire.scan(pattern, from).await;
@@ -256,8 +258,8 @@ impl Links {
         answer
     }
 
-    /// If a connection turned out to be closed, closes the others that are as old. So a second copy of
-    /// the request gets a new connection, whichever carries it.
+    /// If a connection turned out to be closed, closes the others that are as old. So a second copy
+    /// of the request gets a new connection, whichever carries it.
     fn close_after<T>(&self, sent: Instant, answer: &Result<T>) {
         if !answer.as_ref().is_err_and(Error::is_disconnected) {
             return;

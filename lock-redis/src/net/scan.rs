@@ -5,7 +5,8 @@ use redis::{Cmd, FromRedisValue, Value, cmd};
 
 use crate::error::translate;
 
-/// How many keys a server looks at in one request. Its other clients wait for less than a millisecond.
+/// How many keys a server looks at in one request. Its other clients wait for less than a
+/// millisecond.
 const KEYS: usize = 1_000;
 
 /// Some keys of a server, and where the next request has to begin.

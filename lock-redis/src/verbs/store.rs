@@ -27,8 +27,8 @@ pub(crate) struct Store {
     /// The key of the node mark, and for how long the node grants nothing without it. Only for a
     /// node of a quorum.
     pub(crate) node_mark: Option<(String, Ttl)>,
-    /// The keys of a script must be in one slot. A service may have shards behind one address, which only
-    /// its refusal of a batch shows.
+    /// The keys of a script must be in one slot. A service may have shards behind one address,
+    /// which only its refusal of a batch shows.
     pub(crate) has_slots: AtomicBool,
 }
 
@@ -68,7 +68,8 @@ impl Store {
         Ok(found.map(claim))
     }
 
-    /// Lists keys that are held. Every lock has a fence, and data of others has none, so the fences are looked for.
+    /// Lists keys that are held. Every lock has a fence, and data of others has none, so the fences
+    /// are looked for.
     pub(crate) async fn list(
         self: &Arc<Self>,
         beginning: &str,

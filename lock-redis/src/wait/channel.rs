@@ -22,8 +22,8 @@ pub(super) trait Channel: Send + Sync {
     /// Has the server report the release of a lock that another library holds, if it can.
     fn follow(&self, id: WaiterId, keys: &Keys, command: Cmd);
 
-    /// Opens new connections for the subscriptions, because the present ones lead to a server that no
-    /// longer grants.
+    /// Opens new connections for the subscriptions, because the present ones lead to a server that
+    /// no longer grants.
     fn subscribe_anew(&self);
 
     /// Returns a function that closes the channel and ends every subscription.

@@ -21,8 +21,8 @@ use crate::net::endpoint::Endpoint;
 use crate::net::listener::Hook;
 use crate::net::mutex::locked;
 
-/// The shortest time between two new subscriptions for the same reason. A busy client also loses its
-/// place, if it confirms a grant too late.
+/// The shortest time between two new subscriptions for the same reason. A busy client also loses
+/// its place, if it confirms a grant too late.
 const PATIENCE: Duration = Duration::from_secs(1);
 
 /// Subscribes for the waiters of one provider.

@@ -14,8 +14,8 @@ use redis::{PushInfo, PushKind, Value};
 use crate::net::listener::Listener;
 use crate::net::mutex::locked;
 
-/// How long to remember an owner that neither listens nor has released. A request of it may still be
-/// on its way.
+/// How long to remember an owner that neither listens nor has released. A request of it may still
+/// be on its way.
 const REMEMBERED: Duration = Duration::from_secs(60);
 
 /// The number of waiters below which there is no sweep, because it would cost more than it frees.
@@ -150,8 +150,8 @@ impl Waiters {
 
     /// Records that such an attempt was answered. `joined` says that the owner is new in the queue.
     ///
-    /// Returns whether it has lost a place during its present subscription. An earlier place may have
-    /// ended with a grant, or with the subscription before.
+    /// Returns whether it has lost a place during its present subscription. An earlier place may
+    /// have ended with a grant, or with the subscription before.
     pub(super) fn record_answer(&self, id: WaiterId, joined: bool) -> bool {
         let mut waiters = self.lock();
         let Some(waiter) = waiters.get_mut(&id.0) else { return false };

@@ -170,7 +170,8 @@ async fn compete(clients: &[&LockClient], time: Duration) -> Vec<(usize, Duratio
     results
 }
 
-/// Lets two old clients compete, moves the server, and checks that two new clients are no better off.
+/// Lets two old clients compete, moves the server, and checks that two new clients are no better
+/// off.
 async fn a_planned_failover_is_a_short_break(
     connect: impl AsyncFn() -> LockClient,
     fail_over: impl AsyncFnOnce(),

@@ -154,7 +154,8 @@ async fn r28_a_connection_to_a_demoted_master_is_replaced() {
         line.unwrap().parse::<u64>().unwrap()
     };
     let before = connections();
-    // The server refuses the first request. Each connection after that is found to lead to a replica.
+    // The server refuses the first request. Each connection after that is found to lead to a
+    // replica.
     for _ in 0..3 {
         let error = soon(locks.lock("k").try_acquire()).await.unwrap_err();
         let says = "no longer a master";

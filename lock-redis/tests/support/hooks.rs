@@ -1,5 +1,5 @@
-//! A subject of the conformance suite with every hook. Its case has servers of its own, which it may
-//! cut off, silence, take down and empty.
+//! A subject of the conformance suite with every hook. Its case has servers of its own, which it
+//! may cut off, silence, take down and empty.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 

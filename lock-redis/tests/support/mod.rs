@@ -34,7 +34,8 @@ use tempfile::TempDir;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// The password of the user `locks`, and its permissions. They are the list of the README, with that of an operator.
+/// The password of the user `locks`, and its permissions. They are the list of the README, with
+/// that of an operator.
 pub(crate) const PASSWORD: &str = "s3cret-of-the-tests";
 pub(crate) const ACL: &str = "~app:* resetchannels &app:* +evalsha +eval +mget +set +del +exists +pttl +pexpire \
                        +time +info +select +zrange +zadd +zrem +zcard +zscore +hset +hget +hmget +hdel \
@@ -123,7 +124,8 @@ impl Server {
     /// Gives the user `locks` the permissions [`ACL`], with these changes.
     pub(crate) fn let_in(&self, changes: &str) {
         let of_old_servers = if *VERSION < (7, 0) { "+zrangebyscore" } else { "" };
-        // Before 6.2, there are no permissions for channels. Redis 6 cannot take away a part of a command.
+        // Before 6.2, there are no permissions for channels. Redis 6 cannot take away a part of a
+        // command.
         let is_known = |word: &&str| {
             (*VERSION >= (6, 2) || !(word.starts_with('&') || *word == "resetchannels"))
                 && (*VERSION >= (7, 0) || !(word.starts_with('-') && word.contains('|')))

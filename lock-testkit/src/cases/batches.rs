@@ -183,8 +183,8 @@ pub async fn t3_m2_holders_of_one_key_can_share_a_batch(subject: &Subject) {
     expect_answers(subject, &all).await;
 }
 
-/// Copies of a batch arrive after its commit. They add no time, and they bring back no lease that was
-/// released or has ended.
+/// Copies of a batch arrive after its commit. They add no time, and they bring back no lease that
+/// was released or has ended.
 pub async fn t3_t2_a_repeated_batch_adds_nothing_and_brings_nothing_back(subject: &Subject) {
     if lacks_batches(subject) {
         return;
@@ -222,8 +222,8 @@ pub async fn t3_bw5_a_batch_that_races_a_release_changes_nothing(subject: &Subje
     }
 }
 
-/// A client renews many locks in the background. The one that has lost its key learns of it, and the
-/// others outlive their ttl.
+/// A client renews many locks in the background. The one that has lost its key learns of it, and
+/// the others outlive their ttl.
 pub async fn t3_g2_one_loss_among_many_renewed_locks_is_reported(subject: &Subject) {
     if lacks_batches(subject) {
         return;

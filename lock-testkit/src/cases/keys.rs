@@ -127,7 +127,8 @@ pub async fn k1_bl31_two_prefixes_share_nothing(subject: &Subject) {
         let found = there.inspect().await.unwrap();
         assert!(found.is_none(), "law K1: {here} has another prefix, but was found: {found:?}");
     }
-    // Not by an attempt: a tombstone may be about the owner alone, whose undo was under that prefix.
+    // Not by an attempt: a tombstone may be about the owner alone, whose undo was under that
+    // prefix.
     renew_with(&here, token).await;
     let other = subject.bind_at(neighbour, subject.claim(&key, subject.long()));
     let first = grant(&other).await;

@@ -105,7 +105,8 @@ async fn revoke(subject: &Subject, lock: &Handle, token: FencingToken) -> bool {
     subject.client().revoke(lock.claim().key(), token).await.unwrap()
 }
 
-/// The grant with the token ends, and no other does: neither that of a holder before nor of one after.
+/// The grant with the token ends, and no other does: neither that of a holder before nor of one
+/// after.
 pub async fn a1_a_revocation_ends_the_grant_with_its_token_alone(subject: &Subject) {
     if subject.lacks(Capability::Revoke) {
         return;
@@ -207,7 +208,8 @@ pub async fn a1_g2_a_revoked_holder_learns_of_its_loss(subject: &Subject) {
     assert!(error.is_lost(), "law A1: the release of a revoked lock should say lost: {error:?}");
 }
 
-/// An operator who is late ends nothing: neither while the holder releases nor while its successor acquires.
+/// An operator who is late ends nothing: neither while the holder releases nor while its successor
+/// acquires.
 pub async fn a1_e3_a_late_revocation_never_hits_a_successor(subject: &Subject) {
     if subject.lacks(Capability::Revoke) {
         return;

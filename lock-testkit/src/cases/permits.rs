@@ -376,8 +376,8 @@ pub async fn u1_p1_an_undone_owner_gets_no_permit(subject: &Subject) {
     expect_undone(&undone).await;
 }
 
-/// Each permit of the largest semaphore has its own seat. The largest has 1,024 permits, or as many as
-/// the provider keeps. An inspection lists some of them, and counts all.
+/// Each permit of the largest semaphore has its own seat. The largest has 1,024 permits, or as many
+/// as the provider keeps. An inspection lists some of them, and counts all.
 pub async fn p1_i1_the_largest_semaphore_works(subject: &Subject) {
     if subject.lacks(Capability::Semaphores) {
         return;

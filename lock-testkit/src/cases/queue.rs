@@ -38,8 +38,8 @@ impl Queued {
     }
 }
 
-/// Returns whether a grant of the queue may have lapsed before a case can tell that the lease before
-/// it has ended. A store may serve its queue at the very end of a lease.
+/// Returns whether a grant of the queue may have lapsed before a case can tell that the lease
+/// before it has ended. A store may serve its queue at the very end of a lease.
 pub(super) fn may_lapse(subject: &Subject, ttl: Duration) -> bool {
     let late = if subject.can_expire() { Duration::ZERO } else { ttl / 100 + subject.lateness() };
     let may = late + subject.latency() * 5 > Signal::CONFIRM_WINDOW / 2;

@@ -235,8 +235,8 @@ pub async fn u1_bl17_giving_up_after_a_lost_answer_undoes_the_grant(subject: &Su
     subject.until_free(&key, subject.units(20)).await;
 }
 
-/// Returns a unit of which ten fit into the lifetime of a tombstone. After that, a late request may take
-/// effect.
+/// Returns a unit of which ten fit into the lifetime of a tombstone. After that, a late request may
+/// take effect.
 fn within_a_tombstone(subject: &Subject) -> Duration {
     subject.units(1).min(Release::TOMBSTONE / 10)
 }

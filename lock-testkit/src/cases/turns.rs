@@ -1,5 +1,5 @@
-//! M3 order among clients: who is served when the waiters of several clients stand in the queue, and
-//! what happens to a client that does not react or may not queue.
+//! M3 order among clients: who is served when the waiters of several clients stand in the queue,
+//! and what happens to a client that does not react or may not queue.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -117,8 +117,8 @@ pub async fn m3_a_busy_client_lets_others_have_their_turn(subject: &Subject) {
         let guard = waiting.await.unwrap().unwrap();
         let (between, waited) = (count() - before, elapsed(subject.clock(), began));
         guard.release().await.unwrap();
-        // A turn may have begun just before, and one more hold may be in progress. On a slow machine, the
-        // client may confirm a grant too late, and is then passed over for a turn.
+        // A turn may have begun just before, and one more hold may be in progress. On a slow
+        // machine, the client may confirm a grant too late, and is then passed over for a turn.
         let late = waited.as_millis() / Signal::CONFIRM_WINDOW.as_millis();
         let turns = 2 + u32::try_from(late).unwrap_or(u32::MAX);
         let most = turns.saturating_mul(u32::from(Fairness::TURN) + 1);

@@ -265,8 +265,8 @@ pub async fn w2_bl42_200_waiters_do_not_flood_the_backend(subject: &Subject) {
     let key = subject.key("k");
     let holder = subject.client().lock(&key).ttl(subject.long()).auto_renew();
     let holder = holder.acquire().await.unwrap();
-    // On a slow machine, the wait is longer. Otherwise, some waiters would get no answer at all, and
-    // would rightly report that the store is unavailable.
+    // On a slow machine, the wait is longer. Otherwise, some waiters would get no answer at all,
+    // and would rightly report that the store is unavailable.
     let started = subject.clock().now();
     each(0..200, |_| {
         let probe = subject.lock(&key, subject.long());

@@ -85,7 +85,8 @@ impl FactorySubject {
 
     /// Acquires and releases a lock that only this case uses.
     pub(super) async fn locks_and_releases(&self, client: &LockClient) {
-        // On a busy machine, a request may exceed its time limit. That is no mistake of the factory.
+        // On a busy machine, a request may exceed its time limit. That is no mistake of the
+        // factory.
         for _ in 0..2 {
             let cycle = async { client.lock(self.key()).acquire().await?.release().await };
             match tokio::time::timeout(self.limit(), cycle).await {

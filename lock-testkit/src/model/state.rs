@@ -14,8 +14,8 @@ pub(super) struct State {
     pub(super) holders: Vec<Holder>,
     /// The waiters in the order of arrival.
     pub(super) queue: Vec<Claimed>,
-    /// Whether a lease has ended since the queue was served. A store may serve it at once, or at the
-    /// next attempt.
+    /// Whether a lease has ended since the queue was served. A store may serve it at once, or at
+    /// the next attempt.
     pub(super) unserved: bool,
     /// The tombstones, and the earliest time at which each may end.
     pub(super) undone: Vec<(Owner, Duration)>,

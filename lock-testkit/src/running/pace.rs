@@ -29,8 +29,8 @@ pub enum Pace {
     ///
     /// For stores in this process whose time is a [`TokioClock`](lock_core::clock::TokioClock). The
     /// provider brings the same clock with
-    /// [`with_clock`](lock_core::backend::ProviderInfo::with_clock). A case of another provider fails
-    /// at once.
+    /// [`with_clock`](lock_core::backend::ProviderInfo::with_clock). A case of another provider
+    /// fails at once.
     Paused,
 }
 

@@ -25,8 +25,8 @@ const TRIES: u32 = 500;
 /// Plays random schedules. If one fails, its steps are left out one by one as long as it still
 /// fails.
 ///
-/// `LOCK_TESTKIT_SCHEDULES` sets the number of schedules. The default is 1,000. In real time, it is as
-/// many as fit into ten seconds, but at least five.
+/// `LOCK_TESTKIT_SCHEDULES` sets the number of schedules. The default is 1,000. In real time, it is
+/// as many as fit into ten seconds, but at least five.
 pub(crate) async fn play_random_schedules(subject: &Subject) {
     let chosen = std::env::var("LOCK_TESTKIT_SCHEDULES");
     let chosen = chosen.map(|count| count.parse().expect("LOCK_TESTKIT_SCHEDULES is a number"));

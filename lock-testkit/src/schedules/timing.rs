@@ -27,7 +27,8 @@ impl Timing {
         self.unconfirmed.is_some_and(|since| now.since(since) > Signal::CONFIRM_WINDOW / 2)
     }
 
-    /// Returns whether a release may leave the key free for other libraries; see [`Transfer::BREAK`].
+    /// Returns whether a release may leave the key free for other libraries; see
+    /// [`Transfer::BREAK`].
     pub(super) fn break_may_be_due(self, now: Moment) -> bool {
         self.awaited.is_some_and(|since| now.since(since) > Transfer::LONGEST_UNBROKEN * 9 / 10)
     }

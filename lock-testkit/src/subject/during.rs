@@ -283,8 +283,8 @@ impl Subject {
 
     /// Returns the provider for the next lock, and the other one.
     ///
-    /// They do not simply take turns. Otherwise, a case that makes two locks per owner would use one
-    /// provider for all locks of a key.
+    /// They do not simply take turns. Otherwise, a case that makes two locks per owner would use
+    /// one provider for all locks of a key.
     fn next_providers(&self) -> (&Arc<dyn LockProvider>, &Arc<dyn LockProvider>) {
         let other = self.another.as_ref().filter(|_| self.during.across);
         let other = other.unwrap_or(&self.provider);

@@ -61,8 +61,8 @@ async fn work(arguments: &[String]) -> Result {
     }
 }
 
-/// Writes, reads and occupies a seat until the time is over. Returns the number of turns of the kind
-/// that had the fewest.
+/// Writes, reads and occupies a seat until the time is over. Returns the number of turns of the
+/// kind that had the fewest.
 async fn turns(locks: &LockClient, room: &Room, end: Instant) -> Result<u32> {
     let writing = async {
         let mut turns = 0;

@@ -1,6 +1,8 @@
-//! A report at each full minute. Every replica has a copy of the schedule, and one of them writes the report.
+//! A report at each full minute. Every replica has a copy of the schedule, and one of them writes
+//! the report.
 //!
-//! `LOCKS_URL` is the URL of the Redis server. Start `cargo run -p recipes --bin cron` in several terminals.
+//! `LOCKS_URL` is the URL of the Redis server. Start `cargo run -p recipes --bin cron` in several
+//! terminals.
 
 #![allow(clippy::print_stdout, reason = "it shows what happens")]
 

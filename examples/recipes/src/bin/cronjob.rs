@@ -1,4 +1,5 @@
-//! The program of a Kubernetes `CronJob`, which may start several pods for one run. `cronjob.yaml` is its manifest.
+//! The program of a Kubernetes `CronJob`, which may start several pods for one run. `cronjob.yaml`
+//! is its manifest.
 //!
 //! To try it: `JOB_NAME=invoices-1 cargo run -p recipes --bin cronjob`, twice.
 
@@ -16,7 +17,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let locks = ProviderRegistry::new().register(lock_redis::factory())?.connect(&url).await?;
     let invoices = Job::builder(&locks, "invoices").build()?;
 
-    // Kubernetes names a Job after the CronJob and the scheduled time, so all pods of a run have the same name here.
+    // Kubernetes names a Job after the CronJob and the scheduled time, so all pods of a run have
+    // the same name here.
     let run = std::env::var("JOB_NAME").map_err(|_| "set JOB_NAME, as cronjob.yaml does")?;
     // An error ends the program with a failure, and Kubernetes starts another pod.
     match invoices.run(Occurrence::named(run), async |_| send_invoices().await).await? {

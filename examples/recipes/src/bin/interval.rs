@@ -1,6 +1,7 @@
 //! A clean-up every ten seconds, in a plain loop.
 //!
-//! `LOCKS_URL` is the URL of the Redis server. Start `cargo run -p recipes --bin interval` in several terminals.
+//! `LOCKS_URL` is the URL of the Redis server. Start `cargo run -p recipes --bin interval` in
+//! several terminals.
 
 #![allow(clippy::print_stdout, reason = "it shows what happens")]
 

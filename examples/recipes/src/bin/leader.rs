@@ -1,7 +1,7 @@
 //! Replicas of which one works. If it stops or dies, another one takes over.
 //!
-//! `LOCKS_URL` is the URL of the Redis server. Start `cargo run -p recipes --bin leader NAME` in several terminals, each
-//! with another name. Stop the leader with Ctrl-C, or kill it.
+//! `LOCKS_URL` is the URL of the Redis server. Start `cargo run -p recipes --bin leader NAME` in
+//! several terminals, each with another name. Stop the leader with Ctrl-C, or kill it.
 
 #![allow(clippy::print_stdout, reason = "it shows what happens")]
 
