@@ -1,5 +1,6 @@
 //! Providers that an application chooses by name or URL at start-up.
 
+mod clients;
 mod config;
 mod env;
 
@@ -7,7 +8,8 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use self::config::unknown_name;
+pub use self::clients::Clients;
+use self::clients::no_provider;
 pub use self::config::{LocksConfig, ProviderConfig};
 
 use crate::backend::{Deferred, LockProvider, Prefixed, ProviderFactory, ProviderUrl, listed};
@@ -325,132 +327,6 @@ impl ProviderRegistry {
     }
 }
 
-/// The clients of a configuration, by name.
-///
-/// # Examples
-///
-/// ```
-/// # tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap().block_on(async {
-/// use lock_core::registry::{LocksConfig, ProviderConfig, ProviderRegistry};
-///
-/// let config = LocksConfig::new()
-///     .with("jobs", ProviderConfig::new("memory://"))
-///     .with("cache", ProviderConfig::new("memory://"))
-///     .with_default("jobs");
-/// let registry = ProviderRegistry::new().register(lock_memory::factory())?;
-/// let clients = registry.connect_all(&config).await?;
-/// clients.get("cache")?.lock("k").acquire().await?.release().await?;
-/// let unknown = clients.get("jbos").unwrap_err();
-/// assert!(unknown.to_string().contains("no provider is named `jbos`; known are: cache, jobs"));
-/// # Ok::<(), lock_core::Error>(()) }).unwrap();
-/// ```
-#[derive(Clone, Debug)]
-pub struct Clients {
-    clients: BTreeMap<String, LockClient>,
-    default: Option<String>,
-}
-
-impl Clients {
-    /// Returns the client with this name.
-    ///
-    /// # Errors
-    ///
-    /// [`ErrorKind::Misconfigured`](crate::ErrorKind::Misconfigured) when there is no such client.
-    /// The message lists the known names.
-    ///
-    /// # Examples
-    ///
-    /// ```
-    /// # use lock_core::registry::{LocksConfig, ProviderRegistry};
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> lock_core::Result<()> {
-    /// # let registry = ProviderRegistry::new().register(lock_memory::factory())?;
-    /// let config = LocksConfig::from_vars([("LOCK_JOBS_URL", "memory://")])?;
-    /// let clients = registry.connect_all(&config).await?;
-    /// let jobs = clients.get("jobs")?;
-    /// assert!(clients.get("jbos").unwrap_err().to_string().ends_with("known are: jobs"));
-    /// # Ok(())
-    /// # }
-    /// ```
-    pub fn get(&self, name: &str) -> Result<&LockClient> {
-        self.clients.get(name).ok_or_else(|| unknown_name(name, self.clients.keys()))
-    }
-
-    /// Returns the default client.
-    ///
-    /// A single client is the default by itself.
-    ///
-    /// # Errors
-    ///
-    /// [`ErrorKind::Misconfigured`](crate::ErrorKind::Misconfigured) unless there is a single
-    /// client or a default.
-    ///
-    /// # Examples
-    ///
-    /// ```
-    /// # use lock_core::registry::{LocksConfig, ProviderRegistry};
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> lock_core::Result<()> {
-    /// # let registry = ProviderRegistry::new().register(lock_memory::factory())?;
-    /// let config = LocksConfig::from_vars([("LOCK_JOBS_URL", "memory://")])?;
-    /// let clients = registry.connect_all(&config).await?;
-    /// let locks = clients.default_client()?; // the only one there is
-    /// locks.lock("invoice/42").acquire().await?.release().await?;
-    /// # Ok(())
-    /// # }
-    /// ```
-    pub fn default_client(&self) -> Result<&LockClient> {
-        match &self.default {
-            Some(name) => self.get(name),
-            None if self.clients.is_empty() => Err(no_provider()),
-            None => Err(Error::misconfigured(format!(
-                "no default provider is configured; choose one of: {}",
-                listed(self.clients.keys())
-            ))),
-        }
-    }
-
-    /// Lists the names, sorted.
-    ///
-    /// # Examples
-    ///
-    /// ```
-    /// # use lock_core::registry::{LocksConfig, ProviderRegistry};
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> lock_core::Result<()> {
-    /// # let registry = ProviderRegistry::new().register(lock_memory::factory())?;
-    /// let config = LocksConfig::from_vars([("LOCK_JOBS_URL", "memory://")])?;
-    /// let clients = registry.connect_all(&config).await?;
-    /// assert!(clients.names().eq(["jobs"]));
-    /// # Ok(())
-    /// # }
-    /// ```
-    pub fn names(&self) -> impl Iterator<Item = &str> {
-        self.clients.keys().map(String::as_str)
-    }
-
-    /// Lists the names and clients, sorted by name.
-    ///
-    /// # Examples
-    ///
-    /// ```
-    /// # use lock_core::registry::{LocksConfig, ProviderRegistry};
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> lock_core::Result<()> {
-    /// # let registry = ProviderRegistry::new().register(lock_memory::factory())?;
-    /// let config = LocksConfig::from_vars([("LOCK_JOBS_URL", "memory://")])?;
-    /// let clients = registry.connect_all(&config).await?;
-    /// for (name, locks) in clients.iter() {
-    ///     println!("{name}: {}", locks.capabilities());
-    /// }
-    /// # Ok(())
-    /// # }
-    /// ```
-    pub fn iter(&self) -> impl Iterator<Item = (&str, &LockClient)> {
-        self.clients.iter().map(|(name, client)| (name.as_str(), client))
-    }
-}
-
 /// Connects at once, or at the first request if the URL has `connect=lazy`.
 async fn connect(
     factory: &Arc<dyn ProviderFactory>,
@@ -478,13 +354,6 @@ async fn connect_prefixed(
         Some(prefix) if !prefix.is_empty() => Arc::new(Prefixed::new(provider, prefix)?),
         _ => provider,
     })
-}
-
-fn no_provider() -> Error {
-    Error::misconfigured(
-        "no provider is configured; set a variable such as `LOCK_JOBS_URL`, whose provider is named \
-         `jobs`, or add a provider to the configuration file",
-    )
 }
 
 fn connecting(url: &ProviderUrl, error: Error) -> Error {
