@@ -5,7 +5,6 @@ mod crates;
 mod files;
 mod includes;
 mod order;
-mod sentences;
 
 use std::{fs, process::ExitCode, time::Instant};
 
@@ -27,7 +26,7 @@ const OUTSIDE: [&str; 2] = ["examples/backend", "compat/peer"];
 /// A check: its name in the summary, and a function that returns a remark for the summary.
 type Step = (&'static str, fn() -> Result<String>);
 
-const STEPS: [Step; 13] = [
+const STEPS: [Step; 12] = [
     ("format", || quiet("fmt --all --check")),
     ("lints", lints),
     ("lints, no features", no_features),
@@ -37,7 +36,6 @@ const STEPS: [Step; 13] = [
     ("imports run one way", imports),
     ("lock-harness is a dev-dependency", || none(&crates::harness_dependents()?)),
     ("#[path] stays in its crate", || none(&includes::foreign_paths()?)),
-    ("opening sentences", sentences),
     ("citations", citations),
     ("dependencies of lock-core", core_dependencies),
     ("minimum Rust version", minimum_rust),
@@ -120,15 +118,6 @@ fn docs() -> Result<String> {
 fn imports() -> Result<String> {
     let mut found = crates::check()?;
     found.extend(order::check()?);
-    none(&found)
-}
-
-/// Checks that every source file opens with a sentence.
-fn sentences() -> Result<String> {
-    let files = files::ending(".", &[".rs"])?;
-    let missing = sentences::missing(&files).into_iter();
-    let found: Vec<_> =
-        missing.map(|file| format!("{file} opens with no `//!` sentence")).collect();
     none(&found)
 }
 

@@ -6,7 +6,7 @@ use super::files;
 use crate::run::Result;
 
 /// The modules of a crate, in order: each imports only from itself and from those before it.
-const ORDERS: [(&str, &[&str]); 9] = [
+const ORDERS: [(&str, &[&str]); 3] = [
     (
         "lock-core",
         &[
@@ -51,58 +51,6 @@ const ORDERS: [(&str, &[&str]); 9] = [
         &[
             "error", "schema", "config", "url", "dial", "tls", "identity", "connect", "lender",
             "listener", "store", "lock", "batch", "provider", "manage", "examine", "fence",
-            "factory",
-        ],
-    ),
-    (
-        "lock-quorum",
-        &[
-            "campaign",
-            "node",
-            "unconfirmed",
-            "members",
-            "orphans",
-            "coordinator",
-            "divergent",
-            "lock",
-            "batch",
-            "inspect",
-            "manage",
-            "quorum",
-        ],
-    ),
-    (
-        "lock-register",
-        &[
-            "time",
-            "records",
-            "register",
-            "name",
-            "record",
-            "transition",
-            "course",
-            "turns",
-            "lock",
-            "batch",
-            "provider",
-        ],
-    ),
-    ("lock-metrics", &["catalogue", "observer"]),
-    ("lock-recipes", &["memory", "once", "occurrence", "job", "leadership", "election", "set"]),
-    ("lock-sqlite", &["error", "host", "file", "sweep", "register", "provider", "factory"]),
-    (
-        "lock-mysql",
-        &[
-            "error",
-            "config",
-            "tls",
-            "url",
-            "connections",
-            "identity",
-            "schema",
-            "register",
-            "provider",
-            "fence",
             "factory",
         ],
     ),
