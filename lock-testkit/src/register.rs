@@ -1,4 +1,4 @@
-//! The conformance suite for the two methods of a register.
+//! The conformance suite for a `Register`, the trait for stores with compare-and-swap.
 
 use std::collections::HashSet;
 use std::future::Future;
@@ -13,21 +13,20 @@ use tokio::task::JoinSet;
 use crate::running::{CaseReport, report};
 use crate::skip::{Pins, Skip, SkipKind};
 
-/// How long a case can take.
-const LIMIT: Duration = Duration::from_secs(60);
+const CASE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How often many writers race.
+/// The number of rounds in which the writers race.
 const RACES: usize = 20;
 const WRITERS: usize = 8;
 
-const KEEP: Duration = Duration::from_secs(60);
+const RETENTION: Duration = Duration::from_secs(60);
 
-/// Makes a `#[test]` of every case for the two methods of a [`Register`], in a module of the given
-/// name.
+/// Generates a module with one `#[test]` for each case of the [`Register`] suite, which checks a
+/// store's read and compare-and-swap operations.
 ///
-/// The closure connects to the store. Each case calls it twice, and both connections need to see
-/// the same records. The cases take seconds. If they pass, run [`conformance!`](crate::conformance)
-/// on a [`RegisterProvider`].
+/// The closure connects to the store. Each case calls it twice, and both connections must see the
+/// same records. The suite takes a few seconds. Once it passes, run
+/// [`conformance!`](crate::conformance) on a [`RegisterProvider`].
 ///
 /// An optional third argument, `pin_skips = "…"`, lists the cases that are expected to be skipped,
 /// like [`Subject::pin_skips`](crate::Subject::pin_skips).
@@ -107,72 +106,81 @@ pub fn report(
     report::record(suite, name, report, started.elapsed(), all.len());
 }
 
-/// Returns why a case does not apply to a register.
+/// Returns the reason to skip `case` for this register, if there is one.
 pub fn skip(case: &str, register: &impl Register) -> Option<Skip> {
     let lacks = case.starts_with("if_there_are_batches") && register.as_batches().is_none();
     lacks
         .then(|| Skip { kind: SkipKind::Unsupported, reason: "the register has no batches".into() })
 }
 
-/// Runs a case, with a limit.
+/// Runs a case with a timeout.
 pub fn run(case: impl Future<Output = ()>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let limited = async { tokio::time::timeout(LIMIT, case).await };
-    let ended = runtime.expect("a runtime").block_on(limited);
-    assert!(ended.is_ok(), "the case has not ended within {LIMIT:?}; a request hangs");
+    let limited = async { tokio::time::timeout(CASE_TIMEOUT, case).await };
+    let ended = runtime.expect("failed to build a tokio runtime").block_on(limited);
+    assert!(ended.is_ok(), "the case timed out after {CASE_TIMEOUT:?}; a request is hanging");
 }
 
-/// Returns a name that no other case uses, with `length` bytes.
+/// Returns a unique name that is `length` bytes long.
 fn fresh_name(length: usize) -> String {
     let name: String = std::iter::repeat_with(|| fastrand::char('a'..='z')).take(24).collect();
     format!("{name}{}", "=2f-_x9".repeat(length / 7 + 1))[..length].to_owned()
 }
 
-/// Tries to write a short text.
+/// Writes `text` if the record is at the expected version.
 async fn write<R: Register>(
     register: &R,
     name: &str,
     expected: Option<&R::Version>,
     text: &str,
 ) -> Result<bool> {
-    register.swap(name, expected, Write::new(text.as_bytes(), fastrand::u64(..), KEEP)).await
+    register.swap(name, expected, Write::new(text.as_bytes(), fastrand::u64(..), RETENTION)).await
 }
 
-/// Reads a record that has to be there.
-async fn expect<R: Register>(register: &R, name: &str, text: &str) -> R::Version {
-    let found = register.read(name).await.expect("`read` answers").record;
-    let (version, bytes) = found.expect("`read` finds the record that `swap` has written");
-    assert_eq!(String::from_utf8_lossy(&bytes), text, "`read` returns what was written last");
+/// Asserts that the record exists and contains `text`, and returns its version.
+async fn expect_record<R: Register>(register: &R, name: &str, text: &str) -> R::Version {
+    let found = register.read(name).await.expect("`read` failed").record;
+    let (version, bytes) =
+        found.expect("`read` should find the record that `swap` wrote, but found none");
+    assert_eq!(
+        String::from_utf8_lossy(&bytes),
+        text,
+        "`read` should return the last value written"
+    );
     version
 }
 
 pub async fn a_record_is_created_only_if_there_is_none<R: Register>(one: R, other: R) {
     let name = fresh_name(40);
-    let absent = one.read(&name).await.expect("`read` answers for a name without a record").record;
-    assert!(absent.is_none(), "`read` finds no record under a new name");
-    assert!(write(&one, &name, None, "1").await.unwrap(), "`swap` creates a record");
-    expect(&other, &name, "1").await;
+    let absent =
+        one.read(&name).await.expect("`read` should succeed for a name that has no record").record;
+    assert!(absent.is_none(), "`read` should find no record under an unused name, but found one");
+    assert!(write(&one, &name, None, "1").await.unwrap(), "`swap` should create a record");
+    expect_record(&other, &name, "1").await;
     for register in [&one, &other] {
         let created = write(register, &name, None, "2").await.unwrap();
-        assert!(!created, "`swap` without a version answers `false` if there is a record");
+        assert!(!created, "`swap` without a version should return `false` if the record exists");
     }
-    expect(&one, &name, "1").await;
+    expect_record(&one, &name, "1").await;
 }
 
 pub async fn a_record_is_replaced_only_if_it_is_unchanged<R: Register>(one: R, other: R) {
     let name = fresh_name(40);
-    assert!(write(&one, &name, None, "1").await.unwrap(), "`swap` creates a record");
-    let first = expect(&one, &name, "1").await;
-    let same = expect(&other, &name, "1").await;
-    assert!(write(&other, &name, Some(&same), "2").await.unwrap(), "`swap` replaces a record");
-    expect(&one, &name, "2").await;
+    assert!(write(&one, &name, None, "1").await.unwrap(), "`swap` should create a record");
+    let first = expect_record(&one, &name, "1").await;
+    let same = expect_record(&other, &name, "1").await;
+    assert!(
+        write(&other, &name, Some(&same), "2").await.unwrap(),
+        "`swap` should replace a record whose version matches"
+    );
+    expect_record(&one, &name, "2").await;
     for register in [&one, &other] {
         let replaced = write(register, &name, Some(&first), "3").await.unwrap();
-        assert!(!replaced, "`swap` answers `false` for the version of an earlier record");
+        assert!(!replaced, "`swap` should return `false` for a stale version");
     }
-    expect(&one, &name, "2").await;
+    expect_record(&one, &name, "2").await;
     let absent = write(&one, &fresh_name(40), Some(&first), "4").await.unwrap();
-    assert!(!absent, "`swap` with a version answers `false` if there is no record");
+    assert!(!absent, "`swap` with a version should return `false` if there is no record");
 }
 
 pub async fn if_there_are_batches_they_replace_only_what_is_unchanged<R: Register>(
@@ -184,51 +192,75 @@ pub async fn if_there_are_batches_they_replace_only_what_is_unchanged<R: Registe
     let names: Vec<_> = names.iter().map(String::as_str).collect();
     let (absent, present) = (names[0], &names[1..]);
     for name in present {
-        assert!(write(&other, name, None, name).await.unwrap(), "`swap` creates a record");
+        assert!(write(&other, name, None, name).await.unwrap(), "`swap` should create a record");
     }
     let text = |name: &str| format!("é 🔒 {name}");
     let replacement = |name: &str, version| {
-        Replacement::new(name, version, NewRecord::new(text(name).into(), fastrand::u64(..), KEEP))
+        Replacement::new(
+            name,
+            version,
+            NewRecord::new(text(name).into(), fastrand::u64(..), RETENTION),
+        )
     };
     let found = batches.read_all(&names).await.unwrap();
-    assert!(found[0].record.is_none(), "`read_all` finds no record under the new name {absent}");
+    assert!(found[0].record.is_none(), "`read_all` returned a record for the unused name {absent}");
     let mut all = Vec::new();
     for (name, found) in present.iter().zip(&found[1..]) {
-        let (version, bytes) = found.record.clone().expect("`read_all` finds each record");
-        assert_eq!(bytes, name.as_bytes(), "`read_all` answers in the order of the names");
+        let (version, bytes) =
+            found.record.clone().expect("`read_all` should find every record that exists");
+        assert_eq!(
+            bytes,
+            name.as_bytes(),
+            "`read_all` should return records in the order requested"
+        );
         all.push(replacement(name, version));
     }
-    assert!(batches.swap_all(all).await.unwrap(), "`swap_all` replaces unchanged records");
+    assert!(
+        batches.swap_all(all).await.unwrap(),
+        "`swap_all` should replace records whose versions match"
+    );
 
     let mut all = Vec::new();
     for name in present {
-        all.push(replacement(name, expect(&other, name, &text(name)).await));
+        all.push(replacement(name, expect_record(&other, name, &text(name)).await));
     }
     assert!(write(&other, present[7], Some(&all[7].expected), "faster").await.unwrap());
-    assert!(!batches.swap_all(all).await.unwrap(), "`swap_all` answers `false` if one has changed");
-    expect(&one, present[7], "faster").await;
+    assert!(
+        !batches.swap_all(all).await.unwrap(),
+        "`swap_all` should return `false` if any of the records has changed"
+    );
+    expect_record(&one, present[7], "faster").await;
 }
 
 pub async fn no_version_comes_again<R: Register>(one: R, other: R) {
     let (name, mut versions) = (fresh_name(40), HashSet::new());
-    assert!(write(&one, &name, None, "0").await.unwrap(), "`swap` creates a record");
+    assert!(write(&one, &name, None, "0").await.unwrap(), "`swap` should create a record");
     for number in 0..20 {
-        let version = expect(&other, &name, &number.to_string()).await;
+        let version = expect_record(&other, &name, &number.to_string()).await;
         let text = format!("{version:?}");
-        assert!(versions.insert(text), "the version {version:?} was that of an earlier record");
+        assert!(versions.insert(text), "versions must never repeat, but {version:?} was reused");
         let next = (number + 1).to_string();
-        assert!(write(&one, &name, Some(&version), &next).await.unwrap(), "`swap` replaces it");
+        assert!(
+            write(&one, &name, Some(&version), &next).await.unwrap(),
+            "`swap` should replace a record whose version matches"
+        );
     }
 }
 
 pub async fn the_largest_record_comes_back_byte_by_byte<R: Register>(one: R, other: R) {
-    let (name, most) = (fresh_name(40), one.limits().record());
+    let (name, max_len) = (fresh_name(40), one.limits().record());
     let part = r#"{"é 漢 🔒 % _ ' \\ \" \u0000 $1 ?":1.0}  "#;
-    let text = part.repeat(most / part.len());
-    assert!(write(&one, &name, None, &text).await.unwrap(), "`swap` creates the largest record");
-    let version = expect(&other, &name, &text).await;
-    assert!(write(&one, &name, Some(&version), "").await.unwrap(), "`swap` writes an empty record");
-    expect(&other, &name, "").await;
+    let text = part.repeat(max_len / part.len());
+    assert!(
+        write(&one, &name, None, &text).await.unwrap(),
+        "`swap` should create a record of the maximum size"
+    );
+    let version = expect_record(&other, &name, &text).await;
+    assert!(
+        write(&one, &name, Some(&version), "").await.unwrap(),
+        "`swap` should write an empty record"
+    );
+    expect_record(&other, &name, "").await;
 }
 
 pub async fn the_longest_names_are_told_apart<R: Register>(one: R, other: R) {
@@ -236,10 +268,13 @@ pub async fn the_longest_names_are_told_apart<R: Register>(one: R, other: R) {
     let shorter = &longest[..longest.len() - 1];
     let others = [shorter.to_owned(), format!("{shorter}q"), format!("{shorter}=")];
     for name in others.iter().chain([&longest]) {
-        assert!(write(&one, name, None, name).await.unwrap(), "{name:?} is a name of its own");
+        assert!(
+            write(&one, name, None, name).await.unwrap(),
+            "`swap` should create {name:?}, but confused it with a similar name"
+        );
     }
     for name in others.iter().chain([&longest]) {
-        expect(&other, name, name).await;
+        expect_record(&other, name, name).await;
     }
 }
 
@@ -255,12 +290,16 @@ pub async fn one_of_many_writers_wins<R: Register>(one: R, other: R) {
             writers.spawn(async move {
                 let text = format!("{race}/{writer}");
                 let won = write(&*register, &name, version.as_ref(), &text).await;
-                won.expect("`swap` answers while others write").then_some(text)
+                won.expect("`swap` should not return an error under contention").then_some(text)
             });
         }
         let winners: Vec<_> = writers.join_all().await.into_iter().flatten().collect();
-        assert!(winners.len() == 1, "one of {WRITERS} writers wins, but {winners:?} did");
-        expect(&*registers[0], &name, &winners[0]).await;
+        assert!(
+            winners.len() == 1,
+            "exactly one of {WRITERS} concurrent writers should win, but the winners were \
+             {winners:?}"
+        );
+        expect_record(&*registers[0], &name, &winners[0]).await;
     }
 }
 
@@ -268,9 +307,9 @@ pub async fn an_update_is_lost_to_none<R: Register>(one: R, other: R) {
     let registers = [std::sync::Arc::new(one), std::sync::Arc::new(other)];
     let name = fresh_name(40);
     let count = |found: Found<R::Version>| {
-        found
-            .record
-            .map_or(0, |(_, bytes)| String::from_utf8_lossy(&bytes).parse().expect("a number"))
+        found.record.map_or(0, |(_, bytes)| {
+            String::from_utf8_lossy(&bytes).parse().expect("the record should contain a number")
+        })
     };
     let mut writers = JoinSet::new();
     for writer in 0..WRITERS {
@@ -280,22 +319,28 @@ pub async fn an_update_is_lost_to_none<R: Register>(one: R, other: R) {
             for _ in 0..RACES {
                 let change = Change::new(move |found| {
                     let next: u64 = count(found) + 1;
-                    Some(NewRecord::new(next.to_string().into_bytes(), fastrand::u64(..), KEEP))
+                    Some(NewRecord::new(
+                        next.to_string().into_bytes(),
+                        fastrand::u64(..),
+                        RETENTION,
+                    ))
                 });
                 let updated = register.update(&name, change).await;
-                written += u64::from(updated.expect("`update` answers while others write"));
+                written += u64::from(
+                    updated.expect("`update` should not return an error under contention"),
+                );
             }
             written
         });
     }
     let written: u64 = writers.join_all().await.into_iter().sum();
-    assert!(written > 0, "one of many updates writes");
-    expect(&*registers[0], &name, &written.to_string()).await;
+    assert!(written > 0, "at least one concurrent update should succeed, but none did");
+    expect_record(&*registers[0], &name, &written.to_string()).await;
     let nothing =
         Change::new(|found: Found<R::Version>| found.record.is_none().then(|| unreachable!()));
     let done = registers[1].update(&name, nothing).await.unwrap();
-    assert!(done, "`update` answers `true` if there is nothing to write");
-    expect(&*registers[1], &name, &written.to_string()).await;
+    assert!(done, "`update` should return `true` if there is nothing to write");
+    expect_record(&*registers[1], &name, &written.to_string()).await;
 }
 
 pub async fn the_clocks_go_on<R: Register>(one: R, other: R) {
@@ -304,21 +349,32 @@ pub async fn the_clocks_go_on<R: Register>(one: R, other: R) {
     let pause = Duration::from_millis(200) + began.error();
     tokio::time::sleep(pause).await;
     let ended = other.read(&name).await.unwrap().time;
-    // Ten readings within a whole second each are no chance.
+    // Ten readings in a row without a fractional part cannot be a coincidence.
     let mut is_coarse = began.error().is_zero();
     for _ in 0..10 {
         let now = one.read(&name).await.unwrap().time.lease();
         is_coarse &= now.subsec_micros() == 0;
         tokio::time::sleep(Duration::from_millis(7)).await;
     }
-    assert!(!is_coarse, "the clock shows whole seconds, so leases end early without `with_error`");
-    assert!(began.era() == ended.era(), "both connections read one clock, in one era");
-    let least = pause.saturating_sub(began.error()).mul_f64(0.9);
+    assert!(
+        !is_coarse,
+        "the clock counts whole seconds, so leases would expire early; declare its resolution \
+         with `with_error`"
+    );
+    assert!(
+        began.era() == ended.era(),
+        "both connections should read the same clock, but they report different clock epochs \
+         (`Time::era`)"
+    );
+    let min_elapsed = pause.saturating_sub(began.error()).mul_f64(0.9);
     for (what, from, to) in
         [("lease", began.lease(), ended.lease()), ("day", began.day(), ended.day())]
     {
         let passed = to.saturating_sub(from);
-        assert!(passed >= least, "the clock `{what}` went on by {passed:?} in {pause:?}");
+        assert!(
+            passed >= min_elapsed,
+            "the `{what}` clock advanced by only {passed:?} in {pause:?}"
+        );
     }
 }
 
@@ -330,25 +386,31 @@ pub async fn a_lock_can_be_held_and_released<R: Register>(one: R, other: R) {
     let [first, second] = registers.map(|register| register.lock(claim()));
     let granted = |attempt: &Attempt| matches!(attempt, Attempt::Granted(_));
     let (one, other) = (first.try_acquire().await.unwrap(), second.try_acquire().await.unwrap());
-    assert!(granted(&one) && !granted(&other), "the first gets the key, and not the second");
+    assert!(
+        granted(&one) && !granted(&other),
+        "the first owner should be granted the key and the second rejected"
+    );
     assert_eq!(first.release().await.unwrap(), Release::Released);
     let next = second.try_acquire().await.unwrap();
-    assert!(granted(&next), "the second gets the key after the release of the first");
+    assert!(
+        granted(&next),
+        "the second owner should be granted the key once the first has released it"
+    );
     assert_eq!(second.release().await.unwrap(), Release::Released);
 }
 
-/// Compares a cycle of a client, which acquires and releases a key, with the same four requests
-/// without a client. Prints the median of both, and their ratio.
+/// Benchmarks a client's acquire-and-release cycle against the same four requests sent directly to
+/// the register, and prints the medians and their ratio.
 ///
-/// This is no test. A store calls it from an ignored one, in optimized code.
-#[allow(clippy::print_stdout, reason = "this is what it is for")]
+/// Call it from an ignored test in a release build.
+#[allow(clippy::print_stdout, reason = "prints the benchmark results")]
 pub async fn compare_cycles<R: Register>(register: R) {
     const ROUNDS: usize = 100;
     const CYCLES: usize = 100;
     let register = std::sync::Arc::new(register);
     let provider = RegisterProvider::new(register.clone(), ProviderInfo::new("register"));
     let (locks, name) = (lock_core::LockClient::new(provider.clone()), fresh_name(24));
-    // These are the two records that the client writes in turn.
+    // Capture the two records that the client alternates between.
     let mut records = Vec::new();
     let guard = locks.lock(&*name).acquire().await.unwrap();
     records.push(register.read(&name).await.unwrap().record.unwrap().1);
@@ -356,22 +418,22 @@ pub async fn compare_cycles<R: Register>(register: R) {
     records.push(register.read(&name).await.unwrap().record.unwrap().1);
     let other = fresh_name(24);
     assert!(write(&*register, &other, None, "").await.unwrap());
-    let (mut raw, mut verbs, mut client) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut raw, mut backend, mut client) = (Vec::new(), Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
         for _ in 0..CYCLES {
             let began = std::time::Instant::now();
             for record in &records {
                 let (version, _) = register.read(&other).await.unwrap().record.unwrap();
-                let new = Write::new(record, fastrand::u64(..), KEEP);
+                let new = Write::new(record, fastrand::u64(..), RETENTION);
                 assert!(register.swap(&other, Some(&version), new).await.unwrap());
             }
             raw.push(began.elapsed());
         }
         for _ in 0..CYCLES {
             let began = std::time::Instant::now();
-            let lock = provider.lock(Claim::mint(&*name, KEEP).unwrap());
+            let lock = provider.lock(Claim::mint(&*name, RETENTION).unwrap());
             let _ = (lock.try_acquire().await.unwrap(), lock.release().await.unwrap());
-            verbs.push(began.elapsed());
+            backend.push(began.elapsed());
         }
         for _ in 0..CYCLES {
             let began = std::time::Instant::now();
@@ -379,12 +441,13 @@ pub async fn compare_cycles<R: Register>(register: R) {
             client.push(began.elapsed());
         }
     }
-    let [raw, verbs, client] = [raw, verbs, client].map(|mut times| {
+    let [raw, backend, client] = [raw, backend, client].map(|mut times| {
         times.sort_unstable();
         times[times.len() / 2]
     });
     let ratio = client.as_secs_f64() / raw.as_secs_f64();
     println!(
-        "p50 of a cycle: {raw:.1?} raw, {verbs:.1?} bare verbs, {client:.1?} with a client, {ratio:.2} times"
+        "p50 of a cycle: {raw:.1?} raw, {backend:.1?} backend only, {client:.1?} with a client, \
+         {ratio:.2} times"
     );
 }
