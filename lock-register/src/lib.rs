@@ -1,8 +1,6 @@
 #![doc = include_str!("../README.md")]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
-// In this order, each module imports only from earlier ones: time, records, register, name, record,
-// transition, course, turns, lock, batch, provider.
 mod batch;
 mod course;
 mod lock;
@@ -13,6 +11,8 @@ mod provider;
 mod record;
 mod records;
 mod register;
+mod sweep;
+mod sweeper;
 mod time;
 mod transition;
 mod turns;
@@ -20,4 +20,5 @@ mod turns;
 pub use provider::{RegisterProvider, describe, describe_listing};
 pub use records::{Listed, Records};
 pub use register::{Batches, Change, Found, Limits, NewRecord, Register, Replacement, Write};
+pub use sweep::{Scanned, Sweep};
 pub use time::Time;

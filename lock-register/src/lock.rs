@@ -16,6 +16,7 @@ use crate::course::{Course, Next, Swap};
 use crate::name::name;
 use crate::record::Record;
 use crate::register::{Change, Found, NewRecord, Register};
+use crate::sweeper::Sweeper;
 use crate::time::Time;
 use crate::transition::Step;
 use crate::turns::{Lines, Turns};
@@ -46,18 +47,30 @@ impl Haste {
 /// The longest pause between two tries, as a multiple of what one takes.
 const LONGEST_PAUSE: u32 = 32;
 
+/// How many races an acquisition loses before it locks the record. It usually finds the key held
+/// after the first, but a reader of a busy key could lose them all.
+const ACQUIRE_RACES: u32 = 3;
+
+/// The state that all locks of one provider share.
+#[derive(Debug, Default)]
+pub(crate) struct Shared {
+    turns: Turns,
+    sweeper: Sweeper,
+}
+
 /// A claim that is bound to a register.
 pub(crate) struct RegisterLock<R> {
     register: Arc<R>,
+    shared: Arc<Shared>,
     claim: Claim,
     name: String,
     lines: Arc<Lines>,
 }
 
 impl<R: Register> RegisterLock<R> {
-    pub(crate) fn new(register: Arc<R>, turns: &Turns, claim: Claim) -> Self {
+    pub(crate) fn new(register: Arc<R>, shared: &Arc<Shared>, claim: Claim) -> Self {
         let name = name(claim.key().as_str(), register.limits().name());
-        Self { lines: turns.of(&name), register, claim, name }
+        Self { lines: shared.turns.of(&name), register, shared: Arc::clone(shared), claim, name }
     }
 
     /// Takes a step on the present record, and again while other writers are faster.
@@ -75,51 +88,67 @@ impl<R: Register> RegisterLock<R> {
         // What acquires leaves room for what renews and releases.
         let most = self.register.limits().record();
         let most = if haste == Haste::Acquiring { most - most / 8 } else { most };
+        let mut exclusive = haste != Haste::Acquiring && self.lines.take_exclusive_write();
         let mut course = Course::new();
         let mut tries = 0;
         loop {
             let began = Instant::now();
-            let has_sent = course.has_sent();
             let (tell, mut told) = oneshot::channel();
-            let (claim, step) = (self.claim.clone(), step.clone());
+            let (claim, step, so_far) = (self.claim.clone(), step.clone(), course.clone());
             let change = Change::new(move |found| {
                 // A store can be late. Nobody needs what a caller wanted that has left.
                 if tell.is_closed() {
                     return None;
                 }
-                let planned = plan(course, &claim, most, found, step);
+                let planned = plan(so_far, &claim, most, found, step);
                 let (plan, new) = planned.unwrap_or_else(|error| (Plan::Answer(Err(error)), None));
                 tell.send(plan).ok().and(new)
             });
-            let updated = self.register.update(&self.name, change).await;
+            let updated = if exclusive {
+                self.register.update_exclusive(&self.name, change).await
+            } else {
+                self.register.update(&self.name, change).await
+            };
             told.close(); // a store that is late must not write any more
-            let (nonce, answer) = match (told.try_recv(), &updated) {
+            match (told.try_recv(), updated) {
                 (Ok(Plan::Answer(answer)), _) => return answer,
-                (Ok(Plan::Write(nonce, answer)), _) => (nonce, answer),
+                (Ok(Plan::Write { nonce, answer, creates }), updated) => {
+                    let swap = match updated {
+                        Ok(true) => Swap::Written,
+                        Ok(false) => Swap::Changed,
+                        Err(error) if error.effect() == Effect::NotApplied => return Err(error),
+                        Err(error) => Swap::Unknown(error.with_effect(Effect::Unknown)),
+                    };
+                    let is_unknown = matches!(swap, Swap::Unknown(_));
+                    course = Course::new();
+                    if let Some(answer) = course.swapped(nonce, answer, swap) {
+                        if creates {
+                            self.shared.sweeper.record_created(&self.register, &self.name);
+                        }
+                        return Ok(answer);
+                    }
+                    if is_unknown {
+                        continue;
+                    }
+                }
+                // The store hit a conflict while locking the record, before it could read it.
+                (Err(_), Ok(false)) if exclusive => {}
                 // The record could not be read.
-                (Err(_), _) => {
-                    let effect = if has_sent { Effect::Unknown } else { Effect::NotApplied };
+                (Err(_), updated) => {
+                    let effect =
+                        if course.has_sent() { Effect::Unknown } else { Effect::NotApplied };
                     let error = updated.err().unwrap_or_else(|| {
                         Error::new(ErrorKind::Unavailable, "the store has not read the record")
                     });
                     return Err(error.with_effect(effect));
                 }
-            };
-            let swap = match updated {
-                Ok(true) => Swap::Written,
-                Ok(false) => Swap::Changed,
-                Err(error) if error.effect() == Effect::NotApplied => return Err(error),
-                Err(error) => Swap::Unknown(error.with_effect(Effect::Unknown)),
-            };
-            let is_unknown = matches!(swap, Swap::Unknown(_));
-            course = Course::new();
-            if let Some(answer) = course.swapped(nonce, answer, swap) {
-                return Ok(answer);
             }
-            if !is_unknown {
-                sleep(haste.pause(tries, began.elapsed())).await;
-                tries += 1;
+            if haste != Haste::Acquiring {
+                self.lines.mark_contended();
             }
+            sleep(haste.pause(tries, began.elapsed())).await;
+            tries += 1;
+            exclusive = haste != Haste::Acquiring || tries >= ACQUIRE_RACES;
         }
     }
 
@@ -141,7 +170,11 @@ impl<R: Register> RegisterLock<R> {
 enum Plan<T> {
     Answer(Result<T>),
     /// It writes a record with this nonce, and gives this answer if that takes effect.
-    Write(u64, T),
+    Write {
+        nonce: u64,
+        answer: T,
+        creates: bool,
+    },
 }
 
 /// Takes a step on the record that was read, unless the course of the verb ends with it.
@@ -167,7 +200,7 @@ fn plan<V, T: Clone>(
         return Ok((Plan::Answer(Ok(answer)), None));
     }
     let new = seal(record, most, &time)?;
-    Ok((Plan::Write(new.as_write().nonce, answer), Some(new)))
+    Ok((Plan::Write { nonce: new.as_write().nonce, answer, creates: version.is_none() }, Some(new)))
 }
 
 /// Gives a changed record a fresh nonce, and encodes it in at most `most` bytes.

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use async_trait::async_trait;
 use lock_core::backend::{
-    Claim, Grant, Inspect, List, Page, ProviderInfo, Release, RenewBatch, Revoke, Ttl,
+    Claim, Examine, Grant, Inspect, List, Page, ProviderInfo, Release, RenewBatch, Revoke, Ttl,
 };
 use lock_core::{
     Capabilities, Capability, Error, ErrorKind, FencingToken, Lock, LockKey, LockProvider,
@@ -13,11 +13,10 @@ use lock_core::{
 };
 
 use crate::batch;
-use crate::lock::{RegisterLock, read};
+use crate::lock::{RegisterLock, Shared, read};
 use crate::name::{beginning, name};
 use crate::record::Record;
 use crate::register::{Limits, Register};
-use crate::turns::Turns;
 
 /// Keeps locks in a [`Register`], one record per key.
 ///
@@ -25,7 +24,7 @@ use crate::turns::Turns;
 #[derive(Debug)]
 pub struct RegisterProvider<R> {
     register: Arc<R>,
-    turns: Arc<Turns>,
+    shared: Arc<Shared>,
     info: ProviderInfo,
 }
 
@@ -33,7 +32,7 @@ impl<R> Clone for RegisterProvider<R> {
     fn clone(&self) -> Self {
         Self {
             register: Arc::clone(&self.register),
-            turns: Arc::clone(&self.turns),
+            shared: Arc::clone(&self.shared),
             info: self.info.clone(),
         }
     }
@@ -48,7 +47,7 @@ impl<R: Register> RegisterProvider<R> {
         static CREATED: AtomicU64 = AtomicU64::new(0);
         let info = info.with_store_alias(("register", CREATED.fetch_add(1, Ordering::Relaxed)));
         let (info, _) = describe(info, register.limits());
-        Self { register: Arc::new(register), turns: Arc::default(), info }
+        Self { register: Arc::new(register), shared: Arc::default(), info }
     }
 }
 
@@ -81,7 +80,7 @@ impl<R: Register> LockProvider for RegisterProvider<R> {
     }
 
     fn lock(&self, claim: Claim) -> Arc<dyn Lock> {
-        Arc::new(RegisterLock::new(Arc::clone(&self.register), &self.turns, claim))
+        Arc::new(RegisterLock::new(Arc::clone(&self.register), &self.shared, claim))
     }
 
     fn as_inspect(&self) -> Option<&dyn Inspect> {
@@ -98,6 +97,10 @@ impl<R: Register> LockProvider for RegisterProvider<R> {
 
     fn as_revoke(&self) -> Option<&dyn Revoke> {
         Some(self)
+    }
+
+    fn as_examine(&self) -> Option<&dyn Examine> {
+        self.register.as_examine()
     }
 }
 
@@ -133,7 +136,7 @@ impl<R: Register> Revoke for RegisterProvider<R> {
     async fn revoke(&self, key: &LockKey, fencing: FencingToken) -> Result<Release> {
         // Nothing but the key of this claim is looked at.
         let claim = Claim::new(key.clone(), OwnerToken::from_bits([0; 16]), Ttl::MIN);
-        RegisterLock::new(Arc::clone(&self.register), &self.turns, claim).revoke(fencing).await
+        RegisterLock::new(Arc::clone(&self.register), &self.shared, claim).revoke(fencing).await
     }
 }
 

@@ -156,11 +156,23 @@ impl Record {
         Ok(bytes)
     }
 
-    /// Returns how long the store has to keep the record.
+    /// Returns how long the store must keep the record.
+    ///
+    /// Without the record, the next fencing token comes from the wall clock alone, so the record
+    /// must also last until that clock has passed its token.
     pub(crate) fn keep(&self, time: &Time) -> Duration {
         let leases = self.holders.iter().map(|lease| lease.ends);
         let ends = leases.chain(self.undone.values().copied()).max();
-        Duration::from_micros(ends.unwrap_or(0)).saturating_sub(time.lease()) + IDLE
+        let in_use = Duration::from_micros(ends.unwrap_or(0)).saturating_sub(time.lease());
+        let token_lead = Duration::from_micros(self.fencing).saturating_sub(time.day());
+        in_use.max(token_lead) + IDLE
+    }
+
+    /// Returns whether a record that the store reports as idle can be deleted.
+    pub(crate) fn is_obsolete(&self, time: &Time) -> bool {
+        self.era == time.era()
+            && self.keep(time) == IDLE
+            && Duration::from_micros(self.fencing) + IDLE <= time.day()
     }
 }
 

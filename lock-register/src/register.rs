@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use lock_core::Result;
-use lock_core::backend::Limit;
+use lock_core::backend::{Examine, Limit};
 
 use crate::records::Records;
+use crate::sweep::Sweep;
 use crate::time::Time;
 
 /// A store of records, each under a name, that are replaced only if they are unchanged.
@@ -76,6 +77,36 @@ pub trait Register: Debug + Send + Sync + 'static {
         }
     }
 
+    /// Like [`update`](Self::update), but locks the record first so that it cannot lose a race.
+    ///
+    /// Compare-and-swap favours the fastest writer, so on a busy key a distant client could lose
+    /// every race until its lease expires. The provider therefore switches to this method once a
+    /// renewal, release or revocation has lost a race, or an acquisition has lost three. The key's
+    /// next few renewals and releases use it from the start. An uncontended key never does.
+    ///
+    /// The default calls `update`, which is safe but **cannot guarantee progress**. Renewals and
+    /// releases then only get a head start: they retry immediately, and afterwards back off a
+    /// quarter as long as acquisitions. A holder can still lose its lease if others write the record
+    /// more often than once per round trip, so such a store should document that it does not suit
+    /// busy shared locks and semaphores.
+    ///
+    /// # For implementors
+    ///
+    /// * Lock the record against all other writers, including `swap`, then read it, apply `change`,
+    ///   write the result if there is one, and unlock. Return `true` only after the commit.
+    /// * Return `false` if nothing was written because of a conflict, such as a deadlock or a
+    ///   concurrent insert of a missing record. The provider tries again.
+    /// * **The server must release the lock of a client that stalls or disappears**, within a
+    ///   documented time, and that client's write must then fail. Dropping the future must release
+    ///   the lock too.
+    ///
+    /// # Errors
+    ///
+    /// The same as for [`read`](Self::read) and [`swap`](Self::swap).
+    async fn update_exclusive(&self, name: &str, change: Change<Self::Version>) -> Result<bool> {
+        self.update(name, change).await
+    }
+
     /// Returns what the store can keep.
     fn limits(&self) -> Limits {
         Limits::default()
@@ -88,6 +119,16 @@ pub trait Register: Debug + Send + Sync + 'static {
 
     /// Returns the trait that reads and writes many records at once, if the store has it.
     fn as_batches(&self) -> Option<&dyn Batches<Self::Version>> {
+        None
+    }
+
+    /// Returns the store's [`Sweep`] implementation, if it relies on the provider for cleanup.
+    fn as_sweep(&self) -> Option<&dyn Sweep<Self::Version>> {
+        None
+    }
+
+    /// Returns the store's [`Examine`] implementation, if it can check its own configuration.
+    fn as_examine(&self) -> Option<&dyn Examine> {
         None
     }
 }
@@ -159,6 +200,10 @@ impl<R: Register + ?Sized> Register for Arc<R> {
         (**self).update(name, change).await
     }
 
+    async fn update_exclusive(&self, name: &str, change: Change<Self::Version>) -> Result<bool> {
+        (**self).update_exclusive(name, change).await
+    }
+
     fn limits(&self) -> Limits {
         (**self).limits()
     }
@@ -169,6 +214,14 @@ impl<R: Register + ?Sized> Register for Arc<R> {
 
     fn as_batches(&self) -> Option<&dyn Batches<Self::Version>> {
         (**self).as_batches()
+    }
+
+    fn as_sweep(&self) -> Option<&dyn Sweep<Self::Version>> {
+        (**self).as_sweep()
+    }
+
+    fn as_examine(&self) -> Option<&dyn Examine> {
+        (**self).as_examine()
     }
 }
 

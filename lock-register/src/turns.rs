@@ -17,6 +17,10 @@ const PATIENCE: Duration = Duration::from_secs(1);
 /// The same for a renewal, on which a lock with a short ttl depends.
 const PATIENCE_OF_RENEWALS: Duration = Duration::from_millis(100);
 
+/// How many renewals and releases of a key lock its record after a lost race, before the next one
+/// tries compare-and-swap again.
+const EXCLUSIVE_WRITES: usize = 8;
+
 /// The lines of each key that has a lock.
 #[derive(Debug, Default)]
 pub(crate) struct Turns(Mutex<Keys>);
@@ -34,6 +38,21 @@ pub(crate) struct Lines {
     pub(crate) renewing: Line,
     pub(crate) releasing: Line,
     pub(crate) acquiring: Line,
+    /// How many more renewals and releases lock the record from the start.
+    exclusive_writes: AtomicUsize,
+}
+
+impl Lines {
+    /// Remembers that a renewal or release lost a compare-and-swap race.
+    pub(crate) fn mark_contended(&self) {
+        self.exclusive_writes.store(EXCLUSIVE_WRITES, Ordering::Relaxed);
+    }
+
+    /// Returns whether a race was lost recently, and counts one write towards forgetting it.
+    pub(crate) fn take_exclusive_write(&self) -> bool {
+        let decrement = |left: usize| left.checked_sub(1);
+        self.exclusive_writes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, decrement).is_ok()
+    }
 }
 
 impl Default for Lines {
@@ -42,6 +61,7 @@ impl Default for Lines {
             renewing: Line::new(PATIENCE_OF_RENEWALS),
             releasing: Line::new(PATIENCE),
             acquiring: Line::new(PATIENCE),
+            exclusive_writes: AtomicUsize::new(0),
         }
     }
 }

@@ -1,0 +1,86 @@
+//! Clients that race for one record.
+
+use std::time::Duration;
+
+use lock_core::LockProvider;
+use lock_core::backend::{Mode, Release, Renewal};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use crate::server::{Held, Server};
+
+/// The default timeout of a request.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Starts a nearby process that writes the record of `k` every few milliseconds, until dropped.
+async fn keep_busy(server: &Server) -> JoinSet<()> {
+    let (near, mut tasks) = (server.connect(2), JoinSet::new());
+    tasks.spawn(async move {
+        loop {
+            near.cycle("k", Mode::Shared).await;
+        }
+    });
+    sleep(Duration::from_millis(10)).await;
+    tasks
+}
+
+async fn renew(held: &Held) {
+    let renewal = timeout(TIMEOUT, held.lock.renew(held.claim.ttl())).await;
+    assert!(matches!(renewal, Ok(Ok(Renewal::Renewed(_)))), "{renewal:?}");
+}
+
+/// Covers M2.
+#[tokio::test(start_paused = true)]
+async fn nearby_readers_cannot_starve_a_distant_one() {
+    let server = Server::start();
+    let far = server.connect(20);
+    let _busy = keep_busy(&server).await;
+
+    let held = timeout(TIMEOUT, far.hold("k", Mode::Shared)).await.unwrap();
+    renew(&held).await;
+    let released = timeout(TIMEOUT, held.lock.release()).await;
+    assert_eq!(released.unwrap().unwrap(), Release::Released);
+}
+
+#[tokio::test(start_paused = true)]
+async fn nearby_readers_cannot_starve_a_revocation() {
+    let server = Server::start();
+    let held = server.connect(0).hold("k", Mode::Shared).await;
+    let _busy = keep_busy(&server).await;
+
+    let far = server.connect(20).provider;
+    let token = lock_core::FencingToken::new(held.token).unwrap();
+    let revoked = timeout(TIMEOUT, far.as_revoke().unwrap().revoke(held.claim.key(), token)).await;
+    assert_eq!(revoked.unwrap().unwrap(), Release::Released);
+}
+
+#[tokio::test(start_paused = true)]
+async fn uncontended_operations_cost_one_read_and_one_swap() {
+    let client = Server::start().connect(20);
+    let held = client.hold("k", Mode::Exclusive).await;
+    renew(&held).await;
+    assert_eq!(held.lock.release().await.unwrap(), Release::Released);
+    assert_eq!(client.take_calls(), ["read", "swap"].repeat(3));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lost_race_is_remembered_for_a_few_renewals() {
+    let server = Server::start();
+    let far = server.connect(20);
+    let held = far.hold("k", Mode::Shared).await;
+    let busy = keep_busy(&server).await;
+    far.take_calls();
+
+    renew(&held).await;
+    assert_eq!(far.take_calls(), ["read", "swap", "update_exclusive"]);
+    renew(&held).await;
+    assert_eq!(far.take_calls(), ["update_exclusive"]);
+
+    drop(busy);
+    for _ in 0..10 {
+        renew(&held).await;
+    }
+    far.take_calls();
+    renew(&held).await;
+    assert_eq!(far.take_calls(), ["read", "swap"]);
+}

@@ -1,0 +1,7 @@
+//! The provider on a simulated server, in virtual time.
+
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod cleanup;
+mod contention;
+mod server;
