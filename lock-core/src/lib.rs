@@ -14,6 +14,7 @@ mod limiter;
 pub mod loss;
 mod mutex;
 pub mod observe;
+mod provider_url;
 pub mod recipes;
 pub mod registry;
 mod retry;

@@ -1,4 +1,5 @@
-//! Parsing of hand-written values from environment variables, files and URLs.
+//! Parsing hand-written values from environment variables, files and URLs, and listing the valid
+//! ones in errors.
 
 use std::time::Duration;
 
@@ -27,6 +28,12 @@ pub(crate) fn time(what: &str, example: &str, text: &str) -> Result<Duration> {
     humantime::parse_duration(text).map_err(|source| {
         Error::misconfigured(format!("{what} is not a time such as {example}")).with_source(source)
     })
+}
+
+/// Joins names into a list for an error message.
+pub(crate) fn listed(names: impl IntoIterator<Item = impl AsRef<str>>) -> String {
+    let names: Vec<_> = names.into_iter().map(|name| name.as_ref().to_owned()).collect();
+    if names.is_empty() { "none".into() } else { names.join(", ") }
 }
 
 #[cfg(test)]

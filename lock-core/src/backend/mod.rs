@@ -43,11 +43,10 @@
 mod call;
 pub(crate) mod capability;
 mod claim;
-mod deferred;
+mod decorators;
 mod examine;
 mod factory;
 mod fencing_floor;
-mod forward;
 mod hand_over;
 mod hints;
 mod identity;
@@ -55,21 +54,19 @@ pub(crate) mod inspect;
 mod list;
 mod lock;
 mod mode;
-mod prefixed;
 mod provider_info;
 mod queue;
 mod renew_batch;
 mod response;
 mod revoke;
 mod subscription;
-mod url;
-mod url_options;
 mod verb;
 
 pub use call::{limited, require_runtime};
 pub(crate) use capability::{Capabilities, Capability};
 pub use claim::Claim;
-pub(crate) use deferred::Deferred;
+pub(crate) use decorators::Deferred;
+pub use decorators::{Prefixed, check_prefix};
 pub use examine::{Examine, Finding};
 pub use factory::ProviderFactory;
 pub use fencing_floor::{FencingFloor, check_raise};
@@ -80,20 +77,17 @@ pub(crate) use inspect::Occupancy;
 pub use list::{List, Page};
 pub use lock::{Lock, LockProvider};
 pub use mode::{Limit, Mode};
-pub use prefixed::{Prefixed, check_prefix};
 pub use provider_info::ProviderInfo;
 pub use queue::Queue;
 pub use renew_batch::{MAX_BATCH, RenewBatch};
 pub use response::{Attempt, Busy, Grant, Release, Renewal};
 pub use revoke::{Revoke, release_for_good};
 pub use subscription::{Signal, SignalSender, Subscription};
-pub use url::ProviderUrl;
-pub(crate) use url::listed;
-pub use url_options::UrlOptions;
 pub use verb::Verb;
 
 /// The attribute needed to implement the async traits, re-exported from the `async-trait` crate.
 pub use async_trait::async_trait;
 
 pub use crate::error::{Effect, explain_tls};
+pub use crate::provider_url::{ProviderUrl, UrlOptions};
 pub use crate::value::Ttl;

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::config::unknown_name;
-use crate::backend::listed;
 use crate::client::LockClient;
 use crate::error::{Error, Result};
+use crate::text::listed;
 
 /// The clients created from a [`LocksConfig`](super::LocksConfig), keyed by provider name.
 ///

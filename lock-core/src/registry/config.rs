@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use crate::backend::listed;
 use crate::client::ClientBuilder;
 use crate::error::{Error, Result};
-use crate::text::tidy;
+use crate::text::{listed, tidy};
 
 /// An application's named providers, and which of them is the default.
 ///

@@ -11,9 +11,10 @@ use std::sync::Arc;
 pub use self::clients::Clients;
 pub use self::config::{LocksConfig, ProviderConfig};
 
-use crate::backend::{Deferred, LockProvider, Prefixed, ProviderFactory, ProviderUrl, listed};
+use crate::backend::{Deferred, LockProvider, Prefixed, ProviderFactory, ProviderUrl};
 use crate::client::{ClientBuilder, LockClient};
 use crate::error::{Error, Operation, Result};
+use crate::text::listed;
 
 /// Connects to stores by URL, using the factories that the application has registered.
 ///

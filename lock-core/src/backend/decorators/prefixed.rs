@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 
-use super::{
+use crate::backend::{
     Attempt, Claim, Examine, FencingFloor, Grant, HandOver, Hints, Inspect, List, Lock,
     LockProvider, Occupancy, Page, ProviderInfo, Queue, Release, RenewBatch, Renewal, Revoke,
     Transfer,

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use async_trait::async_trait;
 
-use super::{
+use crate::backend::{
     Attempt, Capabilities, Capability, Claim, Effect, Examine, FencingFloor, Finding, HandOver,
     Hints, Inspect, List, Lock, LockProvider, Occupancy, Page, ProviderFactory, ProviderInfo,
     ProviderUrl, Queue, Release, RenewBatch, Renewal, Revoke, Subscription, Transfer,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 
-use super::{
+use crate::backend::{
     Attempt, Claim, Examine, FencingFloor, HandOver, Hints, Inspect, List, Lock, LockProvider,
     ProviderInfo, Queue, Release, RenewBatch, Renewal, Revoke,
 };

@@ -1,0 +1,8 @@
+//! Providers that wrap another provider.
+
+mod deferred;
+mod pointers;
+mod prefixed;
+
+pub(crate) use deferred::Deferred;
+pub use prefixed::{Prefixed, check_prefix};

@@ -1,0 +1,153 @@
+//! A store's URL and its components.
+
+mod options;
+mod parse;
+mod query;
+
+use std::borrow::Cow;
+use std::fmt;
+
+use percent_encoding::percent_decode_str;
+use url::Url;
+
+pub use self::options::UrlOptions;
+use crate::error::{Error, Result};
+
+/// A parsed store URL.
+///
+/// A URL may list several comma-separated hosts, for clusters. `Debug` and `Display` show the
+/// scheme, hosts and path, but never the user, password or options.
+///
+/// # Examples
+///
+/// ```
+/// use lock_core::backend::ProviderUrl;
+///
+/// let url = ProviderUrl::parse("redis://app:s3cret@db-1:6380/2?prefix=app:")?;
+/// assert_eq!(url.password().as_deref(), Some("s3cret"));
+/// assert_eq!(url.options(&["prefix"])?.get("prefix"), Some("app:"));
+/// assert_eq!(format!("{url} {url:?}"), "redis://db-1:6380/2 ProviderUrl(redis://db-1:6380/2)");
+/// # Ok::<(), lock_core::Error>(())
+/// ```
+#[derive(Clone)]
+pub struct ProviderUrl {
+    /// The URL with only the first host and without credentials.
+    url: Url,
+    username: String,
+    password: String,
+    hosts: Vec<(String, Option<u16>)>,
+    /// Options that the registry removed. The backend never sees them, but errors still list them
+    /// as known.
+    separated: Vec<String>,
+}
+
+impl ProviderUrl {
+    /// Returns the scheme, in lower case.
+    pub fn scheme(&self) -> &str {
+        self.url.scheme()
+    }
+
+    /// Returns a copy of the URL with a different scheme.
+    pub(crate) fn with_scheme(&self, scheme: &str) -> Result<Self> {
+        let rest = self.url.as_str().strip_prefix(self.url.scheme()).unwrap_or_default();
+        let url = Url::parse(&format!("{scheme}{rest}")).map_err(|source| {
+            Error::misconfigured("the provider URL is malformed").with_source(source)
+        })?;
+        Ok(Self { url, ..self.clone() })
+    }
+
+    /// Returns the hosts and their ports, with IPv6 addresses in brackets. Hosts are
+    /// percent-decoded, so a host can be a path, for example to a Unix socket.
+    pub fn hosts(&self) -> &[(String, Option<u16>)] {
+        &self.hosts
+    }
+
+    /// Returns the decoded user name.
+    pub fn username(&self) -> Option<String> {
+        (!self.username.is_empty()).then(|| self.username.clone())
+    }
+
+    /// Returns the decoded password.
+    pub fn password(&self) -> Option<String> {
+        (!self.password.is_empty()).then(|| self.password.clone())
+    }
+
+    /// Returns the decoded path, including its leading slash.
+    pub fn path(&self) -> String {
+        percent_decode_str(self.url.path()).decode_utf8_lossy().into_owned()
+    }
+
+    /// Checks that the URL consists of only a scheme, for stores with nothing to configure.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ErrorKind::Misconfigured`](crate::ErrorKind::Misconfigured) if the URL contains
+    /// anything else. The message shows the correct URL.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use lock_core::backend::ProviderUrl;
+    ///
+    /// assert!(ProviderUrl::parse("scratch://")?.require_scheme_only().is_ok());
+    /// let error = ProviderUrl::parse("scratch://host")?.require_scheme_only().unwrap_err();
+    /// assert!(error.to_string().ends_with("write `scratch://` and nothing else"));
+    /// # Ok::<(), lock_core::Error>(())
+    /// ```
+    pub fn require_scheme_only(&self) -> Result<()> {
+        let bare = format!("{}://", self.scheme());
+        let has_user = !(self.username.is_empty() && self.password.is_empty());
+        if !has_user && self.url.as_str().trim_end_matches('/') == bare.trim_end_matches('/') {
+            return Ok(());
+        }
+        Err(Error::misconfigured(format!(
+            "this store has nothing to configure; write `{bare}` and nothing else"
+        )))
+    }
+}
+
+/// Percent-decodes a URL component.
+fn decoded(what: &str, text: &str) -> Result<String> {
+    let decoded = percent_decode_str(text).decode_utf8();
+    decoded.map(Cow::into_owned).map_err(|_| {
+        Error::misconfigured(format!(
+            "{what} in the provider URL is not valid UTF-8 after decoding; write a literal `%` as \
+             `%25`"
+        ))
+    })
+}
+
+impl fmt::Display for ProviderUrl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}://", self.url.scheme())?;
+        for (n, (host, port)) in self.hosts.iter().enumerate() {
+            f.write_str(if n > 0 { "," } else { "" })?;
+            f.write_str(&host.replace('/', "%2F"))?;
+            if let Some(port) = port {
+                write!(f, ":{port}")?;
+            }
+        }
+        f.write_str(self.url.path())
+    }
+}
+
+impl fmt::Debug for ProviderUrl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "ProviderUrl({self})")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn scheme_only_rejects_all_other_components() {
+        assert!(ProviderUrl::parse("map://").unwrap().require_scheme_only().is_ok());
+        for more in ["map://host", "map:///path", "map://?a=b", "map://user@host"] {
+            let error = ProviderUrl::parse(more).unwrap().require_scheme_only().unwrap_err();
+            let expected = "this store has nothing to configure; write `map://` and nothing else";
+            assert_eq!(error.to_string(), expected, "{more}");
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! Decoding a URL's query string into options.
+
+use std::collections::BTreeMap;
+
+use super::{ProviderUrl, UrlOptions, decoded};
+use crate::error::{Error, Result};
+use crate::text::listed;
+
+/// Options that determine where a store keeps its keys. Earlier versions decoded a `+` in these as
+/// a space. If this version took it as a plus sign, the two would use different keys and both would
+/// grant the same lock.
+const LOCATION_OPTIONS: [&str; 5] = ["prefix", "schema", "table", "namespace", "socket"];
+
+impl ProviderUrl {
+    /// Returns the URL without the named option, along with that option's value.
+    pub(crate) fn without(&self, name: &str) -> Result<(Self, Option<String>)> {
+        let mut url = self.clone();
+        url.separated.push(name.to_owned());
+        let (mut taken, mut kept) = (Vec::new(), Vec::new());
+        for option in self.written() {
+            match read(option)? {
+                (option, value) if option == name => taken.push(value),
+                _ => kept.push(option),
+            }
+        }
+        url.url.set_query((!kept.is_empty()).then(|| kept.join("&")).as_deref());
+        if taken.len() > 1 {
+            return Err(given_twice(name));
+        }
+        Ok((url, taken.pop()))
+    }
+
+    /// Returns the raw, undecoded options.
+    fn written(&self) -> impl Iterator<Item = &str> {
+        self.url.query().unwrap_or_default().split('&').filter(|option| !option.is_empty())
+    }
+
+    /// Returns the URL's options, rejecting any that are not in `known`.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ErrorKind::Misconfigured`](crate::ErrorKind::Misconfigured) in these cases:
+    ///
+    /// | when | the message includes |
+    /// |---|---|
+    /// | an option is unknown | the known options |
+    /// | an option is given twice | its name |
+    /// | an option that determines where keys are stored, such as `prefix`, contains a bare `+` | how to write a plus sign and a space |
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use lock_core::backend::ProviderUrl;
+    ///
+    /// let error = ProviderUrl::parse("redis://h?prefx=a")?.options(&["prefix"]).unwrap_err();
+    /// assert_eq!(error.to_string(), "unknown option `prefx`; known are: prefix");
+    /// # Ok::<(), lock_core::Error>(())
+    /// ```
+    pub fn options(&self, known: &[&str]) -> Result<UrlOptions> {
+        self.options_or(known, &[])
+    }
+
+    /// Like [`options`](Self::options), but also accepts the option names that other clients use.
+    ///
+    /// Each pair in `others` maps an alias to the name under which it appears in the result. Error
+    /// messages list only the names in `known`.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`options`](Self::options), and also if an option is given under both names.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use lock_core::backend::ProviderUrl;
+    ///
+    /// let url = ProviderUrl::parse("postgres://h/app?sslrootcert=/etc/ca.pem")?;
+    /// let options = url.options_or(&["ca"], &[("sslrootcert", "ca")])?;
+    /// assert_eq!(options.get("ca"), Some("/etc/ca.pem"));
+    /// # Ok::<(), lock_core::Error>(())
+    /// ```
+    pub fn options_or(&self, known: &[&str], others: &[(&str, &str)]) -> Result<UrlOptions> {
+        let mut options = BTreeMap::new();
+        let mut before: Option<String> = None;
+        for option in self.written() {
+            let (given, value) = read(option)?;
+            let other = others.iter().find(|(other, _)| *other == given);
+            let name = other.map_or(&*given, |(_, name)| name);
+            if other.is_none() && !known.contains(&name) {
+                if let Some(before) = before.as_ref().filter(|_| !option.contains('=')) {
+                    return Err(Error::misconfigured(format!(
+                        "`{before}` is followed by `&` and text that is not an option; write `&` \
+                         in a value as `%26`"
+                    )));
+                }
+                // Echo only plain names, because anything else may be part of a secret.
+                let looks_like_one = name.bytes().all(|b| b.is_ascii_alphabetic() || b == b'_');
+                let is_safe = before.is_none_or(|before| !before.contains("password"));
+                let shown = if looks_like_one && is_safe { name } else { "…" };
+                return Err(Error::misconfigured(format!(
+                    "unknown option `{shown}`; known are: {}",
+                    listed(known.iter().copied().chain(self.separated.iter().map(String::as_str)))
+                )));
+            }
+            if options.insert(name.to_owned(), value).is_some() {
+                return Err(given_twice(name));
+            }
+            before = Some(given);
+        }
+        Ok(UrlOptions { options })
+    }
+}
+
+/// Decodes an option's name and value.
+fn read(option: &str) -> Result<(String, String)> {
+    let (name, value) = option.split_once('=').unwrap_or((option, ""));
+    let name = decoded("the name of an option", name)?;
+    if LOCATION_OPTIONS.contains(&&*name) && value.contains('+') {
+        return Err(Error::misconfigured(format!(
+            "`{name}={value}` has a `+`, which earlier versions read as a space; write \
+             `{name}={}` for a plus sign, or `{name}={}` for a space",
+            value.replace('+', "%2B"),
+            value.replace('+', "%20"),
+        )));
+    }
+    let value = decoded(&format!("the option `{name}`"), value)?;
+    Ok((name, value))
+}
+
+fn given_twice(name: &str) -> Error {
+    Error::misconfigured(format!("the option `{name}` is given twice"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// If two versions derived different keys, both could hold the lock.
+    #[test]
+    fn e1_rejects_ambiguous_plus_in_prefix() {
+        let prefix = |text| {
+            let url = ProviderUrl::parse(&format!("redis://h?{text}")).unwrap();
+            let (given, separated) = (url.options(&["prefix"]), url.without("prefix"));
+            assert_eq!(given.is_ok(), separated.is_ok());
+            given.map(|options| options.get("prefix").map(str::to_owned))
+        };
+        assert_eq!(prefix("prefix=a%2Bb").unwrap().as_deref(), Some("a+b"));
+        assert_eq!(prefix("prefix=a%20b").unwrap().as_deref(), Some("a b"));
+        let error = prefix("prefix=a+b%3A").unwrap_err().to_string();
+        assert!(error.contains("`prefix=a%2Bb%3A` for a plus sign"), "{error}");
+        assert!(error.contains("`prefix=a%20b%3A` for a space"), "{error}");
+    }
+
+    /// The error lists the known options.
+    #[test]
+    fn bl36_rejects_unknown_and_repeated_options() {
+        let options = |text| ProviderUrl::parse(text).unwrap().options(&["prefix", "checks"]);
+        assert_eq!(
+            options("redis://h?prefx=a").unwrap_err().to_string(),
+            "unknown option `prefx`; known are: prefix, checks"
+        );
+        assert!(options("redis://h?prefix=a&prefix=b").unwrap_err().to_string().contains("twice"));
+        for piece_of_a_password in ["hunter2", "Hunter", "Hunter=2"] {
+            let url =
+                ProviderUrl::parse(&format!("redis://h?password=a&{piece_of_a_password}")).unwrap();
+            let error = url.options(&["password"]).unwrap_err().to_string();
+            assert!(!error.to_lowercase().contains("hunter"), "{error}");
+            assert_eq!(
+                error.contains("write `&` in a value as `%26`"),
+                !piece_of_a_password.contains('='),
+                "{error}"
+            );
+        }
+        let parsed = options("redis://h?prefix=a%26b&checks=off").unwrap();
+        assert_eq!(parsed.get("prefix"), Some("a&b"));
+        assert_eq!(parsed.switch("checks").unwrap(), Some(false));
+        assert!(parsed.duration("prefix").unwrap_err().is_misconfigured());
+        assert!(!format!("{parsed:?}").contains("a&b"));
+    }
+}
