@@ -27,9 +27,9 @@ use crate::value::{LockKey, OwnerToken, Ttl};
 ///
 /// # For decorators
 ///
-/// A provider that wraps another must forward every method, or it will hide optional traits. Put
-/// `#[deny(clippy::missing_trait_methods)]` on your implementations of this trait and [`Lock`], so
-/// that the lint also catches methods added in later versions of this crate.
+/// A provider that wraps another must forward every method, or it will hide optional traits. Use
+/// [`forward!`](crate::forward) for that, and put `#[deny(clippy::missing_trait_methods)]` on your
+/// implementations of this trait and [`Lock`] to catch methods added in later versions.
 ///
 /// # Examples
 ///

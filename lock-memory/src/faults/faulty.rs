@@ -6,11 +6,13 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use lock_core::backend::{
-    Attempt, Claim, Examine, FencingFloor, HandOver, Hints, Inspect, List, ProviderInfo, Queue,
-    Release, RenewBatch, Renewal, Revoke, Subscription, Transfer, Ttl, Verb,
+    Attempt, Claim, FencingFloor, HandOver, Hints, Inspect, ProviderInfo, Queue, Release,
+    RenewBatch, Renewal, Revoke, Subscription, Transfer, Ttl, Verb,
 };
 use lock_core::clock::{Clock, SystemClock};
-use lock_core::{Error, ErrorKind, FencingToken, Lock, LockKey, LockProvider, Occupancy, Result};
+use lock_core::{
+    Error, ErrorKind, FencingToken, Lock, LockKey, LockProvider, Occupancy, Result, forward,
+};
 
 use super::script::{Fault, Faults};
 
@@ -43,27 +45,14 @@ impl<P: LockProvider> LockProvider for Faulty<P> {
         })
     }
 
-    fn as_inspect(&self) -> Option<&dyn Inspect> {
-        self.provider.as_inspect().map(|_| self as _)
-    }
-
-    /// Listing is passed through without faults, because it concerns no single key.
-    fn as_list(&self) -> Option<&dyn List> {
-        self.provider.as_list()
-    }
-
     /// Batching is disabled so that each renewal is a separate scripted call.
     fn as_renew_batch(&self) -> Option<&dyn RenewBatch> {
         None
     }
 
-    fn as_revoke(&self) -> Option<&dyn Revoke> {
-        self.provider.as_revoke().map(|_| self as _)
-    }
-
-    fn as_examine(&self) -> Option<&dyn Examine> {
-        self.provider.as_examine()
-    }
+    // Faults are scripted per key, and these two concern no single key.
+    forward!(|this| this.provider => List, Examine);
+    forward!(|this| this.provider => intercept Inspect, Revoke);
 }
 
 #[async_trait]
@@ -194,21 +183,7 @@ impl Lock for FaultyLock {
         self.call(Verb::Release, |lock| async move { lock.release().await }).await
     }
 
-    fn as_hints(&self) -> Option<&dyn Hints> {
-        self.lock.as_hints().map(|_| self as _)
-    }
-
-    fn as_queue(&self) -> Option<&dyn Queue> {
-        self.lock.as_queue().map(|_| self as _)
-    }
-
-    fn as_hand_over(&self) -> Option<&dyn HandOver> {
-        self.lock.as_hand_over().map(|_| self as _)
-    }
-
-    fn as_fencing_floor(&self) -> Option<&dyn FencingFloor> {
-        self.lock.as_fencing_floor().map(|_| self as _)
-    }
+    forward!(|this| this.lock => intercept Hints, Queue, HandOver, FencingFloor);
 }
 
 #[async_trait]

@@ -4,16 +4,15 @@ use std::fmt;
 use std::sync::Arc;
 
 use lock_core::backend::{
-    Attempt, Claim, Examine, FencingFloor, Grant, HandOver, Hints, Inspect, List, Page,
-    ProviderInfo, Queue, Release, RenewBatch, Renewal, Revoke, Subscription, Transfer, Ttl,
-    async_trait,
+    Attempt, Claim, FencingFloor, Grant, HandOver, Hints, Inspect, List, Page, ProviderInfo, Queue,
+    Release, RenewBatch, Renewal, Revoke, Subscription, Transfer, Ttl, async_trait,
 };
-use lock_core::{FencingToken, Lock, LockKey, LockProvider, Occupancy, Result};
+use lock_core::{FencingToken, Lock, LockKey, LockProvider, Occupancy, Result, forward};
 
 use super::ledger::{Op, Reply};
 use super::{Disturbance, InFlight, Monitor, Namespace};
 
-const OFFERED: &str = "an optional trait that was offered before";
+const OFFERED: &str = "the provider stopped exposing an optional trait";
 
 /// Forwards everything to the provider under test, including `Debug`, which cases search for
 /// secrets.
@@ -49,25 +48,8 @@ impl LockProvider for Monitored {
         })
     }
 
-    fn as_inspect(&self) -> Option<&dyn Inspect> {
-        self.provider.as_inspect().map(|_| self as _)
-    }
-
-    fn as_list(&self) -> Option<&dyn List> {
-        self.provider.as_list().map(|_| self as _)
-    }
-
-    fn as_revoke(&self) -> Option<&dyn Revoke> {
-        self.provider.as_revoke().map(|_| self as _)
-    }
-
-    fn as_examine(&self) -> Option<&dyn Examine> {
-        self.provider.as_examine()
-    }
-
-    fn as_renew_batch(&self) -> Option<&dyn RenewBatch> {
-        self.provider.as_renew_batch().map(|_| self as _)
-    }
+    forward!(|this| this.provider => Examine);
+    forward!(|this| this.provider => intercept Inspect, List, Revoke, RenewBatch);
 }
 
 #[async_trait]
@@ -102,7 +84,7 @@ impl RenewBatch for Monitored {
         let sent: Vec<_> = claims.iter().map(send).collect();
         let grants = self.provider.as_renew_batch().expect(OFFERED).renew_batch(claims).await?;
         for (request, grant) in sent.into_iter().zip(&grants) {
-            // A batch may leave any claim unconfirmed (law T3).
+            // A batch may leave any claim unconfirmed (guarantee T3).
             request.finish(grant.map_or(Reply::Inconclusive, |grant| Reply::Holds(grant.fencing)));
         }
         Ok(grants)
@@ -177,21 +159,7 @@ impl Lock for MonitoredLock {
         Ok(release)
     }
 
-    fn as_hints(&self) -> Option<&dyn Hints> {
-        self.lock.as_hints().map(|_| self as _)
-    }
-
-    fn as_queue(&self) -> Option<&dyn Queue> {
-        self.lock.as_queue().map(|_| self as _)
-    }
-
-    fn as_hand_over(&self) -> Option<&dyn HandOver> {
-        self.lock.as_hand_over().map(|_| self as _)
-    }
-
-    fn as_fencing_floor(&self) -> Option<&dyn FencingFloor> {
-        self.lock.as_fencing_floor().map(|_| self as _)
-    }
+    forward!(|this| this.lock => intercept Hints, Queue, HandOver, FencingFloor);
 }
 
 #[async_trait]

@@ -1,7 +1,6 @@
-//! Exclusive claims in disguise: as permits with limit 1, or with one reader per key.
+//! Runs exclusive claims in another mode: as permits with a limit of 1, or with one reader per key.
 //!
-//! Such claims exclude each other as exclusive ones do, so every case about exclusive locks must
-//! pass.
+//! These claims still exclude each other, so every case for exclusive locks must pass.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -9,11 +8,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use lock_core::backend::{
     Attempt, Claim, FencingFloor, Grant, HandOver, Hints, Inspect, Limit, List, Mode, Page,
-    ProviderInfo, Queue, Release, Renewal, Revoke, Subscription, Transfer, Ttl, async_trait,
+    ProviderInfo, Queue, Release, Renewal, Subscription, Transfer, Ttl, async_trait,
 };
-use lock_core::{FencingToken, Lock, LockKey, LockProvider, Occupancy, OwnerToken, Result};
+use lock_core::{
+    FencingToken, Lock, LockKey, LockProvider, Occupancy, OwnerToken, Result, forward,
+};
 
-/// What exclusive claims become.
+/// The mode that replaces exclusive claims.
 #[derive(Clone)]
 pub(super) enum Disguise {
     /// Permits of a semaphore with one permit.
@@ -63,17 +64,8 @@ impl LockProvider for Disguised {
         Arc::new(DisguisedLock { lock: self.provider.lock(claim.with_mode(mode)), claimed, mode })
     }
 
-    fn as_inspect(&self) -> Option<&dyn Inspect> {
-        self.provider.as_inspect().is_some().then_some(self)
-    }
-
-    fn as_list(&self) -> Option<&dyn List> {
-        self.provider.as_list().is_some().then_some(self)
-    }
-
-    fn as_revoke(&self) -> Option<&dyn Revoke> {
-        self.provider.as_revoke()
-    }
+    forward!(|this| this.provider => Revoke);
+    forward!(|this| this.provider => intercept Inspect, List);
 }
 
 fn undisguised(found: &Occupancy) -> Occupancy {
@@ -92,7 +84,7 @@ impl List for Disguised {
     }
 }
 
-/// Reports each holder as the exclusive one that it is to the cases.
+/// Reports every holder as exclusive, which is what the cases expect.
 #[async_trait]
 #[deny(clippy::missing_trait_methods)]
 impl Inspect for Disguised {
@@ -102,17 +94,17 @@ impl Inspect for Disguised {
     }
 }
 
-/// A lock whose grants have no seat, like those of exclusive claims.
+/// A lock that removes the seat from its grants, since exclusive grants have none.
 #[derive(Debug)]
 struct DisguisedLock {
     lock: Arc<dyn Lock>,
-    /// The mode before the disguise, which has to be exclusive.
+    /// The mode before the disguise, which must be exclusive.
     claimed: Mode,
     mode: Mode,
 }
 
-fn without_seat(answer: Attempt) -> Attempt {
-    match answer {
+fn without_seat(attempt: Attempt) -> Attempt {
+    match attempt {
         Attempt::Granted(grant) => Attempt::Granted(Grant::new(grant.fencing)),
         other => other,
     }
@@ -137,25 +129,15 @@ impl Lock for DisguisedLock {
         self.lock.release().await
     }
 
-    fn as_hints(&self) -> Option<&dyn Hints> {
-        self.lock.as_hints().is_some().then_some(self)
-    }
-
-    fn as_queue(&self) -> Option<&dyn Queue> {
-        self.lock.as_queue().is_some().then_some(self)
-    }
-
     /// A reader cannot hand over its lock.
     fn as_hand_over(&self) -> Option<&dyn HandOver> {
         self.lock.as_hand_over().filter(|_| self.mode.limit().is_some()).map(|_| self as _)
     }
 
-    fn as_fencing_floor(&self) -> Option<&dyn FencingFloor> {
-        self.lock.as_fencing_floor().is_some().then_some(self)
-    }
+    forward!(|this| this.lock => intercept Hints, Queue, FencingFloor);
 }
 
-const KEPT: &str = "the optional trait is there, as it was before";
+const KEPT: &str = "the provider stopped exposing an optional trait";
 
 #[async_trait]
 #[deny(clippy::missing_trait_methods)]

@@ -7,11 +7,12 @@ use async_trait::async_trait;
 
 use crate::backend::{
     Attempt, Capabilities, Capability, Claim, Effect, Examine, FencingFloor, Finding, HandOver,
-    Hints, Inspect, List, Lock, LockProvider, Occupancy, Page, ProviderFactory, ProviderInfo,
-    ProviderUrl, Queue, Release, RenewBatch, Renewal, Revoke, Subscription, Transfer,
+    Hints, Inspect, List, Lock, LockProvider, ProviderFactory, ProviderInfo, ProviderUrl, Queue,
+    Release, RenewBatch, Renewal, Revoke,
 };
 use crate::error::{Error, ErrorKind, Result};
-use crate::value::{FencingToken, LockKey, Ttl};
+use crate::forward;
+use crate::value::Ttl;
 
 /// A provider that connects on its first request. Because a provider's capabilities never change,
 /// it offers only those derived from the URL, even after connecting.
@@ -108,31 +109,9 @@ impl LockProvider for Deferred {
     }
 }
 
-#[async_trait]
-#[deny(clippy::missing_trait_methods)]
-impl Inspect for Deferred {
-    async fn inspect(&self, key: &LockKey) -> Result<Occupancy> {
-        let provider = self.store.connected().await?;
-        provider.as_inspect().ok_or_else(missing_capability)?.inspect(key).await
-    }
-}
-
-#[async_trait]
-#[deny(clippy::missing_trait_methods)]
-impl List for Deferred {
-    async fn list(&self, prefix: &str, page: Option<&str>) -> Result<Page> {
-        let provider = self.store.connected().await?;
-        provider.as_list().ok_or_else(missing_capability)?.list(prefix, page).await
-    }
-}
-
-#[async_trait]
-#[deny(clippy::missing_trait_methods)]
-impl Revoke for Deferred {
-    async fn revoke(&self, key: &LockKey, fencing: FencingToken) -> Result<Release> {
-        let provider = self.store.connected().await?;
-        provider.as_revoke().ok_or_else(missing_capability)?.revoke(key, fencing).await
-    }
+forward! {
+    impl Inspect, List, Revoke for Deferred:
+    |this| this.store.connected().await?, else missing_capability()
 }
 
 #[async_trait]
@@ -205,57 +184,7 @@ impl Lock for DeferredLock {
     }
 }
 
-#[async_trait]
-#[deny(clippy::missing_trait_methods)]
-impl Hints for DeferredLock {
-    async fn subscribe(&self) -> Result<Subscription> {
-        self.connected().await?.as_hints().ok_or_else(missing_capability)?.subscribe().await
-    }
-
-    async fn try_acquire_or_listen(&self) -> Result<Attempt> {
-        self.connected()
-            .await?
-            .as_hints()
-            .ok_or_else(missing_capability)?
-            .try_acquire_or_listen()
-            .await
-    }
-}
-
-#[async_trait]
-#[deny(clippy::missing_trait_methods)]
-impl Queue for DeferredLock {
-    async fn try_acquire_or_enqueue(&self) -> Result<Attempt> {
-        self.connected()
-            .await?
-            .as_queue()
-            .ok_or_else(missing_capability)?
-            .try_acquire_or_enqueue()
-            .await
-    }
-}
-
-#[async_trait]
-#[deny(clippy::missing_trait_methods)]
-impl HandOver for DeferredLock {
-    async fn hand_over(&self, next: &Claim) -> Result<Transfer> {
-        self.connected().await?.as_hand_over().ok_or_else(missing_capability)?.hand_over(next).await
-    }
-}
-
-#[async_trait]
-#[deny(clippy::missing_trait_methods)]
-impl FencingFloor for DeferredLock {
-    async fn try_acquire_above(&self, floor: FencingToken) -> Result<Attempt> {
-        self.connected()
-            .await?
-            .as_fencing_floor()
-            .ok_or_else(missing_capability)?
-            .try_acquire_above(floor)
-            .await
-    }
-
-    async fn raise(&self, to: FencingToken) -> Result<Option<FencingToken>> {
-        self.connected().await?.as_fencing_floor().ok_or_else(missing_capability)?.raise(to).await
-    }
+forward! {
+    impl Hints, Queue, HandOver, FencingFloor for DeferredLock:
+    |this| this.connected().await?, else missing_capability()
 }

@@ -1,6 +1,7 @@
 //! Providers that wrap another provider.
 
 mod deferred;
+mod forward;
 mod pointers;
 mod prefixed;
 

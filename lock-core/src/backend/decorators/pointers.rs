@@ -4,44 +4,16 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 
-use crate::backend::{
-    Attempt, Claim, Examine, FencingFloor, HandOver, Hints, Inspect, List, Lock, LockProvider,
-    ProviderInfo, Queue, Release, RenewBatch, Renewal, Revoke,
-};
+use crate::backend::{Attempt, Lock, LockProvider, Release, Renewal};
 use crate::error::Result;
+use crate::forward;
 use crate::value::Ttl;
 
-macro_rules! forward {
+macro_rules! for_pointers {
     ($($pointer:ident),*) => {$(
         #[deny(clippy::missing_trait_methods)]
         impl<P: LockProvider + ?Sized> LockProvider for $pointer<P> {
-            fn info(&self) -> &ProviderInfo {
-                (**self).info()
-            }
-
-            fn lock(&self, claim: Claim) -> Arc<dyn Lock> {
-                (**self).lock(claim)
-            }
-
-            fn as_inspect(&self) -> Option<&dyn Inspect> {
-                (**self).as_inspect()
-            }
-
-            fn as_list(&self) -> Option<&dyn List> {
-                (**self).as_list()
-            }
-
-            fn as_revoke(&self) -> Option<&dyn Revoke> {
-                (**self).as_revoke()
-            }
-
-            fn as_renew_batch(&self) -> Option<&dyn RenewBatch> {
-                (**self).as_renew_batch()
-            }
-
-            fn as_examine(&self) -> Option<&dyn Examine> {
-                (**self).as_examine()
-            }
+            forward!(|this| **this => LockProvider);
         }
 
         #[async_trait]
@@ -59,23 +31,9 @@ macro_rules! forward {
                 (**self).release().await
             }
 
-            fn as_hints(&self) -> Option<&dyn Hints> {
-                (**self).as_hints()
-            }
-
-            fn as_queue(&self) -> Option<&dyn Queue> {
-                (**self).as_queue()
-            }
-
-            fn as_hand_over(&self) -> Option<&dyn HandOver> {
-                (**self).as_hand_over()
-            }
-
-            fn as_fencing_floor(&self) -> Option<&dyn FencingFloor> {
-                (**self).as_fencing_floor()
-            }
+            forward!(|this| **this => Hints, Queue, HandOver, FencingFloor);
         }
     )*};
 }
 
-forward!(Arc, Box);
+for_pointers!(Arc, Box);

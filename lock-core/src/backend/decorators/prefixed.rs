@@ -5,11 +5,11 @@ use std::sync::Arc;
 use async_trait::async_trait;
 
 use crate::backend::{
-    Attempt, Claim, Examine, FencingFloor, Grant, HandOver, Hints, Inspect, List, Lock,
-    LockProvider, Occupancy, Page, ProviderInfo, Queue, Release, RenewBatch, Renewal, Revoke,
-    Transfer,
+    Attempt, Claim, Grant, HandOver, Inspect, List, Lock, LockProvider, Occupancy, Page,
+    ProviderInfo, Release, RenewBatch, Renewal, Revoke, Transfer,
 };
 use crate::error::{Error, ErrorKind, Result};
+use crate::forward;
 use crate::value::{FencingToken, LockKey, Ttl};
 
 /// A provider that adds a prefix to every key, so that several applications can share a store.
@@ -145,25 +145,8 @@ impl<P: LockProvider> LockProvider for Prefixed<P> {
         }
     }
 
-    fn as_inspect(&self) -> Option<&dyn Inspect> {
-        self.provider.as_inspect().is_some().then_some(self)
-    }
-
-    fn as_list(&self) -> Option<&dyn List> {
-        self.provider.as_list().is_some().then_some(self)
-    }
-
-    fn as_renew_batch(&self) -> Option<&dyn RenewBatch> {
-        self.provider.as_renew_batch().is_some().then_some(self)
-    }
-
-    fn as_revoke(&self) -> Option<&dyn Revoke> {
-        self.provider.as_revoke().is_some().then_some(self)
-    }
-
-    fn as_examine(&self) -> Option<&dyn Examine> {
-        self.provider.as_examine()
-    }
+    forward!(|this| this.provider => Examine);
+    forward!(|this| this.provider => intercept Inspect, List, Revoke, RenewBatch);
 }
 
 #[async_trait]
@@ -246,21 +229,8 @@ impl Lock for PrefixedLock {
         self.lock.release().await
     }
 
-    fn as_hints(&self) -> Option<&dyn Hints> {
-        self.lock.as_hints()
-    }
-
-    fn as_queue(&self) -> Option<&dyn Queue> {
-        self.lock.as_queue()
-    }
-
-    fn as_hand_over(&self) -> Option<&dyn HandOver> {
-        self.lock.as_hand_over().is_some().then_some(self)
-    }
-
-    fn as_fencing_floor(&self) -> Option<&dyn FencingFloor> {
-        self.lock.as_fencing_floor()
-    }
+    forward!(|this| this.lock => Hints, Queue, FencingFloor);
+    forward!(|this| this.lock => intercept HandOver);
 }
 
 #[async_trait]
