@@ -72,11 +72,7 @@ impl Clients {
     pub fn default_client(&self) -> Result<&LockClient> {
         match &self.default {
             Some(name) => self.get(name),
-            None if self.clients.is_empty() => Err(no_provider()),
-            None => Err(Error::misconfigured(format!(
-                "no default provider is configured; choose one of: {}",
-                listed(self.clients.keys())
-            ))),
+            None => Err(no_default(self.names())),
         }
     }
 
@@ -105,6 +101,19 @@ impl Clients {
     pub fn iter(&self) -> impl Iterator<Item = (&str, &LockClient)> {
         self.clients.iter().map(|(name, client)| (name.as_str(), client))
     }
+}
+
+/// Builds the error for a configuration with these providers but no default.
+pub(super) fn no_default<'a>(names: impl Iterator<Item = &'a str>) -> Error {
+    let mut names = names.peekable();
+    if names.peek().is_none() {
+        return no_provider();
+    }
+    Error::misconfigured(format!(
+        "no default provider is configured; choose one of: {} (with `LOCK_DEFAULT`, or `default` \
+         in the configuration file)",
+        listed(names)
+    ))
 }
 
 fn no_provider() -> Error {

@@ -11,6 +11,7 @@ use std::sync::Arc;
 pub use self::clients::Clients;
 pub use self::config::{LocksConfig, ProviderConfig};
 
+use self::clients::no_default;
 use crate::backend::{Deferred, LockProvider, Prefixed, ProviderFactory, ProviderUrl};
 use crate::client::{ClientBuilder, LockClient};
 use crate::error::{Error, Operation, Result};
@@ -38,6 +39,8 @@ use crate::text::listed;
 #[derive(Clone, Debug, Default)]
 pub struct ProviderRegistry {
     factories: BTreeMap<String, Arc<dyn ProviderFactory>>,
+    /// Why a scheme has no factory, for those where the reason is known.
+    disabled: BTreeMap<String, String>,
 }
 
 impl ProviderRegistry {
@@ -81,22 +84,38 @@ impl ProviderRegistry {
     ///
     /// A test can use this to substitute its own factory for a real store, although it is usually
     /// simpler to pass the code under test a `LockClient` backed by `lock-memory`.
-    ///
-    /// # Examples
-    ///
-    /// ```
-    /// use lock_core::registry::ProviderRegistry;
-    ///
-    /// let shared = lock_memory::factory(); // in a test, instead of the application's store
-    /// let registry = ProviderRegistry::new().register(lock_memory::factory())?.replacing(shared);
-    /// assert_eq!(registry.schemes().count(), 1);
-    /// # Ok::<(), lock_core::Error>(())
-    /// ```
     #[must_use]
     pub fn replacing(mut self, factory: impl ProviderFactory) -> Self {
         let factory: Arc<dyn ProviderFactory> = Arc::new(factory);
         for scheme in factory.schemes() {
             self.factories.insert((*scheme).into(), Arc::clone(&factory));
+        }
+        self
+    }
+
+    /// Makes URLs with these schemes fail with `reason`, removing any factory registered for them.
+    ///
+    /// A factory registered later enables its schemes again.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use lock_core::registry::ProviderRegistry;
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> lock_core::Result<()> {
+    ///
+    /// let registry = ProviderRegistry::new().register(lock_memory::factory())?;
+    /// let production = registry.disable(&["memory"], "replicas must share a store");
+    /// let error = production.connect("memory://").await.unwrap_err();
+    /// assert!(error.to_string().contains("replicas must share a store"));
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn disable(mut self, schemes: &[&str], reason: &str) -> Self {
+        for scheme in schemes {
+            self.factories.remove(*scheme);
+            self.disabled.insert((*scheme).into(), reason.into());
         }
         self
     }
@@ -130,20 +149,6 @@ impl ProviderRegistry {
     /// # Cancel safety
     ///
     /// Dropping the future closes any connections that it has opened.
-    ///
-    /// # Examples
-    ///
-    /// ```
-    /// use lock_core::registry::ProviderRegistry;
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> lock_core::Result<()> {
-    ///
-    /// let registry = ProviderRegistry::new().register(lock_memory::factory())?;
-    /// let locks = registry.connect("memory://").await?;
-    /// locks.lock("invoice/42").acquire().await?.release().await?;
-    /// # Ok(())
-    /// # }
-    /// ```
     pub async fn connect(&self, url: &str) -> Result<LockClient> {
         let url = ProviderUrl::parse(url)?;
         let client = ClientBuilder::new(self.connect_provider(&url).await?).build();
@@ -200,16 +205,37 @@ impl ProviderRegistry {
             return Ok((factory, url.clone()));
         }
         let mut aliases = self.factories.values().flat_map(|factory| factory.aliases());
-        if let Some((_, own)) = aliases.find(|(other, _)| *other == url.scheme())
-            && let Some(factory) = self.factories.get(*own)
-        {
-            return Ok((factory, url.with_scheme(own)?));
+        let alias = aliases.find(|(other, _)| *other == url.scheme());
+        let scheme = alias.map_or(url.scheme(), |(_, own)| own);
+        if let Some(factory) = self.factories.get(scheme) {
+            return Ok((factory, url.with_scheme(scheme)?));
         }
+        let remedy = match self.disabled.get(scheme) {
+            Some(reason) => reason.clone(),
+            None => format!("known are: {}", listed(self.schemes())),
+        };
         Err(Error::misconfigured(format!(
-            "no provider for the scheme `{}`; known are: {}",
-            url.scheme(),
-            listed(self.schemes())
+            "no provider for the scheme `{}`; {remedy}",
+            url.scheme()
         )))
+    }
+
+    /// Connects to the [default provider](LocksConfig::default_name) of a configuration, and to
+    /// none of the others.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`connect_all`](ProviderRegistry::connect_all), or with
+    /// [`ErrorKind::Misconfigured`](crate::ErrorKind::Misconfigured) if there is no default.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future closes any connections that it has opened.
+    pub async fn connect_default(&self, config: &LocksConfig) -> Result<LockClient> {
+        config.check()?;
+        let default = config.iter().find(|(name, _)| Some(*name) == config.default_name());
+        let (name, entry) = default.ok_or_else(|| no_default(config.names()))?;
+        self.connect_named(name, entry, |builder| builder).await
     }
 
     /// Connects to every provider in a configuration.
@@ -293,17 +319,26 @@ impl ProviderRegistry {
         config.check()?;
         let mut clients = BTreeMap::new();
         for (name, entry) in config.iter() {
-            let connected = self.provider(entry.url()).await.and_then(|provider| {
-                let builder = entry.apply(ClientBuilder::new(provider)).name(name);
-                customize(name, builder).build()
-            });
-            let client = connected.map_err(|error| {
-                let message = format!("the provider named `{name}` cannot be used");
-                Error::new(error.kind(), message).with_source(error)
-            })?;
+            let client =
+                self.connect_named(name, entry, |builder| customize(name, builder)).await?;
             clients.insert(name.to_owned(), client);
         }
         Ok(Clients { clients, default: config.default_name().map(str::to_owned) })
+    }
+
+    async fn connect_named(
+        &self,
+        name: &str,
+        entry: &ProviderConfig,
+        customize: impl FnOnce(ClientBuilder) -> ClientBuilder,
+    ) -> Result<LockClient> {
+        let connected = self.provider(entry.url()).await.and_then(|provider| {
+            customize(entry.apply(ClientBuilder::new(provider)).name(name)).build()
+        });
+        connected.map_err(|error| {
+            let message = format!("the provider named `{name}` cannot be used");
+            Error::new(error.kind(), message).with_source(error)
+        })
     }
 }
 
