@@ -13,8 +13,8 @@
 use std::error::Error;
 use std::process::ExitCode;
 
-use lock_core::Capability;
-use lock_core::registry::{LocksConfig, ProviderRegistry};
+use leasehold::Capability;
+use leasehold::registry::LocksConfig;
 
 const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/locks.toml");
 
@@ -30,13 +30,10 @@ async fn main() -> ExitCode {
 }
 
 async fn start() -> Result<(), Box<dyn Error>> {
-    // Register the stores this program supports, then connect to the configured ones.
-    let registry =
-        ProviderRegistry::new().register(lock_memory::factory())?.register(lock_redis::factory())?;
     // Keep only the message: the full error quotes the line, which may contain a password.
     let parsed = toml::from_str(&std::fs::read_to_string(FILE)?);
     let config: LocksConfig = parsed.map_err(|error| error.message().to_owned())?;
-    let clients = registry.connect_all(&config).await?;
+    let clients = leasehold::registry().connect_all(&config).await?;
 
     // Suppose the jobs write to a resource that checks fencing tokens. Fail early if the store has
     // none.

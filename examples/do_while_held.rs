@@ -10,8 +10,8 @@
 use std::error::Error;
 use std::time::Duration;
 
-use lock_core::{Lease, LockClient};
-use lock_memory::{Fault, Faults, MemoryProvider, Verb};
+use leasehold::memory::{Fault, Faults, MemoryProvider, Verb};
+use leasehold::{Lease, LockClient};
 use tokio::time::sleep;
 
 const TTL: Duration = Duration::from_secs(1);
@@ -29,7 +29,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     println!("Another owner takes over the key, which the next renewal detects:");
     let outcome = locks.lock("report/april").run(|lease| async move {
         store.take_over(lease.key())?;
-        Ok::<_, lock_core::Error>(write_report(lease).await)
+        Ok::<_, leasehold::Error>(write_report(lease).await)
     });
     stopped(outcome.await)?;
 
@@ -49,7 +49,7 @@ async fn write_report(lease: Lease) -> u32 {
 }
 
 /// Checks that the lock was lost, and prints the reason.
-fn stopped<T>(outcome: lock_core::Result<T>) -> Result<(), Box<dyn Error>> {
+fn stopped<T>(outcome: leasehold::Result<T>) -> Result<(), Box<dyn Error>> {
     match outcome {
         Ok(_) => Err("the work was finished without the lock".into()),
         Err(error) if error.is_lost() => {

@@ -14,9 +14,9 @@
 use std::error::Error;
 use std::time::Duration;
 
-use lock_core::fencing::{FencingGate, StaleHolder};
-use lock_core::{FencingToken, LockClient, LockGuard};
-use lock_memory::{ManualClock, MemoryProvider};
+use leasehold::fencing::{FencingGate, StaleHolder};
+use leasehold::memory::{ManualClock, MemoryProvider};
+use leasehold::{FencingToken, LockClient, LockGuard};
 
 /// The protected resource, which could be a service on another machine.
 #[derive(Default)]

@@ -10,9 +10,9 @@
 use std::error::Error;
 use std::time::Duration;
 
-use lock_core::LockClient;
-use lock_core::observe::{AcquireOutcome, Event, EventKind, HoldOutcome, Observer};
-use lock_memory::MemoryProvider;
+use leasehold::LockClient;
+use leasehold::memory::MemoryProvider;
+use leasehold::observe::{AcquireOutcome, Event, EventKind, HoldOutcome, Observer};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tracing_subscriber::filter::LevelFilter;
@@ -85,7 +85,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-async fn work(locks: LockClient) -> lock_core::Result<()> {
+async fn work(locks: LockClient) -> leasehold::Result<()> {
     let guard = locks.lock("invoice/42").acquire().await?;
     sleep(Duration::from_millis(100)).await;
     guard.release().await?;

@@ -17,8 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use lock_core::LockClient;
-use lock_core::registry::ProviderRegistry;
+use leasehold::LockClient;
 use tokio::time::sleep;
 
 const KEY: &str = "invoice/42";
@@ -37,9 +36,7 @@ async fn main() -> ExitCode {
 }
 
 async fn contend(url: &str) -> Result<(), Box<dyn Error>> {
-    let registry =
-        ProviderRegistry::new().register(lock_memory::factory())?.register(lock_redis::factory())?;
-    let locks = registry.connect(url).await?;
+    let locks = leasehold::connect(url).await?;
 
     let updates = Arc::new(AtomicU32::new(0));
     let ann = tokio::spawn(work("ann", locks.clone(), Arc::clone(&updates)));
@@ -55,7 +52,7 @@ async fn contend(url: &str) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-async fn work(name: &str, locks: LockClient, updates: Arc<AtomicU32>) -> lock_core::Result<()> {
+async fn work(name: &str, locks: LockClient, updates: Arc<AtomicU32>) -> leasehold::Result<()> {
     for _ in 0..ROUNDS {
         println!("{name} asks for {KEY}");
         // `acquire` alone would be enough. Trying first lets us report that we have to wait.

@@ -11,9 +11,9 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use lock_core::clock::Clock;
-use lock_core::{LockClient, Result};
-use lock_memory::{Fault, Faults, ManualClock, MemoryProvider, Verb};
+use leasehold::clock::Clock;
+use leasehold::memory::{Fault, Faults, ManualClock, MemoryProvider, Verb};
+use leasehold::{LockClient, Result};
 
 // --- The code under test, which takes a `LockClient` and does not depend on a particular store.
 
@@ -125,7 +125,7 @@ async fn main() -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use lock_core::Result;
+    use leasehold::Result;
 
     // `tokio::test` is single-threaded, which lets `ManualClock::advance` run every woken task
     // before moving on.

@@ -1,1 +1,1 @@
-#![doc = include_str!("../../README.md")]
+//! The examples are in the parent directory. Cargo requires a library or binary next to them.

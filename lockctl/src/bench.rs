@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use lock_core::{LockClient, OwnerToken};
+use leasehold::{LockClient, OwnerToken};
 use serde_json::json;
 
 use crate::args::BenchArgs;
@@ -57,7 +57,7 @@ pub(crate) async fn bench(
 }
 
 /// Acquires and releases a key again and again, and returns how long each time took.
-async fn cycles(locks: &LockClient, key: &str, time: Duration) -> lock_core::Result<Vec<Duration>> {
+async fn cycles(locks: &LockClient, key: &str, time: Duration) -> leasehold::Result<Vec<Duration>> {
     let (began, mut times) = (Instant::now(), Vec::new());
     while began.elapsed() < time {
         let now = Instant::now();

@@ -4,9 +4,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
-use lock_core::OwnerToken;
-use lock_core::backend::Prefixed;
-use lock_testkit::{CaseReport, Pace, SkipKind, Subject, cases, check_in_detail};
+use leasehold::OwnerToken;
+use leasehold::backend::Prefixed;
+use leasehold::testkit::{CaseReport, Pace, SkipKind, Subject, cases, check_in_detail};
 use serde_json::json;
 
 use crate::args::{ConformanceArgs, StoreArgs};

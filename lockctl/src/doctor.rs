@@ -3,9 +3,9 @@
 use std::io::{IsTerminal as _, stdout};
 use std::time::{Duration, Instant, SystemTime};
 
-use lock_core::backend::Finding;
-use lock_core::{Capability, Error, Holder, LockClient, OwnerToken};
-use lock_recipes::REMEMBERED;
+use leasehold::backend::Finding;
+use leasehold::recipes::REMEMBERED;
+use leasehold::{Capability, Error, Holder, LockClient, OwnerToken};
 use serde_json::json;
 
 use crate::end::{Failure, Result};
@@ -85,7 +85,7 @@ fn failed(what: &'static str) -> impl FnOnce(Error) -> Vec<Finding> {
 }
 
 /// Takes a lock through its life.
-async fn try_verbs(locks: &LockClient, key: &str) -> lock_core::Result<Vec<Finding>> {
+async fn try_verbs(locks: &LockClient, key: &str) -> leasehold::Result<Vec<Finding>> {
     let mut times = Vec::new();
     let mut skew = None;
     for _ in 0..10 {
@@ -131,7 +131,7 @@ async fn try_waiting(
     locks: &LockClient,
     other: &LockClient,
     key: &str,
-) -> lock_core::Result<Vec<Finding>> {
+) -> leasehold::Result<Vec<Finding>> {
     let guard = locks.lock(key).acquire().await?;
     let released = async {
         tokio::time::sleep(Duration::from_millis(1_500)).await;
@@ -154,7 +154,7 @@ async fn try_waiting(
 }
 
 /// Looks at the locks that are held.
-async fn look_at_locks(locks: &LockClient) -> lock_core::Result<Vec<Finding>> {
+async fn look_at_locks(locks: &LockClient) -> leasehold::Result<Vec<Finding>> {
     let (mut listing, mut held, mut all) = (locks.list(""), 0, Vec::new());
     for _ in 0..PAGES {
         let Some(page) = listing.next_page().await? else { break };

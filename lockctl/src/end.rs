@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use lock_core::{Error, ErrorKind};
+use leasehold::{Error, ErrorKind};
 
 pub(crate) const USAGE: u8 = 64;
 pub(crate) const LOST: u8 = 76;

@@ -6,7 +6,7 @@ use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::Path;
 use std::time::Duration;
 
-use lock_core::{Acquire, Error, Fairness, LockClient, OwnerToken};
+use leasehold::{Acquire, Error, Fairness, LockClient, OwnerToken};
 use rustix::process::{Pid, getpid, getppid};
 use serde_json::{Value, json};
 

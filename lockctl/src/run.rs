@@ -8,8 +8,8 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use lock_core::{Acquire, CancellationToken, Lease, LockClient};
-use lock_recipes::{Job, Occurrence, Run, Skipped};
+use leasehold::recipes::{Job, Occurrence, Run, Skipped};
+use leasehold::{Acquire, CancellationToken, Lease, LockClient};
 use rustix::process::{Signal, getpid, kill_process};
 use tokio::sync::{Mutex, mpsc};
 

@@ -4,7 +4,7 @@ use std::io::{IsTerminal as _, Write as _, stderr, stdout};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use lock_core::Holder;
+use leasehold::Holder;
 
 /// Whether the last line on the terminal is to be replaced.
 static HAS_PROGRESS: AtomicBool = AtomicBool::new(false);

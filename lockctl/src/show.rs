@@ -3,9 +3,9 @@
 use std::io::{IsTerminal as _, Write as _, stderr, stdin};
 use std::time::{Duration, SystemTime};
 
-use lock_core::backend::Mode;
-use lock_core::{FencingToken, Holder, LockClient, LockKey, Occupancy};
-use lock_recipes::REMEMBERED;
+use leasehold::backend::Mode;
+use leasehold::recipes::REMEMBERED;
+use leasehold::{FencingToken, Holder, LockClient, LockKey, Occupancy};
 use serde_json::{Value, json};
 
 use crate::args::{ListArgs, ReleaseArgs};

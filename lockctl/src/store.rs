@@ -4,8 +4,8 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use lock_core::registry::{LocksConfig, ProviderConfig, ProviderRegistry};
-use lock_core::{LockClient, LockProvider, OwnerToken};
+use leasehold::registry::{LocksConfig, ProviderConfig, ProviderRegistry};
+use leasehold::{LockClient, LockProvider, OwnerToken};
 
 use crate::args::StoreArgs;
 use crate::end::{Failure, Result};
@@ -21,7 +21,7 @@ pub(crate) fn label(args: &StoreArgs) -> String {
 
 /// Connects to the store.
 pub(crate) async fn connect(args: &StoreArgs) -> Result<LockClient> {
-    let registry = registry()?;
+    let registry = registry();
     if let Some(url) = &args.url {
         return Ok(registry.connect(url).await?);
     }
@@ -37,7 +37,7 @@ pub(crate) async fn connect(args: &StoreArgs) -> Result<LockClient> {
 /// Connects to the store, without the settings of a client.
 #[cfg(feature = "conformance")]
 pub(crate) async fn provider(args: &StoreArgs) -> Result<Arc<dyn LockProvider>> {
-    let registry = registry()?;
+    let registry = registry();
     if let Some(url) = &args.url {
         return Ok(registry.provider(url).await?);
     }
@@ -64,17 +64,9 @@ fn configured(name: &str) -> Result<(String, ProviderConfig)> {
     ))
 }
 
-fn registry() -> Result<ProviderRegistry> {
-    let registry = ProviderRegistry::new();
-    #[cfg(feature = "mysql")]
-    let registry = registry.register(lock_mysql::factory())?;
-    #[cfg(feature = "postgres")]
-    let registry = registry.register(lock_postgres::factory())?;
-    #[cfg(feature = "redis")]
-    let registry = registry.register(lock_redis::factory())?;
-    #[cfg(feature = "sqlite")]
-    let registry = registry.register(lock_sqlite::factory())?;
-    Ok(registry)
+fn registry() -> ProviderRegistry {
+    let reason = "its locks would not exclude any other process; use `sqlite:///path` on one host";
+    leasehold::registry().disable(&["memory"], reason)
 }
 
 /// Opens the file of this user, and creates it first if necessary.
@@ -90,7 +82,7 @@ async fn own_provider() -> Result<Arc<dyn LockProvider>> {
     created.map_err(|error| {
         Failure::new(78, format!("cannot create the folder {}: {error}", folder.display()))
     })?;
-    Ok(Arc::new(lock_sqlite::SqliteProvider::open(folder.join("locks.db")).await?))
+    Ok(Arc::new(leasehold::sqlite::SqliteProvider::open(folder.join("locks.db")).await?))
 }
 
 #[cfg(not(feature = "sqlite"))]

@@ -8,7 +8,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use lock_core::{CancellationToken, ErrorKind, Lease, LockClient, LockKey};
+use leasehold::{CancellationToken, ErrorKind, Lease, LockClient, LockKey};
 
 use crate::ledger::{self, Ledger, Stale};
 use crate::metrics::Metrics;
@@ -84,7 +84,7 @@ async fn blocking<T: Send + 'static>(
 /// Why a request failed.
 #[derive(Debug)]
 pub(crate) enum Failure {
-    Lock(lock_core::Error),
+    Lock(leasehold::Error),
     /// The request is invalid.
     Request(&'static str),
     /// Another process has taken over the lock and written to the invoice.
@@ -92,8 +92,8 @@ pub(crate) enum Failure {
     Ledger(String),
 }
 
-impl From<lock_core::Error> for Failure {
-    fn from(error: lock_core::Error) -> Self {
+impl From<leasehold::Error> for Failure {
+    fn from(error: leasehold::Error) -> Self {
         Self::Lock(error)
     }
 }

@@ -4,8 +4,8 @@ use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use lock_core::registry::{LocksConfig, ProviderRegistry};
-use lock_core::{Capability, LockClient};
+use leasehold::registry::LocksConfig;
+use leasehold::{Capability, LockClient};
 use serde::Deserialize;
 
 use crate::metrics::Metrics;
@@ -39,16 +39,13 @@ impl Config {
     }
 
     /// Connects to the lock store, so that any misconfiguration is caught at startup.
-    pub(crate) async fn connect(&self, metrics: &Arc<Metrics>) -> lock_core::Result<LockClient> {
-        let registry = ProviderRegistry::new()
-            .register(lock_memory::factory())?
-            .register(lock_redis::factory())?;
+    pub(crate) async fn connect(&self, metrics: &Arc<Metrics>) -> leasehold::Result<LockClient> {
         // The ledger needs fencing tokens, and multiple replicas need a store that they all share.
         let replicas = (!self.only_replica).then_some(Capability::CrossProcess);
-        let configure = |_: &str, client: lock_core::ClientBuilder| {
+        let configure = |_: &str, client: leasehold::ClientBuilder| {
             client.observer(Arc::clone(metrics)).require([Capability::Fencing]).require(replicas)
         };
-        let clients = registry.connect_all_with(&self.locks, configure).await?;
+        let clients = leasehold::registry().connect_all_with(&self.locks, configure).await?;
         clients.default_client().cloned()
     }
 }

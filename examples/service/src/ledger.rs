@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use lock_core::FencingToken;
+use leasehold::FencingToken;
 use rusqlite::{Connection, OptionalExtension as _, params};
 
 /// How long a statement waits for another process to unlock the database.

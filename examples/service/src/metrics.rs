@@ -5,8 +5,8 @@ use std::fmt::Write as _;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use lock_core::LockClient;
-use lock_core::observe::{Event, EventKind, Observer};
+use leasehold::LockClient;
+use leasehold::observe::{Event, EventKind, Observer};
 
 /// Aggregates lock events. A service that uses a metrics library would record them there instead.
 #[derive(Debug, Default)]

@@ -13,8 +13,7 @@ use std::path::Path;
 use std::process::{ChildStdout, Command, Stdio};
 use std::time::Duration;
 
-use lock_core::LockClient;
-use lock_core::registry::ProviderRegistry;
+use leasehold::LockClient;
 use lock_harness::redis::Server;
 use lock_harness::{Process, Signal, directory};
 
@@ -121,8 +120,7 @@ async fn errors_of_a_lock_become_the_status_that_fits() {
     let folder = directory();
     let redis = Server::start();
     let service = Service::start(folder.path(), &redis, &[("LOCK_INVOICES_WAIT", "50ms")]);
-    let registry = ProviderRegistry::new().register(lock_redis::factory()).unwrap();
-    let other: LockClient = registry.connect(&url(&redis)).await.unwrap();
+    let other: LockClient = leasehold::connect(&url(&redis)).await.unwrap();
     let held = other.lock("invoice/42").acquire().await.unwrap();
     let busy = service.charge("42", 1);
     assert_eq!(busy.status(), 409);

@@ -8,7 +8,7 @@ use crate::{
 /// Every published crate, and those of the workspace that it may depend on.
 ///
 /// Dependencies of tests do not count: every crate is tested with `lock-testkit`.
-const MAY_DEPEND_ON: [(&str, &[&str]); 12] = [
+const MAY_DEPEND_ON: [(&str, &[&str]); 13] = [
     ("lock-core", &[]),
     ("lock-memory", &["lock-core"]),
     ("lock-register", &["lock-core"]),
@@ -21,17 +21,21 @@ const MAY_DEPEND_ON: [(&str, &[&str]); 12] = [
     ("lock-redis", &["lock-core", "lock-quorum"]),
     ("lock-sqlite", &["lock-core", "lock-register"]),
     (
-        "lockctl",
+        "leasehold",
         &[
             "lock-core",
+            "lock-memory",
+            "lock-metrics",
             "lock-mysql",
             "lock-postgres",
+            "lock-quorum",
             "lock-recipes",
             "lock-redis",
             "lock-sqlite",
             "lock-testkit",
         ],
     ),
+    ("lockctl", &["leasehold"]),
 ];
 
 /// Checks that every published crate depends only on those that it may depend on.

@@ -9,8 +9,7 @@
 use std::error::Error;
 use std::time::Duration;
 
-use lock_core::registry::ProviderRegistry;
-use lock_recipes::{Job, Occurrence, Run};
+use leasehold::recipes::{Job, Occurrence, Run};
 use tokio_cron_scheduler::{Job as Tick, JobScheduler};
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -18,7 +17,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let url = std::env::var("LOCKS_URL").unwrap_or_else(|_| "redis://127.0.0.1:6379".into());
-    let locks = ProviderRegistry::new().register(lock_redis::factory())?.connect(&url).await?;
+    let locks = leasehold::connect(&url).await?;
     let report = Job::builder(&locks, "report").at_most(MINUTE * 10).build()?;
 
     let tick = Tick::new_async("0 * * * * *", move |_, _| {
@@ -41,7 +40,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-async fn write_report() -> Result<u32, lock_core::Error> {
+async fn write_report() -> Result<u32, leasehold::Error> {
     tokio::time::sleep(Duration::from_secs(2)).await; // … your work …
     Ok(12)
 }

@@ -8,13 +8,12 @@
 use std::error::Error;
 use std::time::Duration;
 
-use lock_core::registry::ProviderRegistry;
-use lock_recipes::{Job, Occurrence, Run};
+use leasehold::recipes::{Job, Occurrence, Run};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let url = std::env::var("LOCKS_URL").unwrap_or_else(|_| "redis://127.0.0.1:6379".into());
-    let locks = ProviderRegistry::new().register(lock_redis::factory())?.connect(&url).await?;
+    let locks = leasehold::connect(&url).await?;
     let invoices = Job::builder(&locks, "invoices").build()?;
 
     // Kubernetes derives a Job's name from the CronJob and the scheduled time, so all pods of a run
@@ -28,7 +27,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-async fn send_invoices() -> Result<u32, lock_core::Error> {
+async fn send_invoices() -> Result<u32, leasehold::Error> {
     tokio::time::sleep(Duration::from_secs(5)).await; // … your work …
     Ok(42)
 }

@@ -13,15 +13,14 @@ use axum::Router;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::routing::post;
-use lock_core::registry::ProviderRegistry;
-use lock_recipes::{Once, Run, Skipped};
+use leasehold::recipes::{Once, Run, Skipped};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let url = std::env::var("LOCKS_URL").unwrap_or_else(|_| "redis://127.0.0.1:6379".into());
-    let locks = ProviderRegistry::new().register(lock_redis::factory())?.connect(&url).await?;
+    let locks = leasehold::connect(&url).await?;
     let payments = Once::new(&locks, "payment", DAY)?;
 
     let app = Router::new().route("/payments", post(pay)).with_state(payments);
@@ -48,7 +47,7 @@ async fn pay(State(payments): State<Once>, headers: HeaderMap) -> (StatusCode, S
     }
 }
 
-async fn charge() -> Result<String, lock_core::Error> {
+async fn charge() -> Result<String, leasehold::Error> {
     tokio::time::sleep(Duration::from_secs(1)).await; // … your work …
     Ok("receipt 12".into())
 }

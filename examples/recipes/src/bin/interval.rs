@@ -8,15 +8,14 @@
 use std::error::Error;
 use std::time::Duration;
 
-use lock_core::registry::ProviderRegistry;
-use lock_recipes::{Job, Run, Schedule};
+use leasehold::recipes::{Job, Run, Schedule};
 
 const PERIOD: Duration = Duration::from_secs(10);
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let url = std::env::var("LOCKS_URL").unwrap_or_else(|_| "redis://127.0.0.1:6379".into());
-    let locks = ProviderRegistry::new().register(lock_redis::factory())?.connect(&url).await?;
+    let locks = leasehold::connect(&url).await?;
     // If a replica dies during a run, another takes over when the TTL expires.
     let clean_up = Job::builder(&locks, "clean-up").ttl(PERIOD / 2).build()?;
 
@@ -31,7 +30,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     }
 }
 
-async fn delete_old_files() -> Result<u32, lock_core::Error> {
+async fn delete_old_files() -> Result<u32, leasehold::Error> {
     tokio::time::sleep(Duration::from_secs(1)).await; // … your work …
     Ok(3)
 }

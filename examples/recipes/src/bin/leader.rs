@@ -8,13 +8,12 @@
 use std::error::Error;
 use std::time::Duration;
 
-use lock_core::registry::ProviderRegistry;
-use lock_recipes::{Election, Term};
+use leasehold::recipes::{Election, Term};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let url = std::env::var("LOCKS_URL").unwrap_or_else(|_| "redis://127.0.0.1:6379".into());
-    let locks = ProviderRegistry::new().register(lock_redis::factory())?.connect(&url).await?;
+    let locks = leasehold::connect(&url).await?;
     let name = std::env::args().nth(1).ok_or("give this replica a name")?;
     let candidate = Election::new(&locks, "scheduler").candidate(&name)?;
 

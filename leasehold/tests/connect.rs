@@ -1,0 +1,72 @@
+//! Selecting a store through the facade. `cargo xtask test builds` also runs these tests without
+//! any features.
+
+use std::sync::Arc;
+
+use leasehold::backend::{ProviderFactory, ProviderUrl, async_trait};
+use leasehold::memory::MemoryProvider;
+use leasehold::registry::LocksConfig;
+use leasehold::{LockClient, LockProvider, Result};
+
+#[tokio::test]
+async fn a_url_either_has_a_store_or_names_the_missing_feature() {
+    for (url, feature, is_enabled) in [
+        ("valkey://127.0.0.1", "redis", cfg!(feature = "redis")),
+        ("redis+cluster://127.0.0.1", "redis-cluster", cfg!(feature = "redis-cluster")),
+        ("redis+sentinel://127.0.0.1/main", "redis-sentinel", cfg!(feature = "redis-sentinel")),
+        ("postgresql://app@127.0.0.1/app", "postgres", cfg!(feature = "postgres")),
+        ("mariadb://app@127.0.0.1/app", "mysql", cfg!(feature = "mysql")),
+        ("sqlite:///locks.db", "sqlite", cfg!(feature = "sqlite")),
+    ] {
+        match leasehold::connect(&format!("{url}?connect=lazy")).await {
+            Ok(_) => assert!(is_enabled, "{url}"),
+            Err(error) => {
+                assert!(!is_enabled && error.is_misconfigured(), "{error}");
+                assert!(error.to_string().contains(&format!("`{feature}` feature")), "{error}");
+            }
+        }
+    }
+}
+
+/// A third-party store with one scheme.
+#[derive(Debug)]
+struct Custom([&'static str; 1], MemoryProvider);
+
+#[async_trait]
+impl ProviderFactory for Custom {
+    fn schemes(&self) -> &[&str] {
+        &self.0
+    }
+
+    async fn connect(&self, _: &ProviderUrl) -> Result<Arc<dyn LockProvider>> {
+        Ok(Arc::new(self.1.clone()))
+    }
+}
+
+#[tokio::test]
+async fn third_party_factories_can_add_or_take_over_a_scheme() -> Result<()> {
+    let store = MemoryProvider::new();
+    let registry = leasehold::registry()
+        .register(Custom(["custom"], store.clone()))?
+        .replacing(Custom(["mysql"], store.clone()));
+    for url in ["custom://", "mysql://"] {
+        let _guard = registry.connect(url).await?.lock(url).acquire().await?;
+        assert!(!LockClient::new(store.clone()).inspect(url).await?.is_free());
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn only_the_default_provider_is_connected() -> Result<()> {
+    let connect = async |vars: &[(&str, &str)]| {
+        leasehold::registry().connect_default(&LocksConfig::from_vars(vars.iter().copied())?).await
+    };
+    let vars = [("LOCK_A_URL", "unknown://"), ("LOCK_B_URL", "memory://"), ("LOCK_DEFAULT", "b")];
+    assert_eq!(connect(&vars).await?.name(), Some("b"));
+
+    let ambiguous = connect(&vars[..2]).await.unwrap_err().to_string();
+    assert!(ambiguous.contains("`LOCK_DEFAULT`") && ambiguous.contains("a, b"), "{ambiguous}");
+    let empty = connect(&[]).await.unwrap_err().to_string();
+    assert!(empty.contains("_URL`"), "{empty}");
+    Ok(())
+}
