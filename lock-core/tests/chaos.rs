@@ -1,4 +1,4 @@
-//! All random schedules. `cargo test` runs a share of them.
+//! The full set of random schedules, of which `cargo test` runs only a sample.
 
 #![allow(
     clippy::unwrap_used,
@@ -6,7 +6,7 @@
     clippy::panic,
     clippy::print_stdout,
     clippy::print_stderr,
-    reason = "a test fails by panicking, and tells what it has seen"
+    reason = "tests fail by panicking and print diagnostics"
 )]
 
 #[path = "behaviour/chaos.rs"]
@@ -14,6 +14,6 @@ mod chaos;
 #[path = "behaviour/gauges.rs"]
 mod gauges;
 
-/// How many random schedules run. A client that counts its lease from the answer, rather than from
-/// before the request, is found after 130 of them.
+/// The number of random schedules. It takes 130 to catch a client that measures its lease from the
+/// response instead of from before the request.
 const SCHEDULES: u64 = 300;

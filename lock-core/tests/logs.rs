@@ -1,5 +1,5 @@
-//! What is logged, and what never is. These tests have a file of their own, because the logging
-//! library keeps one state per process.
+//! What is logged and what must never be. This is a separate test binary because `tracing` has
+//! process-wide state.
 
 #![allow(
     clippy::unwrap_used,
@@ -18,7 +18,7 @@ use lock_memory::{Fault, Faults, MemoryProvider, Verb};
 use lock_testkit::{MockLock, MockLockProvider};
 use tracing::Level;
 
-/// Held by the test that logs. The level of the library is that of the last subscriber.
+/// Serializes the tests, because the most recent subscriber sets the global maximum level.
 static LOGGING: Mutex<()> = Mutex::new(());
 
 #[derive(Clone, Default)]
@@ -40,9 +40,9 @@ impl Log {
         String::from_utf8(self.0.lock().unwrap().clone()).unwrap()
     }
 
-    /// Runs a test and captures what it logs, down to this level.
+    /// Runs `test` and captures its logs up to the verbosity of `level`.
     fn capture(&self, level: Level, paused: bool, test: impl Future<Output = ()>) {
-        let _alone = LOGGING.lock();
+        let _serial = LOGGING.lock();
         let writer = self.clone();
         let subscriber = tracing_subscriber::fmt()
             .with_max_level(level)
@@ -55,7 +55,7 @@ impl Log {
     }
 }
 
-/// A client of a store in which another library holds every key.
+/// Returns a client for a store in which another library holds every key.
 fn client(remaining: Option<Duration>) -> LockClient {
     let mut provider = MockLockProvider::new();
     provider.expect_info().return_const(ProviderInfo::new("mock"));
@@ -69,9 +69,11 @@ fn client(remaining: Option<Duration>) -> LockClient {
     LockClient::new(provider)
 }
 
-/// It is endless if neither the wait nor the lock has an end.
+/// A wait is endless if it has no timeout and the lock never expires.
+///
+/// Covers X1.
 #[test]
-fn x1_an_endless_wait_for_a_foreign_lock_is_logged_once() {
+fn endless_wait_for_a_foreign_lock_is_logged_once() {
     let log = Log::default();
     let warning = "waiting without limit for a lock of another library that never expires";
     let warnings = || log.text().matches(warning).count();
@@ -81,7 +83,7 @@ fn x1_an_endless_wait_for_a_foreign_lock_is_logged_once() {
         assert!(bounded.unwrap_err().is_timed_out());
         let expires = client(Some(wait)).lock("k").wait_forever().acquire();
         assert!(tokio::time::timeout(wait, expires).await.is_err());
-        assert_eq!(warnings(), 0, "these waits have an end");
+        assert_eq!(warnings(), 0, "these waits are bounded");
         let endless = client(None).lock("k").wait_forever().acquire();
         assert!(tokio::time::timeout(wait, endless).await.is_err());
         assert_eq!(warnings(), 1);
@@ -111,7 +113,7 @@ fn no_owner_token_is_ever_logged() {
     });
     let log = log.text();
     for expected in ["acquired", "renewed", "released", "lost", "at risk"] {
-        assert!(log.contains(expected), "nothing is logged of `{expected}`");
+        assert!(log.contains(expected), "`{expected}` is missing from the log");
     }
     assert!(!secrets.is_empty());
     assert!(secrets.iter().all(|secret| !log.contains(secret)), "a token is in the log");

@@ -1,4 +1,4 @@
-//! Many renewed locks: their batches, and their one timer.
+//! Batched renewal of many locks from a single timer.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -22,11 +22,11 @@ async fn holding(count: usize) -> (Arc<Batching>, LockClient, Vec<LockGuard>) {
     (store, locks, guards)
 }
 
-/// Waits for the first batch, and takes the guard of one of its claims.
+/// Waits for the first batch, then removes and returns the guard of one lock in it.
 async fn in_first_batch(store: &Batching, guards: &mut Vec<LockGuard>) -> LockGuard {
     let began = Instant::now();
     while store.batches().is_empty() {
-        assert!(began.elapsed() < TTL, "there is no batch");
+        assert!(began.elapsed() < TTL, "no batch was sent");
         sleep(TICK).await;
     }
     let key = store.batches()[0][1].key().clone();
@@ -37,8 +37,9 @@ fn tasks() -> usize {
     Handle::current().metrics().num_alive_tasks()
 }
 
+/// Covers T3, G5.
 #[tokio::test(start_paused = true)]
-async fn t3_g5_ten_thousand_locks_need_one_task_and_twenty_requests_per_second() {
+async fn ten_thousand_locks_need_one_task_and_twenty_requests_per_second() {
     let (store, _, guards) = holding(10_000).await;
     assert_eq!(tasks(), 1);
     sleep(60 * SECOND).await;
@@ -50,9 +51,11 @@ async fn t3_g5_ten_thousand_locks_need_one_task_and_twenty_requests_per_second()
     assert_eq!(tasks(), 0);
 }
 
-/// The interval of ten seconds varies by a tenth.
+/// The renewal interval is ten seconds, with 10% jitter.
+///
+/// Covers T3.
 #[tokio::test(start_paused = true)]
-async fn t3_a_batch_is_never_late_and_at_most_a_tenth_early() {
+async fn batched_renewal_is_never_late_and_at_most_a_tenth_early() {
     let (store, _, guards) = holding(200).await;
     let mut last = vec![(true, None); guards.len()];
     for _ in 0..6_000 {
@@ -71,15 +74,16 @@ async fn t3_a_batch_is_never_late_and_at_most_a_tenth_early() {
     assert!(store.batches().concat().len() > 1_000);
 }
 
+/// Covers T3, G2.
 #[tokio::test(start_paused = true)]
-async fn t3_g2_no_loss_hides_behind_the_success_of_others() {
+async fn lost_lock_is_reported_when_the_rest_of_its_batch_succeeds() {
     for trouble in [None, Some(Trouble::AnswersAreReversed), Some(Trouble::AnAnswerIsMissing)] {
         let (store, _, mut guards) = holding(500).await;
         store.set(trouble);
-        let robbed = guards.split_off(450);
-        robbed.iter().for_each(|guard| store.store.expire_now(guard.key()));
+        let expired = guards.split_off(450);
+        expired.iter().for_each(|guard| store.store.expire_now(guard.key()));
         sleep(11 * SECOND + TICK).await;
-        for guard in robbed {
+        for guard in expired {
             let loss = timeout(Duration::ZERO, guard.lost()).await;
             assert!(matches!(loss, Ok(Some(Loss::NotYours))), "{trouble:?}: {loss:?}");
         }
@@ -88,8 +92,9 @@ async fn t3_g2_no_loss_hides_behind_the_success_of_others() {
     }
 }
 
+/// Covers T3, G3, B-W4.
 #[tokio::test(start_paused = true)]
-async fn t3_g3_bw4_no_lock_is_lost_if_only_batches_fail() {
+async fn no_lock_is_lost_if_only_batches_fail() {
     use Trouble::{Fails, GroupPanics, Hangs, Panics};
     for trouble in
         [Fails(ErrorKind::Denied), Fails(ErrorKind::Unavailable), Hangs, Panics, GroupPanics]
@@ -104,14 +109,15 @@ async fn t3_g3_bw4_no_lock_is_lost_if_only_batches_fail() {
             sleep(ttl).await;
             let singles = store.singles();
             sleep(ttl).await;
-            assert!(store.singles() - singles < 50, "the locks return to their batches");
+            assert!(store.singles() - singles < 50, "batching should resume");
             release(guards).await;
         }
     }
 }
 
+/// Covers T3, G3.
 #[tokio::test(start_paused = true)]
-async fn t3_g3_an_outage_causes_no_flood_of_single_requests() {
+async fn outage_does_not_cause_a_flood_of_single_renewals() {
     let (store, _, guards) = holding(5_000).await;
     store.set(Trouble::Fails(ErrorKind::Unavailable));
     store.faults.always(Verb::Renew, Fault::unavailable());
@@ -126,8 +132,9 @@ async fn t3_g3_an_outage_causes_no_flood_of_single_requests() {
     release(guards).await;
 }
 
+/// Covers T3, G2.
 #[tokio::test(start_paused = true)]
-async fn t3_g2_locks_that_nobody_watches_end_if_the_store_stays_silent() {
+async fn unwatched_locks_expire_when_the_store_hangs() {
     let (store, locks, _guards) = holding(200).await;
     store.set(Trouble::Hangs);
     store.faults.always(Verb::Renew, Fault::DelayAnswer(TTL));
@@ -137,8 +144,9 @@ async fn t3_g2_locks_that_nobody_watches_end_if_the_store_stays_silent() {
     assert_eq!((locks.counts().held, tasks()), (0, 0));
 }
 
+/// Covers T3, G1.
 #[tokio::test(start_paused = true)]
-async fn t3_g1_validity_counts_from_before_the_batch() {
+async fn validity_is_measured_from_before_the_batch_is_sent() {
     let (store, _, mut guards) = holding(200).await;
     store.set(Trouble::Takes(SECOND));
     let guard = in_first_batch(&store, &mut guards).await;
@@ -146,8 +154,9 @@ async fn t3_g1_validity_counts_from_before_the_batch() {
     assert!(guard.check(28 * SECOND).is_ok() && guard.check(29 * SECOND).is_err(), "{guard:?}");
 }
 
+/// Covers T3, G4, R-44.
 #[tokio::test(start_paused = true)]
-async fn t3_g4_r44_a_release_follows_the_batch_that_is_under_way() {
+async fn release_waits_for_the_in_flight_batch() {
     let (store, _, mut guards) = holding(200).await;
     store.set(Trouble::Takes(SECOND));
     let guard = in_first_batch(&store, &mut guards).await;
@@ -159,8 +168,9 @@ async fn t3_g4_r44_a_release_follows_the_batch_that_is_under_way() {
     assert_eq!(store.batches().concat().iter().filter(|claim| *claim.key() == key).count(), 1);
 }
 
+/// Covers T3, T2.
 #[tokio::test(start_paused = true)]
-async fn t3_t2_batches_follow_a_new_ttl() {
+async fn batches_follow_a_new_ttl() {
     let (store, _, guards) = holding(200).await;
     for guard in &guards {
         guard.renew_to(SECOND).await.unwrap();
@@ -171,8 +181,9 @@ async fn t3_t2_batches_follow_a_new_ttl() {
     release(guards).await;
 }
 
+/// Covers T3.
 #[tokio::test(start_paused = true)]
-async fn t3_a_batch_has_one_group_and_similar_time_limits() {
+async fn batch_contains_one_group_and_similar_timeouts() {
     let store = Batching::new();
     let locks = LockClient::new(Prefixed::new(Arc::clone(&store), "").unwrap());
     let mut guards = hold(&locks, "a", 200, TTL).await;
@@ -187,49 +198,53 @@ async fn t3_a_batch_has_one_group_and_similar_time_limits() {
     release(guards).await;
 }
 
+/// Covers R-22, G5.
 #[test]
-fn r22_g5_each_runtime_renews_its_own_locks() {
+fn each_runtime_renews_its_own_locks() {
     let runtime =
         || Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
     let (ended, idle, working) = (runtime(), runtime(), runtime());
-    let (store, locks, of_ended) = ended.block_on(holding(3));
-    let of_idle = idle.block_on(hold(&locks, "i", 3, TTL));
+    let (store, locks, ended_guards) = ended.block_on(holding(3));
+    let idle_guards = idle.block_on(hold(&locks, "i", 3, TTL));
     let guards = working.block_on(hold(&locks, "w", 3, TTL));
     drop(ended);
     working.block_on(async {
         sleep(3 * TTL).await;
         release(guards).await;
     });
-    drop((idle, working, of_ended, of_idle, locks));
+    drop((idle, working, ended_guards, idle_guards, locks));
     assert_eq!(Arc::strong_count(&store), 1, "the renewal queue keeps the client alive");
 }
 
+/// Covers T3, G3.
 #[tokio::test(start_paused = true)]
-async fn t3_g3_nobody_gives_up_because_of_a_batch() {
+async fn failed_batch_does_not_count_towards_max_renewal_failures() {
     let (store, locks, mut guards) = holding(0).await;
     store.set(Trouble::Fails(ErrorKind::Unavailable));
     for number in 0..100 {
-        let most = (1 + number % 2).try_into().unwrap();
-        let lock = locks.lock(format!("k{number}")).auto_renew().max_renewal_failures(most);
+        let max = (1 + number % 2).try_into().unwrap();
+        let lock = locks.lock(format!("k{number}")).auto_renew().max_renewal_failures(max);
         guards.push(lock.acquire().await.unwrap());
     }
     sleep(TTL).await;
     release(guards).await;
 }
 
+/// Covers T3, G4.
 #[tokio::test(start_paused = true)]
-async fn t3_g4_releases_that_wait_for_a_batch_delay_no_other_request() {
+async fn releases_waiting_for_a_batch_do_not_delay_other_requests() {
     let (store, locks, mut guards) = holding(5_000).await;
     store.set(Trouble::Hangs);
     let _keeps_the_batch = in_first_batch(&store, &mut guards).await;
     let batch = store.batches().remove(0);
-    assert!(batch.len() > 10, "the releases would not fill the gate");
+    assert!(batch.len() > 10, "too few releases to saturate the request limiter");
     guards.retain(|guard| batch.iter().all(|claim| claim.key() != guard.key()));
     sleep(TICK).await;
     timeout(TICK, locks.lock("other").acquire()).await.unwrap().unwrap().forget();
 }
 
-/// Shows the time of a suspend, which its sleeps do not count, as the clock of Linux does.
+/// A clock that behaves like Linux's across a suspend: `now` includes the suspended time, but
+/// sleeps do not.
 #[derive(Debug, Default)]
 struct Suspended(TokioClock, Mutex<Duration>);
 
@@ -243,8 +258,9 @@ impl Clock for Suspended {
     }
 }
 
+///
 #[tokio::test(start_paused = true)]
-async fn r2_a_lock_that_is_acquired_after_a_suspend_is_renewed() {
+async fn lock_acquired_after_a_suspend_is_renewed() {
     let clock = Arc::new(Suspended::default());
     let locks = LockClient::builder(Batching::new()).clock(Arc::clone(&clock)).build().unwrap();
     let _before = hold(&locks, "long", 1, 3_600 * SECOND).await;

@@ -1,5 +1,5 @@
-//! Random workers on a backend whose calls go wrong at random, in paused time: whatever happens,
-//! exclusion and the order of tokens hold, and nothing stays locked.
+//! Randomized workers on a backend with random faults, in paused time. Every schedule must preserve
+//! mutual exclusion and fencing token order, and leave nothing locked.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// Makes the same tokens for the same seed.
+/// Returns a deterministic owner token generator.
 fn seeded(rng: fastrand::Rng) -> impl Fn() -> Result<OwnerToken> {
     let rng = std::sync::Mutex::new(rng);
     move || {
@@ -26,7 +26,7 @@ fn seeded(rng: fastrand::Rng) -> impl Fn() -> Result<OwnerToken> {
     }
 }
 
-/// A clock that runs slow: what a holder must never have.
+/// A clock that runs at half speed, which makes a holder overestimate its lease.
 #[derive(Debug)]
 struct Slow(Arc<dyn Clock>);
 
@@ -40,9 +40,9 @@ impl Clock for Slow {
     }
 }
 
-fn a_fault(rng: &mut fastrand::Rng) -> (Verb, Fault) {
+fn random_fault(rng: &mut fastrand::Rng) -> (Verb, Fault) {
     use Verb::{HandOver, Release, Renew, Subscribe, TryAcquire};
-    let verb = [TryAcquire, TryAcquire, Renew, Release, HandOver, HandOver, Subscribe];
+    let operation = [TryAcquire, TryAcquire, Renew, Release, HandOver, HandOver, Subscribe];
     let fault = match rng.u8(..6) {
         0 => Fault::unavailable(),
         1 => Fault::LoseAnswer,
@@ -51,7 +51,7 @@ fn a_fault(rng: &mut fastrand::Rng) -> (Verb, Fault) {
         4 => Fault::Panic,
         _ => Fault::MuteSubscription,
     };
-    (verb[rng.usize(..verb.len())], fault)
+    (operation[rng.usize(..operation.len())], fault)
 }
 
 struct Run {
@@ -60,13 +60,13 @@ struct Run {
     leaked: bool,
 }
 
-/// One run: the seed decides everything. With `slow_clock` holders measure their leases wrongly.
+/// Runs the schedule determined by `seed`. With `slow_clock`, holders overestimate their leases.
 async fn run(seed: u64, slow_clock: bool) -> Run {
     let mut rng = fastrand::Rng::with_seed(seed);
     let (store, faults) = (MemoryProvider::new(), Faults::new());
     let key = LockKey::new("contended").unwrap();
     let true_clock = LockClient::new(store.clone()).clock().clone();
-    // Two clients, each with a line of its own, as in two processes.
+    // Two clients with separate local wait queues, like two processes.
     let clients = [(); 2].map(|()| {
         let builder = LockClient::builder(faults.around(store.clone()))
             .owner_tokens(seeded(rng.fork()))
@@ -89,7 +89,7 @@ async fn run(seed: u64, slow_clock: bool) -> Run {
         worker.await.unwrap();
     }
     faults.clear();
-    // Everything that was late, and every undo, is over by then; long leases are not.
+    // Long enough for delayed requests and undos to finish, but not for long leases to expire.
     true_clock.sleep(ms(5_000)).await;
     let free = LockClient::new(store).lock(&key).try_acquire().await;
     let free = free.map_err(|error| assert!(error.is_contended(), "{error}"));
@@ -107,8 +107,8 @@ async fn worker(
     use Fairness::{Fifo, Race, Turns};
     for _ in 0..TURNS {
         if rng.u8(..3) == 0 {
-            let (verb, fault) = a_fault(&mut rng);
-            faults.next(verb, rng.usize(1..4), fault);
+            let (operation, fault) = random_fault(&mut rng);
+            faults.next(operation, rng.usize(1..4), fault);
         }
         let mut acquire = client.lock(&key).ttl(ms(rng.u64(200..1200))).wait_at_most(ms(2_000));
         if rng.bool() {
@@ -117,14 +117,14 @@ async fn worker(
         if rng.bool() {
             acquire = acquire.fairness(rng.choice([Race, Turns, Fifo]).unwrap());
         }
-        let patience = clock.sleep(ms(rng.u64(1..4_000)));
+        let give_up = clock.sleep(ms(rng.u64(1..4_000)));
         let guard = tokio::select! {
             biased;
             guard = acquire.acquire() => guard,
-            () = patience => continue,
+            () = give_up => continue,
         };
         let Ok(guard) = guard else { continue };
-        // Work in small steps, each only while the guard says held: what a careful holder does.
+        // Like a careful holder, check the guard before each small step of work.
         let (from, mut last_held) = (clock.now(), clock.now());
         for _ in 0..rng.u32(0..40) {
             if !guard.is_held() {
@@ -158,7 +158,7 @@ fn in_paused_time<T>(run: impl Future<Output = T>) -> T {
     runtime.enable_time().start_paused(true).build().unwrap().block_on(run)
 }
 
-fn silent_panics() {
+fn silence_injected_panics() {
     std::panic::set_hook(Box::new(|info| {
         let injected =
             info.payload().downcast_ref::<&str>().is_some_and(|text| *text == "injected");
@@ -168,10 +168,12 @@ fn silent_panics() {
     }));
 }
 
-/// Holds do not overlap, tokens grow, and no key stays locked.
+/// Holds never overlap, fencing tokens increase, and no key stays locked.
+///
+/// Covers E1, F1, G5.
 #[test]
-fn e1_f1_g5_random_faults_break_no_promise() {
-    silent_panics();
+fn random_faults_preserve_exclusion_and_token_order() {
+    silence_injected_panics();
     let (mut holds, mut calls, mut handed) = (0, 0, 0);
     for seed in 0..super::SCHEDULES {
         let run = in_paused_time(run(seed, false));
@@ -182,25 +184,27 @@ fn e1_f1_g5_random_faults_break_no_promise() {
         handed += run.calls.iter().filter(|call| call.verb == Verb::HandOver).count();
     }
     println!(
-        "{} seeds: {holds} holds, {calls} calls, {handed} of them hand-overs: no overlap, no falling \
-         token",
+        "{} seeds: {holds} holds, {calls} calls, {handed} hand-overs; no overlapping holds or \
+         decreasing tokens",
         super::SCHEDULES
     );
-    assert!(holds > 1_000 && handed > 100, "too little to show anything: {holds} {handed}");
+    assert!(holds > 1_000 && handed > 100, "too few samples: {holds} holds, {handed} hand-overs");
 }
 
-/// The negative control: the checks above find a holder that measures its lease wrongly.
+/// Negative control: the history check catches a holder that overestimates its lease.
+///
+/// Covers G1.
 #[test]
-fn g1_a_holder_with_a_slow_clock_is_found() {
-    silent_panics();
+fn holder_with_a_slow_clock_is_detected() {
+    silence_injected_panics();
     let found = (0..super::SCHEDULES)
         .filter(|seed| in_paused_time(run(*seed, true)).history.check().is_err());
-    assert!(found.take(1).count() == 1, "no run with a wrong clock was caught");
+    assert!(found.take(1).count() == 1, "the slow clock was never detected");
 }
 
 #[test]
 fn the_same_seed_gives_the_same_trace() {
-    silent_panics();
+    silence_injected_panics();
     for seed in 0..5 {
         let (first, second) = (in_paused_time(run(seed, false)), in_paused_time(run(seed, false)));
         let pairs = first.calls.iter().zip(&second.calls);

@@ -1,4 +1,4 @@
-//! A provider that is made while its store is down, and schemes of other clients.
+//! Lazy connection to a store that is down at startup, and URL scheme aliases.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -8,9 +8,9 @@ use lock_core::registry::ProviderRegistry;
 use lock_core::{Capabilities, Capability, Error, ErrorKind, Fairness, LockProvider, Result};
 use lock_memory::MemoryProvider;
 
-/// The factory of a store that can be down.
+/// A factory whose store is down until `up` is called.
 #[derive(Clone, Debug, Default)]
-struct Distant(Arc<State>);
+struct Remote(Arc<State>);
 
 #[derive(Debug, Default)]
 struct State {
@@ -19,7 +19,7 @@ struct State {
     connected: AtomicUsize,
 }
 
-impl Distant {
+impl Remote {
     fn up(self) -> Self {
         self.0.is_up.store(true, Ordering::Relaxed);
         self
@@ -27,7 +27,7 @@ impl Distant {
 }
 
 #[async_trait]
-impl ProviderFactory for Distant {
+impl ProviderFactory for Remote {
     fn schemes(&self) -> &[&str] {
         &["distant"]
     }
@@ -53,30 +53,30 @@ impl ProviderFactory for Distant {
     }
 }
 
-fn registry(distant: &Distant) -> ProviderRegistry {
-    ProviderRegistry::new().register(distant.clone()).unwrap()
+fn registry(remote: &Remote) -> ProviderRegistry {
+    ProviderRegistry::new().register(remote.clone()).unwrap()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_provider_can_be_made_while_its_store_is_down() {
-    let distant = Distant::default();
-    let registry = registry(&distant);
+async fn lazy_provider_can_be_created_while_its_store_is_down() {
+    let remote = Remote::default();
+    let registry = registry(&remote);
     assert!(registry.connect("distant://h").await.unwrap_err().is_denied());
     assert!(registry.connect("distant://h?connect=eager").await.unwrap_err().is_denied());
     let locks = registry.connect("distant://h?connect=lazy&prefix=app:").await.unwrap();
     let before = locks.capabilities();
     assert!(before.has(Capability::Queue) && !before.has(Capability::HandOver));
 
-    // The first request reports what is wrong, and the first one after that works.
-    let refused = locks.lock("k").acquire().await.unwrap_err();
-    assert!(refused.is_denied() && refused.to_string().contains("the password is wrong"));
-    distant.clone().up();
+    // Requests report the connection error until the store is up, then succeed.
+    let error = locks.lock("k").acquire().await.unwrap_err();
+    assert!(error.is_denied() && error.to_string().contains("the password is wrong"));
+    remote.clone().up();
     let guard = locks.lock("k").acquire().await.unwrap();
-    assert!(!distant.0.store.clone().info().name().is_empty());
-    let all = lock_core::LockClient::new(Prefixed::new(distant.0.store.clone(), "app:").unwrap());
+    assert!(!remote.0.store.clone().info().name().is_empty());
+    let all = lock_core::LockClient::new(Prefixed::new(remote.0.store.clone(), "app:").unwrap());
     assert!(!all.inspect("k").await.unwrap().is_free());
 
-    // Waiters queue and are served, and capabilities never change.
+    // Queueing works through the lazy provider, and connecting does not change its capabilities.
     let waiter = tokio::spawn(locks.lock("k").fairness(Fairness::Fifo).acquire());
     while locks.inspect("k").await.unwrap().waiting() != Some(1) {
         tokio::task::yield_now().await;
@@ -84,46 +84,46 @@ async fn a_provider_can_be_made_while_its_store_is_down() {
     guard.release().await.unwrap();
     waiter.await.unwrap().unwrap().release().await.unwrap();
     assert_eq!(locks.capabilities(), before);
-    assert_eq!(distant.0.connected.load(Ordering::Relaxed), 1);
+    assert_eq!(remote.0.connected.load(Ordering::Relaxed), 1);
 }
 
 #[tokio::test]
 async fn a_burst_of_first_requests_connects_once() {
-    let distant = Distant::default().up();
-    let locks = registry(&distant).connect("distant://h?connect=lazy").await.unwrap();
+    let remote = Remote::default().up();
+    let locks = registry(&remote).connect("distant://h?connect=lazy").await.unwrap();
     let all = (0..100).map(|n| tokio::spawn(locks.lock(format!("k{n}")).acquire()));
     for one in all.collect::<Vec<_>>() {
         one.await.unwrap().unwrap().release().await.unwrap();
     }
-    assert_eq!(distant.0.connected.load(Ordering::Relaxed), 1);
+    assert_eq!(remote.0.connected.load(Ordering::Relaxed), 1);
 }
 
-/// A store that is down hides no mistake in the URL.
+/// Mistakes in the URL are reported even while the store is down.
 #[tokio::test]
-async fn a_wrong_url_is_refused_at_once() {
-    let registry = registry(&Distant::default());
-    for (url, says) in [
+async fn invalid_url_is_rejected_without_connecting() {
+    let registry = registry(&Remote::default());
+    for (url, expected) in [
         ("distant://h?connect=lazy&color=red", "unknown option `color`"),
         ("distant://h?connect=later", "`connect` is `eager` or `lazy`"),
     ] {
-        let refused = registry.connect(url).await.unwrap_err();
-        assert!(refused.is_misconfigured() && refused.to_string().contains(says), "{refused}");
+        let error = registry.connect(url).await.unwrap_err();
+        assert!(error.is_misconfigured() && error.to_string().contains(expected), "{error}");
     }
-    // A store that cannot be described has no such option.
+    // The option requires a factory that implements `describe`.
     let memory = ProviderRegistry::new().register(lock_memory::factory()).unwrap();
-    let refused = memory.connect("memory://?connect=lazy").await.unwrap_err();
-    assert!(refused.to_string().contains("unknown option `connect`"), "{refused}");
+    let error = memory.connect("memory://?connect=lazy").await.unwrap_err();
+    assert!(error.to_string().contains("unknown option `connect`"), "{error}");
 }
 
 #[tokio::test]
-async fn schemes_of_other_clients_are_accepted_unless_another_factory_serves_them() {
-    let registry = registry(&Distant::default().up());
+async fn scheme_aliases_apply_unless_another_factory_serves_the_scheme() {
+    let registry = registry(&Remote::default().up());
     assert!(registry.schemes().eq(["distant"]));
     registry.connect("afar://h").await.unwrap();
     let unknown = registry.connect("near://h").await.unwrap_err();
     assert!(unknown.to_string().ends_with("known are: distant"), "{unknown}");
-    // The factory of `memory` can still be registered, and has precedence.
+    // An alias does not prevent registering the real `memory` factory, which takes precedence.
     let registry = registry.register(lock_memory::factory()).unwrap();
-    let refused = registry.connect("memory://h/path").await.unwrap_err();
-    assert!(refused.to_string().contains("a memory store has no path"), "{refused}");
+    let error = registry.connect("memory://h/path").await.unwrap_err();
+    assert!(error.to_string().contains("a memory store has no path"), "{error}");
 }

@@ -1,5 +1,5 @@
-//! What the suite cannot show: object safety, a clock in the test's hand, races in great number,
-//! and signals of a store-side queue.
+//! Client behaviour that the conformance suite cannot test: object safety, manual clocks, races
+//! that need many iterations, and signals from a store-side queue.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -21,10 +21,14 @@ fn seconds(count: u64) -> Duration {
 }
 
 #[test]
-fn pointers_and_decorators_hide_no_ability() {
+fn pointers_and_decorators_preserve_capabilities() {
     let store = MemoryProvider::builder().as_stand_in().build();
     let all = Capabilities::of(&store);
-    assert_eq!(all.iter().count(), Capability::KNOWN.len(), "the fake has every one");
+    assert_eq!(
+        all.iter().count(),
+        Capability::KNOWN.len(),
+        "the fake should have every capability"
+    );
     assert_eq!(Capabilities::of(&Arc::new(store.clone())), all);
     let boxed = Box::new(store.clone()) as Box<dyn LockProvider>;
     assert_eq!(Capabilities::of(&Box::new(Arc::new(boxed))), all);
@@ -54,9 +58,11 @@ async fn an_hour_of_renewals_takes_no_time_on_a_manual_clock() {
     assert!((327..=400).contains(&renewals), "{renewals} renewals in an hour at 10 s ± 10 %");
 }
 
-/// It knows it before it sends any request.
+/// The loss is detected without sending a request.
+///
+/// Covers G1, B-W11, R-2.
 #[tokio::test]
-async fn g1_bw11_r2_a_process_paused_past_its_ttl_knows_it() {
+async fn process_paused_past_its_ttl_detects_the_loss() {
     let (clock, faults) = (ManualClock::new(), Faults::new());
     let store = MemoryProvider::builder().clock(clock.clone()).build();
     let client = LockClient::new(faults.around(store.clone()));
@@ -64,19 +70,20 @@ async fn g1_bw11_r2_a_process_paused_past_its_ttl_knows_it() {
         let guard = client.lock("k").ttl(seconds(30)).auto_renew().acquire().await.unwrap();
         let calls = faults.calls().len();
         clock.jump(seconds(31));
-        // No task has run since the pause: the answer is the clock's alone.
+        // No task has run since the pause, so this relies on the clock alone.
         assert!(!guard.is_held());
         assert!(guard.check(Duration::ZERO).unwrap_err().is_lost());
         assert_eq!(faults.calls().len(), calls);
-        // And nothing revives it, not even a renewal that the store would grant.
+        // The loss is final, even if the store would grant a renewal.
         assert!(guard.renew_to(seconds(30)).await.unwrap_err().is_lost());
         drop(guard);
         clock.advance(seconds(1)).await;
     }
 }
 
+/// Covers G2.
 #[tokio::test]
-async fn g2_an_answer_after_the_deadline_revives_nothing() {
+async fn response_after_the_deadline_does_not_revive_the_lease() {
     let (clock, faults) = (ManualClock::new(), Faults::new());
     let store = MemoryProvider::builder().clock(clock.clone()).build();
     let builder = LockClient::builder(faults.around(store)).request_timeout(seconds(100));
@@ -90,8 +97,9 @@ async fn g2_an_answer_after_the_deadline_revives_nothing() {
     assert!(!guard.is_held() && guard.lost().await.is_some());
 }
 
+/// Covers G1, R-3.
 #[tokio::test]
-async fn g1_r3_a_grant_that_arrives_after_its_lease_is_no_guard() {
+async fn grant_that_arrives_after_expiry_yields_no_guard() {
     let (clock, faults) = (ManualClock::new(), Faults::new());
     let store = MemoryProvider::builder().clock(clock.clone()).build();
     let builder = LockClient::builder(faults.around(store.clone())).request_timeout(seconds(100));
@@ -107,8 +115,9 @@ async fn g1_r3_a_grant_that_arrives_after_its_lease_is_no_guard() {
     drop(LockClient::new(store).lock("k").try_acquire().await.unwrap());
 }
 
+/// Covers G4, B-W5, R-44.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g4_bw5_r44_no_renewal_follows_a_release() {
+async fn no_renewal_follows_a_release() {
     let faults = Faults::new();
     let client = LockClient::new(faults.around(MemoryProvider::new()));
     for round in 0..5_000 {
@@ -129,7 +138,7 @@ async fn g4_bw5_r44_no_renewal_follows_a_release() {
         }
         renewing.abort();
         let _ = renewing.await;
-        let guard = Arc::into_inner(guard).expect("the last one");
+        let guard = Arc::into_inner(guard).expect("the renewal task dropped its clone");
         guard.release().await.unwrap();
         let last = faults.calls().pop().unwrap();
         assert_eq!(last.verb, Verb::Release, "round {round}");
@@ -137,7 +146,7 @@ async fn g4_bw5_r44_no_renewal_follows_a_release() {
     }
 }
 
-/// A store whose queue grants the key to whoever subscribes.
+/// A store whose queue grants the lock to every subscriber.
 #[derive(Clone, Debug)]
 struct Granting {
     store: MemoryProvider,
@@ -186,7 +195,7 @@ impl Hints for Granting {
     async fn subscribe(&self) -> Result<Subscription> {
         let (sender, subscription) = Subscription::channel();
         sender.send(Signal::Granted);
-        Box::leak(Box::new(sender)); // the queue keeps its end
+        Box::leak(Box::new(sender)); // keeps the channel open
         Ok(subscription)
     }
 
@@ -203,7 +212,7 @@ impl Queue for Granting {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_grant_that_a_queue_delivers_is_confirmed_at_once() {
+async fn queue_grant_is_confirmed_immediately() {
     let attempts = Arc::new(AtomicUsize::new(0));
     let (store, token) = (MemoryProvider::new(), FencingToken::new(7));
     let client = LockClient::new(Granting { store, attempts: Arc::clone(&attempts), token });
@@ -212,7 +221,7 @@ async fn a_grant_that_a_queue_delivers_is_confirmed_at_once() {
     let guard = client.lock("k").retry(endless).acquire().await.unwrap();
     assert_eq!(guard.fencing_token(), FencingToken::new(7));
     assert_eq!(attempts.load(Ordering::SeqCst), 3, "try, try after subscribing, confirm");
-    assert!(started.elapsed() < seconds(1), "the grant was slept through");
+    assert!(started.elapsed() < seconds(1), "the grant did not wake the waiter");
     guard.release().await.unwrap();
 }
 
@@ -233,22 +242,23 @@ async fn a_missing_runtime_is_an_error_not_a_panic() {
 }
 
 #[test]
-fn guards_and_clients_can_go_anywhere() {
-    fn anywhere<T: Send + Sync + Debug + 'static>() {}
-    anywhere::<lock_core::LockGuard>();
-    anywhere::<lock_core::Lease>();
-    anywhere::<LockClient>();
-    anywhere::<lock_core::Error>();
-    anywhere::<lock_core::ReleaseError>();
-    anywhere::<lock_core::registry::ProviderRegistry>();
+fn guards_and_clients_are_send_and_sync() {
+    fn assert_shareable<T: Send + Sync + Debug + 'static>() {}
+    assert_shareable::<lock_core::LockGuard>();
+    assert_shareable::<lock_core::Lease>();
+    assert_shareable::<LockClient>();
+    assert_shareable::<lock_core::Error>();
+    assert_shareable::<lock_core::ReleaseError>();
+    assert_shareable::<lock_core::registry::ProviderRegistry>();
     fn send<T: Send>(_: T) {}
     let client = LockClient::new(MemoryProvider::new());
     send(client.lock("k").acquire());
     send(client.lock("k").run(|_| async {}));
 }
 
+/// Covers W1, B-L24.
 #[tokio::test(start_paused = true)]
-async fn w1_bl24_waiting_in_line_and_at_the_head_share_one_deadline() {
+async fn wait_timeout_includes_time_in_the_local_queue() {
     let store = MemoryProvider::new();
     let _holder =
         LockClient::new(store.clone()).lock("k").ttl(seconds(900)).acquire().await.unwrap();
@@ -259,11 +269,12 @@ async fn w1_bl24_waiting_in_line_and_at_the_head_share_one_deadline() {
     for waiter in waiters {
         assert!(waiter.await.unwrap().unwrap_err().is_timed_out());
     }
-    assert_eq!(started.elapsed().as_secs(), 3, "each wait would be three seconds of its own");
+    assert_eq!(started.elapsed().as_secs(), 3, "the timeouts should run concurrently");
 }
 
+/// Covers W1, B-L25.
 #[tokio::test(start_paused = true)]
-async fn w1_bl25_a_wait_is_bounded_unless_the_caller_says_so() {
+async fn wait_is_bounded_by_default() {
     let store = MemoryProvider::new();
     let holder =
         LockClient::new(store.clone()).lock("k").ttl(seconds(9_000)).acquire().await.unwrap();
@@ -278,22 +289,24 @@ async fn w1_bl25_a_wait_is_bounded_unless_the_caller_says_so() {
     unbounded.await.unwrap().unwrap().release().await.unwrap();
 }
 
+/// Covers B-L29.
 #[tokio::test(start_paused = true)]
-async fn bl29_the_options_of_one_acquisition_do_not_leak_into_another() {
+async fn the_options_of_one_acquisition_do_not_leak_into_another() {
     let client = LockClient::builder(MemoryProvider::new()).ttl(seconds(10)).build().unwrap();
-    let lasting =
+    let validity =
         |guard: &lock_core::LockGuard| guard.held_until().unwrap().since(client.clock().now());
     let long = client.lock("long").ttl(seconds(100)).no_wait().acquire().await.unwrap();
     let plain = client.lock("plain").acquire().await.unwrap();
-    assert!(lasting(&long) > seconds(90) && lasting(&plain) < seconds(10));
+    assert!(validity(&long) > seconds(90) && validity(&plain) < seconds(10));
     let clone = client.clone();
     assert!(
         clone.lock("plain").wait_at_most(seconds(1)).acquire().await.unwrap_err().is_timed_out()
     );
 }
 
+/// Covers G3.
 #[tokio::test(start_paused = true)]
-async fn g3_a_renewal_that_always_fails_is_not_tried_for_ever() {
+async fn failing_renewal_is_not_retried_forever() {
     let faults = Faults::new();
     let client = LockClient::new(faults.around(MemoryProvider::new()));
     faults.always(Verb::Renew, Fault::unavailable());
@@ -307,8 +320,9 @@ async fn g3_a_renewal_that_always_fails_is_not_tried_for_ever() {
     }
 }
 
+/// Covers E4, B-W6.
 #[tokio::test(start_paused = true)]
-async fn e4_bw6_the_renewal_of_a_former_holder_never_renews_the_next() {
+async fn former_holder_never_renews_the_next_holders_lease() {
     let (store, faults) = (MemoryProvider::new(), Faults::new());
     let client = LockClient::new(faults.around(store.clone()));
     let former = client.lock("k").ttl(seconds(30)).auto_renew().acquire().await.unwrap();
@@ -316,16 +330,16 @@ async fn e4_bw6_the_renewal_of_a_former_holder_never_renews_the_next() {
     let next = client.lock("k").ttl(seconds(60)).acquire().await.unwrap();
     let before = next.remaining().await.unwrap().unwrap();
     assert!(former.lost().await.is_some());
-    assert!(faults.count(Verb::Renew) >= 1, "it has tried");
+    assert!(faults.count(Verb::Renew) >= 1, "no renewal was attempted");
     let left = next.remaining().await.unwrap().unwrap();
-    assert!(left < before, "{left:?} are left of {before:?}");
+    assert!(left < before, "{left:?} remaining, previously {before:?}");
     drop(former);
     tokio::time::sleep(seconds(1)).await;
     next.release().await.unwrap();
 }
 
-/// Releases by a dropped guard, or undoes an acquisition whose answer was lost, while the user is
-/// denied so many times; returns how often a release was sent, and whether the key got free.
+/// Drops a guard or, with `undo`, loses the response to an acquisition, while the store denies the
+/// next `denials` releases. Returns the number of releases sent and whether the key was freed.
 async fn released_though_denied(undo: bool, denials: usize) -> (usize, bool) {
     let (store, faults) = (MemoryProvider::new(), Faults::new());
     let client = LockClient::new(faults.around(store.clone()));
@@ -344,8 +358,9 @@ async fn released_though_denied(undo: bool, denials: usize) -> (usize, bool) {
     (faults.count(Verb::Release), free)
 }
 
+/// Covers U1, R-30.
 #[tokio::test(start_paused = true)]
-async fn u1_r30_a_user_denied_for_a_moment_leaves_no_key_locked() {
+async fn briefly_denied_release_still_frees_the_key() {
     for undo in [false, true] {
         for denials in 1..=8 {
             let (_, free) = released_though_denied(undo, denials).await;
@@ -354,31 +369,33 @@ async fn u1_r30_a_user_denied_for_a_moment_leaves_no_key_locked() {
     }
 }
 
+/// Covers U1, R-30.
 #[tokio::test(start_paused = true)]
-async fn u1_r30_an_undo_that_stays_denied_is_not_tried_for_ever() {
+async fn permanently_denied_release_is_not_retried_forever() {
     for undo in [false, true] {
         let (releases, free) = released_though_denied(undo, 10_000).await;
         assert!((8..=20).contains(&releases) && !free, "undo: {undo}, {releases} releases");
     }
 }
 
-/// The tokens that [`counted`] makes.
+/// Returns the `number`th token that [`counted`] generates.
 fn token(number: u8) -> OwnerToken {
     OwnerToken::from_bits([number; 16])
 }
 
-/// Makes tokens that a test knows: 1, 2, 3 …
+/// Returns a generator of predictable owner tokens: 1, 2, 3 …
 fn counted() -> impl Fn() -> Result<OwnerToken> {
     let last = std::sync::atomic::AtomicU8::new(0);
     move || Ok(token(1 + last.fetch_add(1, Ordering::SeqCst)))
 }
 
+/// Covers U1.
 #[tokio::test(start_paused = true)]
-async fn u1_an_undone_acquisition_goes_on_under_a_fresh_owner() {
+async fn undone_acquisition_continues_with_a_new_owner_token() {
     let store = MemoryProvider::new();
     let client = LockClient::builder(store.clone()).owner_tokens(counted());
     let client = client.build().unwrap();
-    // As a quorum does whose nodes have lost the answers to what it has undone.
+    // Undo the first two tokens in advance, as a quorum does after losing its nodes' responses.
     for number in [1, 2] {
         let key = lock_core::LockKey::new("k").unwrap();
         let ttl = lock_core::backend::Ttl::new(seconds(30)).unwrap();
@@ -392,9 +409,11 @@ async fn u1_an_undone_acquisition_goes_on_under_a_fresh_owner() {
     guard.release().await.unwrap();
 }
 
-/// It is in doubt if its requests have no answer for two seconds.
+/// An owner is in doubt once its requests have had no response for two seconds.
+///
+/// Covers U1.
 #[tokio::test(start_paused = true)]
-async fn u1_an_owner_in_doubt_is_replaced_and_undone() {
+async fn owner_in_doubt_is_replaced_and_undone() {
     let (store, faults) = (MemoryProvider::new(), Faults::new());
     let client = LockClient::builder(faults.around(store.clone()));
     let client = client.owner_tokens(counted()).unavailable_after(seconds(60));
@@ -403,20 +422,22 @@ async fn u1_an_owner_in_doubt_is_replaced_and_undone() {
     let often = Backoff::fixed(Duration::from_millis(100));
     let waiting = tokio::spawn(client.lock("k").wait_forever().retry(often).acquire());
     tokio::time::sleep(Duration::from_millis(1_900)).await;
-    assert_eq!(faults.count(Verb::Release), 0, "too early to give the first owner up");
+    assert_eq!(faults.count(Verb::Release), 0, "the first owner was abandoned too early");
     tokio::time::sleep(seconds(1)).await;
-    assert!(faults.count(Verb::Release) > 0, "its requests are undone");
+    assert!(faults.count(Verb::Release) > 0, "the first owner should have been undone");
     faults.clear();
     let guard = waiting.await.unwrap().unwrap();
     assert_ne!(*guard.owner_token(), token(1));
     guard.release().await.unwrap();
     let next = LockClient::new(store).lock("k").try_acquire().await;
-    drop(next.expect("nothing is left locked"));
+    drop(next.expect("the key should be free"));
 }
 
-/// The ttl frees a key, but no place in a queue.
+/// The TTL expires a lock, but not a queue entry.
+///
+/// Covers U1.
 #[tokio::test(start_paused = true)]
-async fn u1_a_waiter_leaves_the_queue_however_long_it_takes() {
+async fn leaving_the_queue_is_retried_beyond_the_ttl() {
     let faults = Faults::new();
     let client = LockClient::new(faults.around(MemoryProvider::new()));
     let _holder = client.lock("k").acquire().await.unwrap();
@@ -425,5 +446,9 @@ async fn u1_a_waiter_leaves_the_queue_however_long_it_takes() {
     faults.next(Verb::Release, 8, Fault::unavailable());
     waiter.abort();
     tokio::time::sleep(seconds(30)).await;
-    assert_eq!(faults.count(Verb::Release), 9, "eight failures, over five seconds, and a success");
+    assert_eq!(
+        faults.count(Verb::Release),
+        9,
+        "expected eight failures over five seconds, then a success"
+    );
 }

@@ -1,4 +1,4 @@
-//! Lockers of other libraries, played by a provider that says so, in virtual time.
+//! Contention with other lock libraries, simulated by a provider in virtual time.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
@@ -17,17 +17,17 @@ fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// What the provider says of the present holder, and how often it was asked.
+/// Controls what the provider reports about the current holder, and counts attempts.
 #[derive(Debug, Default)]
 struct Foreign {
-    /// The answer to every attempt, if any; else the store decides.
+    /// Overrides the result of every attempt. With `None`, the store decides.
     held: Mutex<Option<Attempt>>,
-    /// Every release says that others compete.
+    /// Whether releases report contention from another library.
     contested: Mutex<bool>,
-    asked: AtomicU32,
+    attempts: AtomicU32,
 }
 
-/// A store on which a foreign locker competes.
+/// A store shared with another lock library.
 #[derive(Clone, Debug)]
 struct Contested {
     store: MemoryProvider,
@@ -60,7 +60,7 @@ impl LockProvider for Contested {
 #[async_trait]
 impl Lock for ContestedLock {
     async fn try_acquire(&self) -> Result<Attempt> {
-        self.foreign_lockers.asked.fetch_add(1, Ordering::SeqCst);
+        self.foreign_lockers.attempts.fetch_add(1, Ordering::SeqCst);
         let held = *self.foreign_lockers.held.lock().unwrap();
         match held {
             Some(attempt) => Ok(attempt),
@@ -73,9 +73,9 @@ impl Lock for ContestedLock {
     }
 
     async fn release(&self) -> Result<Release> {
-        let answer = self.lock.release().await?;
+        let result = self.lock.release().await?;
         let contested = *self.foreign_lockers.contested.lock().unwrap();
-        Ok(if contested && answer == Release::Released { Release::Contested } else { answer })
+        Ok(if contested && result == Release::Released { Release::Contested } else { result })
     }
 
     fn as_hints(&self) -> Option<&dyn Hints> {
@@ -95,7 +95,7 @@ impl Lock for ContestedLock {
 impl Hints for ContestedLock {
     async fn subscribe(&self) -> Result<Subscription> {
         let (sender, subscription) = Subscription::channel();
-        Box::leak(Box::new(sender)); // nobody reports what a foreign locker does
+        Box::leak(Box::new(sender)); // other libraries send no notifications
         Ok(subscription)
     }
 
@@ -123,52 +123,62 @@ fn foreign(remaining: Option<Duration>) -> Option<Attempt> {
     Some(Attempt::Held(Busy::new(remaining).contested(true)))
 }
 
-/// Later, it is asked for less often.
+/// Polling slows down the longer the same holder keeps the lock.
+///
+/// Covers W2.
 #[tokio::test(start_paused = true)]
-async fn w2_a_foreign_lock_is_asked_for_every_10_to_50_ms() {
+async fn foreign_lock_is_polled_every_10_to_50_ms() {
     let (provider, foreign_lockers) = contested();
     *foreign_lockers.held.lock().unwrap() = foreign(None);
     let locks = LockClient::builder(provider).retry(Backoff::fixed(ms(60_000))).build().unwrap();
     let waiting = tokio::spawn(locks.lock("k").wait_forever().acquire());
-    let asked_within = async |time: u64| {
-        let before = foreign_lockers.asked.load(Ordering::SeqCst);
+    let attempts_within = async |time: u64| {
+        let before = foreign_lockers.attempts.load(Ordering::SeqCst);
         tokio::time::sleep(ms(time)).await;
-        foreign_lockers.asked.load(Ordering::SeqCst) - before
+        foreign_lockers.attempts.load(Ordering::SeqCst) - before
     };
-    let early = asked_within(500).await;
+    let early = attempts_within(500).await;
     assert!((10..=52).contains(&early), "{early} attempts in half a second");
     tokio::time::sleep(ms(59_500)).await;
-    let later = asked_within(60_000).await;
+    let later = attempts_within(60_000).await;
     assert!((8..=60).contains(&later), "{later} attempts in a minute, after a minute");
-    // A lease that ends later than the one before is another one.
+    // A later expiry indicates a new holder, which resets the polling rate.
     *foreign_lockers.held.lock().unwrap() = foreign(Some(ms(3_600_000)));
     tokio::time::sleep(ms(12_500)).await;
-    let anew = asked_within(500).await;
-    assert!((10..=52).contains(&anew), "{anew} attempts in half a second of another holder");
+    let restarted = attempts_within(500).await;
+    assert!(
+        (10..=52).contains(&restarted),
+        "{restarted} attempts in half a second after the holder changed"
+    );
     *foreign_lockers.held.lock().unwrap() = None;
     waiting.await.unwrap().unwrap().release().await.unwrap();
 }
 
-/// It also says whether that lock expires.
+/// The error also says whether that lock expires.
+///
+/// Covers W3.
 #[tokio::test(start_paused = true)]
-async fn w3_an_error_says_that_another_library_holds_the_key() {
+async fn error_reports_that_another_library_holds_the_key() {
     let (provider, foreign_lockers) = contested();
     let locks = LockClient::new(provider);
-    for (remaining, says) in [
+    for (remaining, expected) in [
         (Some(ms(5_000)), "another library has taken the lock"),
         (None, "another library has taken the lock, without an expiry"),
     ] {
         *foreign_lockers.held.lock().unwrap() = foreign(remaining);
         let contended = locks.lock("k").no_wait().acquire().await.unwrap_err();
-        assert!(contended.is_contended() && contended.to_string().contains(says), "{contended}");
+        assert!(
+            contended.is_contended() && contended.to_string().contains(expected),
+            "{contended}"
+        );
         let late = locks.lock("k").wait_at_most(ms(700)).acquire().await.unwrap_err();
-        assert!(late.is_timed_out() && late.to_string().contains(says), "{late}");
+        assert!(late.is_timed_out() && late.to_string().contains(expected), "{late}");
         assert_eq!(late.remaining(), remaining);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_contested_key_is_left_to_others_after_a_release() {
+async fn client_backs_off_after_releasing_a_contested_key() {
     let (provider, foreign_lockers) = contested();
     let locks = LockClient::new(provider);
     let guard = locks.lock("k").acquire().await.unwrap();
@@ -178,19 +188,19 @@ async fn a_contested_key_is_left_to_others_after_a_release() {
     *foreign_lockers.held.lock().unwrap() = foreign(Some(ms(10)));
     assert!(
         locks.lock("k").try_acquire().await.is_err_and(|e| e.is_contended()),
-        "a foreign locker is seen"
+        "the foreign holder should be detected"
     );
     *foreign_lockers.held.lock().unwrap() = None;
     let freed = Instant::now();
     guard.release().await.unwrap();
     let guard = next.await.unwrap().unwrap();
     let idle = freed.elapsed();
-    assert!((ms(10)..=ms(51)).contains(&idle), "the next waiter came after {idle:?}");
+    assert!((ms(10)..=ms(51)).contains(&idle), "the next waiter acquired after {idle:?}");
     guard.release().await.unwrap();
     let freed = Instant::now();
     let guard = locks.lock("k").acquire().await.unwrap();
     let idle = freed.elapsed();
-    assert!((ms(10)..=ms(51)).contains(&idle), "this client came again after {idle:?}");
+    assert!((ms(10)..=ms(51)).contains(&idle), "this client reacquired after {idle:?}");
     drop(locks.lock("other").acquire().await.unwrap());
     *foreign_lockers.contested.lock().unwrap() = false;
     guard.release().await.unwrap();
@@ -198,11 +208,11 @@ async fn a_contested_key_is_left_to_others_after_a_release() {
     let freed = Instant::now();
     locks.lock("k").acquire().await.unwrap().release().await.unwrap();
     locks.lock("k").acquire().await.unwrap().release().await.unwrap();
-    assert_eq!(freed.elapsed(), ms(0), "nobody foreign was seen for a second");
+    assert_eq!(freed.elapsed(), ms(0), "the backoff should stop after a second without contention");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_key_handed_over_all_the_time_is_free_every_two_seconds() {
+async fn continuously_handed_over_key_is_freed_every_two_seconds() {
     let faults = Faults::new();
     let locks = LockClient::new(faults.around(MemoryProvider::new()));
     for _ in 0..4 {
@@ -218,8 +228,8 @@ async fn a_key_handed_over_all_the_time_is_free_every_two_seconds() {
     tokio::time::sleep(ms(100)).await;
     faults.forget_calls();
     tokio::time::sleep(ms(20_000)).await;
-    let (passed_on, released) = (faults.count(Verb::HandOver), faults.count(Verb::Release));
-    // In and after each of the ten breaks some turns find nobody in line.
+    let (handed_over, released) = (faults.count(Verb::HandOver), faults.count(Verb::Release));
+    // During and just after each of the ten pauses, some holders find no local waiter.
     assert!((8..=60).contains(&released), "{released} releases in 20 s");
-    assert!(passed_on > 1_800, "{passed_on} of 2,000 turns were passed on");
+    assert!(handed_over > 1_800, "{handed_over} of 2,000 turns were handed over");
 }

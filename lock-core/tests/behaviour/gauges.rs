@@ -1,5 +1,5 @@
-//! Gauges that an observer counts, and the numbers that a client keeps itself, equal the locks that
-//! are held and the acquisitions that are under way, after every step of random schedules.
+//! After every step of a random schedule, event-derived gauges and the client's counters must match
+//! the locks held and the acquisitions in flight.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,15 +14,15 @@ use tokio::task::JoinHandle;
 
 const KEYS: [&str; 2] = ["a", "b"];
 
-/// What the events add up to.
+/// Totals derived from events.
 #[derive(Debug, Default)]
 struct Sums {
     acquiring: HashSet<u64>,
     held: HashSet<u64>,
     requests: HashMap<Verb, usize>,
-    /// The acquisitions that wait.
+    /// Acquisitions that have reported `Waiting`.
     waiting: HashSet<u64>,
-    /// Ends without a start, starts without an end, and waits that were reported twice.
+    /// Unmatched start or end events, and duplicate `Waiting` events.
     unbalanced: Vec<String>,
 }
 
@@ -51,7 +51,7 @@ impl Observer for Gauges {
     }
 }
 
-/// A client on the fake, what the test holds of it, and a clock in the test's hand.
+/// A client on the fake store with a manual clock, and the guards and tasks that the test owns.
 struct World {
     /// The seed, and the steps so far.
     schedule: (u64, Vec<&'static str>),
@@ -178,10 +178,9 @@ impl World {
                     2 => Fault::DelayAnswer(millis / 4),
                     _ => Fault::Late(millis / 4),
                 };
-                // Calls that a step awaits must end without the clock, which the step does not
-                // move.
-                let ends = matches!(fault, Fault::Fail(_) | Fault::LoseAnswer);
-                if ends || verb == Verb::TryAcquire {
+                // A step does not advance the clock, so the calls it awaits must not be delayed.
+                let is_immediate = matches!(fault, Fault::Fail(_) | Fault::LoseAnswer);
+                if is_immediate || verb == Verb::TryAcquire {
                     self.faults.next(verb, 1, fault);
                 }
                 "fault"
@@ -197,8 +196,8 @@ impl World {
         }
     }
 
-    /// Lets everything happen that can happen now, and collects the guards of the acquisitions.
-    async fn let_all_happen(&mut self) {
+    /// Runs all ready tasks and collects the guards of finished acquisitions.
+    async fn settle(&mut self) {
         self.clock.advance(Duration::ZERO).await;
         for (task, token) in std::mem::take(&mut self.waiting) {
             match task.is_finished() {
@@ -209,7 +208,7 @@ impl World {
         self.client.flush().await;
     }
 
-    /// Compares the gauges with what the test holds.
+    /// Compares the gauges with the guards and tasks that the test owns.
     fn check(&self) {
         let schedule = &self.schedule;
         let held = self.guards.iter().filter(|guard| guard.is_held()).count();
@@ -220,22 +219,22 @@ impl World {
             assert_eq!(
                 (sums.held.len(), sums.acquiring.len()),
                 (held, acquiring),
-                "by events, {schedule:?}"
+                "event gauges, {schedule:?}"
             );
         }
         let counts = self.client.counts();
-        assert_eq!(counts.acquiring, acquiring, "by the client, {schedule:?}");
+        assert_eq!(counts.acquiring, acquiring, "client counts, {schedule:?}");
         if self.gauges.is_some() {
-            assert_eq!(counts.held, held, "by the client, {schedule:?}");
+            assert_eq!(counts.held, held, "client counts, {schedule:?}");
         } else {
-            // Nobody has noticed the end of some leases.
+            // Without an observer, some expired leases are still counted.
             let guards = self.guards.len();
             assert!((held..=guards).contains(&counts.held), "{counts:?}, {schedule:?}");
         }
         assert_eq!(counts.events_dropped, 0);
     }
 
-    /// Ends everything, and compares the requests that were reported with those that were made.
+    /// Stops everything, then compares the reported requests with those actually sent.
     async fn end(&mut self) {
         for (task, _) in self.waiting.drain(..) {
             task.abort();
@@ -243,7 +242,7 @@ impl World {
         }
         self.guards.clear();
         self.clock.advance(Duration::from_secs(300)).await;
-        self.let_all_happen().await;
+        self.settle().await;
         self.check();
         assert_eq!(self.client.counts().held, 0);
         let Some(gauges) = &self.gauges else { return };
@@ -257,16 +256,16 @@ impl World {
     }
 }
 
-/// Gauges are counted from events, counts come from the client.
+/// Gauges are derived from events, while counts come from the client.
 #[tokio::test]
-async fn gauges_and_counts_equal_what_is_held() {
+async fn gauges_and_counts_match_held_locks() {
     for seed in 0..super::SCHEDULES {
-        // Without an observer, no task notices the end of a lease.
+        // Without an observer, no task watches for lease expiry.
         let mut world = World::new(seed, seed % 4 != 0);
         for _ in 0..40 {
             let step = world.step().await;
             world.schedule.1.push(step);
-            world.let_all_happen().await;
+            world.settle().await;
             world.check();
         }
         world.end().await;

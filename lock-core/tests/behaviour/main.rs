@@ -1,4 +1,4 @@
-//! The promises of the client, in virtual time and without a server.
+//! Tests of the client's guarantees, in virtual time and without a server.
 
 #![allow(
     clippy::unwrap_used,
@@ -6,7 +6,7 @@
     clippy::panic,
     clippy::print_stdout,
     clippy::print_stderr,
-    reason = "a test fails by panicking, and tells what it has seen"
+    reason = "tests fail by panicking and print diagnostics"
 )]
 
 mod batches;
@@ -24,5 +24,5 @@ mod registry;
 mod regressions;
 mod run;
 
-/// How many random schedules run. `tests/chaos.rs` has more.
+/// The number of random schedules. `tests/chaos.rs` runs more.
 const SCHEDULES: u64 = 40;

@@ -1,4 +1,4 @@
-//! Which events observers get, and that observers cannot break a lock.
+//! The events that observers receive, and isolation from misbehaving observers.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -10,7 +10,7 @@ use lock_core::backend::Mode;
 use lock_core::observe::{Event, EventKind, Observer};
 use lock_memory::{Fault, Faults, ManualClock, MemoryProvider, Verb};
 
-const LIMIT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
 struct Forward(Sender<Event>);
@@ -32,10 +32,10 @@ fn observed() -> (LockClient, Faults, Receiver<Event>) {
     (client, faults, events)
 }
 
-/// The next event other than a request, and its name: that of its outcome, if it has one.
+/// Returns the next non-request event, with the name of its outcome or else of its kind.
 fn next(events: &Receiver<Event>) -> (Event, &'static str) {
     loop {
-        let event = events.recv_timeout(LIMIT).expect("an event");
+        let event = events.recv_timeout(TIMEOUT).expect("an event");
         let name = match event.kind() {
             EventKind::Request { .. } => continue,
             EventKind::AcquireEnded { outcome, .. } => outcome.name(),
@@ -47,7 +47,7 @@ fn next(events: &Receiver<Event>) -> (Event, &'static str) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_step_of_a_locks_life_is_an_event() {
+async fn every_lifecycle_step_emits_an_event() {
     let (client, faults, events) = observed();
     let guard = client.lock("k").ttl(Duration::from_secs(9)).auto_renew().acquire().await.unwrap();
     let (started, name) = next(&events);
@@ -92,16 +92,17 @@ async fn every_step_of_a_locks_life_is_an_event() {
     assert_eq!(next(&events).1, "undone");
 }
 
+/// Covers G2.
 #[tokio::test]
-async fn g2_a_lease_that_ended_without_notice_is_reported_as_lost() {
+async fn unnoticed_expiry_is_reported_as_a_loss() {
     let clock = ManualClock::new();
     let (sender, events) = channel();
     let store = MemoryProvider::builder().clock(clock.clone()).build();
     let client = LockClient::builder(store).observer(Forward(sender)).build().unwrap();
     let ttl = Duration::from_secs(9);
-    for name in ["watched by nobody", "released", "dropped", "forgotten", "detached"] {
+    for name in ["unwatched", "released", "dropped", "forgotten", "detached"] {
         let guard = client.lock(name).ttl(ttl).acquire().await.unwrap();
-        // Past its deadline, and still held in the store. No task has run since.
+        // Past the client's deadline but still held in the store. No task has run since the jump.
         clock.jump(ttl - Duration::from_millis(50));
         assert!(!guard.is_held());
         match name {
@@ -111,7 +112,8 @@ async fn g2_a_lease_that_ended_without_notice_is_reported_as_lost() {
             "detached" => drop(guard.detach().await),
             _ => {
                 clock.advance(Duration::ZERO).await;
-                // An observer makes no difference: the store confirms that nobody else had it.
+                // Release succeeds as it does without an observer: the store confirms that there
+                // was no other holder.
                 guard.release().await.unwrap();
             }
         }
@@ -140,7 +142,7 @@ async fn drain_waits_for_releases_and_undos_in_the_background() {
     client.drain().await;
     let kinds: Vec<_> = events.try_iter().map(|event| event.kind().name()).collect();
     assert_eq!(kinds.iter().filter(|kind| **kind == "undone").count(), 1, "{kinds:?}");
-    // A runtime that is shut down drops its tasks, and nobody waits for them.
+    // Shutting down a runtime drops its tasks, so `drain` must not wait for them.
     let other = client.clone();
     std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -152,28 +154,29 @@ async fn drain_waits_for_releases_and_undos_in_the_background() {
 }
 
 #[derive(Debug, Default)]
-struct Hostile {
+struct Misbehaving {
     seen: Arc<AtomicUsize>,
     stuck: Arc<AtomicBool>,
 }
 
-impl Observer for Hostile {
+impl Observer for Misbehaving {
     fn on_event(&self, _: &Event) {
         self.seen.fetch_add(1, Ordering::SeqCst);
         while self.stuck.load(Ordering::SeqCst) {
             std::thread::yield_now();
         }
-        panic!("an observer's own bug");
+        panic!("injected observer bug");
     }
 }
 
+/// Covers B-L34.
 #[tokio::test]
-async fn bl34_an_observer_that_panics_or_hangs_breaks_nothing() {
-    let hostile = Hostile::default();
-    let (seen, stuck) = (Arc::clone(&hostile.seen), Arc::clone(&hostile.stuck));
+async fn panicking_or_hanging_observer_does_not_affect_locks() {
+    let observer = Misbehaving::default();
+    let (seen, stuck) = (Arc::clone(&observer.seen), Arc::clone(&observer.stuck));
     let hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(|_| {}));
-    let client = LockClient::builder(MemoryProvider::new()).observer(hostile).build().unwrap();
+    let client = LockClient::builder(MemoryProvider::new()).observer(observer).build().unwrap();
     let cycle = async || {
         client.lock("k").acquire().await.unwrap().release().await.unwrap();
     };
@@ -181,18 +184,22 @@ async fn bl34_an_observer_that_panics_or_hangs_breaks_nothing() {
         cycle().await;
     }
     stuck.store(true, Ordering::SeqCst);
-    // More events than the queue holds: what does not fit is dropped, nobody waits.
+    // Overflow the event queue. Excess events are dropped instead of blocking the caller.
     for _ in 0..10_000 {
-        tokio::time::timeout(LIMIT, cycle()).await.expect("a stuck observer delays nobody");
+        tokio::time::timeout(TIMEOUT, cycle())
+            .await
+            .expect("a stuck observer must not block locking");
     }
     let dropped = client.counts().events_dropped;
     assert!(dropped > 10_000, "{dropped} dropped");
     assert_eq!((client.counts().held, client.counts().acquiring), (0, 0));
     stuck.store(false, Ordering::SeqCst);
-    tokio::time::timeout(LIMIT, client.flush()).await.expect("the rest is received");
-    let give_up = std::time::Instant::now() + LIMIT;
+    tokio::time::timeout(TIMEOUT, client.flush())
+        .await
+        .expect("the remaining events are delivered");
+    let deadline = std::time::Instant::now() + TIMEOUT;
     while seen.load(Ordering::SeqCst) < 100 {
-        assert!(std::time::Instant::now() < give_up, "a panic ended the observer");
+        assert!(std::time::Instant::now() < deadline, "a panic stopped event delivery");
         std::thread::yield_now();
     }
     std::panic::set_hook(hook);

@@ -1,4 +1,4 @@
-//! What an acquisition and its guard make of their options.
+//! The effect of acquisition options on the guard.
 
 use std::num::NonZeroU32;
 use std::time::{Duration, SystemTime};
@@ -12,9 +12,11 @@ const fn secs(count: u64) -> Duration {
     Duration::from_secs(count)
 }
 
-/// The renewals that begin later have the settings of the acquisition.
+/// Automatic renewal uses the acquisition's settings even if it is started later.
+///
+/// Covers G3.
 #[tokio::test(start_paused = true)]
-async fn g3_a_renewal_that_succeeds_resets_the_count_of_failures() {
+async fn successful_renewal_resets_the_failure_count() {
     let faults = Faults::new();
     let locks = LockClient::new(faults.around(MemoryProvider::new()));
     let thrice = NonZeroU32::new(3).unwrap();
@@ -24,7 +26,7 @@ async fn g3_a_renewal_that_succeeds_resets_the_count_of_failures() {
     for _ in 0..3 {
         faults.next(Verb::Renew, 2, Fault::unavailable());
         sleep(secs(60)).await;
-        assert!(guard.is_held(), "two failures in a row are not three");
+        assert!(guard.is_held(), "two consecutive failures are below the limit");
     }
     faults.always(Verb::Renew, Fault::unavailable());
     let loss = guard.lost().await.unwrap();
@@ -33,7 +35,7 @@ async fn g3_a_renewal_that_succeeds_resets_the_count_of_failures() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_renewal_takes_no_longer_than_its_time_limit() {
+async fn renewal_respects_its_timeout() {
     let faults = Faults::new();
     let locks = LockClient::new(faults.around(MemoryProvider::new()));
     let limit = Duration::from_millis(300);
@@ -45,7 +47,7 @@ async fn a_renewal_takes_no_longer_than_its_time_limit() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lease_tells_its_times_of_day() {
+async fn lease_reports_wall_clock_times() {
     let locks = LockClient::new(MemoryProvider::new());
     let before = SystemTime::now();
     let guard = locks.lock("k").ttl(secs(8)).acquire().await.unwrap();

@@ -1,4 +1,4 @@
-//! What a client knows of its own locks, and what core does about closed connections.
+//! How a client tracks its own locks and recovers from closed connections.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,8 +12,9 @@ fn seconds(count: u64) -> Duration {
     Duration::from_secs(count)
 }
 
+/// Covers G5.
 #[tokio::test]
-async fn g5_a_dropped_guard_is_no_other_owner() {
+async fn dropped_guard_does_not_contend_with_its_own_client() {
     let locks = LockClient::new(MemoryProvider::new());
     for _ in 0..100 {
         drop(locks.lock("k").acquire().await.unwrap());
@@ -21,20 +22,24 @@ async fn g5_a_dropped_guard_is_no_other_owner() {
     }
 }
 
-/// Tests share a client, and each has a runtime of its own.
+/// This happens when tests share a client but each has a separate runtime.
+///
+/// Covers G5, R-22.
 #[test]
-fn g5_r22_a_guard_that_was_dropped_at_the_end_of_a_runtime_is_released_by_the_next_one() {
+fn guard_dropped_at_runtime_shutdown_is_released_by_the_next_runtime() {
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
     let locks = LockClient::new(MemoryProvider::new());
     for _ in 0..5 {
-        // The runtime ends before the release has begun.
+        // The runtime shuts down before the release starts.
         runtime().block_on(async { drop(locks.lock("k").try_acquire().await.unwrap()) });
     }
 }
 
-/// The release of a dropped guard is still under way when the same client asks for the key.
+/// A dropped guard's release is still in flight when the same client requests the key.
+///
+/// Covers G5.
 #[tokio::test(start_paused = true)]
-async fn g5_an_attempt_waits_for_a_release_of_its_own_client() {
+async fn attempt_waits_for_the_same_clients_release() {
     let faults = Faults::new();
     let locks = LockClient::new(faults.around(MemoryProvider::new()));
     faults.next(Verb::Release, 1, Fault::Late(seconds(1)));
@@ -42,8 +47,9 @@ async fn g5_an_attempt_waits_for_a_release_of_its_own_client() {
     drop(locks.lock("k").try_acquire().await.unwrap());
 }
 
+/// Covers G5.
 #[tokio::test(start_paused = true)]
-async fn g5_an_attempt_does_not_wait_long_for_a_release_that_fails() {
+async fn an_attempt_does_not_wait_long_for_a_release_that_fails() {
     let faults = Faults::new();
     let locks = LockClient::new(faults.around(MemoryProvider::new()));
     drop(locks.lock("k").acquire().await.unwrap());
@@ -55,83 +61,87 @@ async fn g5_an_attempt_does_not_wait_long_for_a_release_that_fails() {
     assert_eq!(began.elapsed(), LockClient::DEFAULT_REQUEST_TIMEOUT);
 }
 
+/// Covers W3.
 #[tokio::test(start_paused = true)]
-async fn w3_the_error_says_if_this_client_holds_the_lock_itself() {
+async fn error_reports_that_this_client_holds_the_lock() {
     let store = MemoryProvider::new();
     let (locks, others) = (LockClient::new(store.clone()), LockClient::new(store));
     let held = locks.lock("k").ttl(seconds(600)).acquire().await.unwrap();
-    for refused in [
+    for error in [
         locks.lock("k").try_acquire().await.unwrap_err(),
         locks.lock("k").wait_at_most(seconds(1)).acquire().await.unwrap_err(),
     ] {
-        assert!(refused.is_held_by_another(), "{refused}");
-        assert!(refused.to_string().contains("not re-entrant"), "{refused}");
+        assert!(error.is_held_by_another(), "{error}");
+        assert!(error.to_string().contains("not re-entrant"), "{error}");
     }
-    let refused = others.lock("k").try_acquire().await.unwrap_err();
-    assert!(!refused.to_string().contains("not re-entrant"), "{refused}");
+    let error = others.lock("k").try_acquire().await.unwrap_err();
+    assert!(!error.to_string().contains("not re-entrant"), "{error}");
     held.release().await.unwrap();
     let _theirs = others.lock("k").acquire().await.unwrap();
-    let refused = locks.lock("k").try_acquire().await.unwrap_err();
-    assert!(!refused.to_string().contains("not re-entrant"), "{refused}");
+    let error = locks.lock("k").try_acquire().await.unwrap_err();
+    assert!(!error.to_string().contains("not re-entrant"), "{error}");
 }
 
-/// Makes the error of a request whose connection turned out to be closed.
+/// Returns a fault that fails a request as if its connection had been closed.
 fn closed(effect: Effect) -> Fault {
     let error = Error::new(ErrorKind::Unavailable, "the connection was closed");
     Fault::Fail(error.with_effect(effect).with_disconnected(true))
 }
 
+///
 #[tokio::test(start_paused = true)]
-async fn r14_each_request_is_sent_again_if_its_connection_was_closed() {
+async fn request_is_resent_if_its_connection_was_closed() {
     let faults = Faults::new();
     let locks = LockClient::new(faults.around(MemoryProvider::new()));
     for effect in [Effect::NotApplied, Effect::Unknown] {
-        for verb in [Verb::TryAcquire, Verb::Renew, Verb::Inspect, Verb::Release] {
-            faults.next(verb, 1, closed(effect));
+        for operation in [Verb::TryAcquire, Verb::Renew, Verb::Inspect, Verb::Release] {
+            faults.next(operation, 1, closed(effect));
         }
         let guard = locks.lock("k").try_acquire().await.unwrap();
         guard.renew().await.unwrap();
         assert!(!locks.inspect("k").await.unwrap().is_free());
         guard.release().await.unwrap();
         assert!(locks.inspect("k").await.unwrap().is_free());
-        // Each new connection may belong to another runtime, which ends just then.
+        // Each new connection may belong to another runtime that is just shutting down.
         faults.next(Verb::TryAcquire, 8, closed(effect));
         locks.lock("k").try_acquire().await.unwrap().release().await.unwrap();
         faults.next(Verb::TryAcquire, 10, closed(effect));
         let error = locks.lock("k").try_acquire().await.unwrap_err();
-        assert!(error.is_disconnected(), "a tenth time is an outage: {error}");
+        assert!(error.is_disconnected(), "the tenth disconnect is an outage: {error}");
     }
 }
 
-/// The first copy has freed the key, so the second one finds nothing. That is no loss.
+/// If the first copy of a release frees the key, the second finds nothing, which is not a loss.
+///
+/// Covers G4.
 #[tokio::test(start_paused = true)]
-async fn g4_a_release_that_was_sent_twice_is_no_loss_and_a_real_loss_is_one() {
+async fn resent_release_is_distinguished_from_a_real_loss() {
     let (faults, store) = (Faults::new(), MemoryProvider::new());
     let locks = LockClient::new(faults.around(store.clone()));
     for (effect, is_lost) in [(Effect::Unknown, false), (Effect::NotApplied, true)] {
         let guard = locks.lock("k").acquire().await.unwrap();
-        store.expire_now("k"); // stands for the first copy, or for a real loss
+        store.expire_now("k"); // simulates either the first copy or a real loss
         faults.next(Verb::Release, 1, closed(effect));
         assert_eq!(guard.release().await.is_err_and(|error| error.is_lost()), is_lost);
     }
     let guard = locks.lock("k").ttl(seconds(1)).acquire().await.unwrap();
     tokio::time::sleep(seconds(2)).await;
     faults.next(Verb::Release, 1, closed(Effect::Unknown));
-    assert!(guard.release().await.unwrap_err().is_lost(), "the lease had ended before");
+    assert!(guard.release().await.unwrap_err().is_lost(), "the lease had already expired");
 }
 
-/// A provider that works on five requests at a time.
+/// A provider limited to five concurrent requests.
 #[derive(Debug)]
-struct Narrow(Faulty<MemoryProvider>, ProviderInfo);
+struct Limited(Faulty<MemoryProvider>, ProviderInfo);
 
-impl Narrow {
+impl Limited {
     fn new(provider: Faulty<MemoryProvider>) -> Self {
         let info = provider.info().clone().with_max_requests(5);
         Self(provider, info)
     }
 }
 
-impl LockProvider for Narrow {
+impl LockProvider for Limited {
     fn info(&self) -> &ProviderInfo {
         &self.1
     }
@@ -141,11 +151,13 @@ impl LockProvider for Narrow {
     }
 }
 
-/// The releases wait for each other for longer than a ttl.
+/// The releases queue behind each other for longer than the TTL.
+///
+/// Covers G2.
 #[tokio::test(start_paused = true)]
-async fn g2_a_lock_is_renewed_until_its_release_leaves() {
+async fn lock_is_renewed_until_its_release_is_sent() {
     let faults = Faults::new();
-    let locks = LockClient::new(Narrow::new(faults.around(MemoryProvider::new())));
+    let locks = LockClient::new(Limited::new(faults.around(MemoryProvider::new())));
     let mut guards = Vec::new();
     for number in 0..100 {
         let lock = locks.lock(format!("k{number}")).ttl(seconds(10)).auto_renew();

@@ -1,4 +1,4 @@
-//! What replicas do that share a job and have only a lock.
+//! Patterns for sharing a job between replicas with nothing but a lock.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -8,8 +8,8 @@ use lock_core::LockClient;
 use lock_memory::MemoryProvider;
 use tokio::time::{sleep, timeout};
 
-/// Starts three replicas, two seconds apart, and counts how often the job was done.
-async fn done<F: Future<Output = lock_core::Result<()>> + Send + 'static>(
+/// Starts three replicas two seconds apart, and returns how many times the job ran.
+async fn count_runs<F: Future<Output = lock_core::Result<()>> + Send + 'static>(
     replica: impl Fn(LockClient, Job) -> F,
 ) -> usize {
     let (locks, job) = (LockClient::new(MemoryProvider::new()), Job::default());
@@ -28,7 +28,7 @@ async fn done<F: Future<Output = lock_core::Result<()>> + Send + 'static>(
     job.0.load(Ordering::SeqCst)
 }
 
-/// A job of three seconds.
+/// A job that takes three seconds.
 #[derive(Clone, Default)]
 struct Job(Arc<AtomicUsize>);
 
@@ -40,13 +40,12 @@ impl Job {
 }
 
 #[tokio::test(start_paused = true)]
-async fn replicas_that_wait_do_the_job_one_after_the_other() {
-    let all =
-        done(
-            |locks, job| async move { locks.lock("job").run(|_| async { job.run().await }).await },
-        );
+async fn waiting_replicas_run_the_job_in_sequence() {
+    let all = count_runs(|locks, job| async move {
+        locks.lock("job").run(|_| async { job.run().await }).await
+    });
     assert_eq!(all.await, 3);
-    let some = done(|locks, job| async move {
+    let some = count_runs(|locks, job| async move {
         match locks.lock("job").no_wait().run(|_| async { job.run().await }).await {
             Err(error) if error.is_held_by_another() => Ok(()),
             other => other,
@@ -56,8 +55,8 @@ async fn replicas_that_wait_do_the_job_one_after_the_other() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_that_is_left_to_its_ttl_does_the_job_once_per_period() {
-    let once = done(|locks, job| async move {
+async fn lock_left_to_expire_runs_the_job_once_per_period() {
+    let once = count_runs(|locks, job| async move {
         let day = Duration::from_secs(24 * 60 * 60);
         match locks.lock("job/2026-12-01").ttl(day).try_acquire().await {
             Ok(guard) => guard.forget(),
@@ -92,11 +91,11 @@ async fn one_replica_is_active_and_another_takes_over() {
         }
     })
     .await
-    .expect("each takes over when the one before has ended");
+    .expect("each replica takes over when the previous one finishes");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_recorded_success_does_the_job_once_despite_a_crash() {
+async fn recording_success_runs_the_job_once_despite_a_crash() {
     let (locks, job) = (LockClient::new(MemoryProvider::new()), Job::default());
     let is_done = Arc::new(AtomicUsize::new(0));
     let replica = || {
@@ -122,9 +121,9 @@ async fn a_recorded_success_does_the_job_once_despite_a_crash() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn another_replica_takes_over_after_the_ttl_of_a_dead_one() {
+async fn replica_takes_over_when_a_dead_holders_lease_expires() {
     let (locks, ttl) = (LockClient::new(MemoryProvider::new()), Duration::from_secs(10));
-    locks.lock("active").ttl(ttl).acquire().await.unwrap().forget(); // its process has died
+    locks.lock("active").ttl(ttl).acquire().await.unwrap().forget(); // simulates a crashed process
     let began = tokio::time::Instant::now();
     locks.lock("active").ttl(ttl).wait_forever().run(async |_| {}).await.unwrap();
     assert!(began.elapsed() >= ttl && began.elapsed() < ttl * 2, "{:?}", began.elapsed());

@@ -1,5 +1,5 @@
-//! Choosing providers by URL and by name: what is unknown, doubled or malformed is refused, and no
-//! secret is ever shown.
+//! Selecting providers by URL and by name. Unknown, duplicate and malformed input is rejected
+//! without revealing secrets.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,10 +13,12 @@ fn registry() -> ProviderRegistry {
     ProviderRegistry::new().register(lock_memory::factory()).unwrap()
 }
 
-/// The error lists the known ones.
+/// The error lists the known schemes.
+///
+/// Covers B-L36.
 #[tokio::test]
-async fn bl36_an_unknown_scheme_is_refused() {
-    for (url, says) in [
+async fn unknown_scheme_is_rejected() {
+    for (url, expected) in [
         ("", "not a provider URL"),
         ("memory", "not a provider URL"),
         ("memroy://", "no provider for the scheme `memroy`; known are: memory"),
@@ -29,15 +31,16 @@ async fn bl36_an_unknown_scheme_is_refused() {
     ] {
         let error = registry().connect(url).await.unwrap_err();
         assert!(error.is_misconfigured(), "{url}: {error:?}");
-        assert!(error.to_string().contains(says), "{url}: {error}");
+        assert!(error.to_string().contains(expected), "{url}: {error}");
         assert!(!format!("{error} {error:?}").contains("hunter2"));
     }
     // Schemes are case-insensitive, as in every URL.
     registry().connect("MEMORY://").await.unwrap();
 }
 
+/// Covers B-L37.
 #[test]
-fn bl37_a_scheme_registered_twice_is_refused() {
+fn duplicate_scheme_is_rejected() {
     let error = registry().register(lock_memory::factory()).unwrap_err();
     assert!(error.is_misconfigured());
     assert!(error.to_string().contains("the scheme `memory` is registered twice"), "{error}");
@@ -58,7 +61,7 @@ async fn a_named_memory_store_is_shared_and_an_unnamed_one_is_not() {
 }
 
 #[tokio::test]
-async fn every_scheme_has_prefixes() {
+async fn every_scheme_supports_a_prefix() {
     let registry = registry();
     let whole = registry.connect("memory://shared").await.unwrap();
     let billing = registry.connect("memory://shared?prefix=billing%3A").await.unwrap();
@@ -73,7 +76,7 @@ async fn every_scheme_has_prefixes() {
     assert_eq!(error.key(), Some("42"));
     guard.release().await.unwrap();
 
-    // Together they have the limit of a key.
+    // The prefix counts towards the key length limit.
     let longest = "k".repeat(LockKey::MAX_LEN - "billing:".len());
     drop(billing.lock(&longest).acquire().await.unwrap());
     let longer = format!("{longest}k");
@@ -90,14 +93,14 @@ async fn every_scheme_has_prefixes() {
         );
     }
     registry.connect("memory://?prefix=").await.unwrap();
-    for (url, says) in [
+    for (url, expected) in [
         ("memory://?prefix=a&prefix=b", "the option `prefix` is given twice"),
         ("memory://?prefix=a&colour=blue", "unknown option `colour`"),
         ("memory://?prefix=a%0Ab", "the key prefix has the control character"),
         (&*format!("memory://?prefix={}", "a".repeat(257)), "has 257 bytes; the limit is 256"),
     ] {
         let error = registry.connect(url).await.unwrap_err();
-        assert!(error.is_misconfigured() && error.to_string().contains(says), "{error}");
+        assert!(error.is_misconfigured() && error.to_string().contains(expected), "{error}");
     }
 }
 
@@ -124,20 +127,20 @@ async fn named_providers_come_from_toml_and_json() {
         assert_eq!(clients.names().collect::<Vec<_>>(), ["jobs", "scratch"]);
         let guard = clients.default_client().unwrap().lock("k").acquire().await.unwrap();
         let left = guard.held_until().unwrap().since(clients.get("jobs").unwrap().clock().now());
-        assert!(left > Duration::from_secs(110), "the ttl of the configuration: {left:?}");
+        assert!(left > Duration::from_secs(110), "expected the configured TTL, got {left:?}");
         let error = clients.get("Jobs").unwrap_err();
         assert!(
             error.to_string().contains("no provider is named `Jobs`; known are: jobs, scratch")
         );
     }
-    for (bad, says) in [
+    for (bad, expected) in [
         ("[providers.a]\nurl = 'memory://'\nttl = 'soon'", "ttl"),
         ("[providers.a]\nurl = 'memory://'\ntll = '1s'", "unknown field `tll`"),
         ("[providers.a]\n", "missing field `url`"),
         ("defualt = 'a'\n[providers]", "unknown field `defualt`"),
     ] {
         let error = toml::from_str::<LocksConfig>(bad).unwrap_err();
-        assert!(error.to_string().contains(says), "{error}");
+        assert!(error.to_string().contains(expected), "{error}");
     }
 }
 
@@ -178,7 +181,7 @@ async fn the_environment_overrides_the_file() {
         ("LOCK_JOBS_WAIT", "250ms"),
         ("LOCK_JOBS_SLOW_TTL", "2m"),
         ("LOCK_MORE_URL", "memory://"),
-        // These belong to no provider.
+        // These match no provider and are ignored.
         ("LOCK_ELSEWHERE_TTL", "soon"),
         ("LOCK_FREE", "yes"),
         ("LOCK_free", "no"),
@@ -203,8 +206,8 @@ async fn the_environment_overrides_the_file() {
 }
 
 #[test]
-fn what_the_environment_gets_wrong_is_named() {
-    for (variable, value, says) in [
+fn errors_identify_the_invalid_variable() {
+    for (variable, value, expected) in [
         (
             "LOCK_JOBS_TLL",
             "2m",
@@ -220,22 +223,22 @@ fn what_the_environment_gets_wrong_is_named() {
     ] {
         let error = file().with_vars([(variable, value)]).unwrap_err();
         assert!(error.is_misconfigured(), "{variable}: {error:?}");
-        assert!(error.to_string().contains(says), "{variable}: {error}");
+        assert!(error.to_string().contains(expected), "{variable}: {error}");
     }
 }
 
 #[tokio::test]
-async fn each_client_of_a_configuration_can_be_set_up() {
+async fn each_configured_client_can_be_customized() {
     let (mut names, ttl) = (Vec::new(), Duration::from_secs(77));
-    let set_up = |name: &str, builder: ClientBuilder| {
+    let customize = |name: &str, builder: ClientBuilder| {
         names.push(name.to_owned());
         if name == "jobs" { builder } else { builder.ttl(ttl) }
     };
-    let clients = registry().connect_all_with(&file(), set_up).await.unwrap();
+    let clients = registry().connect_all_with(&file(), customize).await.unwrap();
     assert_eq!(names, ["jobs", "jobs_slow"]);
-    for (name, expected) in [("jobs", Duration::from_secs(10)), ("jobs_slow", ttl)] {
+    for (name, expected_ttl) in [("jobs", Duration::from_secs(10)), ("jobs_slow", ttl)] {
         let guard = clients.get(name).unwrap().lock("k").acquire().await.unwrap();
-        assert_eq!(guard.ttl(), expected, "{name}");
+        assert_eq!(guard.ttl(), expected_ttl, "{name}");
     }
     let impossible = |_: &str, builder: ClientBuilder| builder.ttl(Duration::ZERO);
     let error = registry().connect_all_with(&file(), impossible).await.unwrap_err();
@@ -243,7 +246,7 @@ async fn each_client_of_a_configuration_can_be_set_up() {
 }
 
 #[tokio::test]
-async fn a_bad_entry_is_found_at_start_up_and_named() {
+async fn invalid_entry_is_reported_by_name_at_startup() {
     let config = LocksConfig::new()
         .with("good", ProviderConfig::new("memory://"))
         .with("bad", ProviderConfig::new("redis://user:hunter2@host"));
@@ -258,8 +261,8 @@ async fn a_bad_entry_is_found_at_start_up_and_named() {
     let zero = ProviderConfig::new("memory://").with_ttl(Duration::ZERO);
     let error = registry().connect_all(&LocksConfig::new().with("a", zero)).await.unwrap_err();
     let useless = LockClient::builder(MemoryProvider::new()).stop_margin(Duration::from_secs(60));
-    let refused = useless.build().unwrap_err().to_string();
-    assert!(refused.contains("the stop margin 60s uses up the whole ttl 30s"), "{refused}");
+    let message = useless.build().unwrap_err().to_string();
+    assert!(message.contains("the stop margin 60s uses up the whole ttl 30s"), "{message}");
     let secret = LocksConfig::from_vars([("LOCK_DEFAULT", "redis://:hunter2@host")]).unwrap_err();
     assert!(secret.to_string().starts_with("no provider is named `…`; known are: none"));
     assert!(error.is_invalid() && error.to_string().contains("named `a`"), "{error}");
@@ -272,12 +275,12 @@ async fn a_bad_entry_is_found_at_start_up_and_named() {
     assert!(message.contains("no default provider is configured; choose one of: a, b"));
 }
 
-/// A third party's factory, as an application would add it.
+/// A third-party factory, as an application would register it.
 #[derive(Debug)]
-struct Elsewhere;
+struct ThirdParty;
 
 #[async_trait::async_trait]
-impl ProviderFactory for Elsewhere {
+impl ProviderFactory for ThirdParty {
     fn schemes(&self) -> &[&str] {
         &["elsewhere"]
     }
@@ -292,19 +295,19 @@ impl ProviderFactory for Elsewhere {
 }
 
 #[tokio::test]
-async fn third_party_schemes_stand_beside_the_others() {
-    let registry = registry().register(Elsewhere).unwrap();
+async fn third_party_schemes_coexist_with_built_in_ones() {
+    let registry = registry().register(ThirdParty).unwrap();
     assert_eq!(registry.schemes().collect::<Vec<_>>(), ["elsewhere", "memory"]);
     let locks = registry.connect("elsewhere://h1:1,h2:2/x?colour=red").await.unwrap();
     assert_eq!(locks.info().name(), "elsewhere");
     locks.require([Capability::Fencing]).unwrap();
 }
 
-/// A store that keeps no ttl longer than two seconds, and its factory.
+/// A store with a maximum TTL of two seconds, which is also its own factory.
 #[derive(Debug)]
-struct Brief(MemoryProvider, ProviderInfo);
+struct ShortTtl(MemoryProvider, ProviderInfo);
 
-impl Brief {
+impl ShortTtl {
     fn new() -> Self {
         let store = MemoryProvider::new();
         let longest = Ttl::new(Duration::from_secs(2)).unwrap();
@@ -313,7 +316,7 @@ impl Brief {
     }
 }
 
-impl LockProvider for Brief {
+impl LockProvider for ShortTtl {
     fn info(&self) -> &ProviderInfo {
         &self.1
     }
@@ -324,7 +327,7 @@ impl LockProvider for Brief {
 }
 
 #[async_trait::async_trait]
-impl ProviderFactory for Brief {
+impl ProviderFactory for ShortTtl {
     fn schemes(&self) -> &[&str] {
         &["brief"]
     }
@@ -335,14 +338,16 @@ impl ProviderFactory for Brief {
 }
 
 /// The error names the remedies.
+///
+/// Covers T1.
 #[tokio::test]
-async fn t1_a_default_ttl_beyond_the_store_is_refused_at_connect() {
-    let registry = registry().register(Brief::new()).unwrap();
+async fn default_ttl_above_the_stores_maximum_is_rejected_on_connect() {
+    let registry = registry().register(ShortTtl::new()).unwrap();
     let named = |entry| LocksConfig::new().with("jobs", entry);
     let entry = || ProviderConfig::new("brief://user:hunter2@host");
     let one = registry.connect("brief://user:hunter2@host").await.unwrap_err();
     let all = registry.connect_all(&named(entry())).await.unwrap_err();
-    let built = LockClient::builder(Brief::new()).build().unwrap_err();
+    let built = LockClient::builder(ShortTtl::new()).build().unwrap_err();
     for error in [&one, &all, &built] {
         assert!(error.is_invalid(), "{error:?}");
         let message = format!("{error:#}");
@@ -354,14 +359,14 @@ async fn t1_a_default_ttl_beyond_the_store_is_refused_at_connect() {
     assert!(one.to_string().starts_with("connect to brief://host: the default ttl"), "{one}");
 
     // The remedies work.
-    let brief = Duration::from_secs(1);
-    let clients = registry.connect_all(&named(entry().with_ttl(brief))).await.unwrap();
+    let short_ttl = Duration::from_secs(1);
+    let clients = registry.connect_all(&named(entry().with_ttl(short_ttl))).await.unwrap();
     drop(clients.get("jobs").unwrap().lock("k").acquire().await.unwrap());
     let provider = registry.provider("brief://host").await.unwrap();
-    let locks = LockClient::builder(provider).ttl(brief).build().unwrap();
+    let locks = LockClient::builder(provider).ttl(short_ttl).build().unwrap();
     drop(locks.lock("k").acquire().await.unwrap());
-    // So does a ttl for each lock, with a client that cannot be refused.
-    let locks = LockClient::new(Brief::new());
-    drop(locks.lock("k").ttl(brief).acquire().await.unwrap());
+    // A per-lock TTL works too, since `LockClient::new` does not validate the default.
+    let locks = LockClient::new(ShortTtl::new());
+    drop(locks.lock("k").ttl(short_ttl).acquire().await.unwrap());
     assert!(locks.lock("other").acquire().await.unwrap_err().is_invalid());
 }

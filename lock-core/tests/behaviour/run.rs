@@ -1,4 +1,4 @@
-//! Work under a lock: how it is notified that it has to stop, and when it is dropped.
+//! How work passed to `run` is told to stop, and when it is dropped.
 
 use std::num::NonZeroU32;
 use std::sync::{Arc, Mutex};
@@ -14,7 +14,7 @@ fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// Notes the time at which it is dropped.
+/// Records when it is dropped.
 struct Dropped(Instant, Arc<Mutex<Option<Duration>>>);
 
 impl Drop for Dropped {
@@ -23,8 +23,8 @@ impl Drop for Dropped {
     }
 }
 
-/// Runs work that never ends by itself, with this grace. Returns the times after which it was
-/// notified and dropped.
+/// Runs endless work with the given grace period, and returns how long it took to be notified and
+/// to be dropped.
 async fn stopped(
     grace: Duration,
     lose: impl FnOnce(&MemoryProvider, &Faults),
@@ -33,42 +33,45 @@ async fn stopped(
     let (store, faults) = (MemoryProvider::new(), Faults::new());
     let locks = LockClient::new(faults.around(store.clone()));
     lose(&store, &faults);
-    let (told, dropped) = (Arc::default(), Arc::default());
-    let (telling, dropping) = (Arc::clone(&told), Arc::clone(&dropped));
-    let took = async |lease: lock_core::Lease| {
+    let (notified, dropped) = (Arc::default(), Arc::default());
+    let (notified_slot, dropped_slot) = (Arc::clone(&notified), Arc::clone(&dropped));
+    let work = async |lease: lock_core::Lease| {
         let began = Instant::now();
-        let _dropped = Dropped(began, dropping);
+        let _dropped = Dropped(began, dropped_slot);
         lease.lost().await;
-        let told = began.elapsed();
-        *Mutex::lock(&telling).unwrap() = Some(told);
+        let notified = began.elapsed();
+        *Mutex::lock(&notified_slot).unwrap() = Some(notified);
         std::future::pending::<()>().await;
     };
-    let error = limits(locks.lock("k").ttl(TTL).grace(grace)).run(took).await.unwrap_err();
+    let error = limits(locks.lock("k").ttl(TTL).grace(grace)).run(work).await.unwrap_err();
     assert!(error.is_lost(), "{error}");
-    let told: Option<Duration> = *told.lock().unwrap();
+    let notified: Option<Duration> = *notified.lock().unwrap();
     let dropped: Option<Duration> = *dropped.lock().unwrap();
-    [told.unwrap_or_default(), dropped.expect("dropped")]
+    [notified.unwrap_or_default(), dropped.expect("dropped")]
 }
 
 fn unreachable(_: &MemoryProvider, faults: &Faults) {
     faults.always(Verb::Renew, Fault::unavailable());
 }
 
-/// The grace begins when the work is told of the loss.
+/// The grace period starts when the work is notified of the loss.
+///
+/// Covers G2.
 #[tokio::test(start_paused = true)]
-async fn g2_work_has_its_grace_until_the_lease_may_have_ended() {
-    // The stop margin is a tenth of the ttl, and the lease may end at 9.898 s.
+async fn grace_period_ends_when_the_lease_may_have_expired() {
+    // The stop margin is a tenth of the TTL, and the lease may expire at 9.898 s.
     for (grace, dropped) in [(ms(0), ms(8_898)), (ms(300), ms(9_198)), (TTL * 9, ms(9_898))] {
-        let [told, after] = stopped(grace, unreachable, |acquire| acquire).await;
+        let [notified, after] = stopped(grace, unreachable, |acquire| acquire).await;
         assert_eq!(after, dropped, "with a grace of {grace:?}");
         if !grace.is_zero() {
-            assert_eq!(told, ms(8_898));
+            assert_eq!(notified, ms(8_898));
         }
     }
 }
 
+/// Covers G2.
 #[tokio::test(start_paused = true)]
-async fn g2_work_has_no_grace_where_another_owner_has_the_lock() {
+async fn no_grace_period_when_another_owner_has_the_lock() {
     let taken_over = |store: &MemoryProvider, _: &Faults| {
         let store = store.clone();
         tokio::spawn(async move {
@@ -77,23 +80,29 @@ async fn g2_work_has_no_grace_where_another_owner_has_the_lock() {
         });
     };
     let [_, dropped] = stopped(TTL * 9, taken_over, |acquire| acquire).await;
-    assert!(dropped <= TTL / 3 * 11 / 10, "at the next renewal, not after {dropped:?}");
+    assert!(
+        dropped <= TTL / 3 * 11 / 10,
+        "should stop at the next renewal, stopped after {dropped:?}"
+    );
 }
 
-/// It has none after the longest time to hold.
+/// There is no grace period after `max_hold`, however.
+///
+/// Covers G2.
 #[tokio::test(start_paused = true)]
-async fn g2_work_has_a_grace_after_giving_up() {
+async fn grace_period_applies_after_renewal_gives_up() {
     let once = NonZeroU32::MIN;
     let give_up = |acquire: Acquire| acquire.max_renewal_failures(once).renew_every(ms(1_000));
-    let [told, dropped] = stopped(TTL * 9, unreachable, give_up).await;
-    assert!(told <= ms(1_100), "{told:?}");
-    assert_eq!(dropped, ms(9_898), "when the lease may have ended");
+    let [notified, dropped] = stopped(TTL * 9, unreachable, give_up).await;
+    assert!(notified <= ms(1_100), "{notified:?}");
+    assert_eq!(dropped, ms(9_898), "should stop when the lease may have expired");
     let [_, dropped] = stopped(TTL * 9, |_, _| {}, |acquire| acquire.max_hold(ms(500))).await;
     assert_eq!(dropped, ms(500));
 }
 
+/// Covers G2.
 #[tokio::test(start_paused = true)]
-async fn g2_work_that_cleans_up_in_its_grace_is_not_cut_short() {
+async fn cleanup_within_the_grace_period_completes() {
     let faults = Faults::new();
     let locks = LockClient::new(faults.around(MemoryProvider::new()));
     unreachable(&MemoryProvider::new(), &faults);
@@ -113,9 +122,9 @@ async fn g2_work_that_cleans_up_in_its_grace_is_not_cut_short() {
     assert!(error.is_lost() && *clean.lock().unwrap());
 }
 
-/// The lock is free then.
+/// The lock is released before `run` returns.
 #[tokio::test(start_paused = true)]
-async fn cancelled_work_is_dropped_after_its_grace() {
+async fn cancelled_work_is_dropped_after_the_grace_period() {
     for (grace, needs, ends) in [(0, 0, false), (500, 400, true), (500, 600, false)] {
         let locks = LockClient::new(MemoryProvider::new());
         let token = CancellationToken::new();
@@ -130,7 +139,7 @@ async fn cancelled_work_is_dropped_after_its_grace() {
                 needs
             });
         let stop = async {
-            sleep(LockClient::DEFAULT_TTL * 3).await; // renewed meanwhile
+            sleep(LockClient::DEFAULT_TTL * 3).await; // spans several renewals
             token.cancel();
         };
         let began = Instant::now();

@@ -1,4 +1,4 @@
-//! While a lock is held: renewal, loss, release, undo.
+//! Regressions in holding a lock: renewal, loss, release and undo.
 
 use lock_core::LockClient;
 use lock_core::observe::{Event, Observer};
@@ -8,23 +8,27 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{ms, s, setup};
 
-/// It arrives after a longer one.
+/// A short renewal reaches the store after a longer one.
+///
+/// Covers G1.
 #[tokio::test(start_paused = true)]
-async fn g1_a_late_short_renewal_makes_no_two_holders() {
+async fn late_short_renewal_preserves_exclusion() {
     let (store, faults, client) = setup();
     let guard = client.lock("k").ttl(s(30)).acquire().await.unwrap();
     faults.next(Verb::Renew, 1, Fault::Late(s(5)));
-    assert!(guard.renew_to(s(10)).await.unwrap_err().is_unavailable()); // gave up after 2s
+    assert!(guard.renew_to(s(10)).await.unwrap_err().is_unavailable()); // times out after 2 s
     guard.renew_to(s(60)).await.unwrap();
-    sleep(s(20)).await; // the late one landed at 5 s: the lease ended at 15 s
+    sleep(s(20)).await; // the late renewal was applied at 5 s, so the lease expired at 15 s
     let other = LockClient::new(store).lock("k").try_acquire().await;
     let other = other.map_err(|error| assert!(error.is_contended(), "{error}"));
     assert!(!(other.is_ok() && guard.is_held()), "two holders");
 }
 
-/// It arrives after a longer renewal.
+/// A copy of the acquisition reaches the store after a longer renewal.
+///
+/// Covers G1.
 #[tokio::test(start_paused = true)]
-async fn g1_a_late_acquisition_makes_no_two_holders() {
+async fn late_acquisition_preserves_exclusion() {
     let (store, faults, client) = setup();
     faults.next(Verb::TryAcquire, 1, Fault::Late(s(5)));
     let guard = client.lock("k").ttl(s(4)).acquire().await.unwrap();
@@ -35,8 +39,9 @@ async fn g1_a_late_acquisition_makes_no_two_holders() {
     assert!(!(other.is_ok() && guard.is_held()), "two holders");
 }
 
+/// Covers G1.
 #[tokio::test(start_paused = true)]
-async fn g1_detaching_waits_for_the_renewal_under_way() {
+async fn detach_waits_for_the_in_flight_renewal() {
     let (store, faults, client) = setup();
     faults.next(Verb::Renew, 1, Fault::Late(s(1)));
     let guard = client.lock("k").ttl(s(6)).auto_renew().acquire().await.unwrap();
@@ -50,8 +55,9 @@ async fn g1_detaching_waits_for_the_renewal_under_way() {
     assert!(!(other.is_ok() && resumed.is_held()), "two holders");
 }
 
+/// Covers U1.
 #[tokio::test(start_paused = true)]
-async fn u1_an_undo_of_two_copies_leaves_none_to_come_to_life() {
+async fn undo_cancels_both_copies_of_an_acquisition() {
     let (store, faults, client) = setup();
     faults.next(Verb::TryAcquire, 1, Fault::Late(s(10)));
     faults.next(Verb::TryAcquire, 1, Fault::LoseAnswer);
@@ -63,11 +69,12 @@ async fn u1_an_undo_of_two_copies_leaves_none_to_come_to_life() {
     assert!(holder.is_free());
     sleep(s(10)).await;
     let holder = LockClient::new(store).inspect("k").await.unwrap();
-    assert!(holder.is_free(), "came to life after its own undo: {holder:?}");
+    assert!(holder.is_free(), "a late copy acquired the lock after the undo: {holder:?}");
 }
 
+/// Covers U1.
 #[tokio::test(start_paused = true)]
-async fn u1_a_lost_guard_undoes_its_stray_copy() {
+async fn a_lost_guard_undoes_its_stray_copy() {
     let (store, faults, client) = setup();
     faults.next(Verb::TryAcquire, 1, Fault::Late(s(10)));
     let guard = client.lock("k").ttl(s(300)).acquire().await.unwrap();
@@ -76,11 +83,12 @@ async fn u1_a_lost_guard_undoes_its_stray_copy() {
     drop(guard);
     sleep(s(20)).await;
     let holder = LockClient::new(store).inspect("k").await.unwrap();
-    assert!(holder.is_free(), "the dead owner holds: {holder:?}");
+    assert!(holder.is_free(), "the lost owner still holds the lock: {holder:?}");
 }
 
+/// Covers G2.
 #[tokio::test(start_paused = true)]
-async fn g2_a_deadline_that_came_nearer_is_reported_in_time() {
+async fn shortened_deadline_is_reported_in_time() {
     let (_store, faults, client) = setup();
     let guard = client.lock("k").ttl(s(15)).acquire().await.unwrap();
     let lease = guard.lease();
@@ -91,44 +99,52 @@ async fn g2_a_deadline_that_came_nearer_is_reported_in_time() {
     });
     sleep(ms(1)).await;
     faults.next(Verb::Renew, 1, Fault::DelayAnswer(s(100)));
-    assert!(timeout(ms(10), guard.renew_to(s(2))).await.is_err()); // its caller gave up
+    assert!(timeout(ms(10), guard.renew_to(s(2))).await.is_err()); // the caller gives up
     let deadline = guard.held_until().unwrap();
     let now = client.clock().now();
     let left = deadline.since(now);
     sleep(left).await;
     assert!(!guard.is_held());
-    let told = lost.await.unwrap();
-    assert!(told < s(3), "told after {told:?}");
+    let notified = lost.await.unwrap();
+    assert!(notified < s(3), "notified after {notified:?}");
 }
 
+/// Covers G3.
 #[tokio::test(start_paused = true)]
-async fn g3_automatic_renewal_follows_a_shorter_ttl() {
+async fn automatic_renewal_follows_a_shorter_ttl() {
     let (_store, _faults, client) = setup();
     let guard = client.lock("k").ttl(s(30)).auto_renew().acquire().await.unwrap();
     sleep(s(1)).await;
     guard.renew_to(s(5)).await.unwrap();
     sleep(s(60)).await;
-    assert!(guard.is_held(), "auto-renewed, healthy backend, lost: {:?}", guard.lost().await);
+    assert!(
+        guard.is_held(),
+        "lost despite automatic renewal on a healthy backend: {:?}",
+        guard.lost().await
+    );
 }
 
+/// Covers G3.
 #[tokio::test(start_paused = true)]
-async fn g3_automatic_renewal_respects_a_large_stop_margin() {
+async fn automatic_renewal_respects_a_large_stop_margin() {
     let store = MemoryProvider::new();
     let client = LockClient::builder(store).ttl(s(30)).stop_margin(s(21)).build().unwrap();
     let r = client.lock("k").run(|_| async { sleep(s(120)).await }).await;
     assert!(r.is_ok(), "{r:?}");
 }
 
+/// Covers G3.
 #[tokio::test(start_paused = true)]
-async fn g3_a_slow_grant_is_renewed_in_time() {
+async fn a_slow_grant_is_renewed_in_time() {
     let (_store, faults, client) = setup();
     faults.next(Verb::TryAcquire, 1, Fault::DelayAnswer(ms(1900)));
     let r = client.lock("k").ttl(s(3)).run(|_| async { sleep(s(20)).await }).await;
     assert!(r.is_ok(), "{} renewals: {r:?}", faults.count(Verb::Renew));
 }
 
+/// Covers G3.
 #[tokio::test(start_paused = true)]
-async fn g3_one_hung_renewal_leaves_time_for_another() {
+async fn one_hung_renewal_leaves_time_for_another() {
     let (_store, faults, client) = setup();
     let events = Arc::new(Log::default());
     drop(client);
@@ -154,8 +170,9 @@ impl Observer for Log {
     }
 }
 
+/// Covers T2.
 #[tokio::test(start_paused = true)]
-async fn t2_automatic_renewal_does_not_undo_a_renewal_by_hand() {
+async fn automatic_renewal_does_not_override_a_manual_one() {
     let (_store, faults, client) = setup();
     let guard = client.lock("k").ttl(s(9)).auto_renew().acquire().await.unwrap();
     sleep(ms(2600)).await; // keep-alive fires at 2.7..3.3 s
@@ -166,8 +183,9 @@ async fn t2_automatic_renewal_does_not_undo_a_renewal_by_hand() {
     assert!(left > s(3000), "renewed to an hour, {left:?} left");
 }
 
+/// Covers G2.
 #[tokio::test(start_paused = true)]
-async fn g2_renewing_to_less_than_the_stop_margin_is_refused() {
+async fn renewing_to_less_than_the_stop_margin_is_rejected() {
     let store = MemoryProvider::new();
     let client = LockClient::builder(store).stop_margin(s(5)).build().unwrap();
     let guard = client.lock("k").ttl(s(30)).acquire().await.unwrap();
@@ -179,8 +197,9 @@ async fn g2_renewing_to_less_than_the_stop_margin_is_refused() {
     );
 }
 
+/// Covers G3.
 #[tokio::test(start_paused = true)]
-async fn g3_a_renewal_that_did_nothing_costs_nothing() {
+async fn unapplied_renewal_does_not_shorten_the_lease() {
     let (_store, faults, client) = setup();
     let guard = client.lock("k").ttl(s(30)).auto_renew().acquire().await.unwrap();
     faults.next(Verb::Renew, 1, Fault::unavailable()); // NotApplied
@@ -189,8 +208,9 @@ async fn g3_a_renewal_that_did_nothing_costs_nothing() {
     assert!(guard.is_held(), "lost although nothing was applied");
 }
 
+/// Covers G1, R-3.
 #[tokio::test(start_paused = true)]
-async fn g1_r3_a_resumed_lease_that_is_already_over_is_no_guard() {
+async fn resuming_an_expired_lease_yields_no_guard() {
     let clock = ManualClock::new();
     let store = MemoryProvider::builder().clock(clock.clone()).build();
     let faults = Faults::new();
@@ -200,35 +220,38 @@ async fn g1_r3_a_resumed_lease_that_is_already_over_is_no_guard() {
     let c2 = client.clone();
     let h = tokio::spawn(async move { c2.lock("k").owner_token(token).ttl(s(30)).resume().await });
     tokio::task::yield_now().await;
-    clock.jump(s(60)); // SIGSTOP, the answer was in the buffer
+    clock.jump(s(60)); // like SIGSTOP while the response is in the socket buffer
     let r = h.await.unwrap();
-    assert!(r.is_err(), "a guard, held: {}", r.unwrap().is_held());
+    assert!(r.is_err(), "got a guard, held: {}", r.unwrap().is_held());
 }
 
+/// Covers G4.
 #[tokio::test(start_paused = true)]
-async fn g4_a_repeated_release_keeps_its_first_answer() {
+async fn repeated_release_keeps_its_first_result() {
     let (_store, faults, client) = setup();
     faults.next(Verb::TryAcquire, 1, Fault::LoseAnswer);
     let guard = client.lock("k").acquire().await.unwrap();
     faults.next(Verb::Release, 0, Fault::unavailable());
-    // first release passes; the sweep fails
+    // The first release succeeds, and the sweep after it fails.
     faults.next(Verb::Release, 1, Fault::DelayAnswer(ms(1)));
     faults.next(Verb::Release, 1, Fault::unavailable());
     let e = guard.release_or_keep().await.unwrap_err();
-    assert!(!e.is_lost(), "it was held to the end");
+    assert!(!e.is_lost(), "the lock was held until its release");
     e.into_guard().unwrap().release().await.unwrap();
 }
 
+/// Covers T2.
 #[tokio::test(start_paused = true)]
-async fn t2_renewing_to_less_than_the_old_margin_keeps_the_lock() {
+async fn renewing_to_less_than_the_old_margin_keeps_the_lock() {
     let (_store, _faults, client) = setup();
     let guard = client.lock("k").ttl(s(30)).acquire().await.unwrap();
     guard.renew_to(s(3)).await.unwrap();
     assert!(guard.is_held());
 }
 
+/// Covers G2.
 #[test]
-fn g2_the_cancellation_token_works_without_the_first_runtime() {
+fn cancellation_token_outlives_the_acquiring_runtime() {
     let rt = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
     let store = MemoryProvider::new();
     let client = LockClient::new(store);
@@ -237,12 +260,14 @@ fn g2_the_cancellation_token_works_without_the_first_runtime() {
     let rt2 = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
     let r = rt2.block_on(async { timeout(s(2), guard.cancellation_token().cancelled()).await });
     assert!(!guard.is_held());
-    assert!(r.is_ok(), "the token is not cancelled though the lease is over");
+    assert!(r.is_ok(), "the lease expired without cancelling the token");
 }
 
-/// The release is tried again for as long as the store may keep the lock.
+/// The release is retried for as long as the store may still hold the lock.
+///
+/// Covers G5.
 #[tokio::test(start_paused = true)]
-async fn g5_a_dropped_guard_is_released_until_its_ttl_is_over() {
+async fn dropped_guard_retries_its_release_until_the_ttl_expires() {
     let (store, faults, client) = setup();
     let guard = client.lock("k").ttl(s(60)).acquire().await.unwrap();
     faults.next(Verb::Renew, 1, Fault::unavailable());
@@ -255,13 +280,15 @@ async fn g5_a_dropped_guard_is_released_until_its_ttl_is_over() {
     assert!(h.is_free(), "{} releases tried, still {h:?}", faults.count(Verb::Release));
 }
 
-/// A renewal without an answer may have lengthened the lease.
+/// A renewal whose response was lost may have extended the lease.
+///
+/// Covers G5.
 #[tokio::test(start_paused = true)]
-async fn g5_a_dropped_guard_is_released_until_no_renewal_is_stray() {
+async fn dropped_guard_retries_its_release_while_a_stray_renewal_may_apply() {
     let (store, faults, client) = setup();
     let guard = client.lock("k").ttl(s(2)).acquire().await.unwrap();
     faults.next(Verb::Renew, 1, Fault::LoseAnswer);
-    let _ = guard.renew_to(s(600)).await; // applied, and the client does not know
+    let _ = guard.renew_to(s(600)).await; // applied without the client knowing
     faults.next(Verb::Release, 12, Fault::unavailable());
     drop(guard);
     sleep(s(40)).await;
@@ -269,8 +296,9 @@ async fn g5_a_dropped_guard_is_released_until_no_renewal_is_stray() {
     assert!(h.is_free(), "{} releases tried, still {h:?}", faults.count(Verb::Release));
 }
 
+/// Covers G2.
 #[test]
-fn g2_each_failed_renewal_is_reported_once() {
+fn each_failed_renewal_is_reported_once() {
     let (tx, rx) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
         let rt = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
@@ -293,11 +321,12 @@ fn g2_each_failed_renewal_is_reported_once() {
         });
     });
     let n = rx.recv_timeout(s(8));
-    assert!(matches!(n, Ok(n) if n < 10), "one failed renewal, told {n:?} times");
+    assert!(matches!(n, Ok(n) if n < 10), "one failed renewal was reported {n:?} times");
 }
 
+/// Covers G4.
 #[test]
-fn g4_a_release_does_not_wait_for_a_renewal_that_nobody_polls() {
+fn release_does_not_wait_for_an_unpolled_renewal() {
     let build = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let first = build();
     let faults = Faults::new();
@@ -311,17 +340,19 @@ fn g4_a_release_does_not_wait_for_a_renewal_that_nobody_polls() {
         g
     });
     let r = build().block_on(async { timeout(s(8), guard.release()).await.is_ok() });
-    assert!(r, "the release has no time limit");
+    assert!(r, "the release did not finish in time");
 }
 
 /// The last confirmed deadline may be later.
+///
+/// Covers G3.
 #[tokio::test(start_paused = true)]
-async fn g3_automatic_renewal_follows_the_deadline_believed_in() {
+async fn automatic_renewal_follows_the_earliest_possible_deadline() {
     let (_store, faults, client) = setup();
     let guard = client.lock("k").ttl(s(3600)).auto_renew().acquire().await.unwrap();
     sleep(s(1)).await;
     faults.next(Verb::Renew, 1, Fault::LoseAnswer);
-    let _ = guard.renew_to(s(3)).await; // 3 s believed from now on
+    let _ = guard.renew_to(s(3)).await; // the client must now assume 3 s
     sleep(s(10)).await;
     assert!(
         guard.is_held(),
@@ -355,13 +386,14 @@ impl lock_core::clock::Clock for HookClock {
     }
 }
 
+/// Covers G5.
 #[tokio::test(start_paused = true)]
-async fn g5_a_renewal_task_ends_with_its_guard_at_any_moment() {
+async fn a_renewal_task_ends_with_its_guard_at_any_moment() {
     let clock = HookClock(lock_core::clock::TokioClock::new(), Arc::default());
     let hook = clock.1.clone();
     let client = LockClient::builder(MemoryProvider::new()).clock(clock).build().unwrap();
     let guard = client.lock("k").ttl(s(3000)).auto_renew().acquire().await.unwrap();
-    // What another thread may do at this moment:
+    // Simulate another thread dropping the guard at this moment.
     *hook.lock().unwrap() = Some(Box::new(move || drop(guard)));
     sleep(s(10)).await;
     let alive = tokio::runtime::Handle::current().metrics().num_alive_tasks();

@@ -1,7 +1,7 @@
-//! Bugs that were found by attacking the laws, each kept from coming back.
+//! Regression tests for bugs that violated a guarantee.
 
 mod holding;
-mod line;
+mod local_queue;
 mod waiting;
 
 use std::time::Duration;
@@ -17,7 +17,7 @@ const fn ms(n: u64) -> Duration {
     Duration::from_millis(n)
 }
 
-/// A store, and a client whose requests to it go wrong as the script says.
+/// Returns a store, a fault script, and a client whose requests go through that script.
 fn setup() -> (MemoryProvider, Faults, LockClient) {
     let store = MemoryProvider::new();
     let faults = Faults::new();

@@ -1,4 +1,4 @@
-//! While a lock is waited for: polling, hints, dead backends.
+//! Regressions in waiting for a lock: polling, hints and unavailable backends.
 
 use lock_core::backend::{Attempt, Claim, ProviderInfo, Release, Renewal, Ttl};
 use lock_core::clock::SystemClock;
@@ -11,8 +11,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{ms, s, setup};
 
+/// Covers W1.
 #[tokio::test(start_paused = true)]
-async fn w1_a_hanging_subscription_does_not_overshoot_the_wait() {
+async fn a_hanging_subscription_does_not_overshoot_the_wait() {
     let (store, faults, client) = setup();
     let _holder = LockClient::new(store).lock("k").ttl(s(300)).acquire().await.unwrap();
     faults.next(Verb::Subscribe, 100, Fault::DelayAnswer(s(100)));
@@ -22,8 +23,9 @@ async fn w1_a_hanging_subscription_does_not_overshoot_the_wait() {
     assert!(waited <= ms(300), "{waited:?} {e}");
 }
 
+/// Covers N1.
 #[tokio::test(start_paused = true)]
-async fn n1_a_hanging_subscription_does_not_stop_polling() {
+async fn a_hanging_subscription_does_not_stop_polling() {
     let (store, faults, client) = setup();
     let holder = LockClient::new(store).lock("k").ttl(s(300)).acquire().await.unwrap();
     faults.next(Verb::Subscribe, 100, Fault::DelayAnswer(s(100)));
@@ -43,8 +45,9 @@ async fn n1_a_hanging_subscription_does_not_stop_polling() {
     );
 }
 
+/// Covers W2.
 #[test]
-fn w2_zero_delays_leave_the_runtime_to_others() {
+fn zero_delays_do_not_starve_the_runtime() {
     let rt = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
     let (tx, rx) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
@@ -69,31 +72,39 @@ fn w2_zero_delays_leave_the_runtime_to_others() {
         });
         tx.send(()).unwrap();
     });
-    assert!(rx.recv_timeout(s(5)).is_ok(), "spins for ever");
+    assert!(rx.recv_timeout(s(5)).is_ok(), "the waiter spins forever");
 }
 
+/// Covers G5.
 #[tokio::test(start_paused = true)]
-async fn g5_a_grant_by_the_queue_to_a_waiter_that_left_is_undone() {
+async fn queue_grant_to_a_cancelled_waiter_is_undone() {
     let store = MemoryProvider::new();
     let holder = LockClient::new(store.clone()).lock("k").ttl(s(300)).acquire().await.unwrap();
     let client = LockClient::new(store.clone());
     let granted = async {
         sleep(s(1)).await;
         holder.release().await.unwrap();
-        assert!(!client.inspect("k").await.unwrap().is_free(), "the queue has granted");
+        assert!(
+            !client.inspect("k").await.unwrap().is_free(),
+            "the queue should have granted the lock"
+        );
     };
-    // Just then the waiter is cancelled.
+    // The waiter is cancelled at the moment of the grant.
     tokio::select! {
         biased;
         () = granted => {}
         _ = client.lock("k").ttl(s(300)).retry(Backoff::fixed(s(50))).acquire() => panic!(),
     }
     sleep(ms(1)).await;
-    assert!(client.inspect("k").await.unwrap().is_free(), "undone, not left to its window");
+    assert!(
+        client.inspect("k").await.unwrap().is_free(),
+        "the grant should be undone, not left to expire"
+    );
 }
 
+/// Covers W2.
 #[tokio::test(start_paused = true)]
-async fn w2_100_waiters_make_one_request_per_handover() {
+async fn hundred_waiters_make_one_request_per_handover() {
     let (store, faults, client) = setup();
     let holder = LockClient::new(store).lock("k").ttl(s(300)).acquire().await.unwrap();
     let mut set = Vec::new();
@@ -118,19 +129,21 @@ async fn w2_100_waiters_make_one_request_per_handover() {
     );
 }
 
+/// Covers W3.
 #[tokio::test(start_paused = true)]
-async fn w3_a_far_backend_is_not_taken_for_a_dead_one() {
+async fn slow_backend_is_not_reported_unavailable() {
     let (store, faults, client) = setup();
     faults.next(Verb::TryAcquire, 1000, Fault::DelayAnswer(ms(120)));
     let r = client.lock("free").wait_at_most(ms(50)).acquire().await;
-    r.expect("a free key is granted however far the backend is").forget();
+    r.expect("a free key is granted regardless of latency").forget();
     let _holder = LockClient::new(store).lock("k").ttl(s(300)).acquire().await.unwrap();
     let e = client.lock("k").wait_at_most(s(1)).acquire().await.unwrap_err();
-    assert!(e.is_timed_out(), "contended all the time, reported as {e:?}");
+    assert!(e.is_timed_out(), "contention was reported as {e:?}");
 }
 
+/// Covers W2.
 #[tokio::test(start_paused = true)]
-async fn w2_100_waiters_without_hints_poll_like_one() {
+async fn hundred_waiters_without_hints_poll_like_one() {
     let (store, faults, client) = setup();
     let _holder = LockClient::new(store).lock("k").ttl(s(300)).acquire().await.unwrap();
     faults.next(
@@ -147,12 +160,13 @@ async fn w2_100_waiters_without_hints_poll_like_one() {
     let w = faults.count(Verb::Subscribe);
     assert!(
         n < 500,
-        "{n} attempts and {w} subscriptions in 10 s of 100 waiters of one process on one key"
+        "100 local waiters on one key made {n} attempts and {w} subscriptions in 10 s"
     );
 }
 
+/// Covers W2.
 #[test]
-fn w2_zero_delays_in_line_leave_the_runtime_to_others() {
+fn zero_delays_in_the_local_queue_do_not_starve_the_runtime() {
     let (tx, rx) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
         let rt = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
@@ -174,11 +188,12 @@ fn w2_zero_delays_in_line_leave_the_runtime_to_others() {
             tx.send(()).unwrap();
         });
     });
-    assert!(rx.recv_timeout(s(8)).is_ok(), "spins for ever, the runtime is stuck");
+    assert!(rx.recv_timeout(s(8)).is_ok(), "the waiter spins forever and blocks the runtime");
 }
 
+/// Covers W2.
 #[tokio::test(start_paused = true)]
-async fn w2_an_impatient_waiter_is_not_slowed_by_a_patient_head() {
+async fn fast_polling_waiter_is_not_slowed_by_a_slow_head() {
     let (store, faults, client) = setup();
     faults.next(
         Verb::Subscribe,
@@ -203,8 +218,9 @@ async fn w2_an_impatient_waiter_is_not_slowed_by_a_patient_head() {
     assert!(st.elapsed() < s(1), "polls every 50 ms, got a free key after {:?}", st.elapsed());
 }
 
+/// Covers W2.
 #[tokio::test(start_paused = true)]
-async fn w2_a_head_that_is_not_polled_is_passed_over() {
+async fn unpolled_head_is_bypassed() {
     let (store, _faults, client) = setup();
     let holder = LockClient::new(store.clone()).lock("k").ttl(s(300)).acquire().await.unwrap();
     let mut head = Box::pin(client.lock("k").wait_forever().acquire());
@@ -220,8 +236,9 @@ async fn w2_a_head_that_is_not_polled_is_passed_over() {
     drop(head);
 }
 
+/// Covers W3.
 #[tokio::test(start_paused = true)]
-async fn w3_failures_far_apart_do_not_add_up() {
+async fn failures_far_apart_do_not_add_up() {
     let (store, faults, client) = setup();
     let holder = LockClient::new(store.clone()).lock("k").ttl(s(300)).acquire().await.unwrap();
     let a = client.clone();
@@ -233,7 +250,7 @@ async fn w3_failures_far_apart_do_not_add_up() {
     sleep(ms(1)).await;
     let c = client.clone();
     let c = tokio::spawn(async move { c.lock("k").wait_at_most(s(60)).acquire().await.map(drop) });
-    sleep(s(10)).await; // for 10 s the head found the backend healthy
+    sleep(s(10)).await; // the head sees a healthy backend for 10 s
     faults.next(Verb::TryAcquire, 1, Fault::unavailable()); // one more blip
     a.abort();
     sleep(s(5)).await;
@@ -242,8 +259,9 @@ async fn w3_failures_far_apart_do_not_add_up() {
     assert!(b.is_ok() && c.is_ok(), "B {b:?}, C {c:?}");
 }
 
+/// Covers W2.
 #[tokio::test(start_paused = true)]
-async fn w2_neighbours_do_not_use_up_the_patience_of_the_head() {
+async fn other_waiters_do_not_consume_the_heads_retries() {
     let (store, faults, client) = setup();
     faults.always(Verb::Subscribe, Fault::Fail(Error::new(ErrorKind::Unavailable, "no hints")));
     let _holder = LockClient::new(store).lock("k").ttl(s(3000)).acquire().await.unwrap();
@@ -265,11 +283,12 @@ async fn w2_neighbours_do_not_use_up_the_patience_of_the_head() {
         drop(b.lock("k").wait_forever().retry(Backoff::fixed(ms(10))).acquire().await);
     });
     let (r, t) = a.await.unwrap();
-    assert!(t >= s(180), "patience of 3 x 60 s ended after {t:?}: {r:?}");
+    assert!(t >= s(180), "3 retries of 60 s ended after {t:?}: {r:?}");
 }
 
+/// Covers W2.
 #[tokio::test(start_paused = true)]
-async fn w2_a_subscription_does_not_use_up_a_delay() {
+async fn subscribing_does_not_consume_a_retry() {
     let (store, _faults, client) = setup();
     let _holder = LockClient::new(store).lock("k").ttl(s(3000)).acquire().await.unwrap();
     let began = Instant::now();
@@ -280,33 +299,40 @@ async fn w2_a_subscription_does_not_use_up_a_delay() {
         .acquire()
         .await
         .map(drop);
-    assert!(began.elapsed() >= s(10), "patience of 10 s ended after {:?}: {r:?}", began.elapsed());
+    assert!(began.elapsed() >= s(10), "a retry of 10 s ended after {:?}: {r:?}", began.elapsed());
 }
 
+/// Covers W3.
 #[tokio::test(start_paused = true)]
-async fn w3_a_dead_backend_is_no_contention_to_those_in_line() {
+async fn queued_waiters_report_an_outage_rather_than_contention() {
     let (_store, faults, client) = setup();
     faults.always(Verb::TryAcquire, Fault::unavailable());
     let a = client.clone();
     tokio::spawn(async move { a.lock("k").wait_at_most(s(60)).acquire().await.map(drop) });
     sleep(ms(1)).await;
     let e = client.lock("k").wait_at_most(s(2)).acquire().await.unwrap_err();
-    assert!(e.is_unavailable(), "nobody ever held it, the backend refused every request: {e:?}");
+    assert!(e.is_unavailable(), "the key was never held and every request failed, but got {e:?}");
 }
 
+/// Covers W3.
 #[tokio::test(start_paused = true)]
-async fn w3_a_dead_backend_is_reported_past_a_head_that_is_not_polled() {
+async fn outage_is_reported_behind_an_unpolled_head() {
     let (store, faults, client) = setup();
     let mut head = Box::pin(client.lock("k").wait_forever().acquire());
     let _holder = LockClient::new(store.clone()).lock("k").ttl(s(30000)).acquire().await.unwrap();
     let _ = timeout(ms(10), &mut head).await;
     faults.always(Verb::TryAcquire, Fault::unavailable());
     let r = timeout(s(3600), client.lock("k").wait_forever().acquire()).await;
-    assert!(r.is_ok(), "dead for an hour, never told; {} requests", faults.count(Verb::TryAcquire));
+    assert!(
+        r.is_ok(),
+        "an hour-long outage went unreported; {} requests",
+        faults.count(Verb::TryAcquire)
+    );
 }
 
+/// Covers W1.
 #[tokio::test(start_paused = true)]
-async fn w1_the_last_attempt_of_a_strategy_has_the_time_of_any_other() {
+async fn last_retry_gets_the_full_request_timeout() {
     let (store, faults, client) = setup();
     faults.always(Verb::TryAcquire, Fault::DelayAnswer(ms(150)));
     faults.always(Verb::Subscribe, Fault::Fail(Error::new(ErrorKind::Unavailable, "no hints")));
@@ -340,8 +366,8 @@ impl LockProvider for SlowProvider {
     }
 }
 
-struct Out(Arc<AtomicUsize>);
-impl Drop for Out {
+struct InFlight(Arc<AtomicUsize>);
+impl Drop for InFlight {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::SeqCst);
     }
@@ -351,7 +377,7 @@ impl Drop for Out {
 impl Lock for SlowLock {
     async fn try_acquire(&self) -> Result<Attempt> {
         let n = self.1.fetch_add(1, Ordering::SeqCst) + 1;
-        let _out = Out(self.1.clone());
+        let _in_flight = InFlight(self.1.clone());
         self.2.fetch_max(n, Ordering::SeqCst);
         sleep(ms(1500)).await;
         self.0.try_acquire().await
@@ -364,33 +390,39 @@ impl Lock for SlowLock {
     }
 }
 
+/// Covers W2.
 #[tokio::test(start_paused = true)]
-async fn w2_a_slow_backend_gets_one_request_at_a_time() {
+async fn a_slow_backend_gets_one_request_at_a_time() {
     let store = MemoryProvider::new();
     let _holder = LockClient::new(store.clone()).lock("k").ttl(s(3000)).acquire().await.unwrap();
-    let (now, most) = (Arc::default(), Arc::<AtomicUsize>::default());
-    let client = LockClient::new(SlowProvider(store, now, most.clone()));
+    let (now, peak) = (Arc::default(), Arc::<AtomicUsize>::default());
+    let client = LockClient::new(SlowProvider(store, now, peak.clone()));
     let a = client.clone();
     tokio::spawn(async move { drop(a.lock("k").wait_forever().acquire().await) });
     sleep(s(2)).await;
-    most.store(0, Ordering::SeqCst);
+    peak.store(0, Ordering::SeqCst);
     for _ in 0..100 {
         let a = client.clone();
         tokio::spawn(async move { drop(a.lock("k").wait_forever().acquire().await) });
     }
     sleep(s(30)).await;
-    assert!(most.load(Ordering::SeqCst) <= 1, "{} requests at a time", most.load(Ordering::SeqCst));
+    assert!(
+        peak.load(Ordering::SeqCst) <= 1,
+        "{} concurrent requests",
+        peak.load(Ordering::SeqCst)
+    );
 }
 
+/// Covers W1.
 #[tokio::test(start_paused = true)]
-async fn w1_a_denied_place_in_the_queue_takes_no_second_time_limit() {
+async fn denied_enqueue_does_not_restart_the_timeout() {
     let (store, slow, denying) = (MemoryProvider::new(), Faults::new(), Faults::new());
     let client = LockClient::new(slow.around(denying.around(store.clone())));
     let _holder = LockClient::new(store).lock("k").ttl(s(900)).acquire().await.unwrap();
     let fine = Fault::DelayAnswer(ms(1));
     let denied = Fault::Fail(Error::new(ErrorKind::Denied, "this user may not queue"));
     denying.next(Verb::TryAcquire, 1, fine.clone());
-    denying.next(Verb::TryAcquire, 1, denied); // the one that is to take a place
+    denying.next(Verb::TryAcquire, 1, denied); // the enqueue request
     slow.next(Verb::TryAcquire, 1, fine);
     slow.next(Verb::TryAcquire, 1, Fault::DelayAnswer(ms(350)));
     slow.next(Verb::TryAcquire, 1, Fault::DelayAnswer(s(100)));
@@ -400,8 +432,9 @@ async fn w1_a_denied_place_in_the_queue_takes_no_second_time_limit() {
     assert!(took <= ms(405), "waited {took:?} of 300 ms: {outcome:?}");
 }
 
+/// Covers N1.
 #[tokio::test(start_paused = true)]
-async fn n1_a_waiter_that_was_denied_a_subscription_queues_later() {
+async fn a_waiter_that_was_denied_a_subscription_queues_later() {
     let (store, faults, client) = setup();
     let _holder = LockClient::new(store.clone()).lock("k").ttl(s(900)).acquire().await.unwrap();
     let denied = Fault::Fail(Error::new(ErrorKind::Denied, "this user may not subscribe"));
@@ -411,9 +444,9 @@ async fn n1_a_waiter_that_was_denied_a_subscription_queues_later() {
     assert_eq!(
         faults.count(Verb::Subscribe),
         1,
-        "one that is denied is not asked for all the time"
+        "a denied subscription should not be retried constantly"
     );
     sleep(s(250)).await;
-    assert_eq!(store.waiters("k"), 1, "it polls for ever, behind all who queue");
+    assert_eq!(store.waiters("k"), 1, "the waiter never joined the queue");
     assert_eq!(faults.count(Verb::Subscribe), 3);
 }

@@ -1,4 +1,4 @@
-//! Lines, hand-over and the store's queue.
+//! Regressions in the local wait queue, hand-over and the store's queue.
 
 use lock_core::{Backoff, Error, ErrorKind, Fairness, LockClient};
 use lock_memory::{Fault, MemoryProvider, Verb};
@@ -21,8 +21,9 @@ fn spin(client: LockClient, hold: Duration, pause: Duration, count: Arc<AtomicUs
     });
 }
 
+/// Covers M3.
 #[tokio::test(start_paused = true)]
-async fn m3_two_tasks_of_one_client_do_not_starve_another_client() {
+async fn two_tasks_of_one_client_do_not_starve_another_client() {
     let store = MemoryProvider::new();
     let (one, two) = (LockClient::new(store.clone()), LockClient::new(store));
     let count = Arc::<AtomicUsize>::default();
@@ -38,8 +39,9 @@ async fn m3_two_tasks_of_one_client_do_not_starve_another_client() {
     assert!(passed <= usize::from(Fairness::TURN) + 1, "{passed}");
 }
 
+/// Covers M3.
 #[tokio::test(start_paused = true)]
-async fn m3_many_tasks_of_one_client_do_not_starve_another_client() {
+async fn many_tasks_of_one_client_do_not_starve_another_client() {
     let store = MemoryProvider::new();
     let (one, two) = (LockClient::new(store.clone()), LockClient::new(store));
     let count = Arc::<AtomicUsize>::default();
@@ -54,8 +56,9 @@ async fn m3_many_tasks_of_one_client_do_not_starve_another_client() {
     assert!(got.is_ok() && passed <= usize::from(Fairness::TURN) + 1, "{passed}");
 }
 
+/// Covers M3.
 #[tokio::test(start_paused = true)]
-async fn m3_an_undo_does_not_begin_a_new_turn() {
+async fn an_undo_does_not_begin_a_new_turn() {
     let (store, faults, one) = setup();
     let two = LockClient::new(store);
     let count = Arc::<AtomicUsize>::default();
@@ -63,7 +66,7 @@ async fn m3_an_undo_does_not_begin_a_new_turn() {
         spin(one.clone(), ms(10), ms(1), count.clone());
     }
     sleep(ms(100)).await;
-    // Somebody asks once now and then, and gives up early.
+    // Another task makes occasional single attempts and cancels them early.
     let asker = one.clone();
     tokio::spawn(async move {
         loop {
@@ -76,36 +79,42 @@ async fn m3_an_undo_does_not_begin_a_new_turn() {
     let got =
         timeout(s(60), two.lock("k").fairness(Fairness::Turns).wait_forever().acquire()).await;
     let passed = count.load(Ordering::SeqCst) - before;
-    assert!(got.is_ok() && passed <= usize::from(Fairness::TURN) + 12, "{passed} passed over it");
+    assert!(
+        got.is_ok() && passed <= usize::from(Fairness::TURN) + 12,
+        "the waiter was overtaken {passed} times"
+    );
 }
 
-/// The waiter has acquired the key by itself before.
+/// The hand-over arrives after the waiter has acquired the lock with its own request.
+///
+/// Covers G1.
 #[tokio::test(start_paused = true)]
-async fn g1_a_late_handover_makes_no_two_holders() {
+async fn late_handover_preserves_exclusion() {
     let (store, faults, client) = setup();
     let a = client.lock("k").ttl(s(3)).acquire().await.unwrap();
     let c = client.clone();
     let b = tokio::spawn(async move {
         c.lock("k").ttl(s(5)).wait_forever().retry(Backoff::fixed(s(100))).acquire().await.unwrap()
     });
-    sleep(ms(2900)).await; // a's lease ends at 3 s; b will try then
+    sleep(ms(2900)).await; // a's lease expires at 3 s, which is when b tries
     faults.next(Verb::TryAcquire, 1, Fault::DelayAnswer(ms(1)));
     faults.next(Verb::HandOver, 1, Fault::Late(ms(1500)));
     let dropped = tokio::spawn(async move {
         sleep(ms(50)).await;
         drop(a);
     });
-    let b = b.await.unwrap(); // by its own request, when a's lease was over
+    let b = b.await.unwrap(); // acquired by its own request after a's lease expired
     dropped.await.unwrap();
     b.renew_to(s(60)).await.unwrap();
-    sleep(s(10)).await; // the hand-over came at 4.4 s and set b's lease to 5 s
+    sleep(s(10)).await; // the hand-over arrived at 4.4 s and set b's lease to 5 s
     let other = LockClient::new(store).lock("k").try_acquire().await;
     let other = other.map_err(|error| assert!(error.is_contended(), "{error}"));
     assert!(!(other.is_ok() && b.is_held()), "two holders");
 }
 
+/// Covers W1.
 #[tokio::test(start_paused = true)]
-async fn w1_a_waiter_behind_a_failing_head_leaves_on_time() {
+async fn waiter_behind_a_failing_head_times_out_on_time() {
     let (_store, faults, client) = setup();
     faults.always(Verb::TryAcquire, Fault::DelayAnswer(s(100)));
     let c = client.clone();
@@ -114,12 +123,13 @@ async fn w1_a_waiter_behind_a_failing_head_leaves_on_time() {
     let began = Instant::now();
     let r = client.lock("k").wait_at_most(ms(300)).acquire().await;
     let took = began.elapsed();
-    // The backend has never answered, so the attempt at the deadline had half a second.
+    // The backend has never responded, so the attempt at the deadline gets half a second.
     assert!(took <= ms(810), "waited {took:?} of 300 ms: {r:?}");
 }
 
+/// Covers W3.
 #[tokio::test(start_paused = true)]
-async fn w3_a_failure_of_long_ago_condemns_no_backend_that_works() {
+async fn old_failure_does_not_mark_a_working_backend_unavailable() {
     let (_store, faults, client) = setup();
     let a = client.lock("k").ttl(s(300)).acquire().await.unwrap();
     faults.next(Verb::TryAcquire, 1, Fault::unavailable());
@@ -128,25 +138,26 @@ async fn w3_a_failure_of_long_ago_condemns_no_backend_that_works() {
     let b = tokio::spawn(async move {
         c.lock("k").ttl(s(300)).wait_forever().retry(slow()).acquire().await.unwrap()
     });
-    sleep(ms(10)).await; // b's only attempt has failed, it stands in line
+    sleep(ms(10)).await; // b's only attempt has failed, and it is in the local queue
     let c = client.clone();
     let d = tokio::spawn(async move {
         c.lock("k").ttl(s(300)).wait_forever().retry(slow()).acquire().await
     });
     sleep(ms(10)).await;
-    a.release().await.unwrap(); // a hand-over: the backend works
+    a.release().await.unwrap(); // a successful hand-over shows that the backend works
     let b = b.await.unwrap();
     for _ in 0..19 {
         sleep(s(1)).await;
         b.renew_to(s(300)).await.unwrap();
-    } // and works
+    } // and so do these renewals
     faults.next(Verb::TryAcquire, 1, Fault::unavailable()); // one failure
     sleep(s(30)).await;
-    assert!(!d.is_finished(), "told that the backend is dead: {:?}", d.await.unwrap());
+    assert!(!d.is_finished(), "the backend was reported unavailable: {:?}", d.await.unwrap());
 }
 
+/// Covers W2.
 #[tokio::test(start_paused = true)]
-async fn w2_a_detached_lock_that_is_released_elsewhere_wakes_its_line() {
+async fn detached_lock_released_elsewhere_wakes_local_waiters() {
     let (store, _faults, client) = setup();
     let slow = || Backoff::fixed(s(600));
     let first = client.lock("k").ttl(s(300)).acquire().await.unwrap();
@@ -177,13 +188,14 @@ async fn w2_a_detached_lock_that_is_released_elsewhere_wakes_its_line() {
     let woken = timeout(s(10), b).await;
     assert!(
         woken.is_ok(),
-        "the key is free since {:?}, and its only waiter sleeps",
+        "the key has been free for {:?}, but its only waiter is still asleep",
         began.elapsed()
     );
 }
 
+/// Covers W2.
 #[tokio::test(start_paused = true)]
-async fn w2_a_forgotten_lock_that_has_ended_wakes_its_line() {
+async fn expiry_of_a_forgotten_lock_wakes_local_waiters() {
     let (_store, _faults, client) = setup();
     let slow = || Backoff::fixed(s(600));
     let first = client.lock("k").ttl(s(300)).acquire().await.unwrap();
@@ -197,15 +209,16 @@ async fn w2_a_forgotten_lock_that_has_ended_wakes_its_line() {
     let b = task(client.clone(), s(300));
     sleep(ms(10)).await;
     first.release().await.unwrap();
-    a.await.unwrap().forget(); // its lease ends in 2 s
+    a.await.unwrap().forget(); // its lease expires in 2 s
     let woken = timeout(s(30), b).await;
-    assert!(woken.is_ok(), "the key is free for 28 s, and its only waiter sleeps");
+    assert!(woken.is_ok(), "the key has been free for 28 s, but its only waiter is still asleep");
 }
 
+/// Covers W2.
 #[tokio::test(start_paused = true)]
-async fn w2_a_refused_handover_wakes_the_line() {
+async fn rejected_handover_wakes_local_waiters() {
     let (_store, faults, client) = setup();
-    faults.always(Verb::Subscribe, Fault::MuteSubscription); // law N1
+    faults.always(Verb::Subscribe, Fault::MuteSubscription); // guarantee N1
     let a = client.lock("k").ttl(s(300)).acquire().await.unwrap();
     let slow = || Backoff::fixed(s(100));
     let c = client.clone();
@@ -230,8 +243,9 @@ async fn w2_a_refused_handover_wakes_the_line() {
     assert!(began.elapsed() < s(1), "the key was free for {:?}", began.elapsed());
 }
 
+/// Covers W2.
 #[tokio::test(start_paused = true)]
-async fn w2_a_lost_lock_whose_guard_lives_wakes_its_line() {
+async fn lost_lock_with_a_live_guard_wakes_local_waiters() {
     let (_store, _faults, client) = setup();
     let first = client.lock("k").ttl(s(300)).acquire().await.unwrap();
     let task = |c: LockClient, ttl| {
@@ -249,8 +263,9 @@ async fn w2_a_lost_lock_whose_guard_lives_wakes_its_line() {
     drop((a, b));
 }
 
+/// Covers G1.
 #[tokio::test(start_paused = true)]
-async fn g1_a_handover_heard_too_late_makes_no_two_holders() {
+async fn late_handover_after_a_retried_release_preserves_exclusion() {
     let (store, faults, client) = setup();
     let a = client.lock("k").ttl(s(60)).acquire().await.unwrap();
     let c = client.clone();
@@ -264,10 +279,10 @@ async fn g1_a_handover_heard_too_late_makes_no_two_holders() {
             .unwrap()
     });
     sleep(ms(1)).await;
-    // a hand-over that is slow on its way; the background tries again
+    // The hand-over is delayed in transit, so the background task retries.
     faults.next(Verb::HandOver, 1, Fault::Late(s(8)));
     drop(a);
-    // b's next request is under way while a's retry finds no successor and releases
+    // b's next request is in flight while a's retry finds no successor and releases.
     faults.next(Verb::TryAcquire, 1, Fault::Late(ms(500)));
     let b = b.await.unwrap();
     b.renew_to(s(60)).await.unwrap();
@@ -277,9 +292,11 @@ async fn g1_a_handover_heard_too_late_makes_no_two_holders() {
     assert!(!(other.is_ok() && b.is_held()), "two holders");
 }
 
-/// The next waiter gets the key, whatever the moment.
+/// The next waiter gets the lock regardless of timing.
+///
+/// Covers G5.
 #[tokio::test(start_paused = true)]
-async fn g5_a_waiter_cancelled_during_a_handover_blocks_nobody() {
+async fn waiter_cancelled_during_a_handover_does_not_block_the_next() {
     for late in 0..12u64 {
         for cut in 0..12u64 {
             for kind in 0..3 {
@@ -334,13 +351,15 @@ async fn g5_a_waiter_cancelled_during_a_handover_blocks_nobody() {
     }
 }
 
-/// Each release comes at another moment of the delay, and is reported to no waiter.
+/// Each release happens at a different point of the delay, and no waiter is notified.
+///
+/// Covers N1, B-P1, R-41.
 #[tokio::test(start_paused = true)]
-async fn n1_bp1_r41_a_lost_message_costs_one_fallback_interval() {
+async fn lost_notification_costs_one_fallback_interval() {
     let (store, faults, deaf) = setup();
     faults.always(Verb::Subscribe, Fault::MuteSubscription);
     let other = LockClient::new(store);
-    let interval = s(2); // the longest delay of `Backoff::beside_hints`, which is the default here
+    let interval = s(2); // the maximum delay of `Backoff::beside_hints`, the default here
     let mut longest = Duration::ZERO;
     for round in 0..600 {
         let holder = other.lock("k").acquire().await.unwrap();
@@ -355,8 +374,9 @@ async fn n1_bp1_r41_a_lost_message_costs_one_fallback_interval() {
     assert!(longest <= interval + ms(2), "waited {longest:?}");
 }
 
+/// Covers W2.
 #[tokio::test(start_paused = true)]
-async fn w2_a_time_out_makes_nobody_pass_a_head_that_is_on_time() {
+async fn timeouts_do_not_make_waiters_bypass_a_responsive_head() {
     let (store, faults, client) = setup();
     let _holder = LockClient::new(store).lock("k").ttl(s(900)).acquire().await.unwrap();
     for _ in 0..100 {
@@ -369,28 +389,30 @@ async fn w2_a_time_out_makes_nobody_pass_a_head_that_is_on_time() {
             drop(c.lock("k").wait_at_most(s(1)).acquire().await);
         }
     });
-    sleep(s(60)).await; // every delay has grown to its longest
+    sleep(s(60)).await; // every delay has reached its maximum
     faults.forget_calls();
     sleep(s(60)).await;
-    // One a second at a deadline, and one every second or two by the head.
+    // One request per second from expiring waits, plus one every second or two from the head.
     let requests = faults.count(Verb::TryAcquire);
     assert!(requests <= 200, "{requests} requests in a minute");
 }
 
-/// Its request to queue up was refused, or lost.
+/// The enqueue request was denied or lost.
+///
+/// Covers W2.
 #[tokio::test(start_paused = true)]
-async fn w2_a_release_wakes_a_waiter_that_could_not_queue_up() {
+async fn release_wakes_a_waiter_that_failed_to_enqueue() {
     let denied = Fault::Fail(Error::new(ErrorKind::Denied, "this user may not queue"));
     for fault in [denied, Fault::unavailable()] {
         let (_store, faults, client) = setup();
         let holder = client.lock("k").ttl(s(900)).acquire().await.unwrap();
         faults.next(Verb::TryAcquire, 1, Fault::DelayAnswer(ms(1)));
-        faults.next(Verb::TryAcquire, 1, fault.clone()); // the one that is to take a place
+        faults.next(Verb::TryAcquire, 1, fault.clone()); // the enqueue request
         let waiter = client.lock("k").fairness(Fairness::Fifo).retry(Backoff::fixed(s(600)));
         let waiter = tokio::spawn(async move { waiter.wait_forever().acquire().await.unwrap() });
         sleep(s(1)).await;
         holder.release().await.unwrap();
         let woken = timeout(s(1), waiter).await;
-        assert!(woken.is_ok(), "after {fault:?} it slept on beside a free key");
+        assert!(woken.is_ok(), "after {fault:?}, the waiter slept although the key was free");
     }
 }
