@@ -21,10 +21,10 @@ use support::hooks::{Servers, subject, with_hooks, with_losses};
 
 static SERVER: Shared<Server> = Shared::new();
 
-/// Connects over the socket of a server that the cases share.
+/// Connects over the Unix socket of a server shared by all cases.
 async fn over_a_socket() -> Subject {
     let server = SERVER.get(Server::start);
-    // A handshake may take long on a machine that runs dozens of tests at once.
+    // A handshake can be slow on a machine that runs dozens of tests concurrently.
     let config = RedisConfig::unix(server.socket()).connect_timeout(Duration::from_secs(30));
     let connect =
         async |prefix| RedisProvider::connect(config.clone().prefix(prefix)).await.unwrap();
@@ -73,7 +73,7 @@ conformance!(redis_pool, || async {
     let providers =
         [connect(0, "app:").await, connect(1, "app:").await, connect(2, "app:other:").await];
     let subject = with_losses(with_hooks(subject(providers), &servers, ACL), &servers);
-    // Idle connections of a pool are not in use.
+    // A pool's idle connections do not count as in use.
     subject
         .count_with(move || {
             let used =

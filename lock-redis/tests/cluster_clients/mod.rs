@@ -8,7 +8,7 @@ use lock_harness::Shared;
 use lock_harness::redis::{Cluster, PASSWORD};
 use lock_testkit::{ClientSubject, client_conformance};
 
-/// One case's user on a shared cluster, so that only that case's connections are cut.
+/// A per-case user on a shared cluster, so that a case can kill only its own connections.
 struct ClusterUser {
     cluster: Arc<Cluster>,
     name: String,

@@ -1,4 +1,4 @@
-//! Wrong input is refused in bounded time, with a message that says what is wrong.
+//! Bad input is rejected in bounded time, with a message that explains the problem.
 
 use std::error::Error as _;
 use std::future::Future;
@@ -12,13 +12,15 @@ use lock_redis::{RedisConfig, RedisProvider};
 
 use crate::support::Connect as _;
 
-/// The limit for any wrong input.
-const BOUND: Duration = Duration::from_secs(20);
+/// The maximum time to reject bad input.
+const TIMEOUT: Duration = Duration::from_secs(20);
 
-async fn refused<T: std::fmt::Debug>(request: impl Future<Output = Result<T, Error>>) -> Error {
+async fn expect_error<T: std::fmt::Debug>(
+    request: impl Future<Output = Result<T, Error>>,
+) -> Error {
     let started = Instant::now();
     let error = request.await.unwrap_err();
-    assert!(started.elapsed() < BOUND, "{error} took {:?}", started.elapsed());
+    assert!(started.elapsed() < TIMEOUT, "{error} took {:?}", started.elapsed());
     let shown = format!("{error} {error:?} {:?}", error.source().map(ToString::to_string));
     assert!(!shown.contains(PASSWORD) && !shown.contains("hunter2"), "a secret in {shown}");
     error
@@ -26,12 +28,12 @@ async fn refused<T: std::fmt::Debug>(request: impl Future<Output = Result<T, Err
 
 async fn connect(url: &str) -> Error {
     let registry = ProviderRegistry::new().register(lock_redis::factory()).unwrap();
-    refused(registry.connect(url)).await
+    expect_error(registry.connect(url)).await
 }
 
 #[tokio::test]
-async fn a_wrong_url_is_refused_with_what_would_be_right() {
-    for (url, says) in [
+async fn invalid_url_is_rejected_with_a_remedy() {
+    for (url, expected) in [
         ("redis:localhost", "it looks like `scheme://host/path?option=value`"),
         ("redis://", "write `redis://host:port/database`"),
         ("redis://h:port", "the provider URL is malformed"),
@@ -44,12 +46,12 @@ async fn a_wrong_url_is_refused_with_what_would_be_right() {
     ] {
         let error = connect(url).await;
         assert!(error.is_misconfigured(), "{url}: {error:?}");
-        assert!(error.to_string().contains(says), "{url}: {error}");
+        assert!(error.to_string().contains(expected), "{url}: {error}");
     }
 }
 
 #[tokio::test]
-async fn a_dead_server_is_unavailable_and_named() {
+async fn dead_server_is_reported_with_its_address() {
     let (port, path) = {
         let server = Server::start();
         (server.port, server.socket())
@@ -65,7 +67,7 @@ async fn a_dead_server_is_unavailable_and_named() {
 }
 
 #[tokio::test]
-async fn a_database_that_the_server_does_not_have_is_misconfigured() {
+async fn nonexistent_database_is_a_configuration_error() {
     let server = Server::start();
     let error = connect(&format!("{}/99", server.url())).await;
     assert!(error.is_misconfigured(), "{error:?}");
@@ -73,7 +75,7 @@ async fn a_database_that_the_server_does_not_have_is_misconfigured() {
 }
 
 #[tokio::test]
-async fn a_host_that_never_answers_is_unavailable_in_bounded_time() {
+async fn unresponsive_host_is_unavailable_in_bounded_time() {
     let server = Server::start();
     server.freeze();
     let url = format!("{}?connect_timeout=300ms", server.url());
@@ -83,7 +85,7 @@ async fn a_host_that_never_answers_is_unavailable_in_bounded_time() {
 }
 
 #[tokio::test]
-async fn a_wrong_password_is_denied_without_being_shown() {
+async fn wrong_password_is_denied_without_being_revealed() {
     let server = Server::acl();
     let right = RedisConfig::tcp("127.0.0.1", server.port).user("locks").password(PASSWORD);
     RedisProvider::connect(right.prefix("app:")).await.unwrap();
@@ -97,9 +99,10 @@ async fn a_wrong_password_is_denied_without_being_shown() {
     }
 }
 
+/// Covers W3, B-L19.
 #[tokio::test]
-async fn w3_bl19_a_cluster_denies_a_wrong_password() {
-    // Such a server is a cluster of one node, although it has no slots.
+async fn a_cluster_denies_a_wrong_password() {
+    // This server is a single-node cluster, even though it has no slots.
     let server = Server::with(&["--cluster-enabled", "yes", "--cluster-port", "BUS"]);
     server.add_user("");
     for user in ["locks:hunter2", &format!("nobody:{PASSWORD}")] {
@@ -110,7 +113,7 @@ async fn w3_bl19_a_cluster_denies_a_wrong_password() {
 }
 
 #[tokio::test]
-async fn a_node_timeout_beyond_the_end_of_time_is_no_panic() {
+async fn huge_node_timeout_does_not_panic() {
     let server = Server::start();
     let url = format!("redlock://127.0.0.1:{}?node_timeout={}s", server.port, u64::MAX);
     let registry = ProviderRegistry::new().register(lock_redis::factory()).unwrap();
@@ -119,42 +122,45 @@ async fn a_node_timeout_beyond_the_end_of_time_is_no_panic() {
 }
 
 #[tokio::test]
-async fn a_missing_permission_is_denied_at_once() {
+async fn missing_permission_is_denied_immediately() {
     let server = Server::acl();
     // The user's key pattern does not cover this prefix.
     let config = server.config().user("locks").password(PASSWORD).prefix("elsewhere:");
     let locks = lock_core::LockClient::new(RedisProvider::connect(config).await.unwrap());
-    let error = refused(locks.lock("k").wait_forever().acquire()).await;
+    let error = expect_error(locks.lock("k").wait_forever().acquire()).await;
     assert!(error.is_denied(), "{error:?}");
     assert!(error.to_string().starts_with("acquire `k` on redis: the server's ACL denies"));
 }
 
+///
 #[tokio::test]
-async fn r31_tls_is_verified_and_never_falls_back() {
+async fn tls_is_verified_and_never_falls_back() {
     let server = Server::tls(Tls::ANY);
     let port = server.port;
     let good = RedisConfig::tls("localhost", port).ca(ca());
     RedisProvider::connect(good).await.unwrap();
-    // The system does not know the authority, or the certificate has another name.
+    // An untrusted CA, then a host name that does not match the certificate.
     for config in
         [RedisConfig::tls("localhost", port), RedisConfig::tls("127.0.0.1", port).ca(ca())]
     {
-        let error = refused(RedisProvider::connect(config)).await;
+        let error = expect_error(RedisProvider::connect(config)).await;
         assert!(error.is_misconfigured() || error.is_unavailable(), "{error:?}");
         assert!(error.source().is_some());
     }
-    // TLS to a plain port, and plain text to a TLS port.
+    // TLS to a plaintext port, then plaintext to a TLS port.
     let plain = Server::start();
-    refused(RedisProvider::connect(RedisConfig::tls("localhost", plain.port).ca(ca()))).await;
-    refused(RedisProvider::connect(RedisConfig::tcp("127.0.0.1", port))).await;
+    expect_error(RedisProvider::connect(RedisConfig::tls("localhost", plain.port).ca(ca()))).await;
+    expect_error(RedisProvider::connect(RedisConfig::tcp("127.0.0.1", port))).await;
     let missing = RedisConfig::tls("localhost", port).ca("/does/not/exist.pem");
-    let error = refused(RedisProvider::connect(missing)).await;
+    let error = expect_error(RedisProvider::connect(missing)).await;
     assert!(error.to_string().contains("`/does/not/exist.pem` cannot be read"), "{error}");
 }
 
-/// The error says what would be right.
+/// The error names the remedy.
+///
+///
 #[tokio::test]
-async fn r27_a_server_that_evicts_or_cannot_write_is_refused() {
+async fn evicting_or_read_only_server_is_rejected() {
     let server = Server::with(&["--maxmemory-policy", "volatile-ttl"]);
     let error = connect(&server.url()).await;
     assert!(error.is_misconfigured(), "{error:?}");
@@ -165,20 +171,20 @@ async fn r27_a_server_that_evicts_or_cannot_write_is_refused() {
     let replica = Server::with(&["--replicaof", &format!("127.0.0.1 {}", master.port)]);
     let error = connect(&replica.url()).await;
     assert!(error.to_string().contains("connect to its master"), "{error}");
-    // Without the checks, it still takes no lock on a replica.
+    // Even without the checks, a replica grants no locks.
     let config = replica.config().server_checks(false);
     let locks = lock_core::LockClient::new(RedisProvider::connect(config).await.unwrap());
-    let error = refused(locks.lock("k").try_acquire()).await;
+    let error = expect_error(locks.lock("k").try_acquire()).await;
     assert!(error.is_unavailable(), "{error:?}");
 }
 
 #[tokio::test]
-async fn bad_keys_and_ttls_are_refused_before_the_server_sees_them() {
+async fn invalid_keys_and_ttls_are_rejected_without_a_request() {
     let server = Server::start();
     let locks = server.client().await;
     server.command("CONFIG RESETSTAT");
     let huge = "k".repeat(1 << 20);
-    for (key, ttl, says) in [
+    for (key, ttl, expected) in [
         ("", Duration::from_secs(1), "acquire on redis: the lock key is empty"),
         (&*huge, Duration::from_secs(1), "the lock key has 1048576 bytes; the limit is 1024"),
         ("a\nb", Duration::from_secs(1), "the control character '\\n' at byte 1"),
@@ -186,34 +192,36 @@ async fn bad_keys_and_ttls_are_refused_before_the_server_sees_them() {
         ("k", Duration::MAX, "the longest is 365 days"),
         ("k", Duration::from_millis(1), "shorter than the safety margins; give at least 3ms"),
     ] {
-        let error = refused(locks.lock(key).ttl(ttl).acquire()).await;
+        let error = expect_error(locks.lock(key).ttl(ttl).acquire()).await;
         assert!(error.is_invalid(), "{error:?}");
-        assert!(error.to_string().contains(says), "{error}");
+        assert!(error.to_string().contains(expected), "{error}");
     }
     assert_eq!(server.calls("evalsha"), 0);
 }
 
+/// Covers X1, R-34.
 #[tokio::test]
-async fn x1_r34_other_data_at_the_key_is_reported_and_never_touched() {
+async fn other_data_at_the_key_is_reported_and_never_touched() {
     let server = Server::start();
     let locks = server.client().await;
     server.command("LPUSH list a");
     server.command("HSET hash field value");
     for key in ["list", "hash"] {
-        let error = refused(locks.lock(key).wait_forever().acquire()).await;
+        let error = expect_error(locks.lock(key).wait_forever().acquire()).await;
         assert!(error.is_foreign(), "{error:?}");
         assert!(error.to_string().contains("another type that never expires, so it is no lock"));
         assert!(locks.inspect(key).await.unwrap_err().is_foreign());
     }
     assert_eq!(server.command("LRANGE list 0 -1"), "*1\r\n$1\r\na\r\n");
     assert_eq!(server.command("HGET hash field"), "$5\r\nvalue\r\n");
-    // Data with an expiry becomes free, so it is waited for like a lock.
+    // Data with an expiry will go away, so the client waits for it as for a lock.
     server.command("PEXPIRE list 300");
     locks.lock("list").acquire().await.unwrap().release().await.unwrap();
 }
 
+/// Covers X1.
 #[tokio::test]
-async fn x1_a_string_without_expiry_is_a_foreign_lock() {
+async fn a_string_without_expiry_is_a_foreign_lock() {
     let server = Server::start();
     let locks = server.client().await;
     let half = Duration::from_millis(500);
@@ -225,29 +233,30 @@ async fn x1_a_string_without_expiry_is_a_foreign_lock() {
     assert!(timed_out.is_timed_out() && timed_out.to_string().contains(found), "{timed_out}");
     assert_eq!((contended.remaining(), timed_out.remaining()), (None, None));
     assert!(locks.lock("k").try_acquire().await.is_err_and(|e| e.is_contended()));
-    assert_eq!(server.command("GET k"), "$8\r\nsomebody\r\n", "it is not touched");
+    assert_eq!(server.command("GET k"), "$8\r\nsomebody\r\n", "the foreign lock was modified");
     let waiting = tokio::spawn(locks.lock("k").wait_forever().acquire());
-    let refused = || server.calls("evalsha");
-    let before = refused();
-    while refused() < before + 3 {
-        assert!(!waiting.is_finished(), "it waits as long as the lock is held");
+    let attempts = || server.calls("evalsha");
+    let before = attempts();
+    while attempts() < before + 3 {
+        assert!(!waiting.is_finished(), "the waiter should wait while the lock is held");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     server.command("DEL k");
     let guard = tokio::time::timeout(Duration::from_secs(20), waiting).await;
-    guard.expect("in time").unwrap().unwrap().release().await.unwrap();
+    guard.expect("timed out").unwrap().unwrap().release().await.unwrap();
 }
 
+/// Covers I1.
 #[tokio::test]
-async fn i1_a_foreign_holder_is_shown_without_a_token_of_ours() {
+async fn foreign_holder_is_reported_without_a_fencing_token() {
     let server = Server::start();
     let locks = server.client().await;
     let guard = locks.lock("k").metadata("note").acquire().await.unwrap();
     let ours = locks.inspect("k").await.unwrap().holder().cloned().expect("a holder");
     assert!(!ours.is_foreign() && ours.fencing() == guard.fencing_token());
     assert_eq!(ours.metadata().as_bytes(), b"note");
-    guard.release().await.unwrap(); // its counter stays
-    // Values of bsm/redislock and redsync begin like an owner token; those of redis-py do not.
+    guard.release().await.unwrap(); // the fencing counter remains
+    // The values of bsm/redislock and redsync start like an owner token; redis-py's do not.
     let owner = OwnerToken::mint().unwrap();
     for value in [owner.expose().to_owned(), format!("{}==", owner.expose()), "5e1f".repeat(8)] {
         server.send(&["SET", "k", &value, "PX", "60000"]);
@@ -263,31 +272,32 @@ async fn i1_a_foreign_holder_is_shown_without_a_token_of_ours() {
     server.command("HSET k client 1");
     server.command("PEXPIRE k 20000");
     let holder = locks.inspect("k").await.unwrap().holder().cloned().expect("a holder");
-    let left = holder.remaining().expect("it has an expiry");
+    let left = holder.remaining().expect("the hash has an expiry");
     assert!(holder.is_foreign() && left > Duration::from_secs(10), "{holder:?}");
     let contended = locks.lock("k").no_wait().acquire().await.unwrap_err();
-    assert!(contended.remaining().expect("the same") <= left);
+    assert!(contended.remaining().expect("the hash has an expiry") <= left);
 }
 
+/// Covers F1, B-F5, R-35.
 #[tokio::test]
-async fn f1_bf5_r35_a_damaged_counter_yields_no_lock_and_no_token() {
+async fn a_damaged_counter_yields_no_lock_and_no_token() {
     let server = Server::start();
     let locks = server.client().await;
     let fence = "k\u{1f}fence{k}";
     for value in ["text", "-5", "0", "1.5", "1e9", "9007199254740992", "", "007"] {
         server.send(&["SET", fence, value]);
-        let error = refused(locks.lock("k").acquire()).await;
+        let error = expect_error(locks.lock("k").acquire()).await;
         assert!(error.to_string().contains("fencing counter is unusable"), "{value}: {error}");
-        assert_eq!(server.command("EXISTS k"), ":0\r\n", "no lock without a token");
+        assert_eq!(server.command("EXISTS k"), ":0\r\n", "a lock was granted without a token");
     }
     server.send(&["SET", fence, "9007199254740991"]);
-    let error = refused(locks.lock("k").acquire()).await;
+    let error = expect_error(locks.lock("k").acquire()).await;
     assert!(error.to_string().contains("its numbers are used up"), "{error}");
     server.send(&["DEL", fence]);
     server.send(&["LPUSH", fence, "a"]);
-    let error = refused(locks.lock("k").acquire()).await;
+    let error = expect_error(locks.lock("k").acquire()).await;
     assert!(error.to_string().contains("it is not a string"), "{error}");
-    assert_eq!(server.send(&["LLEN", fence]), ":1\r\n", "foreign data is not touched");
+    assert_eq!(server.send(&["LLEN", fence]), ":1\r\n", "foreign data was modified");
     server.send(&["DEL", fence]);
     locks.lock("k").acquire().await.unwrap().release().await.unwrap();
 }

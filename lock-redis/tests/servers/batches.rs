@@ -1,4 +1,4 @@
-//! Many renewals in one call of a script.
+//! Renewing many locks in one script call.
 
 use std::time::Duration;
 
@@ -10,8 +10,9 @@ use lock_testkit::internals::batches::{confirmed, full_batch, held};
 
 use crate::support::{Connect as _, soon, until};
 
+/// Covers T3, R-26.
 #[tokio::test]
-async fn t3_r26_a_batch_is_one_command_and_needs_no_memory() {
+async fn batch_is_one_command_and_works_when_out_of_memory() {
     let server = Server::start();
     let provider = server.provider().await;
     let claims = full_batch(&provider).await;
@@ -22,8 +23,9 @@ async fn t3_r26_a_batch_is_one_command_and_needs_no_memory() {
     assert_eq!((server.calls("evalsha"), server.calls("eval")), (1, 0));
 }
 
+/// Covers T3, R-34, R-35.
 #[tokio::test]
-async fn t3_r34_r35_damaged_data_stops_no_other_renewal() {
+async fn damaged_data_does_not_stop_other_renewals() {
     let server = Server::start();
     let provider = server.provider().await;
     let claims = full_batch(&provider).await;
@@ -32,8 +34,9 @@ async fn t3_r34_r35_damaged_data_stops_no_other_renewal() {
     assert_eq!(confirmed(&provider, &claims[..4]).await, [false, false, true, true]);
 }
 
+/// Covers T3, R-9.
 #[tokio::test]
-async fn t3_r9_without_its_replicas_a_batch_confirms_nothing() {
+async fn batch_confirms_nothing_without_replica_acknowledgement() {
     let server = Server::start();
     let claims = full_batch(&server.provider().await).await;
     let config = server.config().replicas(1, Duration::from_millis(50));
@@ -43,8 +46,9 @@ async fn t3_r9_without_its_replicas_a_batch_confirms_nothing() {
     assert_eq!(confirmed(&provider, &claims).await, [false; MAX_BATCH]);
 }
 
+/// Covers T3, B-L33.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn t3_bl33_the_groups_of_a_cluster_are_its_slots() {
+async fn cluster_batches_are_grouped_by_slot() {
     let cluster = Cluster::start(15_000);
     let provider = RedisProvider::connect(cluster.config().prefix("app:")).await.unwrap();
     let mut claims = Vec::new();
@@ -56,9 +60,11 @@ async fn t3_bl33_the_groups_of_a_cluster_are_its_slots() {
     assert_eq!(confirmed(&provider, &claims[..2]).await, [true; 2]);
 }
 
-/// A cluster of one node stands for a service with shards behind one address.
+/// A single-node cluster stands in for a sharded service behind one address.
+///
+/// Covers T3, B-L33.
 #[tokio::test]
-async fn t3_bl33_a_server_that_refuses_keys_of_two_slots_gets_batches_per_slot() {
+async fn cross_slot_error_switches_to_batches_per_slot() {
     let server = Server::with(&["--cluster-enabled", "yes", "--cluster-port", "BUS"]);
     server.command("CLUSTER ADDSLOTSRANGE 0 16383");
     until(|| server.command("CLUSTER INFO").contains("cluster_state:ok")).await;
@@ -70,15 +76,17 @@ async fn t3_bl33_a_server_that_refuses_keys_of_two_slots_gets_batches_per_slot()
     assert!(!are_one_group());
 }
 
-/// Each server in turn loses the key, and grants it again with a token of its own.
+/// Each server in turn loses the key, then grants it again with a different token.
+///
+/// Covers T3, Q1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn t3_q1_batches_go_on_after_each_server_of_a_quorum_was_repaired() {
+async fn batching_resumes_after_each_quorum_node_is_repaired() {
     let servers = [(); 3].map(|()| Server::start());
     let config = RedlockConfig::new(servers.iter().map(Server::config));
     let quorum = config.node_timeout(Duration::from_secs(30)).connect().await.unwrap();
     let claims = [Claim::mint("k", Duration::from_secs(600)).unwrap()];
     let lock = quorum.lock(claims[0].clone());
-    let Attempt::Granted(grant) = lock.try_acquire().await.unwrap() else { panic!("it is free") };
+    let Attempt::Granted(grant) = lock.try_acquire().await.unwrap() else { panic!("not granted") };
     let renew =
         async || assert_eq!(lock.renew(claims[0].ttl()).await.unwrap(), Renewal::Renewed(grant));
     let holds = |server: &Server| server.command("EXISTS k").starts_with(":1");

@@ -40,7 +40,7 @@ client_conformance!(
         }
     )
     .cut_with(async |server| cut(server))
-    // No URL describes an application's pool.
+    // An application's pool cannot be described by a URL.
     .pin_skips(
         "killed_and_stopped_processes_never_lead_together
          killed_and_stopped_processes_never_share_a_key
@@ -69,16 +69,17 @@ client_conformance!(
     .pin_skips("")
 );
 
+/// Covers J4.
 #[tokio::test]
-async fn j4_what_a_quorum_cannot_remember_is_refused_at_the_start() {
+async fn recipes_that_outlast_the_settle_time_are_rejected_up_front() {
     let servers = three_servers();
     let locks = LockClient::new(connect(&redlock_url(&servers)).await.unwrap());
     let day = Duration::from_secs(24 * 60 * 60);
-    for refused in [
+    for error in [
         Job::builder(&locks, "nightly").build().unwrap_err(),
         Once::new(&locks, "payment", day).unwrap_err(),
     ] {
-        assert!(refused.is_unsupported() && refused.to_string().contains("`settle`"), "{refused}");
+        assert!(error.is_unsupported() && error.to_string().contains("`settle`"), "{error}");
     }
     assert!(Job::builder(&locks, "nightly").remember(day / 2_000).build().is_ok());
 }

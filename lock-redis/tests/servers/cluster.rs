@@ -1,4 +1,4 @@
-//! Redis Cluster: slots that move, and masters that fail, while locks are held.
+//! Slot migration and master failover in Redis Cluster while locks are held.
 
 use std::time::Duration;
 
@@ -14,23 +14,23 @@ use crate::support::contest::Contest;
 use crate::support::{Connect as _, released, until};
 
 /// Longer than any failover takes on a loaded machine.
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const TTL: Duration = Duration::from_secs(20);
-/// How long a master is silent before it counts as dead, in ms.
+/// How long a master may be unresponsive before it is considered failed, in milliseconds.
 const NODE_TIMEOUT: u32 = 1_500;
 
 async fn soon<T>(event: impl Future<Output = T>) -> T {
-    tokio::time::timeout(LIMIT, event).await.expect("it comes in time")
+    tokio::time::timeout(TIMEOUT, event).await.expect("timed out")
 }
 
-/// Connects a client that waits until a failover is over.
+/// Connects a client that waits out a failover.
 async fn client(cluster: &Cluster) -> LockClient {
     let provider = RedisProvider::connect(cluster.config()).await.unwrap();
-    LockClient::builder(provider).unavailable_after(LIMIT).build().unwrap()
+    LockClient::builder(provider).unavailable_after(TIMEOUT).build().unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_url_names_a_cluster_by_some_nodes_and_keys_are_spread() {
+async fn url_of_seed_nodes_connects_and_keys_are_distributed() {
     let cluster = Cluster::start(NODE_TIMEOUT);
     let registry = ProviderRegistry::new().register(lock_redis::factory()).unwrap();
     let locks = registry.connect(&cluster.url()).await.unwrap();
@@ -48,12 +48,16 @@ async fn a_url_names_a_cluster_by_some_nodes_and_keys_are_spread() {
     assert!(error.to_string().contains("database 0"), "{error}");
 }
 
+///
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn r31_a_cluster_is_connected_to_over_tls_by_its_names() {
+async fn cluster_connects_over_tls_by_host_name() {
     let cluster = Cluster::tls(Tls::ANY);
     let nodes = || cluster.servers.iter().map(|server| ("localhost", server.port));
-    let config = RedisConfig::cluster(nodes()).over_tls().connect_timeout(LIMIT);
-    assert!(RedisProvider::connect(config.clone()).await.is_err(), "a private authority");
+    let config = RedisConfig::cluster(nodes()).over_tls().connect_timeout(TIMEOUT);
+    assert!(
+        RedisProvider::connect(config.clone()).await.is_err(),
+        "the private CA should not be trusted"
+    );
     let locks = LockClient::new(RedisProvider::connect(config.ca(ca())).await.unwrap());
     for number in 0..10 {
         let guard = locks.lock(format!("k{number}")).acquire().await.unwrap();
@@ -61,13 +65,14 @@ async fn r31_a_cluster_is_connected_to_over_tls_by_its_names() {
     }
 }
 
+///
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn r28_a_slot_that_moves_takes_its_locks_along() {
+async fn locks_migrate_with_their_slot() {
     let cluster = Cluster::start(NODE_TIMEOUT);
     let (from, slot) = (cluster.home("app:k"), cluster.slot("app:k"));
     let to = (from + 1) % 3;
     let [source, target] = [from, to].map(|number| &cluster.servers[number]);
-    // The user has the fewest permissions of the README.
+    // This user has only the permissions that are documented as required.
     let config = || cluster.config().user("locks").password(PASSWORD).prefix("app:");
     let connect = async || LockClient::new(RedisProvider::connect(config()).await.unwrap());
     let (locks, other) = (connect().await, connect().await);
@@ -78,11 +83,11 @@ async fn r28_a_slot_that_moves_takes_its_locks_along() {
     target.ok(&["CLUSTER", "SETSLOT", &slot, "IMPORTING", &cluster.id(from)]);
     source.ok(&["CLUSTER", "SETSLOT", &slot, "MIGRATING", &cluster.id(to)]);
     let port = target.port.to_string();
-    // The keys move one by one, so in between, each node has some of them.
+    // Keys migrate one at a time, so each node has only some of them for a while.
     let keys = source.send(&["CLUSTER", "GETKEYSINSLOT", &slot, "100"]);
     for key in keys.lines().filter(|line| line.starts_with("app:k")) {
         source.ok(&["MIGRATE", "127.0.0.1", &port, key, "0", "5000"]);
-        // A renewal succeeds, or is unavailable; it never reports a loss.
+        // A renewal may succeed or be unavailable, but must never report a loss.
         let renewed = guard.renew_to(TTL).await;
         assert!(renewed.is_ok() || renewed.is_err_and(|error| error.is_unavailable()));
     }
@@ -99,9 +104,12 @@ async fn r28_a_slot_that_moves_takes_its_locks_along() {
     released(next).await;
 }
 
-/// A server reports unasked that a channel moves, and the driver takes that for the next answer.
+/// When a channel moves, the server sends an unsolicited message, which the driver mistakes for the
+/// next reply.
+///
+/// Covers E1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn e1_no_answer_is_mistaken_when_channels_move() {
+async fn replies_stay_matched_to_requests_when_channels_move() {
     let cluster = Cluster::start(60_000);
     for server in &cluster.servers {
         server.ok(&["CONFIG", "SET", "cluster-require-full-coverage", "no"]);
@@ -110,12 +118,12 @@ async fn e1_no_answer_is_mistaken_when_channels_move() {
     let holder = client(&cluster).await;
     let provider = RedisProvider::connect(cluster.config()).await.unwrap();
     let claim = |key: &str| {
-        let ttl = lock_core::backend::Ttl::new(LIMIT * 4).unwrap();
+        let ttl = lock_core::backend::Ttl::new(TIMEOUT * 4).unwrap();
         Claim::new(LockKey::new(key).unwrap(), OwnerToken::mint().unwrap(), ttl)
     };
     let mut held = Vec::new();
     for number in 0..3 {
-        let acquire = holder.lock(format!("{{t}}held{number}")).ttl(LIMIT * 4);
+        let acquire = holder.lock(format!("{{t}}held{number}")).ttl(TIMEOUT * 4);
         held.push(acquire.acquire().await.unwrap());
     }
     let locks = LockClient::new(provider.clone());
@@ -130,17 +138,17 @@ async fn e1_no_answer_is_mistaken_when_channels_move() {
             let provider = provider.clone();
             tokio::spawn(async move {
                 for turn in 0.. {
-                    let of_another = turn % 2 == 0;
-                    let key = if of_another {
+                    let is_held = turn % 2 == 0;
+                    let key = if is_held {
                         "{t}held0".to_owned()
                     } else {
                         format!("{{t}}free{task}/{turn}")
                     };
-                    let answer = provider.lock(claim(&key)).try_acquire().await;
-                    match answer {
-                        Ok(Attempt::Granted(_)) if of_another => return "a held key was granted",
-                        Ok(Attempt::Held { .. }) if !of_another => return "a free key was refused",
-                        Err(error) if !error.is_unavailable() => return "an error of another kind",
+                    let result = provider.lock(claim(&key)).try_acquire().await;
+                    match result {
+                        Ok(Attempt::Granted(_)) if is_held => return "a held key was granted",
+                        Ok(Attempt::Held { .. }) if !is_held => return "a free key was denied",
+                        Err(error) if !error.is_unavailable() => return "unexpected error kind",
                         _ => {}
                     }
                 }
@@ -167,14 +175,15 @@ async fn e1_no_answer_is_mistaken_when_channels_move() {
     }
 }
 
+/// Covers N1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn n1_releases_wake_waiters_and_unused_channels_close() {
+async fn releases_wake_waiters_and_unused_channels_close() {
     let cluster = Cluster::start(60_000);
     let provider = RedisProvider::connect(cluster.config()).await.unwrap();
     let other = RedisProvider::connect(cluster.config()).await.unwrap();
-    // Only a message wakes these waiters in time, so their first attempt must not time out.
-    let patient = LockClient::builder(other).request_timeout(LIMIT);
-    let patient = patient.retry(Backoff::fixed(LIMIT * 2)).build().unwrap();
+    // Only a notification wakes these waiters in time, so their first attempt must not time out.
+    let slow_poller = LockClient::builder(other).request_timeout(TIMEOUT);
+    let slow_poller = slow_poller.retry(Backoff::fixed(TIMEOUT * 2)).build().unwrap();
     let locks = LockClient::new(provider);
     let channels = || {
         let count = |server: &Server| {
@@ -186,31 +195,33 @@ async fn n1_releases_wake_waiters_and_unused_channels_close() {
         };
         cluster.servers.iter().map(count).sum::<usize>()
     };
-    let mut most = 0;
+    let mut peak = 0;
     for number in 0..130 {
         let key = format!("k{number}");
-        let guard = locks.lock(&key).ttl(LIMIT * 2).acquire().await.unwrap();
+        let guard = locks.lock(&key).ttl(TIMEOUT * 2).acquire().await.unwrap();
         let home = &cluster.servers[cluster.home(&key)];
         let queue = format!("{key}\u{1f}queue{{{key}}}");
-        let waiter = tokio::spawn(patient.lock(&key).ttl(LIMIT * 2).wait_forever().acquire());
+        let waiter = tokio::spawn(slow_poller.lock(&key).ttl(TIMEOUT * 2).wait_forever().acquire());
         until(|| home.send(&["EXISTS", &queue]) == ":1\r\n").await;
         released(guard).await;
         released(soon(waiter).await.unwrap().unwrap()).await;
-        most = most.max(channels());
+        peak = peak.max(channels());
     }
-    assert!((50..=110).contains(&most), "{most} channels were open at a time");
+    assert!((50..=110).contains(&peak), "up to {peak} channels were open");
 }
 
-/// It is lost with the master, and its holder learns of that.
+/// The lock is lost with the master, and its holder is notified.
+///
+/// Covers G2, F1, R-8.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g2_f1_r8_a_lock_that_no_replica_has_is_lost() {
+async fn unreplicated_lock_is_lost_in_a_failover() {
     let mut cluster = Cluster::start(NODE_TIMEOUT);
     let home = cluster.home("k");
     let (locks, other) = (client(&cluster).await, client(&cluster).await);
     cluster.servers[home + 3].freeze();
-    // Data that was sent to a frozen replica would wait in its socket.
+    // Disconnect the replica, or it would find the data in its socket buffer after thawing.
     cluster.servers[home].command("CLIENT KILL TYPE replica");
-    let acquire = locks.lock("k").ttl(LIMIT).renew_every(Duration::from_millis(100));
+    let acquire = locks.lock("k").ttl(TIMEOUT).renew_every(Duration::from_millis(100));
     let guard = acquire.acquire().await.unwrap();
     cluster.servers[home].kill();
     cluster.servers[home + 3].thaw();
@@ -222,21 +233,24 @@ async fn g2_f1_r8_a_lock_that_no_replica_has_is_lost() {
     released(next).await;
 }
 
-/// No single request waits for long enough to notice the silence.
+/// No single request waits long enough to detect that the master is unresponsive.
+///
+///
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn r13_requests_with_a_short_limit_abandon_a_frozen_master() {
+async fn frozen_master_is_abandoned_despite_short_request_timeouts() {
     let cluster = Cluster::start(NODE_TIMEOUT);
     let provider =
-        RedisProvider::connect(cluster.config().connect_timeout(LIMIT / 30)).await.unwrap();
-    let hasty = LockClient::builder(provider).request_timeout(Duration::from_millis(300));
-    let locks = hasty.unavailable_after(LIMIT).build().unwrap();
+        RedisProvider::connect(cluster.config().connect_timeout(TIMEOUT / 30)).await.unwrap();
+    let builder = LockClient::builder(provider).request_timeout(Duration::from_millis(300));
+    let locks = builder.unavailable_after(TIMEOUT).build().unwrap();
     released(locks.lock("k").acquire().await.unwrap()).await;
     cluster.servers[cluster.home("k")].freeze();
     released(soon(locks.lock("k").acquire()).await.unwrap()).await;
 }
 
+///
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn r28_a_demoted_master_is_abandoned_for_its_successor() {
+async fn a_demoted_master_is_abandoned_for_its_successor() {
     let cluster = Cluster::start(NODE_TIMEOUT);
     let home = cluster.home("k");
     let locks = client(&cluster).await;
@@ -251,10 +265,11 @@ async fn r28_a_demoted_master_is_abandoned_for_its_successor() {
     assert!(next.fencing_token() > token);
 }
 
+/// Covers F1, R-8.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn f1_r8_tokens_grow_across_a_failover_and_all_contenders_go_on() {
+async fn tokens_increase_and_contenders_continue_across_a_failover() {
     let mut cluster = Cluster::start(NODE_TIMEOUT);
-    let mut contest = Contest::new(LIMIT);
+    let mut contest = Contest::new(TIMEOUT);
     for _ in 0..4 {
         contest.enter(client(&cluster).await);
     }
@@ -265,15 +280,16 @@ async fn f1_r8_tokens_grow_across_a_failover_and_all_contenders_go_on() {
     contest.end().await;
 }
 
+///
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn r13_a_frozen_master_is_replaced_and_all_contenders_go_on() {
+async fn contenders_continue_after_a_frozen_master_is_replaced() {
     let cluster = Cluster::start(NODE_TIMEOUT);
-    let mut contest = Contest::new(LIMIT);
+    let mut contest = Contest::new(TIMEOUT);
     for _ in 0..3 {
-        // Opening connections anew waits for the frozen node for this long.
+        // Reconnecting waits this long for the frozen node.
         let config = cluster.config().connect_timeout(Duration::from_secs(2));
         let provider = RedisProvider::connect(config).await.unwrap();
-        contest.enter(LockClient::builder(provider).unavailable_after(LIMIT).build().unwrap());
+        contest.enter(LockClient::builder(provider).unavailable_after(TIMEOUT).build().unwrap());
     }
     contest.until_all_held(3).await;
     cluster.servers[cluster.home("k")].freeze();
@@ -281,10 +297,11 @@ async fn r13_a_frozen_master_is_replaced_and_all_contenders_go_on() {
     contest.end().await;
 }
 
+/// Covers F1, R-14.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn f1_r14_contenders_go_on_while_connections_are_cut() {
+async fn contenders_continue_while_connections_are_killed() {
     let cluster = Cluster::start(60_000);
-    let mut contest = Contest::new(LIMIT);
+    let mut contest = Contest::new(TIMEOUT);
     for _ in 0..3 {
         contest.enter(client(&cluster).await);
     }

@@ -1,4 +1,4 @@
-//! What locks cost, as counted by the server.
+//! The cost of locks in commands and connections, as counted by the server.
 
 use lock_core::LockClient;
 use lock_harness::redis::Server;
@@ -6,19 +6,19 @@ use lock_redis::{RedisOptions, RedisProvider};
 
 use crate::support::Connect as _;
 
-/// Returns the commands that clients sent, by name. The server counts the commands of scripts under
-/// their own names too, so these are left out here, and the test counts them.
+/// Returns the number of calls of each command that clients sent. The server also counts commands
+/// run inside scripts; those are excluded here and checked separately.
 fn sent_by_clients(server: &Server) -> Vec<(String, u64)> {
     let stats = server.command("INFO commandstats");
     let mut sent: Vec<_> = stats
         .lines()
         .filter_map(|line| line.strip_prefix("cmdstat_")?.split_once(":calls="))
         .map(|(name, rest)| (name.to_owned(), rest.split(',').next().unwrap().parse().unwrap()))
-        // Leave out the commands of the scripts, and those of the test itself.
+        // Exclude the commands run by scripts and by the test itself.
         .filter(|(name, _)| {
             let inside = ["mget", "set", "del", "time", "exists", "zrange"];
-            let asked = ["info", "config|resetstat"];
-            !inside.iter().chain(&asked).any(|known| known == name)
+            let from_test = ["info", "config|resetstat"];
+            !inside.iter().chain(&from_test).any(|known| known == name)
         })
         .collect();
     sent.sort();
@@ -26,10 +26,10 @@ fn sent_by_clients(server: &Server) -> Vec<(String, u64)> {
 }
 
 #[tokio::test]
-async fn one_acquire_and_release_with_fencing_are_two_commands() {
+async fn fenced_acquire_and_release_take_two_commands() {
     let server = Server::start();
     let locks = server.client().await;
-    // The first cycle loads the scripts and makes the key's counter.
+    // The first cycle loads the scripts and creates the fencing counter.
     locks.lock("invoice/42").acquire().await.unwrap().release().await.unwrap();
 
     server.command("CONFIG RESETSTAT");
@@ -75,7 +75,7 @@ async fn two_connections_serve_any_number_of_locks() {
         guards.push(locks.lock(format!("k{n}")).auto_renew().acquire().await.unwrap());
     }
     let clients = server.command("CLIENT LIST TYPE normal");
-    // The test's own connection goes over the unix socket.
+    // The test's own connection uses the Unix socket.
     assert_eq!(clients.lines().filter(|line| line.contains("addr=127.")).count(), 2, "{clients}");
     for guard in guards {
         guard.release().await.unwrap();
@@ -83,7 +83,7 @@ async fn two_connections_serve_any_number_of_locks() {
 }
 
 #[tokio::test]
-async fn a_pool_that_is_used_up_costs_no_held_lock() {
+async fn exhausted_pool_does_not_affect_held_locks() {
     let server = Server::start();
     let mut config = deadpool_redis::Config::from_url(server.url());
     config.pool = Some(deadpool_redis::PoolConfig::new(2));
@@ -92,7 +92,7 @@ async fn a_pool_that_is_used_up_costs_no_held_lock() {
     let locks = LockClient::new(provider);
     let guard = locks.lock("k").acquire().await.unwrap();
     guard.renew_to(LockClient::DEFAULT_TTL).await.unwrap();
-    // The application takes every connection there is.
+    // The application takes all the connections.
     let mut taken = Vec::new();
     while let Ok(connection) = pool.timeout_get(&timeouts()).await {
         taken.push(connection);

@@ -1,5 +1,5 @@
-//! The conformance suite on one server, with every hook, as the user with the fewest permissions.
-//! The targets `topologies` and `distributed` cover other deployments.
+//! The conformance suite on one server, with every hook and minimal permissions. The `topologies`
+//! and `distributed` targets cover other deployments.
 
 use lock_harness::redis::{ACL, PASSWORD};
 use lock_redis::RedisProvider;

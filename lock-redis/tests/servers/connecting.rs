@@ -1,4 +1,4 @@
-//! Connecting as operators do, to servers that refuse it or lack something.
+//! Connection errors that operators run into, and the remedies that they name.
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -18,36 +18,38 @@ async fn open(url: impl Display) -> Result<LockClient, Error> {
     registry.connect(&url.to_string()).await
 }
 
-/// Expects an error of this kind, whose message says what to do.
-async fn refused(url: impl Display, kind: ErrorKind, says: &str) {
+/// Asserts that connecting fails with an error of this kind whose message contains `expected`.
+async fn assert_fails(url: impl Display, kind: ErrorKind, expected: &str) {
     let url = url.to_string();
-    let error = open(&url).await.err().unwrap_or_else(|| panic!("{url} is accepted"));
+    let error = open(&url).await.err().unwrap_or_else(|| panic!("{url} was accepted"));
     assert_eq!(error.kind(), kind, "{url}: {error:#}");
-    assert!(error.to_string().contains(says), "{url}: {error}");
+    assert!(error.to_string().contains(expected), "{url}: {error}");
 }
 
+///
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn r31_errors_of_tls_name_the_remedy() {
+async fn tls_errors_name_the_remedy() {
     use ErrorKind::Misconfigured;
     let (with_tls, without) = (Server::tls(Tls::ANY), Server::start());
     let ca = ca().display().to_string();
     let (secure, port) = (with_tls.port, without.port);
-    refused(format!("rediss://localhost:{secure}"), Misconfigured, "set `ca`").await;
+    assert_fails(format!("rediss://localhost:{secure}"), Misconfigured, "set `ca`").await;
     let other_name = format!("rediss://127.0.0.1:{secure}?ca={ca}");
-    refused(other_name, Misconfigured, "another host name").await;
+    assert_fails(other_name, Misconfigured, "another host name").await;
     let plain = format!("rediss://localhost:{port}?ca={ca}&connect_timeout=1s");
-    refused(plain, ErrorKind::Unavailable, "perhaps it does not speak TLS").await;
-    // The server sends an alert and closes the connection. Sometimes the alert gets lost.
+    assert_fails(plain, ErrorKind::Unavailable, "perhaps it does not speak TLS").await;
+    // The server sends an alert and closes the connection, but the alert is sometimes lost.
     let error = open(format!("redis://localhost:{secure}")).await.unwrap_err();
     assert!(error.to_string().contains("write `rediss://`"), "{error:#}");
 }
 
+///
 #[tokio::test]
-async fn r31_files_for_tls_without_the_right_content_are_named() {
+async fn errors_identify_tls_files_with_the_wrong_content() {
     let server = Server::tls(Tls::ANY);
     let (ca, cert, key) = (ca(), certificate("server.crt"), certificate("server.key"));
     let (ca, cert, key) = (ca.display(), cert.display(), key.display());
-    for (options, says) in [
+    for (options, expected) in [
         (format!("ca={key}"), format!("the `ca` file `{key}` has no `CERTIFICATE` section")),
         (
             format!("ca={ca}&cert={key}&key={cert}"),
@@ -56,26 +58,29 @@ async fn r31_files_for_tls_without_the_right_content_are_named() {
         (format!("ca={ca}&cert={ca}&key={key}"), "does not belong to the certificate".to_owned()),
     ] {
         let url = format!("rediss://localhost:{}?{options}", server.port);
-        refused(url, ErrorKind::Misconfigured, &says).await;
+        assert_fails(url, ErrorKind::Misconfigured, &expected).await;
     }
 }
 
-/// As Redis does by default.
+/// Redis requires one by default.
+///
+///
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn r31_a_server_can_require_a_certificate_of_the_client() {
+async fn server_can_require_a_client_certificate() {
     let mut arguments = Server::tls_arguments(Tls::ANY);
     let place = arguments.iter().position(|one| one == "--tls-auth-clients").unwrap();
     arguments[place + 1] = "yes".into();
     let server = Server::with_file("", &arguments);
     let url = format!("rediss://localhost:{}?ca={}", server.port, ca().display());
-    refused(&url, ErrorKind::Misconfigured, "set `cert` and `key`").await;
+    assert_fails(&url, ErrorKind::Misconfigured, "set `cert` and `key`").await;
     let (cert, key) = (certificate("server.crt"), certificate("server.key"));
     let own = format!("{url}&cert={}&key={}", cert.display(), key.display());
     released(open(own).await.unwrap().lock("k").acquire().await.unwrap()).await;
 }
 
+/// Covers W3.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn w3_a_node_of_a_cluster_and_a_single_server_are_told_apart() {
+async fn mixing_up_cluster_and_standalone_urls_is_explained() {
     let cluster = Cluster::start(60_000);
     let node = &cluster.servers[cluster.home("here")];
     let locks = LockClient::new(RedisProvider::connect(node.config()).await.unwrap());
@@ -90,24 +95,25 @@ async fn w3_a_node_of_a_cluster_and_a_single_server_are_told_apart() {
 
     let single = Server::start();
     let url = format!("redis+cluster://127.0.0.1:{}", single.port);
-    refused(url, ErrorKind::Misconfigured, "is no cluster").await;
+    assert_fails(url, ErrorKind::Misconfigured, "is no cluster").await;
 }
 
+/// Covers W3.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn w3_the_address_of_something_else_is_explained() {
+async fn connecting_to_the_wrong_kind_of_server_is_explained() {
     use ErrorKind::{Denied, Misconfigured, Unavailable};
-    let watched = Sentinels::start(Duration::from_secs(60));
-    let url = watched.url();
+    let deployment = Sentinels::start(Duration::from_secs(60));
+    let url = deployment.url();
     let sentinel = url.split(['/', ',', '?']).nth(2).unwrap();
-    refused(format!("redis://{sentinel}"), Misconfigured, "this is a sentinel").await;
-    refused(format!("redis+sentinel://{sentinel}/other"), Unavailable, "check the name").await;
+    assert_fails(format!("redis://{sentinel}"), Misconfigured, "this is a sentinel").await;
+    assert_fails(format!("redis+sentinel://{sentinel}/other"), Unavailable, "check the name").await;
 
     let server = Server::start();
     server.command(&format!("CONFIG SET requirepass {PASSWORD}"));
     let address = format!("127.0.0.1:{}", server.port);
-    refused(format!("redis+sentinel://{address}/main"), Denied, "`sentinel_password`").await;
+    assert_fails(format!("redis+sentinel://{address}/main"), Denied, "`sentinel_password`").await;
     let open = format!("redis+sentinel://:{PASSWORD}@{address}/main?sentinel_password={PASSWORD}");
-    refused(open, Misconfigured, "not of a sentinel").await;
+    assert_fails(open, Misconfigured, "not of a sentinel").await;
 
     let web = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = web.local_addr().unwrap();
@@ -117,25 +123,28 @@ async fn w3_the_address_of_something_else_is_explained() {
             let _ = browser.read(&mut [0; 1024]).await;
         }
     });
-    refused(format!("redis://{address}"), Misconfigured, "no Redis server").await;
+    assert_fails(format!("redis://{address}"), Misconfigured, "no Redis server").await;
 }
 
+/// Covers W3.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn w3_the_server_that_is_wrong_is_named() {
+async fn redlock_errors_identify_the_failing_node() {
     let (good, evicts) = (Server::start(), Server::with(&["--maxmemory-policy", "allkeys-lru"]));
     let more = Server::start();
     let url = format!(
         "redlock://127.0.0.1:{},127.0.0.1:{},127.0.0.1:{}",
         good.port, evicts.port, more.port
     );
-    refused(&url, ErrorKind::Misconfigured, "node 2: the server's maxmemory-policy").await;
+    assert_fails(&url, ErrorKind::Misconfigured, "node 2: the server's maxmemory-policy").await;
     drop((evicts, more));
-    refused(&url, ErrorKind::Unavailable, "; node 2: the server refused the connection").await;
+    assert_fails(&url, ErrorKind::Unavailable, "; node 2: the server refused the connection").await;
 }
 
-/// It is denied at once, whichever version words the refusal.
+/// The request fails immediately, however the server version words the error.
+///
+/// Covers W3.
 #[tokio::test]
-async fn w3_a_permission_that_a_script_lacks_is_denied() {
+async fn permission_missing_inside_a_script_is_denied() {
     let server = Server::acl();
     server.command("ACL SETUSER locks -time");
     let config = server.config().user("locks").password(PASSWORD).prefix("app:");
@@ -145,7 +154,7 @@ async fn w3_a_permission_that_a_script_lacks_is_denied() {
 
     server.command("ACL SETUSER locks +time -info");
     let url = format!("redis://locks:{PASSWORD}@127.0.0.1:{}?prefix=app:", server.port);
-    refused(&url, ErrorKind::Denied, "add `server_checks=off`").await;
+    assert_fails(&url, ErrorKind::Denied, "add `server_checks=off`").await;
     open(format!("{url}&server_checks=off")).await.unwrap();
 
     server.command("ACL SETUSER locks +info");
@@ -156,28 +165,32 @@ async fn w3_a_permission_that_a_script_lacks_is_denied() {
     assert!(error.is_denied() && error.to_string().contains("permit `~<prefix>*`"), "{error:#}");
 }
 
+/// Covers W3.
 #[tokio::test]
-async fn w3_a_command_that_was_renamed_is_named() {
+async fn errors_identify_a_renamed_command() {
     let server = Server::with(&["--rename-command", "INFO", "", "--rename-command", "EVALSHA", ""]);
     let url = format!("redis://127.0.0.1:{}", server.port);
-    refused(&url, ErrorKind::Misconfigured, "the command `INFO`, by which it is checked").await;
+    assert_fails(&url, ErrorKind::Misconfigured, "the command `INFO`, by which it is checked")
+        .await;
     let locks = open(format!("{url}?server_checks=off")).await.unwrap();
     let error = soon(locks.lock("k").wait_forever().acquire()).await.unwrap_err();
     assert!(error.is_misconfigured() && error.to_string().contains("`EVALSHA`"), "{error:#}");
 }
 
-/// Some services block it.
+/// Some managed services block `LASTSAVE`.
+///
+/// Covers W3.
 #[tokio::test]
-async fn w3_a_quorum_without_a_command_is_refused() {
+async fn quorum_without_lastsave_is_rejected() {
     let nodes = [(); 3].map(|()| Server::with(&["--rename-command", "LASTSAVE", ""]));
     let hosts = nodes.each_ref().map(|node| format!("127.0.0.1:{}", node.port)).join(",");
-    refused(format!("redlock://{hosts}"), ErrorKind::Misconfigured, "`settle=off`").await;
+    assert_fails(format!("redlock://{hosts}"), ErrorKind::Misconfigured, "`settle=off`").await;
     let locks = open(format!("redlock://{hosts}?settle=off")).await.unwrap();
     released(locks.lock("k").acquire().await.unwrap()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_provider_can_be_made_while_the_server_is_down() {
+async fn lazy_provider_can_be_created_while_the_server_is_down() {
     let mut server = Server::start();
     server.take_down();
     let port = server.port;
@@ -194,9 +207,9 @@ async fn a_provider_can_be_made_while_the_server_is_down() {
     }
 }
 
-/// With fewer permissions, the pool would open a connection for each request.
+/// With fewer permissions, the pool would open a connection for every request.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pool_keeps_its_connections_with_the_permissions_of_the_readme() {
+async fn pool_reuses_connections_with_the_documented_permissions() {
     let server = Server::start();
     server.add_user("+ping +unwatch");
     let url = format!("redis://locks:{PASSWORD}@127.0.0.1:{}", server.port);
@@ -212,9 +225,9 @@ async fn a_pool_keeps_its_connections_with_the_permissions_of_the_readme() {
     assert!(opened < 10, "{opened} connections for 20 locks");
 }
 
-/// What the README says about a stuck lock.
+/// Covers F1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn f1_a_key_can_be_freed_by_hand() {
+async fn deleting_a_stuck_key_frees_it_and_tokens_still_increase() {
     let server = Server::start();
     let (locks, others) = (server.client().await, server.client().await);
     for key in ["exclusive", "reader", "permit"] {
@@ -237,7 +250,7 @@ async fn f1_a_key_can_be_freed_by_hand() {
 }
 
 #[tokio::test]
-async fn schemes_of_other_clients_are_accepted() {
+async fn scheme_aliases_are_accepted() {
     let server = Server::start();
     for url in [
         format!("valkey://127.0.0.1:{}", server.port),
@@ -255,7 +268,7 @@ fn connecting_without_a_runtime_is_an_error() {
     let mut connecting = std::pin::pin!(connecting);
     let mut context = std::task::Context::from_waker(std::task::Waker::noop());
     let std::task::Poll::Ready(Err(error)) = connecting.as_mut().poll(&mut context) else {
-        panic!("it is refused at once");
+        panic!("expected an immediate error");
     };
     assert!(error.is_misconfigured() && error.to_string().contains("no tokio runtime"), "{error}");
 }

@@ -1,5 +1,5 @@
-//! Connections that are silent, closed, refused or delayed: the next request opens a new one,
-//! and no lock suffers.
+//! Connections that are unresponsive, closed, refused or delayed. The next request reconnects, and
+//! held locks are unaffected.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,13 +13,13 @@ use lock_redis::{RedisConfig, RedisOptions, RedisProvider};
 
 use crate::support::Connect as _;
 
-const LIMIT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn s(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
-/// Tries until an acquisition succeeds; fails when that takes too long.
+/// Retries until an acquisition succeeds, and panics on timeout.
 async fn recovers(locks: &LockClient) {
     let recovery = async {
         while let Err(error) = locks.lock("probe").no_wait().acquire().await.map(drop) {
@@ -27,11 +27,12 @@ async fn recovers(locks: &LockClient) {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(LIMIT, recovery).await.expect("it recovers");
+    tokio::time::timeout(TIMEOUT, recovery).await.expect("the client did not recover");
 }
 
+///
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn r10_a_silent_connection_is_replaced_and_no_lock_is_lost() {
+async fn unresponsive_connection_is_replaced_without_losing_locks() {
     let server = Server::start();
     let proxy = Proxy::to(server.port);
     let port = proxy.port;
@@ -43,37 +44,39 @@ async fn r10_a_silent_connection_is_replaced_and_no_lock_is_lost() {
     let _ = guard.renew_to(s(15)).await;
     let later = guard.held_until().unwrap().after(s(1));
     while guard.held_until().unwrap() < later {
-        assert!(guard.is_held(), "the renewals found no new connection");
+        assert!(guard.is_held(), "renewals did not reconnect");
         let _ = guard.renew_to(s(20)).await;
     }
-    assert!(proxy.accepted() <= 6, "one connection per request was opened");
+    assert!(proxy.accepted() <= 6, "every request opened a new connection");
 }
 
+///
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn r25_a_client_recovers_from_a_full_server() {
+async fn a_client_recovers_from_a_full_server() {
     let server = Server::start();
     let locks = server.client().await;
-    // The only connection that the full server has.
+    // This will be the only connection that the server allows.
     let mut only = redis::Client::open(server.url()).unwrap().get_connection().unwrap();
-    let mut say = |line: &str| {
+    let mut send = |line: &str| {
         let mut words = line.split(' ');
         let mut command = redis::cmd(words.next().unwrap());
-        let answer: Result<redis::Value, _> =
+        let reply: Result<redis::Value, _> =
             command.arg(words.collect::<Vec<_>>()).query(&mut only);
-        answer.unwrap();
+        reply.unwrap();
     };
-    say("CONFIG SET maxclients 1");
-    say("CLIENT KILL TYPE normal SKIPME yes");
+    send("CONFIG SET maxclients 1");
+    send("CLIENT KILL TYPE normal SKIPME yes");
     for _ in 0..5 {
         let full = locks.lock("k").no_wait().acquire().await.unwrap_err();
         assert!(full.is_unavailable(), "{full}");
     }
-    say("CONFIG SET maxclients 1000");
+    send("CONFIG SET maxclients 1000");
     recovers(&locks).await;
 }
 
+///
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn r30_a_client_recovers_after_its_password_was_refused() {
+async fn client_recovers_after_its_password_is_rejected() {
     let server = Server::start();
     server.command("ACL SETUSER locks on >pw ~* +@all");
     let config = server.config().user("locks").password("pw");
@@ -83,7 +86,7 @@ async fn r30_a_client_recovers_after_its_password_was_refused() {
         match locks.lock("k").no_wait().acquire().await {
             Err(error) if error.is_denied() => break error,
             Err(error) => assert!(error.is_unavailable(), "{error:?}"),
-            Ok(_) => panic!("a deleted user acquires"),
+            Ok(_) => panic!("a deleted user acquired a lock"),
         }
     };
     assert!(error.to_string().contains("refused the user name or password"), "{error}");
@@ -91,8 +94,9 @@ async fn r30_a_client_recovers_after_its_password_was_refused() {
     recovers(&locks).await;
 }
 
+///
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn r29_a_client_recovers_from_reconnecting_to_a_busy_server() {
+async fn a_client_recovers_from_reconnecting_to_a_busy_server() {
     let server = Server::with(&["--busy-reply-threshold", "1"]);
     let locks = LockClient::new(RedisProvider::connect(server.config().database(3)).await.unwrap());
     server.command("CLIENT KILL TYPE normal");
@@ -115,26 +119,27 @@ async fn r29_a_client_recovers_from_reconnecting_to_a_busy_server() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn idle_connections_that_the_server_closes_cost_no_request() {
+async fn server_closing_idle_connections_fails_no_request() {
     let server = Server::start();
     let locks = server.client().await;
     let guard = locks.lock("held").ttl(s(60)).acquire().await.unwrap();
     let tasks = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
     let before = tasks();
     server.command("CLIENT KILL TYPE normal");
-    // The driver notices, and ends one task per connection.
+    // When the driver notices, one task per connection exits.
     let noticed = async {
         while tasks() > before - 2 {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(LIMIT, noticed).await.expect("it notices");
+    tokio::time::timeout(TIMEOUT, noticed).await.expect("the driver did not notice");
     locks.lock("free").try_acquire().await.expect("free").forget();
     guard.release().await.unwrap();
 }
 
+///
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn r25_a_pool_that_is_used_up_from_the_start_costs_no_held_lock() {
+async fn pool_exhausted_before_the_first_renewal_does_not_affect_held_locks() {
     let server = Server::start();
     let config = deadpool_redis::Config::from_url(server.url());
     let pool = config.builder().unwrap().max_size(4).build().unwrap();
@@ -150,28 +155,29 @@ async fn r25_a_pool_that_is_used_up_from_the_start_costs_no_held_lock() {
         assert!(guard.is_held(), "a renewal waited for the pool");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    // A provider can still be made from such a pool.
+    // A provider can still be created from an exhausted pool.
     let another = RedisProvider::with_pool(pool, RedisOptions::new());
-    tokio::time::timeout(LIMIT, another).await.expect("it does not hang").unwrap();
+    tokio::time::timeout(TIMEOUT, another).await.expect("creating the provider hung").unwrap();
     guard.release().await.unwrap();
 }
 
-/// Repeats a request until its error is not about a lost connection, and returns that error.
-async fn refusal<T>(mut request: impl AsyncFnMut() -> lock_core::Result<T>) -> lock_core::Error {
-    let refused = async {
+/// Retries a request until it fails for a reason other than its connection, and returns the error.
+async fn rejection<T>(mut request: impl AsyncFnMut() -> lock_core::Result<T>) -> lock_core::Error {
+    let rejected = async {
         loop {
             match request().await {
                 Err(error) if error.to_string().contains("connection") => {}
                 Err(error) => break error,
-                Ok(_) => panic!("the server is not checked"),
+                Ok(_) => panic!("the server was not checked"),
             }
         }
     };
-    tokio::time::timeout(LIMIT, refused).await.expect("it is refused")
+    tokio::time::timeout(TIMEOUT, rejected).await.expect("the request was never rejected")
 }
 
+///
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn r27_every_new_connection_checks_that_locks_are_safe() {
+async fn every_new_connection_checks_that_locks_are_safe() {
     let server = Server::start();
     let config = deadpool_redis::Config::from_url(server.url());
     let pool = config.create_pool(None).unwrap();
@@ -183,14 +189,15 @@ async fn r27_every_new_connection_checks_that_locks_are_safe() {
     let unchecked = LockClient::new(RedisProvider::connect(config).await.unwrap());
     server.command("CONFIG SET maxmemory-policy volatile-ttl");
     server.command("CLIENT KILL TYPE normal");
-    let acquiring = refusal(async || locks.lock("k").no_wait().acquire().await.map(drop)).await;
-    let renewing = refusal(async || guard.renew_to(s(30)).await).await;
+    let acquiring = rejection(async || locks.lock("k").no_wait().acquire().await.map(drop)).await;
+    let renewing = rejection(async || guard.renew_to(s(30)).await).await;
     for error in [acquiring, renewing] {
         assert!(error.is_misconfigured(), "{error}");
         assert!(error.to_string().contains("set it to `noeviction`"), "{error}");
     }
-    // The refused clients may still be opening connections. Each look is a question, too.
-    let asked = loop {
+    // The rejected clients may still be reconnecting, so wait until the only `INFO` calls are the
+    // ones that `calls` itself makes.
+    let info_calls = loop {
         let before = server.calls("info");
         tokio::time::sleep(Duration::from_millis(300)).await;
         let now = server.calls("info");
@@ -199,35 +206,37 @@ async fn r27_every_new_connection_checks_that_locks_are_safe() {
         }
     };
     recovers(&unchecked).await;
-    assert_eq!(server.calls("info"), asked + 1, "the test's own question");
+    assert_eq!(server.calls("info"), info_calls + 1, "only the test should have called `INFO`");
     server.command("CONFIG SET maxmemory-policy noeviction");
     recovers(&locks).await;
     guard.renew_to(s(30)).await.unwrap();
 }
 
+///
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn r28_a_replica_is_unavailable_until_it_is_a_master_again() {
+async fn a_replica_is_unavailable_until_it_is_a_master_again() {
     let server = Server::start();
-    let locks = LockClient::builder(server.provider().await).unavailable_after(LIMIT).build();
+    let locks = LockClient::builder(server.provider().await).unavailable_after(TIMEOUT).build();
     let locks = locks.unwrap();
     let guard = locks.lock("k").ttl(s(60)).acquire().await.unwrap();
-    // Without the check, it would grant a key that its master has granted.
+    // Without the role check, a writable replica would grant a key that is held on its master.
     server.command("CONFIG SET replica-read-only no");
     server.command("REPLICAOF 127.0.0.1 1");
     server.command("CLIENT KILL TYPE normal");
-    let error = refusal(async || locks.lock("other").no_wait().acquire().await.map(drop)).await;
+    let error = rejection(async || locks.lock("other").no_wait().acquire().await.map(drop)).await;
     assert!(error.is_unavailable() && error.to_string().contains("no longer a master"), "{error}");
     drop(guard); // released in the background
-    let waiting = locks.lock("k").wait_at_most(LIMIT).acquire();
+    let waiting = locks.lock("k").wait_at_most(TIMEOUT).acquire();
     let waiter = tokio::spawn(async move { waiting.await.map(drop) });
-    let error = refusal(async || locks.lock("other").no_wait().acquire().await.map(drop)).await;
+    let error = rejection(async || locks.lock("other").no_wait().acquire().await.map(drop)).await;
     assert!(error.is_unavailable(), "{error}");
     server.command("REPLICAOF NO ONE");
     waiter.await.unwrap().unwrap();
 }
 
+/// Covers U1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn u1_an_undo_that_could_leave_no_tombstone_reports_an_error() {
+async fn undo_fails_if_it_cannot_write_a_tombstone() {
     let server = Server::start();
     let provider = server.provider().await;
     let lock = || {
@@ -245,7 +254,7 @@ async fn u1_an_undo_that_could_leave_no_tombstone_reports_an_error() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_fencing_counter_deleted_under_a_held_lock_costs_nothing() {
+async fn deleting_the_fencing_counter_of_a_held_lock_is_harmless() {
     let server = Server::start();
     let locks = server.client().await;
     let guard = locks.lock("k").ttl(s(30)).acquire().await.unwrap();
@@ -256,8 +265,9 @@ async fn a_fencing_counter_deleted_under_a_held_lock_costs_nothing() {
     assert!(locks.lock("k").acquire().await.unwrap().fencing_token() > token);
 }
 
+/// Covers G1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g1_a_delayed_renewal_does_not_lead_to_two_holders() {
+async fn a_delayed_renewal_does_not_lead_to_two_holders() {
     let server = Server::start();
     let proxy = Proxy::to(server.port);
     let port = proxy.port;
@@ -267,7 +277,7 @@ async fn g1_a_delayed_renewal_does_not_lead_to_two_holders() {
     let locks = LockClient::new(provider);
     let guard = locks.lock("k").ttl(s(30)).acquire().await.unwrap();
     proxy.delay(s(4));
-    // The short renewal takes four seconds; the long one goes over a new connection.
+    // The short renewal is delayed by four seconds, while the long one uses a new connection.
     assert!(guard.renew_to(s(8)).await.is_err());
     while guard.is_held() && guard.renew_to(s(60)).await.is_err() {}
     let others = server.client().await;
@@ -281,11 +291,11 @@ async fn g1_a_delayed_renewal_does_not_lead_to_two_holders() {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    tokio::time::timeout(LIMIT, ends).await.expect("the short renewal has landed");
+    tokio::time::timeout(TIMEOUT, ends).await.expect("the short renewal never took effect");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_silent_connection_is_replaced_however_short_requests_are() {
+async fn unresponsive_connection_is_replaced_despite_short_request_timeouts() {
     let server = Server::start();
     let proxy = Proxy::to(server.port);
     let port = proxy.port;
@@ -323,7 +333,7 @@ async fn a_slow_connection_is_opened_under_steady_load() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(LIMIT, outage).await.expect("requests fail");
+    tokio::time::timeout(TIMEOUT, outage).await.expect("requests should fail during the outage");
     proxy.delay_connecting(Duration::from_millis(200));
     proxy.blackhole();
     proxy.mute(false);

@@ -1,4 +1,4 @@
-//! Replies that are cut: the effect of the command is unknown, and no key stays locked.
+//! Truncated replies leave a command's effect unknown, but must never leave a key locked.
 
 use std::time::{Duration, Instant};
 
@@ -7,44 +7,44 @@ use lock_harness::redis::Server;
 use lock_harness::wait_until;
 use lock_redis::{RedisConfig, RedisOptions, RedisProvider};
 
-use crate::support::cutting_proxy::{CuttingProxy, Fate};
+use crate::support::cutting_proxy::{CuttingProxy, ReplyFault};
 use crate::support::{self};
 
-/// How soon a key must be free, and how long it would stay locked otherwise.
-const SOON: Duration = Duration::from_secs(10);
+/// How soon a key must be freed, and how long it would otherwise stay locked.
+const FREE_TIMEOUT: Duration = Duration::from_secs(10);
 const TTL: Duration = Duration::from_secs(60);
-/// A connection that has owed an answer for this long is not used for releases.
-const PROMPT: Duration = Duration::from_millis(60);
+/// Releases avoid a connection on which a reply has been outstanding for this long.
+const STALL_THRESHOLD: Duration = Duration::from_millis(60);
 
-/// A server, a client behind the proxy, and what went wrong.
+/// A server, a client behind the proxy, and the failures found so far.
 struct Trial {
     server: Server,
     proxy: CuttingProxy,
     locks: LockClient,
-    /// Whether the server has forgotten the scripts. Then its first reply reports that, and the
-    /// command had no effect.
-    forgets: bool,
-    /// How many replies in a row are cut.
+    /// Whether to flush the script cache first, so that the truncated reply is a `NOSCRIPT` error
+    /// and the command had no effect.
+    flush_scripts: bool,
+    /// How many consecutive replies are truncated.
     times: usize,
-    /// By how many bytes the position of the cut grows.
+    /// The distance in bytes between the truncation points tried.
     step: usize,
     tried: usize,
-    /// The keys that have stayed locked.
+    /// Keys that stayed locked.
     locked: Vec<String>,
-    /// The errors of another kind than `Unavailable`.
-    misled: Vec<String>,
+    /// Errors whose kind was not `Unavailable`.
+    wrong_kind: Vec<String>,
 }
 
 impl Trial {
     fn new(server: Server, provider: RedisProvider, proxy: CuttingProxy) -> Self {
         let locks = LockClient::builder(provider).request_timeout(Duration::from_secs(1));
-        let (locks, locked, misled) = (locks.build().unwrap(), Vec::new(), Vec::new());
-        let (forgets, times, step, tried) = (false, 1, 1, 0);
-        Self { server, proxy, locks, forgets, times, step, tried, locked, misled }
+        let (locks, locked, wrong_kind) = (locks.build().unwrap(), Vec::new(), Vec::new());
+        let (flush_scripts, times, step, tried) = (false, 1, 1, 0);
+        Self { server, proxy, locks, flush_scripts, times, step, tried, locked, wrong_kind }
     }
 
-    /// Uses all connections and scripts, so that the next request finds them.
-    async fn mend(&self) {
+    /// Reopens all connections and loads all scripts, ready for the next request.
+    async fn warm_up(&self) {
         self.proxy.end_withheld();
         let guard = self.guard("mended").await;
         while guard.renew_to(TTL).await.is_err() {}
@@ -55,103 +55,107 @@ impl Trial {
         self.locks.lock(key).ttl(TTL).acquire().await.unwrap()
     }
 
-    /// Cuts the replies to all kinds of requests, and the replies on new connections.
+    /// Truncates the replies to every kind of request, and the handshakes of new connections.
     async fn run(mut self) {
-        for forgets in [false, true] {
-            self.forgets = forgets;
-            // A refusal is longer than other replies.
-            self.step *= if forgets { 5 } else { 1 };
-            self.cut_everywhere("acquire", async |trial, key, fates| {
-                trial.cut_replies(fates);
+        for flush_scripts in [false, true] {
+            self.flush_scripts = flush_scripts;
+            // The `NOSCRIPT` error is longer than other replies.
+            self.step *= if flush_scripts { 5 } else { 1 };
+            self.cut_everywhere("acquire", async |trial, key, faults| {
+                trial.cut_replies(faults);
                 trial.locks.lock(key).ttl(TTL).try_acquire().await.map(drop)
             })
             .await;
-            self.cut_everywhere("renew", async |trial, key, fates| {
+            self.cut_everywhere("renew", async |trial, key, faults| {
                 let guard = trial.guard(key).await;
-                trial.cut_replies(fates);
+                trial.cut_replies(faults);
                 guard.renew_to(TTL).await
             })
             .await;
-            self.cut_everywhere("drop an acquisition", async |trial, key, fates| {
+            self.cut_everywhere("drop an acquisition", async |trial, key, faults| {
                 let acquiring = trial.locks.lock(key).ttl(TTL).acquire();
-                trial.proxy.cut_replies([Fate::Withheld]);
+                trial.proxy.cut_replies([ReplyFault::Withheld]);
                 let acquiring = tokio::spawn(acquiring);
                 trial.proxy.until_left(0);
                 wait_until(|| trial.server.send(&["EXISTS", key]) == ":1\r\n");
-                // Now the release goes over the other connection.
-                tokio::time::sleep(PROMPT).await;
-                trial.cut_replies(fates);
+                // After this delay, the release uses the other connection.
+                tokio::time::sleep(STALL_THRESHOLD).await;
+                trial.cut_replies(faults);
                 acquiring.abort();
                 Ok(())
             })
             .await;
-            self.cut_everywhere("drop a guard", async |trial, key, fates| {
+            self.cut_everywhere("drop a guard", async |trial, key, faults| {
                 let guard = trial.guard(key).await;
-                trial.cut_replies(fates);
+                trial.cut_replies(faults);
                 drop(guard);
                 Ok(())
             })
             .await;
-            self.cut_everywhere("release", async |trial, key, fates| {
+            self.cut_everywhere("release", async |trial, key, faults| {
                 let guard = trial.guard(key).await;
-                trial.cut_replies(fates);
+                trial.cut_replies(faults);
                 guard.release().await
             })
             .await;
         }
-        self.cut_greetings().await;
-        let (tried, locked, misled) = (self.tried, self.locked.len(), self.misled.len());
+        self.cut_handshakes().await;
+        let (tried, locked, wrong_kind) = (self.tried, self.locked.len(), self.wrong_kind.len());
         assert!(self.locked.is_empty(), "{locked} of {tried} stayed locked: {:#?}", self.locked);
-        assert!(self.misled.is_empty(), "{misled} of {tried} misled: {:#?}", self.misled);
+        assert!(
+            self.wrong_kind.is_empty(),
+            "{wrong_kind} of {tried} had the wrong kind: {:#?}",
+            self.wrong_kind
+        );
     }
 
-    fn cut_replies(&self, fates: Vec<Fate>) {
-        if self.forgets {
+    fn cut_replies(&self, faults: Vec<ReplyFault>) {
+        if self.flush_scripts {
             self.server.command("SCRIPT FLUSH SYNC");
         }
-        self.proxy.cut_replies(fates);
+        self.proxy.cut_replies(faults);
     }
 
-    /// Cuts a reply at each position, or at every few.
+    /// Truncates the reply at every `step`th byte in turn.
     async fn cut_everywhere(
         &mut self,
         what: &str,
-        request: impl AsyncFn(&Self, &str, Vec<Fate>) -> Result<(), Error>,
+        request: impl AsyncFn(&Self, &str, Vec<ReplyFault>) -> Result<(), Error>,
     ) {
-        let what = if self.forgets { format!("{what}, refused") } else { what.to_owned() };
-        // The first reply is not cut, to find its length.
-        self.mend().await;
+        let what = if self.flush_scripts { format!("{what}, NOSCRIPT") } else { what.to_owned() };
+        // Let the first reply through to measure its length.
+        self.warm_up().await;
         request(self, &what, vec![]).await.unwrap();
         let whole = self.proxy.whole();
         assert!((4..100).contains(&whole), "a reply of {whole} bytes");
         for length in (0..=whole).step_by(self.step) {
             let key = format!("{what}, {length} of {whole} bytes");
-            self.mend().await;
-            let answer = request(self, &key, vec![Fate::Cut(length); self.times]).await;
-            self.look_at(key, answer).await;
+            self.warm_up().await;
+            let result = request(self, &key, vec![ReplyFault::Cut(length); self.times]).await;
+            self.check(key, result).await;
         }
     }
 
-    /// Cuts the first replies on a new connection, before a release can go over it.
-    async fn cut_greetings(&mut self) {
+    /// Truncates the handshake of a new connection before a release can use it.
+    async fn cut_handshakes(&mut self) {
         for length in (0..200).step_by(9) {
-            let key = format!("{length} bytes of a greeting");
-            self.mend().await;
+            let key = format!("{length} bytes of a handshake");
+            self.warm_up().await;
             let guard = self.guard(&key).await;
-            self.proxy.cut_connections(vec![Fate::Cut(length); self.times]);
+            self.proxy.cut_connections(vec![ReplyFault::Cut(length); self.times]);
             self.server.command("CLIENT KILL TYPE normal");
             drop(guard);
-            self.look_at(key, Ok(())).await;
+            self.check(key, Ok(())).await;
         }
     }
 
-    async fn look_at(&mut self, key: String, answer: Result<(), Error>) {
+    async fn check(&mut self, key: String, result: Result<(), Error>) {
         self.proxy.until_left(self.times - 1);
         self.tried += 1;
-        if let Err(error) = answer
+        if let Err(error) = result
             && !error.is_unavailable()
         {
-            self.misled.push(format!("{key}: {error}"));
+            self.wrong_kind.push(format!("{key}: {error}"));
         }
         if !self.is_free_soon(&key).await {
             let left = self.server.send(&["PTTL", &key]);
@@ -162,11 +166,11 @@ impl Trial {
     }
 
     async fn is_free_soon(&self, key: &str) -> bool {
-        // Once the test has failed, it need not take long.
-        let patience = if self.locked.is_empty() { SOON } else { SOON / 10 };
-        let give_up = Instant::now() + patience;
+        // Once the test has failed, finish quickly.
+        let timeout = if self.locked.is_empty() { FREE_TIMEOUT } else { FREE_TIMEOUT / 10 };
+        let deadline = Instant::now() + timeout;
         while self.server.send(&["EXISTS", key]) != ":0\r\n" {
-            if Instant::now() > give_up {
+            if Instant::now() > deadline {
                 return false;
             }
             tokio::time::sleep(Duration::from_millis(2)).await;
@@ -178,17 +182,20 @@ fn config(port: u16) -> RedisConfig {
     RedisConfig::tcp("127.0.0.1", port)
 }
 
-/// The reply is cut at each of its bytes.
+/// The reply is truncated at every byte in turn.
+///
+/// Covers U1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn u1_a_cut_reply_leaves_no_key_locked() {
+async fn truncated_reply_leaves_no_key_locked() {
     let server = Server::start();
     let (proxy, port) = CuttingProxy::before(&server);
     let provider = RedisProvider::connect(config(port)).await.unwrap();
     Trial::new(server, provider, proxy).run().await;
 }
 
+/// Covers U1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn u1_a_cut_reply_leaves_no_key_locked_with_a_pool() {
+async fn truncated_reply_leaves_no_key_locked_with_a_pool() {
     let server = Server::start();
     let (proxy, port) = CuttingProxy::before(&server);
     let pool = deadpool_redis::Config::from_url(format!("redis://127.0.0.1:{port}"));
@@ -198,7 +205,7 @@ async fn u1_a_cut_reply_leaves_no_key_locked_with_a_pool() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_connection_of_a_pool_whose_reply_was_cut_is_not_used_again() {
+async fn pooled_connection_is_discarded_after_a_truncated_reply() {
     let server = Server::start();
     let (proxy, port) = CuttingProxy::before(&server);
     let pool = deadpool_redis::Config::from_url(format!("redis://127.0.0.1:{port}"));
@@ -207,14 +214,15 @@ async fn a_connection_of_a_pool_whose_reply_was_cut_is_not_used_again() {
     let locks = LockClient::new(provider);
     for length in 0..5 {
         locks.lock("k").acquire().await.unwrap().release().await.unwrap();
-        proxy.cut_replies([Fate::Cut(length)]);
+        proxy.cut_replies([ReplyFault::Cut(length)]);
         let second = locks.lock(format!("cut {length}")).try_acquire().await;
-        drop(second.expect("the request is sent again on another connection"));
+        drop(second.expect("the request is resent on another connection"));
     }
 }
 
+/// Covers U1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn u1_a_cut_reply_leaves_no_key_locked_with_replicas() {
+async fn truncated_reply_leaves_no_key_locked_with_replicas() {
     let server = Server::with(&["--repl-diskless-sync-delay", "0"]);
     let _replica = Server::with(&["--replicaof", "127.0.0.1", &server.port.to_string()]);
     wait_until(|| server.command("INFO replication").contains("state=online"));
@@ -224,9 +232,11 @@ async fn u1_a_cut_reply_leaves_no_key_locked_with_replicas() {
     Trial::new(server, provider, proxy).run().await;
 }
 
-/// The driver repeats a request whose reply is cut, up to some number of times.
+/// The cluster driver retries a request with a truncated reply a limited number of times.
+///
+/// Covers U1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn u1_cut_replies_leave_no_key_locked_in_a_cluster() {
+async fn truncated_replies_leave_no_key_locked_in_a_cluster() {
     let server = Server::with(&["--cluster-enabled", "yes", "--cluster-port", "BUS"]);
     let (proxy, port) = CuttingProxy::before(&server);
     let announced = port.to_string();

@@ -39,8 +39,9 @@ async fn rejects_duplicates_of(url: &str) -> Provider {
     first
 }
 
+/// Covers Q1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn q1_a_quorum_rejects_the_same_server_twice() {
+async fn a_quorum_rejects_the_same_server_twice() {
     let (server, other) = (Server::acl(), Server::start());
     let url = format!("redis://127.0.0.1:{}", server.port);
     let first = rejects_duplicates_of(&url).await;
@@ -56,16 +57,17 @@ async fn q1_a_quorum_rejects_the_same_server_twice() {
     Quorum::new([first, database, connect(&other.url(), "").await]).unwrap();
 }
 
+/// Covers Q1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn q1_a_quorum_rejects_the_same_client_or_pool_twice() {
+async fn a_quorum_rejects_the_same_client_or_pool_twice() {
     let server = Server::start();
     let url = format!("redis://127.0.0.1:{}/1", server.port);
     let first = connect(&url, "").await;
     let options = |checks| RedisOptions::new().server_checks(checks);
 
     let client = redis::Client::open(&*url).unwrap();
-    let patient = options(false).connect_timeout(Duration::from_secs(60));
-    let unchecked = RedisProvider::with_client(&client, patient).await.unwrap();
+    let slow = options(false).connect_timeout(Duration::from_secs(60));
+    let unchecked = RedisProvider::with_client(&client, slow).await.unwrap();
     assert_rejected(&first, Arc::new(unchecked), "a client without server checks");
 
     let pool = deadpool_redis::Config::from_url(&url).create_pool(None).unwrap();
@@ -76,21 +78,24 @@ async fn q1_a_quorum_rejects_the_same_client_or_pool_twice() {
     assert_rejected(&pooled(false).await, pooled(false).await, "a pool without server checks");
 }
 
+/// Covers Q1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn q1_a_quorum_rejects_the_same_sentinel_master_twice() {
+async fn a_quorum_rejects_the_same_sentinel_master_twice() {
     let sentinels = Sentinels::start(Duration::from_secs(60));
     let first = rejects_duplicates_of(&sentinels.url()).await;
     assert_rejected(&first, connect(&sentinels.servers[0].url(), "").await, "the master itself");
 }
 
+/// Covers Q1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn q1_a_quorum_rejects_the_same_cluster_twice() {
+async fn a_quorum_rejects_the_same_cluster_twice() {
     let cluster = Cluster::start(60_000);
     rejects_duplicates_of(&cluster.url()).await;
 }
 
+/// Covers Q1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn q1_a_quorum_rejects_the_same_redlock_twice() {
+async fn a_quorum_rejects_the_same_redlock_twice() {
     let servers = [(); 3].map(|()| Server::start());
     let [a, b, c] = servers.each_ref().map(|server| format!("127.0.0.1:{}", server.port));
     rejects_duplicates_of(&format!("redlock://{a},{b},{c}")).await;

@@ -1,4 +1,4 @@
-//! The suite for factories on real servers, with every scheme.
+//! The factory suite on real servers, for every URL scheme.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,22 +8,22 @@ use lock_harness::redis::{Cluster, PASSWORD, REDLOCK_ACL, Sentinels, Server};
 use lock_harness::{Shared, Tls, ca};
 use lock_testkit::{FactorySubject, factory_conformance};
 
-const WRONG: &str = "hunter2";
+const WRONG_PASSWORD: &str = "hunter2";
 
-/// How long a connection may take to open. It is long for the working URL, because a machine that
-/// runs dozens of tests at once may stand still.
-const PATIENT: &str = "connect_timeout=30s";
-const SHORT: &str = "connect_timeout=300ms";
+/// Connect timeouts. The working URL gets the long one, because a machine that runs dozens of tests
+/// concurrently may stall.
+const LONG_TIMEOUT: &str = "connect_timeout=30s";
+const SHORT_TIMEOUT: &str = "connect_timeout=300ms";
 
-/// Returns a subject whose URLs are `scheme://locks:password@hosts`, the path, and the options.
+/// Returns a subject whose URLs are `scheme://locks:password@hosts` plus the path and options.
 fn subject(scheme: &str, hosts: &str, path: &str, options: &str) -> FactorySubject {
     let start = |password: &str| format!("{scheme}://locks:{password}@");
-    let working = format!("{path}?{}&{PATIENT}{options}", prefix());
-    let (elsewhere, end) = (start(PASSWORD), format!("{path}?{SHORT}{options}"));
+    let working = format!("{path}?{}&{LONG_TIMEOUT}{options}", prefix());
+    let (elsewhere, end) = (start(PASSWORD), format!("{path}?{SHORT_TIMEOUT}{options}"));
     FactorySubject::new(lock_redis::factory(), format!("{}{hosts}{working}", start(PASSWORD)))
         .secret(PASSWORD)
-        .wrong_password(format!("{}{hosts}{working}", start(WRONG)))
-        .secret(WRONG)
+        .wrong_password(format!("{}{hosts}{working}", start(WRONG_PASSWORD)))
+        .secret(WRONG_PASSWORD)
         .several_hosts(format!("{}{hosts},{hosts}{working}", start(PASSWORD)))
         .at(move |address| format!("{elsewhere}{address}{end}"))
         .option("prefix", "app:")
@@ -34,25 +34,25 @@ fn subject(scheme: &str, hosts: &str, path: &str, options: &str) -> FactorySubje
         .pin_skips("")
 }
 
-/// Returns a prefix that no other case uses. To each prefix, a quorum is new at first.
+/// Returns a prefix unique to the case, so that each case starts with a new quorum.
 fn prefix() -> String {
     static NUMBER: AtomicU64 = AtomicU64::new(0);
     format!("prefix=app:{}:", NUMBER.fetch_add(1, Ordering::Relaxed))
 }
 
-/// Returns hosts in the form of a URL.
+/// Formats the servers as the host list of a URL.
 fn hosts<'a>(name: &str, servers: impl IntoIterator<Item = &'a Server>) -> String {
     let hosts = servers.into_iter().map(|server| format!("{name}:{}", server.port));
     hosts.collect::<Vec<_>>().join(",")
 }
 
-/// Returns the option that names the authority of the test's certificates.
+/// Returns the URL option that trusts the test CA.
 fn with_ca() -> String {
     format!("&ca={}", ca().display())
 }
 
-/// Lets the user `locks` in, at a server that tests share.
-fn let_in(server: Server, more: &str) -> Server {
+/// Adds the user `locks` to a shared server.
+fn with_user(server: Server, more: &str) -> Server {
     server.add_user(more);
     server
 }
@@ -67,12 +67,12 @@ factory_conformance!(redis, || async {
 });
 
 factory_conformance!(rediss, || async {
-    let server = TLS.get(|| let_in(Server::tls(Tls::ANY), ""));
+    let server = TLS.get(|| with_user(Server::tls(Tls::ANY), ""));
     let subject = subject("rediss", &hosts("localhost", [&*server]), "", &with_ca());
     subject.option("ca", ca().display().to_string()).guarded_by(server)
 });
 
-// A URL cannot name a user of a socket, and a socket has no address for the hook `at`.
+// The working socket URL has no user, and a socket has no address for the `at` hook.
 factory_conformance!(redis_unix, || async {
     let server = TCP.get(Server::acl);
     let url = |user: &str, hosts: &str| {
@@ -80,8 +80,8 @@ factory_conformance!(redis_unix, || async {
         format!("redis+unix://{user}{hosts}{path}?{}", prefix())
     };
     FactorySubject::new(lock_redis::factory(), url("", ""))
-        .wrong_password(url(&format!("locks:{WRONG}@"), ""))
-        .secret(WRONG)
+        .wrong_password(url(&format!("locks:{WRONG_PASSWORD}@"), ""))
+        .secret(WRONG_PASSWORD)
         .several_hosts(url("", "one,other"))
         .option("db", "4")
         .option("connect_timeout", "30s")
@@ -93,14 +93,15 @@ static THREE: Shared<Vec<Server>> = Shared::new();
 static THREE_TLS: Shared<Vec<Server>> = Shared::new();
 
 fn three(start: fn() -> Server) -> Vec<Server> {
-    (0..3).map(|_| let_in(start(), REDLOCK_ACL)).collect()
+    (0..3).map(|_| with_user(start(), REDLOCK_ACL)).collect()
 }
 
 fn quorum(scheme: &str, name: &str, nodes: Arc<Vec<Server>>, options: &str) -> FactorySubject {
-    // A machine that runs dozens of tests at once may stand still for longer than the default.
+    // A machine that runs dozens of tests concurrently may stall for longer than the default.
     let options = format!("&node_timeout=1s{options}");
     let hosts = hosts(name, &*nodes);
-    let working = format!("{scheme}://locks:{PASSWORD}@{hosts}?{}&{PATIENT}{options}", prefix());
+    let working =
+        format!("{scheme}://locks:{PASSWORD}@{hosts}?{}&{LONG_TIMEOUT}{options}", prefix());
     subject(scheme, &hosts, "", &options)
         .several_hosts(working)
         .option("node_timeout", "1s")
@@ -120,12 +121,12 @@ factory_conformance!(redlocks, || async {
 mod sentinel {
     use super::*;
 
-    static WATCHED: Shared<Sentinels> = Shared::new();
-    static WATCHED_TLS: Shared<Sentinels> = Shared::new();
+    static DEPLOYMENT: Shared<Sentinels> = Shared::new();
+    static DEPLOYMENT_TLS: Shared<Sentinels> = Shared::new();
 
     factory_conformance!(redis_sentinel, || async {
-        let watched = WATCHED.get(|| Sentinels::start(Duration::from_secs(60)));
-        let url = watched.url();
+        let deployment = DEPLOYMENT.get(|| Sentinels::start(Duration::from_secs(60)));
+        let url = deployment.url();
         let (_, hosts) = url.split_once("://").unwrap();
         let (hosts, service) = hosts.split_at(hosts.find('/').unwrap());
         let (one, _) = hosts.split_once(',').unwrap();
@@ -133,11 +134,11 @@ mod sentinel {
         subject("redis+sentinel", one, service, "")
             .several_hosts(several)
             .option("db", "0")
-            .guarded_by(watched)
+            .guarded_by(deployment)
     });
 
     factory_conformance!(rediss_sentinel, || async {
-        let servers = WATCHED_TLS.get(|| {
+        let servers = DEPLOYMENT_TLS.get(|| {
             let servers = Sentinels::tls(Tls::ANY);
             servers.servers[0].add_user("");
             servers

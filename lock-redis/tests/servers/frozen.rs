@@ -1,5 +1,4 @@
-//! Clients that are stopped while they wait in the queue, and how much they delay those behind
-//! them.
+//! How long clients that are frozen in the queue delay the waiters behind them.
 
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -9,15 +8,15 @@ use lock_harness::Process;
 use lock_harness::redis::Server;
 use lock_redis::{RedisConfig, RedisProvider};
 
-const LIMIT: Duration = Duration::from_secs(60);
-/// Longer than a test, so that no lease ends while others join the queue.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// Longer than any test, so that no lease expires while the queue fills.
 const TTL: Duration = Duration::from_secs(600);
 
-/// The environment variables that configure the process of a client.
+/// Environment variables that configure the child process.
 const PORT: &str = "LOCK_TEST_PORT";
 const WAITERS: &str = "LOCK_TEST_WAITERS";
 
-/// A process with waiters, which is killed when dropped.
+/// A child process with waiters. It is killed on drop.
 struct Client(Process);
 
 impl Client {
@@ -35,8 +34,8 @@ impl Client {
         Self(Process::spawn(&mut command))
     }
 
-    /// Stops the process, and lets the server execute what it had sent. Otherwise an attempt in
-    /// flight could confirm the grant of a stopped client for its whole ttl.
+    /// Freezes the process and lets the server execute what it had already sent. Otherwise an
+    /// in-flight attempt could confirm a grant to the frozen client for its whole TTL.
     fn stop(&self, server: &Server) {
         self.0.freeze();
         server.command("PING");
@@ -44,12 +43,12 @@ impl Client {
 }
 
 async fn client(port: u16) -> LockClient {
-    let config = RedisConfig::tcp("127.0.0.1", port).connect_timeout(LIMIT);
+    let config = RedisConfig::tcp("127.0.0.1", port).connect_timeout(TIMEOUT);
     LockClient::new(RedisProvider::connect(config).await.unwrap())
 }
 
 #[test]
-#[ignore = "not a test, but the process that the tests of this file stop"]
+#[ignore = "not a test: the child process that the other tests in this file freeze"]
 fn waits_until_it_is_killed() {
     let variable = |name| std::env::var(name).ok().and_then(|text| text.parse().ok());
     let (Some(port), Some(waiters)) = (variable(PORT), variable(WAITERS)) else { return };
@@ -77,12 +76,12 @@ async fn until_queued(server: &Server, count: usize) {
         if queued == format!(":{count}\r\n") {
             return;
         }
-        assert!(began.elapsed() < LIMIT, "{queued:?} are in the queue, not {count}");
+        assert!(began.elapsed() < TIMEOUT, "the queue has {queued:?} entries, expected {count}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
 
-/// Stops clients with waiters in front of a live one, and returns how long a released key is idle.
+/// Freezes clients queued ahead of a live waiter, and returns how long the released key is idle.
 async fn idle_behind(clients: usize, waiters_each: usize) -> Duration {
     let server = Server::start();
     let (holding, waiting) = (client(server.port).await, client(server.port).await);
@@ -97,25 +96,27 @@ async fn idle_behind(clients: usize, waiters_each: usize) -> Duration {
     stopped.iter().for_each(|client| client.stop(&server));
     let began = Instant::now();
     holder.release().await.unwrap();
-    let guard = tokio::time::timeout(LIMIT, live).await.expect("in time").unwrap().unwrap();
+    let guard = tokio::time::timeout(TIMEOUT, live).await.expect("timed out").unwrap().unwrap();
     let idle = began.elapsed();
     guard.release().await.unwrap();
     idle
 }
 
+/// Covers B-P5.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bp5_six_stopped_clients_keep_a_key_idle_for_two_seconds() {
+async fn six_stopped_clients_keep_a_key_idle_for_two_seconds() {
     let idle = idle_behind(6, 1).await;
-    // The windows take 1,937 ms in all, instead of six seconds; the rest is for a loaded machine.
+    // The grant windows add up to 1,937 ms rather than six seconds. The rest is slack for load.
     assert!(idle < Duration::from_secs(4), "idle for {idle:?}");
 }
 
+/// Covers B-P5.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bp5_dead_waiters_are_passed_over_a_thousand_at_a_time() {
+async fn dead_waiters_are_skipped_a_thousand_at_a_time() {
     let server = Server::start();
     let (holding, waiting) = (client(server.port).await, client(server.port).await);
     let holder = holding.lock("k").ttl(TTL).acquire().await.unwrap();
-    // The entries of a client that was killed; `queue.lua` describes them.
+    // Queue entries of a killed client, in the format that `queue.lua` describes.
     let dead = "for n = 1, 4000 do \
                   local entry = string.format('%022dq%016d60000:nobody', n, n) \
                   redis.call('ZADD', KEYS[1], n, entry) \
@@ -126,20 +127,21 @@ async fn bp5_dead_waiters_are_passed_over_a_thousand_at_a_time() {
     let before = server.calls("publish");
     let began = Instant::now();
     holder.release().await.unwrap();
-    let guard = tokio::time::timeout(LIMIT, live).await.expect("in time").unwrap().unwrap();
+    let guard = tokio::time::timeout(TIMEOUT, live).await.expect("timed out").unwrap().unwrap();
     let idle = began.elapsed();
     assert!(idle < Duration::from_secs(4), "idle for {idle:?}");
     let sent = server.calls("publish") - before;
-    assert!(sent < 100, "{sent} messages to waiters of one client that is gone");
-    // The release and the live waiter's attempt have each passed over a thousand.
+    assert!(sent < 100, "{sent} messages were sent to one dead client");
+    // The release and the live waiter's attempt each skipped a thousand entries.
     let left = server.send(&["ZCARD", "k\u{1f}queue{k}"]);
     let left: usize = left.trim().trim_start_matches(':').parse().unwrap();
     assert!((1_000..4_000).contains(&left), "{left} of 4,000 are left in the queue");
     guard.release().await.unwrap();
 }
 
+/// Covers B-P5.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bp5_all_waiters_of_a_stopped_client_cost_one_window() {
+async fn all_waiters_of_a_stopped_client_cost_one_window() {
     let idle = idle_behind(1, 12).await;
     assert!(idle < Duration::from_secs(3), "idle for {idle:?}");
 }

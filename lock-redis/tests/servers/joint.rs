@@ -1,4 +1,4 @@
-//! Readers and permits in Redis: what is stored, who is kept out, and what happens when data is
+//! Readers and permits in Redis: their stored form, who they exclude, and what happens when data is
 //! deleted or memory runs out.
 
 use std::time::Duration;
@@ -18,18 +18,20 @@ async fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    panic!("still not so after ten seconds: {what}");
+    panic!("timed out after ten seconds waiting until {what}");
 }
 
-/// Returns the keys of readers and permits, without fencing counters.
+/// Counts the keys that store readers and permits, excluding fencing counters.
 fn siblings(server: &Server) -> usize {
     let keys = server.command("KEYS *");
     keys.lines().filter(|key| key.contains("\u{1f}ends") || key.contains("\u{1f}records")).count()
 }
 
-/// Readers and permits exclude them, too.
+/// The exclusion works in both directions.
+///
+/// Covers X1.
 #[tokio::test]
-async fn x1_plain_string_locks_exclude_readers_and_permits() {
+async fn plain_string_locks_exclude_readers_and_permits() {
     let server = Server::start();
     let locks = server.client().await;
     let theirs = "SET k theirs NX PX 60000";
@@ -45,20 +47,22 @@ async fn x1_plain_string_locks_exclude_readers_and_permits() {
         assert_eq!(server.command(theirs), "$-1\r\n", "one holder is left");
         second.release().await.unwrap();
         assert_eq!(server.command(theirs), "+OK\r\n");
-        let refused = acquire().try_acquire().await.unwrap_err();
-        assert!(refused.is_contended() && refused.to_string().contains("another library"));
+        let error = acquire().try_acquire().await.unwrap_err();
+        assert!(error.is_contended() && error.to_string().contains("another library"));
         server.command("DEL k");
     }
 }
 
-/// It is the string of no owner.
+/// The marker at the lock key matches no owner token.
+///
+/// Covers M1.
 #[tokio::test]
-async fn m1_the_string_of_readers_lasts_as_long_as_the_last_lease() {
+async fn reader_marker_expires_with_the_last_lease() {
     let server = Server::start();
     let locks = server.client().await;
     let long = locks.lock("k").shared().ttl(MINUTE).acquire().await.unwrap();
     let short = locks.lock("k").shared().ttl(MINUTE / 2).acquire().await.unwrap();
-    // Clients that know exclusive locks only compare 22 bytes, and find a stranger.
+    // Clients that only support exclusive locks compare 22 bytes and see a different owner.
     assert_eq!(server.command("GET k"), "$2\r\n\u{1f}s\r\n");
     let left = || {
         let reply = server.command("PTTL k");
@@ -66,14 +70,16 @@ async fn m1_the_string_of_readers_lasts_as_long_as_the_last_lease() {
     };
     assert!(left() > MINUTE / 2 && left() <= MINUTE + Duration::from_millis(2));
     long.release().await.unwrap();
-    assert!(left() <= MINUTE / 2 + Duration::from_millis(2), "nobody is kept out for longer");
+    assert!(left() <= MINUTE / 2 + Duration::from_millis(2), "the marker outlives the last lease");
     short.release().await.unwrap();
     assert_eq!(server.command("EXISTS k"), ":0\r\n");
 }
 
-/// The data begins with the same byte.
+/// The data starts with the same byte as the marker.
+///
+/// Covers X1, R-34.
 #[tokio::test]
-async fn x1_r34_foreign_data_that_looks_like_readers_stays() {
+async fn foreign_data_resembling_a_reader_marker_is_preserved() {
     let server = Server::start();
     let locks = server.client().await;
     let set = "return redis.call('SET', KEYS[1], string.char(31, 139, 8, 0) .. 'gzip')";
@@ -86,8 +92,9 @@ async fn x1_r34_foreign_data_that_looks_like_readers_stays() {
     assert!(locks.inspect("k").await.unwrap().holder().is_some_and(|holder| holder.is_foreign()));
 }
 
+/// Covers R-35.
 #[tokio::test]
-async fn r35_a_damaged_fence_makes_up_no_token_for_a_permit() {
+async fn damaged_counter_yields_no_token_for_a_permit() {
     let server = Server::start();
     let locks = server.client().await;
     let acquire = || locks.semaphore("k", 1).ttl(MINUTE);
@@ -101,8 +108,9 @@ async fn r35_a_damaged_fence_makes_up_no_token_for_a_permit() {
     assert!(waiter.await.unwrap().is_err());
 }
 
+/// Covers T1, B-M8.
 #[tokio::test]
-async fn t1_bm8_a_permit_ends_by_the_clock_of_the_server() {
+async fn permit_expires_by_the_server_clock() {
     let server = Server::start();
     let locks = server.client().await;
     let guard = locks.semaphore("k", 2).ttl(MINUTE).acquire().await.unwrap();
@@ -111,12 +119,13 @@ async fn t1_bm8_a_permit_ends_by_the_clock_of_the_server() {
                 return math.floor((last - time[1] * 1000000 - time[2]) / 1000)";
     let reply = server.send(&["EVAL", left, "1", "k\u{1f}ends{k}"]);
     let left: u64 = reply.trim_start_matches(':').trim_end().parse().unwrap();
-    assert!((30_000..=60_000).contains(&left), "{left} ms are left of a minute");
+    assert!((30_000..=60_000).contains(&left), "{left} ms remain of a minute");
     guard.release().await.unwrap();
 }
 
+/// Covers G5, B-M12.
 #[tokio::test]
-async fn g5_bm12_semaphores_leave_no_keys() {
+async fn semaphores_leave_no_keys() {
     let server = Server::start();
     let locks = server.client().await;
     for number in 0..200 {
@@ -129,8 +138,9 @@ async fn g5_bm12_semaphores_leave_no_keys() {
     wait_until("all records are gone", || siblings(&server) == 0).await;
 }
 
+/// Covers R-6.
 #[tokio::test]
-async fn r6_readers_learn_of_a_deleted_key_and_count_no_more() {
+async fn deleting_the_key_revokes_all_permits() {
     let server = Server::start();
     let locks = server.client().await;
     let acquire = || locks.semaphore("k", 2).ttl(MINUTE);
@@ -146,8 +156,9 @@ async fn r6_readers_learn_of_a_deleted_key_and_count_no_more() {
     assert!(acquire().try_acquire().await.unwrap_err().is_contended());
 }
 
+/// Covers R-26.
 #[tokio::test]
-async fn r26_readers_are_renewed_and_released_without_memory() {
+async fn readers_are_renewed_and_released_when_out_of_memory() {
     let server = Server::start();
     let locks = server.client().await;
     let reader = locks.lock("k").shared().acquire().await.unwrap();
@@ -158,8 +169,8 @@ async fn r26_readers_are_renewed_and_released_without_memory() {
     assert!(matches!(repeated.try_acquire().await.unwrap(), Attempt::Granted(_)));
     server.command("CONFIG SET maxmemory 1");
     assert!(matches!(repeated.try_acquire().await.unwrap(), Attempt::Granted(_)));
-    let refused = locks.lock("k").shared().no_wait().acquire().await.unwrap_err();
-    assert!(refused.is_unavailable(), "{refused}");
+    let error = locks.lock("k").shared().no_wait().acquire().await.unwrap_err();
+    assert!(error.is_unavailable(), "{error}");
     reader.renew().await.unwrap();
     permit.renew().await.unwrap();
     reader.release().await.unwrap();
@@ -169,11 +180,11 @@ async fn r26_readers_are_renewed_and_released_without_memory() {
 }
 
 #[tokio::test]
-async fn the_number_of_readers_of_a_key_is_bounded() {
+async fn readers_per_key_are_limited() {
     let server = Server::start();
     let locks = server.client().await;
     let reader = locks.lock("k").shared().ttl(MINUTE).acquire().await.unwrap();
-    // 9,999 more, written as the scripts write them.
+    // Add 9,999 readers in the format that the scripts use.
     let more = "local end = redis.call('ZRANGE', KEYS[1], 0, 0, 'WITHSCORES')[2] \
                 for n = 1, 9999 do \
                   redis.call('ZADD', KEYS[1], end, 'reader-' .. n) \
@@ -189,8 +200,9 @@ async fn the_number_of_readers_of_a_key_is_bounded() {
     locks.lock("k").shared().acquire().await.unwrap().release().await.unwrap();
 }
 
+/// Covers M3.
 #[tokio::test]
-async fn m3_an_exclusive_release_wakes_the_readers_of_all_clients() {
+async fn an_exclusive_release_wakes_the_readers_of_all_clients() {
     let server = Server::start();
     let (locks, others) = (server.client().await, server.client().await);
     let writer = locks.lock("k").ttl(MINUTE).acquire().await.unwrap();

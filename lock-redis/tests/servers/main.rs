@@ -1,4 +1,4 @@
-//! The tests of `lock-redis` on real servers, in one program, so that their waiting overlaps.
+//! Tests of `lock-redis` against real servers. They share one binary so that their waits overlap.
 
 #![allow(
     clippy::unwrap_used,
@@ -25,7 +25,7 @@ mod planned_failover;
 mod redlock;
 mod replicas;
 mod sentinel;
-mod set_ups;
+mod smoke;
 #[path = "../support/mod.rs"]
 mod support;
 mod waiting;

@@ -1,4 +1,4 @@
-//! Servers that restart, lose data, freeze, refuse or lose connections while locks are held.
+//! Servers that restart, lose data, freeze, or refuse or drop connections while locks are held.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -11,24 +11,25 @@ use lock_redis::RedisProvider;
 
 use crate::support::{Connect as _, released, soon};
 
-const LIMIT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Acquires once the server is back.
+/// Acquires `key`, waiting for the server to recover.
 async fn acquire_again(locks: &LockClient, key: &str) -> lock_core::LockGuard {
-    let patient = locks.lock(key).wait_at_most(LIMIT);
-    soon(patient.acquire()).await.unwrap()
+    let lock = locks.lock(key).wait_at_most(TIMEOUT);
+    soon(lock.acquire()).await.unwrap()
 }
 
+///
 #[tokio::test]
-async fn r4_a_restart_with_saved_data_keeps_lock_and_counter() {
+async fn a_restart_with_saved_data_keeps_lock_and_counter() {
     let mut server = Server::with(&["--appendonly", "yes"]);
     let locks = server.client().await;
     let guard = locks.lock("k").ttl(Duration::from_secs(60)).auto_renew().acquire().await.unwrap();
     let first = guard.fencing_token();
     server.start_again();
-    // The first command finds the broken connection; renewing goes on.
+    // The first command hits the broken connection, and a later renewal succeeds.
     while guard.renew_to(Duration::from_secs(60)).await.is_err() {
-        assert!(guard.is_held(), "a restart within the ttl loses nothing");
+        assert!(guard.is_held(), "a restart within the TTL lost the lock");
         tokio::task::yield_now().await;
     }
     let others = locks.lock("k").wait_at_most(Duration::from_millis(500)).acquire().await;
@@ -37,12 +38,14 @@ async fn r4_a_restart_with_saved_data_keeps_lock_and_counter() {
     assert!(acquire_again(&locks, "k").await.fencing_token() > first);
 }
 
-/// The fencing tokens still grow.
+/// Fencing tokens still increase.
+///
+/// Covers G2, F1, R-5.
 #[tokio::test]
-async fn g2_f1_r5_a_restart_without_data_is_a_loss() {
+async fn restart_without_data_is_a_loss() {
     let mut server = Server::start();
     let locks =
-        LockClient::builder(server.provider().await).unavailable_after(LIMIT).build().unwrap();
+        LockClient::builder(server.provider().await).unavailable_after(TIMEOUT).build().unwrap();
     let acquire = locks.lock("k").ttl(Duration::from_secs(20));
     let guard = acquire.renew_every(Duration::from_millis(50)).acquire().await.unwrap();
     server.start_again();
@@ -54,9 +57,11 @@ async fn g2_f1_r5_a_restart_without_data_is_a_loss() {
     next.release().await.unwrap();
 }
 
-/// The fencing tokens still grow.
+/// Fencing tokens still increase.
+///
+/// Covers G2, F1, R-6.
 #[tokio::test]
-async fn g2_f1_r6_flushed_data_is_a_loss_within_a_renewal() {
+async fn flush_is_detected_by_the_next_renewal() {
     let server = Server::start();
     let locks = server.client().await;
     let acquire = locks.lock("k").ttl(Duration::from_secs(20));
@@ -67,8 +72,9 @@ async fn g2_f1_r6_flushed_data_is_a_loss_within_a_renewal() {
     assert!(next.fencing_token() > guard.fencing_token());
 }
 
+/// Covers B-L32, R-7.
 #[tokio::test]
-async fn bl32_r7_flushed_scripts_are_loaded_again_with_one_effect() {
+async fn flushed_scripts_are_reloaded_and_run_once() {
     let server = Server::start();
     let locks = server.client().await;
     let mut last = None;
@@ -86,8 +92,9 @@ async fn bl32_r7_flushed_scripts_are_loaded_again_with_one_effect() {
     }
 }
 
+/// Covers U1, R-13.
 #[tokio::test]
-async fn u1_r13_a_frozen_server_leaves_no_key_locked() {
+async fn a_frozen_server_leaves_no_key_locked() {
     let server = Server::start();
     let provider = server.provider().await;
     let short = Duration::from_millis(200);
@@ -95,18 +102,19 @@ async fn u1_r13_a_frozen_server_leaves_no_key_locked() {
     for round in 0..10 {
         let key = format!("k{round}");
         server.freeze();
-        // The request waits in the server's socket; the undo goes over the other connection.
+        // The request sits in the server's socket buffer, and the undo uses the other connection.
         let error = soon(locks.lock(&key).ttl(Duration::from_secs(60)).try_acquire()).await;
         assert!(error.unwrap_err().is_unavailable());
         server.thaw();
-        // In whichever order the server reads them, the key is free long before its ttl.
+        // Whichever the server reads first, the key is freed long before its TTL.
         let guard = acquire_again(&locks, &key).await;
         guard.release().await.unwrap();
     }
 }
 
+///
 #[tokio::test]
-async fn r14_killed_connections_are_replaced_and_no_lock_is_lost() {
+async fn killed_connections_are_replaced_and_no_lock_is_lost() {
     let server = Server::start();
     let locks = server.client().await;
     let acquire = locks.lock("k").ttl(Duration::from_secs(20));
@@ -115,7 +123,7 @@ async fn r14_killed_connections_are_replaced_and_no_lock_is_lost() {
         server.command("CLIENT KILL TYPE normal");
         let other = acquire_again(&locks, &format!("other-{round}")).await;
         assert!(guard.is_held());
-        // If the connection of held locks was cut as well, the release fails and returns the guard.
+        // If the renewal connection was killed too, the release fails and returns the guard.
         let mut releasing = other.release_or_keep().await;
         while let Err(failed) = releasing {
             assert!(failed.error().is_unavailable(), "{failed}");
@@ -125,9 +133,11 @@ async fn r14_killed_connections_are_replaced_and_no_lock_is_lost() {
     released(guard).await;
 }
 
-/// It refuses new locks.
+/// New locks are rejected.
+///
+///
 #[tokio::test]
-async fn r26_a_server_out_of_memory_still_renews_and_releases() {
+async fn server_out_of_memory_still_renews_and_releases() {
     let server = Server::start();
     let locks = LockClient::builder(server.provider().await)
         .unavailable_after(Duration::from_millis(100))
@@ -138,15 +148,16 @@ async fn r26_a_server_out_of_memory_still_renews_and_releases() {
     let error = soon(locks.lock("other").acquire()).await.unwrap_err();
     assert!(error.is_unavailable(), "{error}");
     assert!(error.to_string().contains("the server is out of memory"), "{error}");
-    assert_eq!(server.command("EXISTS other"), ":0\r\n", "no part of it took effect");
+    assert_eq!(server.command("EXISTS other"), ":0\r\n", "the acquisition partly took effect");
     guard.renew_to(Duration::from_secs(10)).await.unwrap();
     guard.release().await.unwrap();
     server.command("CONFIG SET maxmemory 0");
     locks.lock("other").acquire().await.unwrap().release().await.unwrap();
 }
 
+///
 #[tokio::test]
-async fn r28_a_connection_to_a_demoted_master_is_replaced() {
+async fn a_connection_to_a_demoted_master_is_replaced() {
     let (server, master) = (Server::start(), Server::start());
     let locks = server.client().await;
     server.command(&format!("REPLICAOF 127.0.0.1 {}", master.port));
@@ -156,21 +167,21 @@ async fn r28_a_connection_to_a_demoted_master_is_replaced() {
         line.unwrap().parse::<u64>().unwrap()
     };
     let before = connections();
-    // The server refuses the first request. Each connection after that is found to lead to a
-    // replica.
+    // The server rejects the first request, and each new connection then detects the replica.
     for _ in 0..3 {
         let error = soon(locks.lock("k").try_acquire()).await.unwrap_err();
-        let says = "no longer a master";
-        assert!(error.is_unavailable() && error.to_string().contains(says), "{error}");
+        let expected = "no longer a master";
+        assert!(error.is_unavailable() && error.to_string().contains(expected), "{error}");
     }
-    // `INFO` counts itself; each further attempt opens a connection.
+    // `INFO` accounts for one connection, and each later attempt opens another.
     assert!(connections() - before >= 3, "the connection to a replica was kept");
     server.command("REPLICAOF NO ONE");
     acquire_again(&locks, "k").await.release().await.unwrap();
 }
 
+///
 #[tokio::test]
-async fn r29_a_busy_server_is_waited_for() {
+async fn client_waits_for_a_busy_server() {
     let server = Server::with(&["--busy-reply-threshold", "1"]);
     let locks = server.client().await;
     let guard = locks.lock("warm").acquire().await.unwrap();
@@ -194,9 +205,11 @@ async fn r29_a_busy_server_is_waited_for() {
     sleeping.join().unwrap();
 }
 
-/// There is no storm of retries.
+/// The denied renewals do not cause a retry storm.
+///
+/// Covers G2, R-30.
 #[tokio::test]
-async fn g2_r30_a_permission_revoked_while_held_is_a_loss_in_time() {
+async fn permission_revoked_while_holding_is_reported_in_time() {
     let server = Server::acl();
     let config = server.config().user("locks").password(PASSWORD).prefix("app:");
     let locks = LockClient::new(RedisProvider::connect(config).await.unwrap());
@@ -213,11 +226,12 @@ async fn g2_r30_a_permission_revoked_while_held_is_a_loss_in_time() {
     let stats = server.command("INFO commandstats");
     let rejected = stats.split("rejected_calls=").filter_map(|rest| rest.split(',').next());
     let rejected: u64 = rejected.filter_map(|count| count.parse::<u64>().ok()).sum();
-    assert!(rejected < 40, "{rejected} requests were refused: a retry storm");
+    assert!(rejected < 40, "retry storm: {rejected} requests were rejected");
 }
 
+///
 #[tokio::test]
-async fn r30_a_password_that_changes_while_held_costs_no_lock() {
+async fn password_rotation_does_not_affect_held_locks() {
     let server = Server::acl();
     let known = Arc::new(Mutex::new(PASSWORD.to_owned()));
     let source = Arc::clone(&known);
@@ -231,48 +245,50 @@ async fn r30_a_password_that_changes_while_held_costs_no_lock() {
     // Open connections stay authenticated.
     locks.lock("other").acquire().await.unwrap().release().await.unwrap();
     server.command("CLIENT KILL TYPE normal");
-    let refused = soon(async {
+    let denied = soon(async {
         loop {
             match locks.lock("other").try_acquire().await {
-                Ok(_) => panic!("with the old password"),
+                Ok(_) => panic!("the old password was accepted"),
                 Err(error) if error.is_denied() => break error,
                 Err(_) => tokio::task::yield_now().await,
             }
         }
     });
-    assert!(refused.await.to_string().contains("refused the user name or password"));
+    assert!(denied.await.to_string().contains("refused the user name or password"));
     *known.lock().unwrap() = "the-new-one".into();
     acquire_again(&locks, "other").await.release().await.unwrap();
     guard.renew_to(Duration::from_secs(20)).await.unwrap();
     guard.release().await.unwrap();
 }
 
+/// Covers U1, R-30.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn u1_r30_a_user_disabled_for_a_moment_leaves_no_key_locked() {
+async fn briefly_disabled_user_leaves_no_key_locked() {
     let server = Server::acl();
     let config = server.config().user("locks").password(PASSWORD).prefix("app:");
     let locks = LockClient::new(RedisProvider::connect(config).await.unwrap());
     let mut guards = Vec::new();
     for number in 0..3 {
-        let acquire = locks.lock(format!("k{number}")).ttl(LIMIT * 4);
+        let acquire = locks.lock(format!("k{number}")).ttl(TIMEOUT * 4);
         guards.push(acquire.acquire().await.unwrap());
     }
     server.command("ACL SETUSER locks off");
     server.command("CLIENT KILL TYPE normal");
     drop(guards);
-    // Each of the three releases is refused.
-    let refused = || {
+    // Wait until all three releases have been denied.
+    let denied = || {
         let log = server.command("ACL LOG");
         let mut counts = log.split("$5\r\ncount\r\n:").skip(1);
         counts.next().and_then(|rest| rest.lines().next()).map_or(0, |count| count.parse().unwrap())
     };
-    wait_until(|| refused() >= 3);
+    wait_until(|| denied() >= 3);
     server.command("ACL SETUSER locks on");
     wait_until(|| server.command("EXISTS app:k0 app:k1 app:k2") == ":0\r\n");
 }
 
+/// Covers W3, R-25.
 #[tokio::test]
-async fn w3_r25_a_server_without_room_for_connections_is_unavailable() {
+async fn server_at_its_connection_limit_is_unavailable() {
     let server = Server::with(&["--maxclients", "4"]);
     let locks = server.client().await;
     let guard = locks.lock("k").acquire().await.unwrap();
@@ -282,15 +298,17 @@ async fn w3_r25_a_server_without_room_for_connections_is_unavailable() {
             Ok(provider) => more.push(provider),
             Err(error) => break error,
         }
-        assert!(more.len() < 10, "the server takes any number of connections");
+        assert!(more.len() < 10, "the server does not enforce `maxclients`");
     };
     assert!(full.is_unavailable(), "{full:?}");
     guard.release().await.unwrap();
 }
 
-/// Dropping it neither panics nor hangs.
+/// Dropping the guard neither panics nor hangs.
+///
+/// Covers G5, R-22.
 #[tokio::test]
-async fn g5_r22_a_guard_may_outlive_its_runtime() {
+async fn guard_can_outlive_its_runtime() {
     let server = Server::start();
     let config = server.config();
     let (guard, lease) = std::thread::spawn(move || {
@@ -305,13 +323,14 @@ async fn g5_r22_a_guard_may_outlive_its_runtime() {
     })
     .join()
     .unwrap();
-    assert!(guard.is_held(), "the clock goes on without a runtime");
+    assert!(guard.is_held(), "the clock should work without a runtime");
     drop(guard);
     assert!(!lease.is_held());
 }
 
+/// Covers W1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn w1_a_wait_for_a_frozen_server_ends_soon_after_its_limit() {
+async fn wait_on_a_frozen_server_ends_soon_after_its_timeout() {
     let server = Server::start();
     let locks = server.client().await;
     locks.lock("warm").acquire().await.unwrap().release().await.unwrap();
@@ -322,7 +341,7 @@ async fn w1_a_wait_for_a_frozen_server_ends_soon_after_its_limit() {
     let waited = began.elapsed();
     server.thaw();
     assert!(error.is_unavailable(), "{error}");
-    // The last attempt has a tenth of a second, as the server answered fast; the rest is for a
-    // loaded machine.
+    // The server responded quickly before, so the last attempt gets 100 ms. The rest is slack for
+    // load.
     assert!(waited < Duration::from_millis(1_200), "waited {waited:?} of 300 ms");
 }

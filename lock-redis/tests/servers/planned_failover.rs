@@ -1,4 +1,4 @@
-//! Planned failovers, after which old and new clients must be served alike.
+//! After a planned failover, existing and new clients must be served equally.
 
 #![allow(clippy::print_stdout, reason = "the tests report what they measure")]
 
@@ -11,7 +11,7 @@ use lock_redis::{RedisConfig, RedisProvider};
 
 use crate::support::{Connect as _, until};
 
-/// Lets clients take turns of 10 ms on one key. Returns the turns and the longest wait of each.
+/// Has the clients take 10 ms turns on one key. Returns each client's turns and longest wait.
 async fn compete(clients: &[&LockClient], time: Duration) -> Vec<(usize, Duration)> {
     let end = Instant::now() + time;
     let tasks = clients.iter().map(|locks| {
@@ -19,9 +19,9 @@ async fn compete(clients: &[&LockClient], time: Duration) -> Vec<(usize, Duratio
         tokio::spawn(async move {
             let (mut turns, mut longest) = (0, Duration::ZERO);
             while Instant::now() < end {
-                let asked = Instant::now();
+                let started = Instant::now();
                 let guard = locks.lock("busy").wait_forever().acquire().await.unwrap();
-                longest = longest.max(asked.elapsed());
+                longest = longest.max(started.elapsed());
                 tokio::time::sleep(Duration::from_millis(10)).await;
                 let _ = guard.release().await;
                 turns += 1;
@@ -36,9 +36,8 @@ async fn compete(clients: &[&LockClient], time: Duration) -> Vec<(usize, Duratio
     results
 }
 
-/// Lets two old clients compete, moves the server, and checks that two new clients are no better
-/// off.
-async fn a_planned_failover_is_a_short_break(
+/// Fails over while two clients compete, then checks that two new clients have no advantage.
+async fn assert_fair_after_failover(
     connect: impl AsyncFn() -> LockClient,
     fail_over: impl AsyncFnOnce(),
 ) {
@@ -54,15 +53,16 @@ async fn a_planned_failover_is_a_short_break(
     let after = compete(&[&a, &b, &c, &d], Duration::from_secs(5)).await;
     println!("after, the last two are new: {after:?}");
     let turns = || after.iter().map(|(turns, _)| *turns);
-    let (least, most) = (turns().min().unwrap(), turns().max().unwrap());
-    assert!(least * 3 > most, "not everybody has a fair share: {after:?}");
+    let (min, max) = (turns().min().unwrap(), turns().max().unwrap());
+    assert!(min * 3 > max, "the shares are unfair: {after:?}");
 }
 
+///
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn r8_after_a_planned_failover_in_a_cluster_all_are_served() {
+async fn all_clients_are_served_after_a_planned_cluster_failover() {
     let cluster = Cluster::start(60_000);
     let connect = async || LockClient::new(RedisProvider::connect(cluster.config()).await.unwrap());
-    a_planned_failover_is_a_short_break(connect, async || {
+    assert_fair_after_failover(connect, async || {
         let replica = &cluster.servers[cluster.home("busy") + 3];
         replica.command("CLUSTER FAILOVER");
         until(|| replica.command("ROLE").contains("master")).await;
@@ -70,8 +70,9 @@ async fn r8_after_a_planned_failover_in_a_cluster_all_are_served() {
     .await;
 }
 
+///
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn r8_behind_an_address_that_moves_all_are_served() {
+async fn all_clients_are_served_after_an_address_moves() {
     let (old, new) = (Server::start(), Server::start());
     new.command(&format!("REPLICAOF 127.0.0.1 {}", old.port));
     until(|| new.command("INFO replication").contains("master_link_status:up")).await;
@@ -80,7 +81,7 @@ async fn r8_behind_an_address_that_moves_all_are_served() {
         let config = RedisConfig::tcp("127.0.0.1", proxy.port);
         LockClient::new(RedisProvider::connect(config).await.unwrap())
     };
-    a_planned_failover_is_a_short_break(connect, async || {
+    assert_fair_after_failover(connect, async || {
         new.command("REPLICAOF NO ONE");
         proxy.redirect(new.port);
         old.command(&format!("REPLICAOF 127.0.0.1 {}", new.port));

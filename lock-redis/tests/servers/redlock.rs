@@ -1,4 +1,4 @@
-//! Quorums of real servers, some of which are frozen, dead, without their data, or named twice.
+//! Quorums of real servers, some of which are frozen, dead, wiped or listed twice.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -16,8 +16,8 @@ use lock_redis::RedlockConfig;
 use crate::support::contest::Contest;
 use crate::support::{Connect as _, until};
 
-const LIMIT: Duration = Duration::from_secs(30);
-/// Longer than a healthy server takes on a loaded machine, and shorter than the tests' limits.
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// Longer than a healthy server needs on a loaded machine, but shorter than the test timeouts.
 const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
 fn ms(millis: u64) -> Duration {
@@ -40,11 +40,12 @@ fn holds(server: &Server, key: &str) -> bool {
     server.send(&["EXISTS", key]).starts_with(":1")
 }
 
+/// Covers Q1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn q1_a_frozen_minority_is_not_waited_for_even_once() {
+async fn frozen_minority_is_never_waited_for() {
     let servers = servers::<5>();
-    let quorum = config(&servers).node_timeout(LIMIT).connect().await.unwrap();
-    let locks = LockClient::builder(quorum).request_timeout(LIMIT * 2).build().unwrap();
+    let quorum = config(&servers).node_timeout(TIMEOUT).connect().await.unwrap();
+    let locks = LockClient::builder(quorum).request_timeout(TIMEOUT * 2).build().unwrap();
     servers[1].freeze();
     servers[3].freeze();
     let began = Instant::now();
@@ -53,63 +54,67 @@ async fn q1_a_frozen_minority_is_not_waited_for_even_once() {
         guard.renew_to(ms(10_000)).await.unwrap();
         guard.release().await.unwrap();
     }
-    assert!(began.elapsed() < LIMIT, "a frozen server was waited for");
+    assert!(began.elapsed() < TIMEOUT, "the client waited for a frozen server");
 }
 
+/// Covers Q1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn q1_a_frozen_minority_does_not_hold_up_connecting() {
+async fn frozen_minority_does_not_delay_connecting() {
     let servers = servers::<5>();
-    drop(client(&servers).await); // a new quorum needs all its nodes once
+    drop(client(&servers).await); // the first connection needs all nodes
     servers[1].freeze();
     servers[3].freeze();
     let began = Instant::now();
     let locks = client(&servers).await;
-    assert!(began.elapsed() < LIMIT / 2, "{:?}", began.elapsed()); // connecting may take `LIMIT`
+    assert!(began.elapsed() < TIMEOUT / 2, "{:?}", began.elapsed()); // `TIMEOUT` is allowed
     locks.lock("k").acquire().await.unwrap().release().await.unwrap();
-    // A node that answers and fails the checks is reported, even beside a majority.
+    // A node that responds but fails the checks is reported even if a majority is healthy.
     servers[3].thaw();
     servers[4].command("CONFIG SET maxmemory-policy volatile-ttl");
     let error = config(&servers).connect().await.unwrap_err();
     assert!(error.is_misconfigured(), "{error}");
-    assert!(began.elapsed() < LIMIT, "{:?}", began.elapsed());
+    assert!(began.elapsed() < TIMEOUT, "{:?}", began.elapsed());
 }
 
+/// Covers Q1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn q1_a_new_quorum_waits_for_a_node_that_is_slow_to_connect() {
+async fn a_new_quorum_waits_for_a_node_that_is_slow_to_connect() {
     let servers = servers::<3>();
     servers[2].freeze();
     let connecting = tokio::spawn(config(&servers).node_timeout(ms(50)).connect());
-    // After the node timeout, the others are found to have no mark.
+    // After the node timeout, the client finds that the other nodes are unmarked.
     until(|| servers[0].calls("eval") + servers[0].calls("evalsha") > 0).await;
     assert!(!connecting.is_finished());
     servers[2].thaw();
     connecting.await.unwrap().unwrap();
-    assert!(servers.iter().all(server_keeps_the_mark));
+    assert!(servers.iter().all(has_mark));
 }
 
+/// Covers Q1, B-Q2.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn q1_bq2_what_a_frozen_node_grants_too_late_is_undone() {
+async fn late_grant_from_a_frozen_node_is_undone() {
     let servers = servers::<3>();
     let locks = client(&servers).await;
     servers[2].freeze();
     locks.lock("k").ttl(ms(50_000)).acquire().await.unwrap().release().await.unwrap();
     servers[2].thaw();
-    until(|| server_has_answered(&servers[2])).await;
+    until(|| received_both_requests(&servers[2])).await;
     until(|| !holds(&servers[2], "k")).await;
     drop(locks.lock("k").no_wait().acquire().await.unwrap());
 }
 
-fn server_keeps_the_mark(server: &Server) -> bool {
+fn has_mark(server: &Server) -> bool {
     server.command("KEYS *settled").contains("settled")
 }
 
-/// Whether both requests of a cycle have arrived.
-fn server_has_answered(server: &Server) -> bool {
+/// Returns whether both requests of an acquire-release cycle have arrived.
+fn received_both_requests(server: &Server) -> bool {
     server.calls("evalsha") >= 2
 }
 
+/// Covers Q1, B-Q4, R-37.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn q1_bq4_r37_a_frozen_majority_is_unavailable_in_bounded_time() {
+async fn a_frozen_majority_is_unavailable_in_bounded_time() {
     let servers = servers::<5>();
     let config = config(&servers).node_timeout(ms(300)).connect().await.unwrap();
     let locks = LockClient::builder(config).unavailable_after(ms(1)).build().unwrap();
@@ -123,18 +128,19 @@ async fn q1_bq4_r37_a_frozen_majority_is_unavailable_in_bounded_time() {
     }
     servers[..3].iter().for_each(Server::thaw);
     let recovered = async { while locks.lock("k").acquire().await.is_err() {} };
-    tokio::time::timeout(LIMIT, recovered).await.expect("it recovers");
+    tokio::time::timeout(TIMEOUT, recovered).await.expect("the client did not recover");
 }
 
+/// Covers Q1, R-37.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn q1_r37_a_dead_minority_costs_nothing() {
+async fn dead_minority_does_not_affect_locks() {
     let mut servers = servers::<3>();
-    drop(client(&servers).await); // a new quorum needs all its nodes once
+    drop(client(&servers).await); // the first connection needs all nodes
     servers[0].kill();
     let locks = client(&servers).await;
     let guard = locks.lock("k").ttl(ms(20_000)).auto_renew().acquire().await.unwrap();
     let token = guard.fencing_token();
-    servers[0].start_again(); // without its data, so it is left out
+    servers[0].start_again(); // it has lost its data, so it is excluded
     guard.renew_to(ms(20_000)).await.unwrap();
     assert!(guard.is_held() && guard.fencing_token() == token);
     guard.release().await.unwrap();
@@ -143,21 +149,23 @@ async fn q1_r37_a_dead_minority_costs_nothing() {
     assert!(error.is_unavailable(), "{error}");
 }
 
-/// It grants nothing for the time `settle`.
+/// The node grants nothing for the `settle` period.
+///
+/// Covers E1, Q1, R-5.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn e1_q1_r5_a_node_that_has_forgotten_is_left_out_at_first() {
+async fn node_that_lost_data_is_excluded_until_it_settles() {
     let mut servers = servers::<3>();
     let connect = || config(&servers).settle(Some(ms(10_000))).connect();
     let locks = LockClient::new(connect().await.unwrap());
     let too_long = locks.lock("k").ttl(ms(10_001)).acquire().await.unwrap_err();
     assert!(too_long.is_invalid(), "{too_long}");
-    // The snapshot has the mark, but not the lease that is granted after it.
+    // The snapshot contains the mark but not the lease granted afterwards.
     servers.iter().for_each(|server| drop(server.command("SAVE")));
     let first = locks.lock("k").ttl(ms(10_000)).acquire().await.unwrap();
     let token = first.fencing_token();
     servers[0].start_again();
-    assert!(server_keeps_the_mark(&servers[0]));
-    // The node that has forgotten, and one whose lease never arrived, would be a majority.
+    assert!(has_mark(&servers[0]));
+    // The restarted node and one that never received the lease would form a majority.
     servers[1].command("DEL k");
     let other =
         LockClient::builder(config(&servers).settle(Some(ms(10_000))).connect().await.unwrap())
@@ -166,18 +174,19 @@ async fn e1_q1_r5_a_node_that_has_forgotten_is_left_out_at_first() {
             .unwrap();
     let error = other.lock("k").no_wait().acquire().await.unwrap_err();
     assert!(error.is_contended(), "{error}");
-    let next = other.lock("k").wait_at_most(LIMIT).acquire().await.unwrap();
-    assert!(!first.is_held(), "two hold the lock");
+    let next = other.lock("k").wait_at_most(TIMEOUT).acquire().await.unwrap();
+    assert!(!first.is_held(), "two holders");
     assert!(next.fencing_token() > token);
     servers[2].kill();
     drop(next);
-    // Now the settled node makes up a majority.
-    let last = other.lock("k").wait_at_most(LIMIT).acquire().await.unwrap();
+    // The settled node is now needed for a majority.
+    let last = other.lock("k").wait_at_most(TIMEOUT).acquire().await.unwrap();
     assert!(last.is_held());
 }
 
+/// Covers T1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn t1_a_settle_time_below_the_default_ttl_is_refused() {
+async fn settle_time_below_the_default_ttl_is_rejected() {
     let servers = servers::<3>();
     let hosts = servers.each_ref().map(|server| format!("127.0.0.1:{}", server.port)).join(",");
     let registry = ProviderRegistry::new().register(lock_redis::factory()).unwrap();
@@ -188,8 +197,9 @@ async fn t1_a_settle_time_below_the_default_ttl_is_refused() {
     registry.connect(&url("30s")).await.unwrap();
 }
 
+/// Covers Q1, R-36.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn q1_r36_a_server_that_is_named_twice_is_refused() {
+async fn server_listed_twice_is_rejected() {
     let servers = servers::<2>();
     let url = |ports: [u16; 3]| {
         let hosts = ports.map(|port| format!("127.0.0.1:{port}")).join(",");
@@ -202,8 +212,9 @@ async fn q1_r36_a_server_that_is_named_twice_is_refused() {
     assert!(error.to_string().contains("this is the same server as node "), "{error}");
 }
 
+/// Covers Q1, R-36.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn q1_r36_a_replica_is_refused() {
+async fn replica_is_rejected() {
     let servers = servers::<3>();
     servers[2].command(&format!("REPLICAOF 127.0.0.1 {}", servers[0].port));
     let error = config(&servers).connect().await.unwrap_err();
@@ -211,8 +222,9 @@ async fn q1_r36_a_replica_is_refused() {
     assert!(error.to_string().contains("connect to its master"), "{error}");
 }
 
+/// Covers U1, Q1, B-Q1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn u1_q1_bq1_the_grants_of_a_minority_are_undone() {
+async fn minority_grants_are_undone() {
     let servers = servers::<5>();
     let locks = client(&servers).await;
     for server in &servers[..3] {
@@ -224,8 +236,9 @@ async fn u1_q1_bq1_the_grants_of_a_minority_are_undone() {
     assert!(servers[..3].iter().all(|server| holds(server, "k")));
 }
 
+/// Covers E1, F1, Q1, B-Q3, R-38.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn e1_f1_q1_bq3_r38_clients_that_split_the_votes_are_all_served() {
+async fn clients_that_split_the_votes_are_all_served() {
     let servers = servers::<5>();
     let (inside, last) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
     let mut workers = Vec::new();
@@ -234,10 +247,10 @@ async fn e1_f1_q1_bq3_r38_clients_that_split_the_votes_are_all_served() {
             (client(&servers).await, Arc::clone(&inside), Arc::clone(&last));
         workers.push(tokio::spawn(async move {
             for _ in 0..10 {
-                let guard = locks.lock("k").wait_at_most(LIMIT).acquire().await.unwrap();
-                assert_eq!(inside.fetch_add(1, Ordering::SeqCst), 0, "two hold the lock");
+                let guard = locks.lock("k").wait_at_most(TIMEOUT).acquire().await.unwrap();
+                assert_eq!(inside.fetch_add(1, Ordering::SeqCst), 0, "two holders");
                 let token = guard.fencing_token().unwrap().as_u64();
-                assert!(last.swap(token, Ordering::SeqCst) < token, "a token fell");
+                assert!(last.swap(token, Ordering::SeqCst) < token, "a fencing token decreased");
                 tokio::time::sleep(ms(1)).await;
                 inside.fetch_sub(1, Ordering::SeqCst);
                 guard.release().await.unwrap();
@@ -245,12 +258,13 @@ async fn e1_f1_q1_bq3_r38_clients_that_split_the_votes_are_all_served() {
         }));
     }
     for worker in workers {
-        tokio::time::timeout(LIMIT, worker).await.expect("nobody starves").unwrap();
+        tokio::time::timeout(TIMEOUT, worker).await.expect("a worker starved").unwrap();
     }
 }
 
+/// Covers Q1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn q1_acquire_and_release_take_one_round_trip_each() {
+async fn acquire_and_release_take_one_round_trip_each() {
     let servers = servers::<5>();
     let locks = client(&servers).await;
     locks.lock("k").acquire().await.unwrap().release().await.unwrap();
@@ -258,13 +272,13 @@ async fn q1_acquire_and_release_take_one_round_trip_each() {
     for _ in 0..100 {
         locks.lock("k").acquire().await.unwrap().release().await.unwrap();
     }
-    let all_in = || {
+    let total = || {
         let sent = servers.iter().zip(&before).map(|(server, n)| server.calls("evalsha") - n);
         sent.sum::<u64>()
     };
-    until(|| all_in() >= 1_000).await;
-    // One acquisition and one release per node, and a raise if the machine stood still.
-    assert!(all_in() <= 1_050, "{} commands for 100 cycles on 5 nodes", all_in());
+    until(|| total() >= 1_000).await;
+    // One acquisition and one release per node, plus a token raise whenever the machine stalled.
+    assert!(total() <= 1_050, "{} commands for 100 cycles on 5 nodes", total());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -275,11 +289,11 @@ async fn a_node_that_saves_its_data_keeps_its_mark() {
     let first = mark();
     assert!(first.ends_with(" 0 0"), "{first:?}");
     for _ in 0..2 {
-        // The time of the last save enters the mark once it is two seconds ago.
+        // The last save time is recorded in the mark once it is two seconds old.
         let known = mark();
-        let give_up = Instant::now() + LIMIT;
+        let deadline = Instant::now() + TIMEOUT;
         while mark() == known {
-            assert!(Instant::now() < give_up, "it is never remembered");
+            assert!(Instant::now() < deadline, "the save was never recorded");
             locks.lock("k").acquire().await.unwrap().release().await.unwrap();
         }
         servers.iter().for_each(|server| drop(server.command("SAVE")));
@@ -289,39 +303,42 @@ async fn a_node_that_saves_its_data_keeps_its_mark() {
     assert_eq!(process(&mark()), process(&first));
 }
 
+/// Covers F1, R-14.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn f1_r14_contenders_go_on_while_connections_are_cut() {
+async fn contenders_continue_while_connections_are_killed() {
     let servers = servers::<3>();
-    let mut contest = Contest::new(LIMIT);
+    let mut contest = Contest::new(TIMEOUT);
     for _ in 0..3 {
         let quorum = config(&servers).connect().await.unwrap();
-        contest.enter(LockClient::builder(quorum).unavailable_after(LIMIT).build().unwrap());
+        contest.enter(LockClient::builder(quorum).unavailable_after(TIMEOUT).build().unwrap());
     }
     contest.until_all_held(1).await;
     contest.cut_off(&servers, 20).await;
     contest.end().await;
 }
 
-/// The future is dropped after each number of polls.
+/// The future is dropped after one poll, then after two, and so on.
+///
+/// Covers G5.
 #[tokio::test]
-async fn g5_dropping_a_connect_leaves_a_new_quorum_usable() {
+async fn cancelled_connect_leaves_a_new_quorum_usable() {
     let servers = servers::<3>();
     let (mut polls, mut completed) = (0, false);
     while !completed {
         polls += 1;
-        // To a new prefix, the quorum is new.
+        // A new prefix makes this a new quorum.
         let prefix = format!("app{polls}:");
         let nodes = || servers.iter().map(|server| server.config().prefix(&*prefix));
         let connect = || RedlockConfig::new(nodes()).node_timeout(NODE_TIMEOUT).connect();
         completed = polled(polls, connect()).await;
         let locks = LockClient::new(connect().await.unwrap());
-        locks.lock("k").wait_at_most(LIMIT).acquire().await.unwrap().release().await.unwrap();
+        locks.lock("k").wait_at_most(TIMEOUT).acquire().await.unwrap().release().await.unwrap();
     }
-    assert!(polls > 3, "the connect was dropped while it opened connections and set marks");
+    assert!(polls > 3, "too few polls to cancel while connecting and marking");
 }
 
-/// Polls a future `times` times, each time when it is woken, and drops it. Returns whether it ended
-/// before that.
+/// Polls a future up to `times` times, once per wake-up, then drops it. Returns whether it
+/// completed.
 async fn polled(times: usize, future: impl Future) -> bool {
     let mut future = pin!(future);
     let mut left = times;

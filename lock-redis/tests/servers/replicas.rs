@@ -1,4 +1,4 @@
-//! Grants that are trusted only once replicas have them.
+//! Grants that count only after replicas have acknowledged them.
 
 use std::time::Duration;
 
@@ -11,13 +11,13 @@ use lock_redis::{RedisConfig, RedisProvider};
 
 use crate::support::{Connect as _, soon};
 
-const LIMIT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// Starts a master, and a replica that has its data.
+/// Starts a master and a synchronized replica.
 fn pair() -> (Server, Server) {
     let master = Server::with(&["--repl-diskless-sync-delay", "0"]);
     let replica = Server::with(&["--replicaof", "127.0.0.1", &master.port.to_string()]);
@@ -25,52 +25,56 @@ fn pair() -> (Server, Server) {
     (master, replica)
 }
 
-/// Connects a client that soon reports that the server is unavailable.
+/// Connects a client that reports an outage after two seconds.
 async fn client(config: RedisConfig) -> LockClient {
     let provider = RedisProvider::connect(config).await.unwrap();
     let client = LockClient::builder(provider).unavailable_after(Duration::from_secs(2));
-    client.request_timeout(LIMIT).build().unwrap()
+    client.request_timeout(TIMEOUT).build().unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_grant_is_at_the_replicas_when_it_is_reported() {
+async fn grant_is_replicated_before_it_is_reported() {
     let (master, replica) = pair();
-    let locks = client(master.config().replicas(1, LIMIT / 20)).await;
+    let locks = client(master.config().replicas(1, TIMEOUT / 20)).await;
     for number in 0..50 {
         let key = format!("k{number}");
         let guard = locks.lock(&key).acquire().await.unwrap();
-        assert_eq!(replica.send(&["EXISTS", &key]), ":1\r\n", "the replica has {key}");
+        assert_eq!(replica.send(&["EXISTS", &key]), ":1\r\n", "the replica lacks {key}");
         guard.renew_to(Duration::from_secs(9)).await.unwrap();
         guard.release().await.unwrap();
     }
 }
 
 /// No key stays locked either.
+///
+///
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn r9_without_replicas_nothing_is_granted() {
+async fn nothing_is_granted_without_replicas() {
     let (master, replica) = pair();
     let locks = client(master.config().replicas(1, ms(300))).await;
     let acquire = locks.lock("held").ttl(Duration::from_secs(5)).renew_every(ms(100));
     let held = acquire.acquire().await.unwrap();
     replica.freeze();
-    let error = soon(locks.lock("k").ttl(LIMIT * 2).acquire()).await.unwrap_err();
+    let error = soon(locks.lock("k").ttl(TIMEOUT * 2).acquire()).await.unwrap_err();
     assert!(error.is_unavailable(), "{error}");
     assert!(error.to_string().contains("0 replicas acknowledged the grant"), "{error}");
     wait_until(|| master.send(&["EXISTS", "k"]) == ":0\r\n");
-    // A renewal that no replica has does not count.
+    // An unacknowledged renewal does not count.
     let loss = soon(held.lost()).await;
     assert!(matches!(loss, Some(Loss::Expired { .. })), "{loss:?}");
     replica.thaw();
-    let again = locks.lock("k").wait_at_most(LIMIT).acquire();
+    let again = locks.lock("k").wait_at_most(TIMEOUT).acquire();
     soon(again).await.unwrap().release().await.unwrap();
 }
 
-/// It refuses to write (`min-replicas-to-write`).
+/// The master rejects writes because of `min-replicas-to-write`.
+///
+///
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn r9_a_master_without_replicas_to_write_to_is_waited_for() {
+async fn client_waits_for_a_master_with_too_few_replicas() {
     let (master, replica) = pair();
     assert!(master.send(&["CONFIG", "SET", "min-replicas-to-write", "1"]).starts_with("+OK"));
-    let locks = client(master.config().replicas(1, LIMIT / 20)).await;
+    let locks = client(master.config().replicas(1, TIMEOUT / 20)).await;
     replica.send(&["REPLICAOF", "NO", "ONE"]);
     wait_until(|| master.command("INFO replication").contains("connected_slaves:0"));
     let error = locks.lock("k").no_wait().acquire().await.unwrap_err();
@@ -78,7 +82,7 @@ async fn r9_a_master_without_replicas_to_write_to_is_waited_for() {
     let waiter = tokio::spawn(async move { locks.lock("k").wait_forever().acquire().await });
     replica.send(&["REPLICAOF", "127.0.0.1", &master.port.to_string()]);
     let guard = soon(waiter).await.unwrap();
-    // It may have given up before the replica was back.
+    // The waiter may have given up before the replica reconnected.
     match guard {
         Ok(guard) => guard.release().await.unwrap(),
         Err(error) => assert!(error.is_unavailable(), "{error:#}"),
@@ -96,22 +100,22 @@ async fn one_more_permission_is_enough_to_wait_for_replicas() {
     guard.renew_to(Duration::from_secs(9)).await.unwrap();
     guard.release().await.unwrap();
     master.command("ACL SETUSER locks -wait");
-    let refused = locks.lock("k").ttl(LIMIT * 2).acquire().await;
-    assert!(refused.unwrap_err().is_denied());
+    let result = locks.lock("k").ttl(TIMEOUT * 2).acquire().await;
+    assert!(result.unwrap_err().is_denied());
     wait_until(|| master.send(&["EXISTS", "app:k"]) == ":0\r\n");
 }
 
 #[tokio::test]
-async fn wrong_settings_of_replicas_are_refused_with_the_remedy() {
+async fn invalid_replica_options_are_rejected_with_a_remedy() {
     let server = Server::start();
     let registry = ProviderRegistry::new().register(lock_redis::factory()).unwrap();
-    for (options, why) in [
+    for (options, expected) in [
         ("replicas=two", "`replicas` is `two`; expected a number"),
         ("replicas=0", "leave it out to wait for none"),
         ("replicas=1&replicas_timeout=1h", "expected 1ms to 2.5s"),
         ("replicas_timeout=1s", "has no effect without `replicas`"),
     ] {
         let error = registry.connect(&format!("{}?{options}", server.url())).await.unwrap_err();
-        assert!(error.is_misconfigured() && error.to_string().contains(why), "{error}");
+        assert!(error.is_misconfigured() && error.to_string().contains(expected), "{error}");
     }
 }

@@ -1,4 +1,4 @@
-//! Sentinels, and failovers while locks are held.
+//! Redis Sentinel, including failovers while locks are held.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -14,142 +14,151 @@ use crate::support::contest::Contest;
 use crate::support::{self, Connect as _, released};
 
 /// Longer than any failover takes on a loaded machine.
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Longer than most failovers.
 const TTL: Duration = Duration::from_secs(20);
 
-/// How long a master is silent before it counts as dead.
+/// How long a master may be unresponsive before it is considered failed.
 const DOWN_AFTER: Duration = Duration::from_secs(1);
 
 async fn soon<T>(event: impl Future<Output = T>) -> T {
-    tokio::time::timeout(LIMIT, event).await.expect("it comes in time")
+    tokio::time::timeout(TIMEOUT, event).await.expect("timed out")
 }
 
-/// Waits until every sentinel names a new master.
-async fn until_replaced(watched: &Sentinels) {
+/// Waits until every sentinel reports a new master.
+async fn until_replaced(deployment: &Sentinels) {
     soon(async {
-        while !watched.has_replaced(0) {
+        while !deployment.has_replaced(0) {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     })
     .await;
 }
 
-/// Connects a client that waits until a failover is over.
-async fn client(watched: &Sentinels) -> LockClient {
-    let provider = RedisProvider::connect(watched.config()).await.unwrap();
-    LockClient::builder(provider).unavailable_after(LIMIT).build().unwrap()
+/// Connects a client that waits out a failover.
+async fn client(deployment: &Sentinels) -> LockClient {
+    let provider = RedisProvider::connect(deployment.config()).await.unwrap();
+    LockClient::builder(provider).unavailable_after(TIMEOUT).build().unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_url_names_the_master_by_its_sentinels() {
-    let watched = Sentinels::start(DOWN_AFTER);
+async fn url_resolves_the_master_through_sentinels() {
+    let deployment = Sentinels::start(DOWN_AFTER);
     let registry = ProviderRegistry::new().register(lock_redis::factory()).unwrap();
-    let locks = registry.connect(&watched.url()).await.unwrap();
+    let locks = registry.connect(&deployment.url()).await.unwrap();
     let guard = locks.lock("k").acquire().await.unwrap();
-    assert_eq!(watched.servers[0].send(&["EXISTS", "k"]), ":1\r\n");
+    assert_eq!(deployment.servers[0].send(&["EXISTS", "k"]), ":1\r\n");
     guard.release().await.unwrap();
 }
 
+///
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn r31_sentinels_and_master_are_connected_to_over_tls() {
-    let watched = Sentinels::tls(Tls::ANY);
-    let (master, sentinel) = (&watched.servers[0], &watched.sentinels[0]);
+async fn connects_to_sentinels_and_master_over_tls() {
+    let deployment = Sentinels::tls(Tls::ANY);
+    let (master, sentinel) = (&deployment.servers[0], &deployment.sentinels[0]);
     let config = RedisConfig::sentinel("main", [("localhost", sentinel.port)]).over_tls();
-    let config = config.connect_timeout(LIMIT);
-    assert!(RedisProvider::connect(config.clone()).await.is_err(), "a private authority");
+    let config = config.connect_timeout(TIMEOUT);
+    assert!(
+        RedisProvider::connect(config.clone()).await.is_err(),
+        "the private CA should not be trusted"
+    );
     let locks = LockClient::new(RedisProvider::connect(config.ca(ca())).await.unwrap());
     let guard = locks.lock("k").acquire().await.unwrap();
     assert_eq!(master.send(&["EXISTS", "k"]), ":1\r\n");
     guard.release().await.unwrap();
 }
 
+///
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn r30_a_password_that_changes_is_read_for_every_new_connection() {
-    let watched = Sentinels::start(LIMIT);
+async fn rotated_password_is_read_for_every_new_connection() {
+    let deployment = Sentinels::start(TIMEOUT);
     let known = Arc::new(Mutex::new(PASSWORD.to_owned()));
     let source = Arc::clone(&known);
-    let config = watched.config().user("locks").prefix("app:");
+    let config = deployment.config().user("locks").prefix("app:");
     let config = config.password_from(move || source.lock().unwrap().clone());
     let provider = RedisProvider::connect(config).await.unwrap();
-    let locks = LockClient::builder(provider).unavailable_after(LIMIT).build().unwrap();
+    let locks = LockClient::builder(provider).unavailable_after(TIMEOUT).build().unwrap();
     let guard = locks.lock("k").ttl(TTL).acquire().await.unwrap();
-    for server in &watched.servers {
+    for server in &deployment.servers {
         server.command(&format!("ACL SETUSER locks >the-new-one <{PASSWORD}"));
     }
     *known.lock().unwrap() = "the-new-one".into();
-    watched.servers[0].command("CLIENT KILL TYPE normal");
+    deployment.servers[0].command("CLIENT KILL TYPE normal");
     soon(locks.lock("other").acquire()).await.unwrap().release().await.unwrap();
     guard.renew_to(TTL).await.unwrap();
     guard.release().await.unwrap();
 }
 
+///
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn r13_a_frozen_master_is_replaced_and_all_contenders_go_on() {
-    let watched = Sentinels::start(DOWN_AFTER);
-    let mut contest = Contest::new(LIMIT);
+async fn contenders_continue_after_a_frozen_master_is_replaced() {
+    let deployment = Sentinels::start(DOWN_AFTER);
+    let mut contest = Contest::new(TIMEOUT);
     for _ in 0..3 {
-        contest.enter(client(&watched).await);
+        contest.enter(client(&deployment).await);
     }
     contest.until_all_held(3).await;
-    watched.servers[0].freeze();
+    deployment.servers[0].freeze();
     contest.until_all_held(3).await;
     contest.end().await;
 }
 
-/// The connection that listens does not notice by itself that its server is frozen.
+/// The subscription connection cannot detect by itself that its server is frozen.
+///
+/// Covers N1, R-13.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn n1_r13_waiters_are_woken_by_the_successor_of_a_frozen_master() {
-    let watched = Sentinels::start(DOWN_AFTER);
-    let provider = RedisProvider::connect(watched.config()).await.unwrap();
-    let locks = LockClient::builder(provider.clone()).unavailable_after(LIMIT).build().unwrap();
-    // Only a message wakes this waiter in time.
-    let patient = LockClient::builder(provider).retry(Backoff::fixed(LIMIT * 4));
-    let patient = patient.unavailable_after(LIMIT).build().unwrap();
-    let holder = client(&watched).await;
+async fn waiters_are_woken_by_the_successor_of_a_frozen_master() {
+    let deployment = Sentinels::start(DOWN_AFTER);
+    let provider = RedisProvider::connect(deployment.config()).await.unwrap();
+    let locks = LockClient::builder(provider.clone()).unavailable_after(TIMEOUT).build().unwrap();
+    // Only a notification wakes this waiter in time.
+    let slow_poller = LockClient::builder(provider).retry(Backoff::fixed(TIMEOUT * 4));
+    let slow_poller = slow_poller.unavailable_after(TIMEOUT).build().unwrap();
+    let holder = client(&deployment).await;
     let pass_on = async |servers: &[Server]| {
-        let guard = soon(holder.lock("k").ttl(LIMIT * 4).acquire()).await.unwrap();
-        let waiting = patient.clone();
+        let guard = soon(holder.lock("k").ttl(TIMEOUT * 4).acquire()).await.unwrap();
+        let waiting = slow_poller.clone();
         let waiter = tokio::spawn(async move { waiting.lock("k").wait_forever().acquire().await });
         let queued = |server: &Server| server.send(&["EXISTS", "k\u{1f}queue{k}"]);
         wait_until(|| servers.iter().any(|server| queued(server) == ":1\r\n"));
         released(guard).await;
         released(soon(waiter).await.unwrap().unwrap()).await;
     };
-    pass_on(&watched.servers).await;
-    watched.servers[0].freeze();
-    until_replaced(&watched).await;
+    pass_on(&deployment.servers).await;
+    deployment.servers[0].freeze();
+    until_replaced(&deployment).await;
     released(soon(locks.lock("other").acquire()).await.unwrap()).await;
-    pass_on(&watched.servers[1..]).await;
+    pass_on(&deployment.servers[1..]).await;
 }
 
-/// An ignorant sentinel does not know the service.
+/// Covers W3.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn w3_sentinels_that_are_dead_or_ignorant_are_reported() {
-    let watched = Sentinels::start(DOWN_AFTER);
+async fn dead_sentinels_and_unknown_services_are_reported() {
+    let deployment = Sentinels::start(DOWN_AFTER);
     let nowhere = RedisConfig::sentinel("main", [("127.0.0.1", 1)]);
     let error = soon(RedisProvider::connect(nowhere)).await.unwrap_err();
     assert!(error.is_unavailable(), "{error}");
-    let unknown = RedisConfig::sentinel("other", support::addresses(&watched.sentinels))
-        .connect_timeout(LIMIT);
+    let unknown = RedisConfig::sentinel("other", support::addresses(&deployment.sentinels))
+        .connect_timeout(TIMEOUT);
     let error = soon(RedisProvider::connect(unknown)).await.unwrap_err();
     assert!(error.is_unavailable() && error.to_string().contains("no working master"), "{error}");
-    let server = ("127.0.0.1", watched.servers[0].port);
+    let server = ("127.0.0.1", deployment.servers[0].port);
     let error = RedisProvider::connect(RedisConfig::sentinel("main", [server])).await;
-    assert!(error.is_err(), "a server is no sentinel");
+    assert!(error.is_err(), "a data server was accepted as a sentinel");
 }
 
+///
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn r8_a_replicated_lock_survives_the_loss_of_the_master() {
-    let mut watched = Sentinels::start(DOWN_AFTER);
-    let locks = client(&watched).await;
+async fn a_replicated_lock_survives_the_loss_of_the_master() {
+    let mut deployment = Sentinels::start(DOWN_AFTER);
+    let locks = client(&deployment).await;
     let acquire = locks.lock("k").ttl(TTL).renew_every(Duration::from_millis(100));
     let guard = acquire.acquire().await.unwrap();
-    watched.wait_for_replicas();
-    watched.servers[0].kill();
-    until_replaced(&watched).await;
-    let other = client(&watched).await;
-    // The lock is renewed at the new master, beyond the ttl that the old one granted.
+    deployment.wait_for_replicas();
+    deployment.servers[0].kill();
+    until_replaced(&deployment).await;
+    let other = client(&deployment).await;
+    // The lock is renewed on the new master, beyond the TTL that the old one granted.
     let wait = other.lock("k").wait_at_most(TTL + Duration::from_secs(2)).acquire();
     assert!(wait.await.unwrap_err().is_timed_out());
     assert!(guard.is_held());
@@ -158,19 +167,21 @@ async fn r8_a_replicated_lock_survives_the_loss_of_the_master() {
     assert!(soon(other.lock("k").acquire()).await.unwrap().fencing_token() > token);
 }
 
-/// It is lost with the master, and its holder learns of that.
+/// The lock is lost with the master, and its holder is notified.
+///
+/// Covers G2, F1, R-8.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g2_f1_r8_a_lock_that_no_replica_has_is_lost() {
-    let mut watched = Sentinels::start(DOWN_AFTER);
-    let locks = client(&watched).await;
-    let other = client(&watched).await;
-    watched.servers[1..].iter().for_each(Server::freeze);
-    // Data that was sent to a frozen replica would wait in its socket.
-    watched.servers[0].command("CLIENT KILL TYPE replica");
-    let acquire = locks.lock("k").ttl(LIMIT).renew_every(Duration::from_millis(100));
+async fn unreplicated_lock_is_lost_in_a_failover() {
+    let mut deployment = Sentinels::start(DOWN_AFTER);
+    let locks = client(&deployment).await;
+    let other = client(&deployment).await;
+    deployment.servers[1..].iter().for_each(Server::freeze);
+    // Disconnect the replicas, or they would find the data in their socket buffers after thawing.
+    deployment.servers[0].command("CLIENT KILL TYPE replica");
+    let acquire = locks.lock("k").ttl(TIMEOUT).renew_every(Duration::from_millis(100));
     let guard = acquire.acquire().await.unwrap();
-    watched.servers[0].kill();
-    watched.servers[1..].iter().for_each(Server::thaw);
+    deployment.servers[0].kill();
+    deployment.servers[1..].iter().for_each(Server::thaw);
     let loss = soon(guard.lost()).await;
     assert!(matches!(loss, Some(Loss::NotYours)), "{loss:?}");
     let next = soon(other.lock("k").wait_forever().acquire()).await.unwrap();
@@ -179,42 +190,45 @@ async fn g2_f1_r8_a_lock_that_no_replica_has_is_lost() {
     next.release().await.unwrap();
 }
 
+///
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn r28_a_demoted_master_is_abandoned_for_its_successor() {
-    let watched = Sentinels::start(DOWN_AFTER);
-    let locks = client(&watched).await;
+async fn a_demoted_master_is_abandoned_for_its_successor() {
+    let deployment = Sentinels::start(DOWN_AFTER);
+    let locks = client(&deployment).await;
     let acquire = locks.lock("k").ttl(TTL).renew_every(Duration::from_millis(100));
     let guard = acquire.acquire().await.unwrap();
-    watched.wait_for_replicas();
-    watched.fail_over();
-    until_replaced(&watched).await;
+    deployment.wait_for_replicas();
+    deployment.fail_over();
+    until_replaced(&deployment).await;
     let token = guard.fencing_token();
     released(guard).await;
     let next = soon(locks.lock("k").wait_forever().acquire()).await.unwrap();
     assert!(next.fencing_token() > token);
 }
 
+/// Covers F1, R-8.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn f1_r8_tokens_grow_across_a_failover_and_all_contenders_go_on() {
-    let mut watched = Sentinels::start(DOWN_AFTER);
-    let mut contest = Contest::new(LIMIT);
+async fn tokens_increase_and_contenders_continue_across_a_failover() {
+    let mut deployment = Sentinels::start(DOWN_AFTER);
+    let mut contest = Contest::new(TIMEOUT);
     for _ in 0..4 {
-        contest.enter(client(&watched).await);
+        contest.enter(client(&deployment).await);
     }
     contest.until_all_held(5).await;
-    watched.servers[0].kill();
+    deployment.servers[0].kill();
     contest.until_all_held(5).await;
     contest.end().await;
 }
 
+/// Covers F1, R-14.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn f1_r14_contenders_go_on_while_connections_are_cut() {
-    let watched = Sentinels::start(LIMIT);
-    let mut contest = Contest::new(LIMIT);
+async fn contenders_continue_while_connections_are_killed() {
+    let deployment = Sentinels::start(TIMEOUT);
+    let mut contest = Contest::new(TIMEOUT);
     for _ in 0..3 {
-        contest.enter(client(&watched).await);
+        contest.enter(client(&deployment).await);
     }
     contest.until_all_held(1).await;
-    contest.cut_off(&watched.servers, 20).await;
+    contest.cut_off(&deployment.servers, 20).await;
     contest.end().await;
 }

@@ -1,4 +1,4 @@
-//! What is stored in Redis: a string, as other lock libraries write it, and siblings beside it.
+//! The stored format: a plain string, as other lock libraries write it, plus sibling keys.
 
 use std::time::Duration;
 
@@ -14,11 +14,11 @@ fn bulk(text: &str) -> String {
 
 fn number(reply: &str) -> u64 {
     let text = reply.trim_start_matches(':').trim_end();
-    text.parse().unwrap_or_else(|_| panic!("{reply:?} is no number"))
+    text.parse().unwrap_or_else(|_| panic!("{reply:?} is not a number"))
 }
 
 #[tokio::test]
-async fn the_value_is_token_and_metadata_under_prefix_and_key() {
+async fn stores_token_and_metadata_under_the_prefixed_key() {
     let server = Server::start();
     let config = server.config().prefix("app:");
     let locks = LockClient::new(RedisProvider::connect(config).await.unwrap());
@@ -35,8 +35,9 @@ async fn the_value_is_token_and_metadata_under_prefix_and_key() {
     assert_eq!(server.command("EXISTS app:invoice/42"), ":0\r\n");
 }
 
+/// Covers X1.
 #[tokio::test]
-async fn x1_plain_string_locks_exclude_us_and_are_excluded() {
+async fn plain_string_locks_and_ours_exclude_each_other() {
     let server = Server::start();
     let locks = server.client().await;
     // Nearly every library sends this.
@@ -44,18 +45,19 @@ async fn x1_plain_string_locks_exclude_us_and_are_excluded() {
     assert!(locks.lock("k").try_acquire().await.is_err_and(|e| e.is_contended()));
     let holder = locks.inspect("k").await.unwrap().holder().cloned().expect("a holder");
     assert!(holder.remaining().is_some() && holder.fencing().is_none());
-    assert!(!format!("{holder:?}").contains("theirs"), "a foreign token is a secret as well");
+    assert!(!format!("{holder:?}").contains("theirs"), "a foreign token is also a secret");
     server.command("DEL k");
     let guard = locks.lock("k").acquire().await.unwrap();
     assert_eq!(server.command("SET k theirs NX PX 60000"), "$-1\r\n");
     guard.release().await.unwrap();
-    // A value that is shorter than an owner token is foreign, whatever it begins with.
+    // A value shorter than an owner token is foreign regardless of its prefix.
     server.command("SET k AAAA NX PX 60000");
     assert!(locks.lock("k").try_acquire().await.is_err_and(|e| e.is_contended()));
 }
 
+/// Covers F1, B-F3.
 #[tokio::test]
-async fn f1_bf3_the_token_is_the_servers_time_and_outlives_the_lease() {
+async fn fencing_token_is_the_server_time_and_outlives_the_lease() {
     let server = Server::start();
     let locks = server.client().await;
     let now = || std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap();
@@ -69,11 +71,12 @@ async fn f1_bf3_the_token_is_the_servers_time_and_outlives_the_lease() {
     assert!(left > hour && left <= hour + 30_000, "{left}");
 }
 
+/// Covers F1.
 #[tokio::test]
-async fn f1_a_clock_that_was_set_back_does_not_set_tokens_back() {
+async fn tokens_increase_after_the_clock_is_set_back() {
     let server = Server::start();
     let locks = server.client().await;
-    // The fence of a server whose clock was a day and a half ahead.
+    // The counter left by a server whose clock was 36 hours ahead.
     let ahead = 36 * 60 * 60 * 1_000_000_u64;
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap();
     let future = u64::try_from(now.as_micros()).unwrap() + ahead;
@@ -81,16 +84,17 @@ async fn f1_a_clock_that_was_set_back_does_not_set_tokens_back() {
     server.send(&["SET", fence, &future.to_string(), "PX", "60000"]);
     let guard = locks.lock("k").acquire().await.unwrap();
     assert_eq!(guard.fencing_token(), FencingToken::new(future + 1));
-    // The counter stays until the clock has caught up with it.
+    // The counter persists until the clock catches up with it.
     let left = number(&server.send(&["PTTL", fence]));
     assert!(left > 36 * 60 * 60 * 1000, "{left}");
     guard.renew_to(Duration::from_secs(60)).await.unwrap();
-    assert!(number(&server.send(&["PTTL", fence])) > 36 * 60 * 60 * 1000, "renewing keeps it");
+    assert!(number(&server.send(&["PTTL", fence])) > 36 * 60 * 60 * 1000, "renewal shortened it");
     guard.release().await.unwrap();
 }
 
+/// Covers U1.
 #[tokio::test]
-async fn u1_an_undo_leaves_a_tombstone_that_expires() {
+async fn an_undo_leaves_a_tombstone_that_expires() {
     let server = Server::start();
     let locks = server.client().await;
     let token = OwnerToken::mint().unwrap();
@@ -109,17 +113,19 @@ async fn u1_an_undo_leaves_a_tombstone_that_expires() {
 async fn the_largest_metadata_and_key_fit() {
     let server = Server::start();
     let locks = server.client().await;
-    let note = vec![0xff; Metadata::MAX_LEN];
+    let metadata = vec![0xff; Metadata::MAX_LEN];
     let key = "k".repeat(lock_core::LockKey::MAX_LEN);
-    let guard = locks.lock(&key).metadata(note.clone()).acquire().await.unwrap();
+    let guard = locks.lock(&key).metadata(metadata.clone()).acquire().await.unwrap();
     let holder = locks.inspect(&key).await.unwrap().holder().cloned().expect("a holder");
-    assert_eq!(holder.metadata().as_bytes(), note);
+    assert_eq!(holder.metadata().as_bytes(), metadata);
     guard.release().await.unwrap();
 }
 
-/// The slot is the one that a cluster node computes.
+/// A real cluster node computes the slots.
+///
+/// Covers K1, B-L33.
 #[tokio::test]
-async fn k1_bl33_all_keys_of_a_lock_are_in_one_slot_of_a_cluster() {
+async fn all_keys_of_a_lock_share_a_cluster_slot() {
     let node = Server::with(&["--cluster-enabled", "yes", "--cluster-port", "BUS"]);
     let slot = |key: &str| number(&node.send(&["CLUSTER", "KEYSLOT", key]));
     let server = Server::start();

@@ -10,23 +10,23 @@ use lock_harness::redis::Server;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-/// Contenders for the key `k`, and the fencing tokens that they were granted.
+/// Contenders for the key `k`, and the fencing tokens granted to them.
 pub(crate) struct Contest {
     contenders: JoinSet<()>,
     grants: Vec<Arc<AtomicUsize>>,
     tokens: Arc<Mutex<Vec<FencingToken>>>,
     over: CancellationToken,
-    limit: Duration,
+    timeout: Duration,
 }
 
 impl Contest {
-    /// Begins a contest, of which no step may take longer than `limit`.
-    pub(crate) fn new(limit: Duration) -> Self {
+    /// Creates a contest in which each step must finish within `timeout`.
+    pub(crate) fn new(timeout: Duration) -> Self {
         let (contenders, grants, tokens, over) = Default::default();
-        Self { contenders, grants, tokens, over, limit }
+        Self { contenders, grants, tokens, over, timeout }
     }
 
-    /// Adds a client that acquires, holds for a moment and releases, again and again.
+    /// Adds a client that acquires, briefly holds and releases the lock in a loop.
     pub(crate) fn enter(&mut self, locks: LockClient) {
         let count = Arc::new(AtomicUsize::new(0));
         self.grants.push(Arc::clone(&count));
@@ -42,12 +42,12 @@ impl Contest {
                 tokens.lock().unwrap().push(guard.fencing_token().expect("fencing"));
                 count.fetch_add(1, Ordering::SeqCst);
                 tokio::time::sleep(Duration::from_millis(5)).await;
-                let _ = guard.release().await; // or its lease ends
+                let _ = guard.release().await; // on failure, the lease expires
             }
         });
     }
 
-    /// Waits until every contender has been granted the key this often, from now on.
+    /// Waits until every contender has acquired the lock `times` more times.
     pub(crate) async fn until_all_held(&mut self, times: usize) {
         let counts = || self.grants.iter().map(|count| count.load(Ordering::SeqCst));
         let wanted: Vec<_> = counts().map(|count| count + times).collect();
@@ -56,10 +56,10 @@ impl Contest {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        tokio::time::timeout(self.limit, all).await.expect("all are served");
+        tokio::time::timeout(self.timeout, all).await.expect("a contender starved");
     }
 
-    /// Cuts all connections to these servers again and again while the contest goes on.
+    /// Repeatedly kills all connections to `servers` while the contest runs.
     pub(crate) async fn cut_off(&mut self, servers: &[Server], rounds: usize) {
         for round in 0..rounds {
             for server in servers {
@@ -72,7 +72,7 @@ impl Contest {
         }
     }
 
-    /// Ends the contest, and checks that each token was larger than all before it.
+    /// Stops the contest and checks that the fencing tokens strictly increased.
     pub(crate) async fn end(mut self) {
         self.over.cancel();
         while let Some(ended) = self.contenders.join_next().await {
@@ -80,7 +80,7 @@ impl Contest {
         }
         let tokens = self.tokens.lock().unwrap().clone();
         let all: BTreeSet<_> = tokens.iter().copied().collect();
-        assert_eq!(all.len(), tokens.len(), "a token was given twice");
-        assert!(tokens.is_sorted(), "a token has fallen: {tokens:?}");
+        assert_eq!(all.len(), tokens.len(), "a token was issued twice");
+        assert!(tokens.is_sorted(), "a token decreased: {tokens:?}");
     }
 }

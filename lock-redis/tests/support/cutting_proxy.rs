@@ -1,4 +1,4 @@
-//! A proxy that ends connections in the middle of a reply.
+//! A proxy that closes connections in the middle of a reply.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -9,10 +9,10 @@ use lock_harness::{Proxy, wait_until};
 
 /// What the proxy does to a reply.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Fate {
-    /// Passes this many bytes on, and then ends the connection.
+pub(crate) enum ReplyFault {
+    /// Forwards this many bytes, then closes the connection.
     Cut(usize),
-    /// Passes nothing on from here.
+    /// Discards this reply and all later ones.
     Withheld,
 }
 
@@ -23,16 +23,16 @@ pub(crate) struct CuttingProxy {
 
 #[derive(Default)]
 struct Plan {
-    /// What happens to the replies to the next scripts, and to the next connections.
-    replies: VecDeque<Fate>,
-    connections: VecDeque<Fate>,
-    /// The length of the longest reply to a script since `replies` was set.
+    /// The faults for the next script replies and for the next connections.
+    replies: VecDeque<ReplyFault>,
+    connections: VecDeque<ReplyFault>,
+    /// The length of the longest script reply since `replies` was set.
     longest: usize,
     withheld: Vec<Connection>,
 }
 
 impl CuttingProxy {
-    /// Starts a proxy for a server, and returns the port to connect to.
+    /// Starts a proxy in front of `server`, and returns it with the port to connect to.
     pub(crate) fn before(server: &Server) -> (Self, u16) {
         let plan = Arc::<Mutex<Plan>>::default();
         let shared = Arc::clone(&plan);
@@ -47,15 +47,15 @@ impl CuttingProxy {
         self.plan.lock().unwrap()
     }
 
-    /// Sets what happens to the replies to the next scripts.
-    pub(crate) fn cut_replies(&self, fates: impl IntoIterator<Item = Fate>) {
+    /// Schedules faults for the next script replies.
+    pub(crate) fn cut_replies(&self, faults: impl IntoIterator<Item = ReplyFault>) {
         let mut plan = self.plan();
-        (plan.longest, plan.replies) = (0, fates.into_iter().collect());
+        (plan.longest, plan.replies) = (0, faults.into_iter().collect());
     }
 
-    /// Sets what happens to the next connections, from their first byte on.
-    pub(crate) fn cut_connections(&self, fates: impl IntoIterator<Item = Fate>) {
-        self.plan().connections = fates.into_iter().collect();
+    /// Schedules faults for the next connections, counting from their first byte.
+    pub(crate) fn cut_connections(&self, faults: impl IntoIterator<Item = ReplyFault>) {
+        self.plan().connections = faults.into_iter().collect();
     }
 
     /// Closes the connections on which a reply was withheld.
@@ -63,13 +63,13 @@ impl CuttingProxy {
         self.plan().withheld.drain(..).for_each(|connection| connection.cut());
     }
 
-    /// Waits until at most `count` planned cuts are left.
+    /// Waits until at most `count` scheduled faults remain.
     pub(crate) fn until_left(&self, count: usize) {
         wait_until(|| self.plan().replies.len() <= count);
         wait_until(|| self.plan().connections.len() <= count);
     }
 
-    /// Waits for a whole reply, and returns its length.
+    /// Waits for a complete reply and returns its length.
     pub(crate) fn whole(&self) -> usize {
         wait_until(|| self.plan().longest > 0);
         self.plan().longest
@@ -80,8 +80,8 @@ fn filter(
     plan: Arc<Mutex<Plan>>,
     connection: Connection,
 ) -> impl FnMut(Direction, &[u8]) -> Action {
-    let mut fate = plan.lock().unwrap().connections.pop_front();
-    // How many bytes have arrived since the latest script was sent.
+    let mut fault = plan.lock().unwrap().connections.pop_front();
+    // Bytes received since the latest script call was sent.
     let mut arrived = None;
     move |direction, bytes| {
         if direction == Direction::Request {
@@ -92,17 +92,17 @@ fn filter(
         }
         let mut plan = plan.lock().unwrap();
         if arrived == Some(0) {
-            fate = fate.or_else(|| plan.replies.pop_front());
+            fault = fault.or_else(|| plan.replies.pop_front());
         }
         arrived = arrived.map(|count| count + bytes.len());
-        match &mut fate {
+        match &mut fault {
             None => plan.longest = plan.longest.max(arrived.unwrap_or(0)),
-            Some(Fate::Withheld) => {
+            Some(ReplyFault::Withheld) => {
                 plan.withheld.push(connection.clone());
                 return Action::Discard;
             }
-            Some(Fate::Cut(left)) if *left <= bytes.len() => return Action::Truncate(*left),
-            Some(Fate::Cut(left)) => *left -= bytes.len(),
+            Some(ReplyFault::Cut(left)) if *left <= bytes.len() => return Action::Truncate(*left),
+            Some(ReplyFault::Cut(left)) => *left -= bytes.len(),
         }
         Action::Forward
     }

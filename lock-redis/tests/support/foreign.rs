@@ -1,9 +1,9 @@
-//! Data of other programs at the key of a lock, and what is there.
+//! Writes and reads other programs' data at a lock key.
 
 use lock_harness::redis::Server;
 use lock_testkit::Foreign;
 
-/// Puts foreign data at a key, in place of what is there.
+/// Replaces the value at `key` with foreign data.
 pub(crate) fn plant(server: &Server, key: &str, foreign: Foreign) -> bool {
     server.send(&["DEL", key]);
     let reply = match foreign {
@@ -18,7 +18,7 @@ pub(crate) fn plant(server: &Server, key: &str, foreign: Foreign) -> bool {
     true
 }
 
-/// Reads what is at a key: its type, its value, and whether it expires.
+/// Describes the type and value at `key`, and whether it expires.
 pub(crate) fn read(server: &Server, key: &str) -> Option<String> {
     let kind = server.send(&["TYPE", key]);
     let value = match kind.trim() {

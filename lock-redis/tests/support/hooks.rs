@@ -1,5 +1,5 @@
-//! A subject of the conformance suite with every hook. Its case has servers of its own, which it
-//! may cut off, silence, take down and empty.
+//! A conformance subject with every hook. Each case gets dedicated servers, which it may
+//! disconnect, freeze, stop and flush.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -14,7 +14,7 @@ use super::foreign;
 pub(crate) struct Servers(Arc<Vec<Mutex<Server>>>);
 
 impl Servers {
-    /// Starts servers whose user `locks` has a list of permissions.
+    /// Starts servers on which the user `locks` has the given permissions.
     pub(crate) fn start(count: usize, permissions: &str) -> Self {
         let start = |_| {
             let server = Server::start();
@@ -32,9 +32,9 @@ impl Servers {
         self.0[0].lock().unwrap()
     }
 
-    /// Counts connections of clients, subscribed channels, and queues.
+    /// Counts client connections, subscribed channels and queues.
     ///
-    /// The key of a queue ends with `0x1F` and the word.
+    /// A queue's key is the lock key followed by `0x1F` and `queue`.
     fn in_use(&self) -> usize {
         let count = |server: MutexGuard<'_, Server>| {
             let clients = server.send(&["CLIENT", "LIST"]).matches(" user=locks ").count();
@@ -46,7 +46,7 @@ impl Servers {
     }
 }
 
-/// Adds every hook to a subject over these servers.
+/// Adds every hook to a subject that uses these servers.
 pub(crate) fn with_hooks(
     subject: Subject,
     servers: &Servers,
@@ -106,7 +106,7 @@ pub(crate) fn with_hooks(
         })
 }
 
-/// Brings a server back with its data. It has no users then.
+/// Restarts a server with its data and recreates the user, which is not persisted.
 fn restart(server: &mut Server, permissions: &str) {
     server.start_again();
     server.add_user(permissions);
@@ -117,8 +117,8 @@ pub(crate) fn subject(providers: [impl LockProvider; 3]) -> Subject {
     Subject::new(provider).another(another).neighbour(neighbour)
 }
 
-/// Adds how a single server loses its data. A quorum grants nothing for a while then, so that the
-/// cases about it are not for a quorum: `redlock.rs` has its own.
+/// Adds the data-loss hook for a single server. It does not suit a quorum, which grants nothing for
+/// a while after losing data; `redlock.rs` tests that separately.
 pub(crate) fn with_losses(subject: Subject, servers: &Servers) -> Subject {
     let losing = servers.clone();
     subject.lose_data_with(move || {

@@ -1,4 +1,4 @@
-//! Connects providers to the servers of `lock-harness`.
+//! Connects providers to the servers that `lock-harness` starts.
 
 #![allow(
     clippy::unwrap_used,
@@ -6,7 +6,7 @@
     clippy::panic,
     reason = "a test fails by panicking"
 )]
-#![allow(dead_code, reason = "every test file uses a part of it")]
+#![allow(dead_code, reason = "each test target uses only some of these helpers")]
 
 pub(crate) mod contest;
 pub(crate) mod cutting_proxy;
@@ -19,8 +19,8 @@ use lock_core::LockClient;
 use lock_harness::redis::{Cluster, Sentinels, Server};
 use lock_redis::{RedisConfig, RedisProvider};
 
-/// Long enough for a handshake on a machine that runs dozens of tests at once.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// Long enough for a handshake on a machine that runs dozens of tests concurrently.
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A deployment that a provider can connect to.
 pub(crate) trait Connect {
@@ -37,19 +37,19 @@ pub(crate) trait Connect {
 
 impl Connect for Server {
     fn config(&self) -> RedisConfig {
-        RedisConfig::tcp("127.0.0.1", self.port).connect_timeout(PATIENCE)
+        RedisConfig::tcp("127.0.0.1", self.port).connect_timeout(TIMEOUT)
     }
 }
 
 impl Connect for Cluster {
     fn config(&self) -> RedisConfig {
-        RedisConfig::cluster(addresses(&self.servers)).connect_timeout(PATIENCE)
+        RedisConfig::cluster(addresses(&self.servers)).connect_timeout(TIMEOUT)
     }
 }
 
 impl Connect for Sentinels {
     fn config(&self) -> RedisConfig {
-        RedisConfig::sentinel(Self::SERVICE, addresses(&self.sentinels)).connect_timeout(PATIENCE)
+        RedisConfig::sentinel(Self::SERVICE, addresses(&self.sentinels)).connect_timeout(TIMEOUT)
     }
 }
 
@@ -57,13 +57,13 @@ pub(crate) fn addresses(servers: &[Server]) -> impl Iterator<Item = (&'static st
     servers.iter().map(|server| ("127.0.0.1", server.port))
 }
 
-/// Waits for an event. The limit is shorter than the leases and pauses of tests that wait for a
-/// message, so that these do not hide a lost one.
+/// Waits for an event. The timeout is shorter than the leases and polling intervals in notification
+/// tests, so that neither can mask a lost notification.
 pub(crate) async fn soon<T>(event: impl Future<Output = T>) -> T {
-    tokio::time::timeout(PATIENCE, event).await.expect("it comes in time")
+    tokio::time::timeout(TIMEOUT, event).await.expect("timed out")
 }
 
-/// Waits until a condition holds, with the same limit.
+/// Waits until a condition holds, with the same timeout as [`soon`].
 pub(crate) async fn until(condition: impl Fn() -> bool) {
     let met = async {
         while !condition() {
@@ -73,7 +73,7 @@ pub(crate) async fn until(condition: impl Fn() -> bool) {
     soon(met).await;
 }
 
-/// Releases a lock, and repeats that while the server is unavailable.
+/// Releases a lock, retrying while the server is unavailable.
 pub(crate) async fn released(guard: lock_core::LockGuard) {
     let mut releasing = guard.release_or_keep().await;
     while let Err(failed) = releasing {

@@ -1,7 +1,7 @@
-//! Waiting on a real server: its cost, the order of waiters, and lost messages.
+//! Waiting on a real server: cost, ordering and lost notifications.
 
+mod foreign_lockers;
 mod regressions;
-mod rivals;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,7 +14,7 @@ use tokio::task::{JoinHandle, JoinSet};
 
 use crate::support::{Connect as _, released, soon, until};
 
-const LIMIT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const QUEUE: &str = "k\u{1f}queue{k}";
 
 fn ms(millis: u64) -> Duration {
@@ -22,7 +22,7 @@ fn ms(millis: u64) -> Duration {
 }
 
 fn waiter(locks: &LockClient, fairness: Fairness) -> JoinHandle<Result<LockGuard>> {
-    let acquire = locks.lock("k").ttl(ms(60_000)).wait_at_most(LIMIT).fairness(fairness);
+    let acquire = locks.lock("k").ttl(ms(60_000)).wait_at_most(TIMEOUT).fairness(fairness);
     tokio::spawn(acquire.acquire())
 }
 
@@ -31,42 +31,42 @@ async fn until_queued(server: &Server, count: usize) {
     until(|| server.send(&["ZCARD", QUEUE]).trim() == format!(":{count}")).await;
 }
 
-/// Counts the clients' connections of a kind. The test's own go over the unix socket.
+/// Counts client connections of one type, excluding the test's own on the Unix socket.
 fn connections(server: &Server, kind: &str) -> usize {
     let list = server.command(&format!("CLIENT LIST TYPE {kind}"));
     list.lines().filter(|line| line.contains("addr=127.")).count()
 }
 
-/// Connects a client whose requests may take long, because thousands leave at once.
+/// Connects a client with long timeouts, since it sends thousands of requests concurrently.
 async fn busy_client(server: &Server) -> LockClient {
     let builder = LockClient::builder(server.provider().await);
-    builder.request_timeout(LIMIT).unavailable_after(LIMIT).build().unwrap()
+    builder.request_timeout(TIMEOUT).unavailable_after(TIMEOUT).build().unwrap()
 }
 
-/// Lets all waiters of two clients acquire and release once. Checks that no two hold the lock at a
-/// time and that tokens grow, and returns how many commands the clients sent.
+/// Has `count` waiters on two clients each acquire and release once. Checks mutual exclusion and
+/// token order, and returns the number of commands sent.
 async fn drain(server: &Server, count: usize, fairness: Fairness) -> u64 {
     let clients = [busy_client(server).await, busy_client(server).await];
-    let holder = clients[0].lock("k").ttl(LIMIT * 20).acquire().await.unwrap();
+    let holder = clients[0].lock("k").ttl(TIMEOUT * 20).acquire().await.unwrap();
     let last = Arc::new(AtomicU64::new(0));
     let mut waiters: JoinSet<_> = (0..count)
         .map(|number| {
-            let acquire = clients[number % 2].lock("k").ttl(LIMIT * 2).fairness(fairness);
+            let acquire = clients[number % 2].lock("k").ttl(TIMEOUT * 2).fairness(fairness);
             let last = Arc::clone(&last);
             async move {
                 let guard = acquire.wait_forever().acquire().await.unwrap();
                 let token = guard.fencing_token().unwrap().as_u64();
                 let before = last.swap(token, Ordering::SeqCst);
                 assert!(before < token, "{token} after {before}");
-                assert_eq!(last.load(Ordering::SeqCst), token, "two hold at a time");
-                released(guard).await; // the driver waits only five seconds for an answer
+                assert_eq!(last.load(Ordering::SeqCst), token, "two holders");
+                released(guard).await; // the driver's response timeout is only five seconds
             }
         })
         .collect();
     until_queued(server, if fairness == Fairness::Fifo { count } else { 2 }).await;
     server.command("CONFIG RESETSTAT");
     released(holder).await;
-    // The limit is for each turn, not for all of them.
+    // The timeout applies to each turn, not to the total.
     while let Some(served) = soon(waiters.join_next()).await {
         served.unwrap();
     }
@@ -75,29 +75,33 @@ async fn drain(server: &Server, count: usize, fairness: Fairness) -> u64 {
     server.calls("evalsha")
 }
 
+///
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn r40_ten_thousand_waiters_are_all_served() {
+async fn ten_thousand_waiters_are_all_served() {
     let server = Server::start();
     let sent = drain(&server, 10_000, Fairness::Turns).await;
     assert!(sent <= 20_000, "{sent} commands for 10,000 acquisitions");
 }
 
+///
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn r40_500_waiters_in_strict_order_are_all_served() {
+async fn five_hundred_fifo_waiters_are_all_served() {
     let server = Server::start();
     let sent = drain(&server, 500, Fairness::Fifo).await;
     assert!(sent <= 1_500, "{sent} commands for 500 acquisitions");
 }
 
+/// Covers N1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn n1_racing_clients_are_woken_by_a_release() {
+async fn racing_clients_are_woken_by_a_release() {
     let server = Server::start();
     let sent = drain(&server, 200, Fairness::Race).await;
     assert!(sent <= 800, "{sent} commands for 200 acquisitions");
 }
 
+/// Covers W2.
 #[tokio::test]
-async fn w2_200_idle_waiters_send_two_commands_per_second_at_most() {
+async fn two_hundred_idle_waiters_send_at_most_two_commands_per_second() {
     let server = Server::start();
     let (locks, other) = (server.client().await, server.client().await);
     let holder = other.lock("k").ttl(ms(60_000)).acquire().await.unwrap();
@@ -114,8 +118,9 @@ async fn w2_200_idle_waiters_send_two_commands_per_second_at_most() {
     holder.release().await.unwrap();
 }
 
+/// Covers M3.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn m3_fifo_leaves_nobody_out_when_many_come_at_once() {
+async fn fifo_starves_no_waiter_in_a_burst() {
     let server = Server::start();
     for round in 0..3 {
         let (locks, key) = (server.client().await, format!("k{round}"));
@@ -146,11 +151,12 @@ async fn m3_fifo_leaves_nobody_out_when_many_come_at_once() {
     }
 }
 
+/// Covers B-P5.
 #[tokio::test]
-async fn bp5_a_waiter_whose_connection_is_gone_is_passed_over_at_once() {
+async fn disconnected_waiter_is_skipped_immediately() {
     let server = Server::start();
     let holder = server.client().await.lock("k").acquire().await.unwrap();
-    // A process that is killed undoes nothing, but its sockets are closed.
+    // A killed process undoes nothing, but its sockets are closed.
     let doomed = server.provider().await;
     let claim = lock_core::backend::Claim::new(
         "k".try_into().unwrap(),
@@ -175,12 +181,13 @@ async fn bp5_a_waiter_whose_connection_is_gone_is_passed_over_at_once() {
     let freed = Instant::now();
     holder.release().await.unwrap();
     let guard = soon(next).await.unwrap().unwrap();
-    assert!(freed.elapsed() < ms(900), "waited {:?} for the dead", freed.elapsed());
+    assert!(freed.elapsed() < ms(900), "a dead waiter cost {:?}", freed.elapsed());
     guard.release().await.unwrap();
 }
 
+/// Covers N1.
 #[tokio::test]
-async fn n1_a_foreign_release_is_noticed_soon() {
+async fn a_foreign_release_is_noticed_soon() {
     let server = Server::start();
     let locks = server.client().await;
     server.command("SET k somebody PX 60000");
@@ -194,8 +201,9 @@ async fn n1_a_foreign_release_is_noticed_soon() {
     guard.release().await.unwrap();
 }
 
+/// Covers N1.
 #[tokio::test]
-async fn n1_the_end_of_a_foreign_lease_is_noticed_when_it_comes() {
+async fn expiry_of_a_foreign_lease_is_noticed_on_time() {
     let server = Server::start();
     let locks = LockClient::builder(server.provider().await)
         .retry(Backoff::fixed(ms(30_000)))
@@ -208,18 +216,19 @@ async fn n1_the_end_of_a_foreign_lease_is_noticed_when_it_comes() {
     guard.release().await.unwrap();
 }
 
+/// Covers N1, R-41.
 #[tokio::test]
-async fn n1_r41_a_subscription_that_is_cut_is_opened_again() {
+async fn killed_subscription_is_reopened() {
     let server = Server::start();
     let other = server.client().await;
-    // Only a message ends this wait.
-    let builder = LockClient::builder(server.provider().await).retry(Backoff::fixed(LIMIT * 2));
+    // Only a notification ends this wait.
+    let builder = LockClient::builder(server.provider().await).retry(Backoff::fixed(TIMEOUT * 2));
     let locks = builder.build().unwrap();
     let mut holder = other.lock("k").ttl(ms(60_000)).acquire().await.unwrap();
     for round in 0..5 {
         let waiter = waiter(&locks, Fairness::Turns);
         until_queued(&server, 1).await;
-        // A subscription that was cut within its first second is not opened again at once.
+        // A subscription that is killed within its first second is not reopened immediately.
         tokio::time::sleep(ms(1_100)).await;
         server.command("CLIENT KILL TYPE pubsub");
         until(|| connections(&server, "pubsub") == 1).await;
@@ -233,8 +242,9 @@ async fn n1_r41_a_subscription_that_is_cut_is_opened_again() {
     holder.release().await.unwrap();
 }
 
+/// Covers N1, R-41.
 #[tokio::test]
-async fn n1_r41_a_cut_between_every_two_releases_starves_nobody() {
+async fn repeatedly_killed_subscriptions_starve_no_waiter() {
     let server = Server::start();
     let clients = [server.client().await, server.client().await];
     let workers: Vec<_> = (0..8)
@@ -242,7 +252,7 @@ async fn n1_r41_a_cut_between_every_two_releases_starves_nobody() {
             let locks = clients[number % 2].clone();
             tokio::spawn(async move {
                 for _ in 0..20 {
-                    let guard = locks.lock("k").wait_at_most(LIMIT).acquire().await.unwrap();
+                    let guard = locks.lock("k").wait_at_most(TIMEOUT).acquire().await.unwrap();
                     tokio::time::sleep(ms(1)).await;
                     guard.release().await.unwrap();
                 }
@@ -258,11 +268,12 @@ async fn n1_r41_a_cut_between_every_two_releases_starves_nobody() {
     }
 }
 
+/// Covers N1.
 #[tokio::test]
-async fn n1_waiters_who_may_not_publish_or_subscribe_poll() {
-    for right in ["-publish", "-subscribe", "resetchannels"] {
+async fn waiters_without_pubsub_permissions_poll() {
+    for permission in ["-publish", "-subscribe", "resetchannels"] {
         let server = Server::acl();
-        server.command(&format!("ACL SETUSER locks {right}"));
+        server.command(&format!("ACL SETUSER locks {permission}"));
         let config = || server.config().user("locks").password(PASSWORD).prefix("app:");
         let client = async |config: RedisConfig| {
             LockClient::new(RedisProvider::connect(config).await.unwrap())
@@ -273,18 +284,19 @@ async fn n1_waiters_who_may_not_publish_or_subscribe_poll() {
         until(|| server.calls("evalsha") >= 4).await;
         holder.release().await.unwrap();
         soon(waiter).await.unwrap().unwrap().release().await.unwrap();
-        let refusals = server.command("ACL LOG 100").matches("cmd=subscribe").count();
-        assert!(refusals <= 1, "{right}: the server is asked again and again: {refusals}");
+        let denials = server.command("ACL LOG 100").matches("cmd=subscribe").count();
+        assert!(denials <= 1, "{permission}: {denials} denied subscriptions");
     }
 }
 
+/// Covers W2.
 #[tokio::test]
-async fn w2_a_client_that_speaks_resp2_is_woken_by_a_release() {
+async fn resp2_client_is_woken_by_a_release() {
     let server = Server::start();
     let client = redis::Client::open(server.url()).unwrap();
     let provider = RedisProvider::with_client(&client, RedisOptions::new()).await.unwrap();
     assert!(lock_core::Capabilities::of(&provider).has(Capability::Queue));
-    let locks = LockClient::builder(provider).retry(Backoff::fixed(LIMIT)).build().unwrap();
+    let locks = LockClient::builder(provider).retry(Backoff::fixed(TIMEOUT)).build().unwrap();
     let holder = server.client().await.lock("k").acquire().await.unwrap();
     let waiter = waiter(&locks, Fairness::Turns);
     until_queued(&server, 1).await;
@@ -292,8 +304,9 @@ async fn w2_a_client_that_speaks_resp2_is_woken_by_a_release() {
     soon(waiter).await.unwrap().unwrap().release().await.unwrap();
 }
 
+/// Covers X1.
 #[tokio::test]
-async fn x1_foreign_data_at_the_key_of_the_queue_does_no_harm() {
+async fn foreign_data_at_the_queue_key_is_harmless() {
     let server = Server::start();
     let locks = server.client().await;
     server.send(&["SET", QUEUE, "not a queue"]);
@@ -306,8 +319,9 @@ async fn x1_foreign_data_at_the_key_of_the_queue_does_no_harm() {
     assert!(server.send(&["GET", QUEUE]).contains("not a queue"));
 }
 
+/// Covers G4.
 #[tokio::test]
-async fn g4_a_server_without_memory_serves_the_queue() {
+async fn server_out_of_memory_still_serves_the_queue() {
     let server = Server::start();
     let (locks, other) = (server.client().await, server.client().await);
     let holder = locks.lock("k").acquire().await.unwrap();
@@ -315,17 +329,18 @@ async fn g4_a_server_without_memory_serves_the_queue() {
     until_queued(&server, 1).await;
     server.command("CONFIG SET maxmemory 1");
     holder.release().await.unwrap();
-    // The script removes the waiter from the queue first, so the server lets it write the grant.
+    // The script dequeues the waiter first, after which the server allows it to write the grant.
     soon(waiter).await.unwrap().unwrap().release().await.unwrap();
     assert_eq!(server.command("EXISTS k").trim(), ":0");
 }
 
+/// Covers G4.
 #[tokio::test]
-async fn g4_a_handover_on_a_server_without_memory_frees_the_key() {
+async fn handover_frees_the_key_when_the_server_is_out_of_memory() {
     let server = Server::start();
     let locks = server.client().await;
     let holder = locks.lock("k").acquire().await.unwrap();
-    // Only the first of the two is in the server's queue; the other waits behind it in the client.
+    // Only the first waiter is in the server's queue. The second is in the local wait queue.
     let waiters = [waiter(&locks, Fairness::Turns), waiter(&locks, Fairness::Turns)];
     until_queued(&server, 1).await;
     server.command("CONFIG SET maxmemory 1");
@@ -337,14 +352,15 @@ async fn g4_a_handover_on_a_server_without_memory_frees_the_key() {
 }
 
 #[tokio::test]
-async fn a_queue_without_waiters_leaves_only_the_fence() {
+async fn drained_queue_leaves_only_the_fencing_counter() {
     let server = Server::start();
-    // Only a grant by the queue ends these waits, so no owner is granted the key in two ways.
-    let patient = async || {
-        let builder = LockClient::builder(server.provider().await).retry(Backoff::fixed(LIMIT * 2));
+    // Only a queue grant ends these waits, so no owner is granted the key by two routes.
+    let slow_poller = async || {
+        let builder =
+            LockClient::builder(server.provider().await).retry(Backoff::fixed(TIMEOUT * 2));
         builder.build().unwrap()
     };
-    let (one, two) = (patient().await, patient().await);
+    let (one, two) = (slow_poller().await, slow_poller().await);
     for _ in 0..5 {
         let holder = one.lock("k").acquire().await.unwrap();
         let waiter = waiter(&two, Fairness::Turns);
@@ -356,13 +372,14 @@ async fn a_queue_without_waiters_leaves_only_the_fence() {
     }
 }
 
+/// Covers U1.
 #[tokio::test]
-async fn u1_what_a_crowd_of_waiters_leaves_behind_expires() {
+async fn keys_left_by_many_waiters_expire() {
     let server = Server::start();
     let sent = drain(&server, 50, Fairness::Turns).await;
     assert!(sent >= 50);
     assert_eq!(server.send(&["EXISTS", "k", QUEUE]).trim(), ":0");
-    // An owner that was granted the key in two ways leaves a tombstone.
+    // An owner that was granted the key by two routes leaves a tombstone.
     for key in server.command("KEYS *").lines().filter(|line| line.contains("undone")) {
         let left: u64 = server.send(&["PTTL", key]).trim().trim_start_matches(':').parse().unwrap();
         assert!(left <= 60_000, "{key:?} stays for {left} ms");

@@ -1,4 +1,4 @@
-//! Former bugs of the queue on a real server, each with a test against its return.
+//! Regression tests for the server-side queue.
 
 use std::future::poll_fn;
 use std::task::Poll;
@@ -11,7 +11,7 @@ use lock_core::{
 use lock_harness::redis::Server;
 use tokio::task::JoinHandle;
 
-use super::{LIMIT, QUEUE, connections, ms, until, until_queued};
+use super::{QUEUE, TIMEOUT, connections, ms, until, until_queued};
 use crate::support::{Connect as _, soon};
 
 const FENCE: &str = "k\u{1f}fence{k}";
@@ -24,14 +24,14 @@ fn claim(key: &str, ttl: Duration) -> Claim {
     Claim::new(LockKey::new(key).unwrap(), OwnerToken::mint().unwrap(), Ttl::new(ttl).unwrap())
 }
 
-/// Starts a waiter that only a message wakes.
-fn patient(client: &LockClient, key: &str) -> JoinHandle<LockGuard> {
-    let acquire = client.lock(key).ttl(s(60)).wait_forever().retry(Backoff::fixed(LIMIT * 2));
+/// Spawns a waiter that polls so slowly that only a notification wakes it in time.
+fn slow_waiter(client: &LockClient, key: &str) -> JoinHandle<LockGuard> {
+    let acquire = client.lock(key).ttl(s(60)).wait_forever().retry(Backoff::fixed(TIMEOUT * 2));
     let acquire = acquire.fairness(Fairness::Turns).acquire();
     tokio::spawn(async move { acquire.await.unwrap() })
 }
 
-/// Cuts the subscription of the only waiter, and returns when its client has seen that.
+/// Kills the only waiter's subscription and waits until its client has noticed.
 async fn cut_subscription(server: &Server) {
     let tasks = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
     let before = tasks();
@@ -41,50 +41,56 @@ async fn cut_subscription(server: &Server) {
 
 async fn listen_for_another_key(server: &Server, client: &LockClient) {
     server.command("SET x somebody PX 60000");
-    drop(patient(client, "x"));
+    drop(slow_waiter(client, "x"));
     until(|| connections(server, "pubsub") == 1).await;
 }
 
+/// Covers W2.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn w2_foreign_data_of_another_type_makes_no_waiter_spin() {
+async fn foreign_data_of_another_type_does_not_make_waiters_spin() {
     let server = Server::start();
     server.send(&["LPUSH", "k", "x"]);
     server.send(&["PEXPIRE", "k", "60000"]);
-    let waiters = [patient(&server.client().await, "k"), patient(&server.client().await, "k")];
+    let waiters =
+        [slow_waiter(&server.client().await, "k"), slow_waiter(&server.client().await, "k")];
     until(|| connections(&server, "pubsub") == 2).await;
     let before = server.calls("evalsha");
     tokio::time::sleep(s(2)).await;
     let calls = server.calls("evalsha") - before;
-    // Each of the two asks every 10 to 50 ms: 30 ms on average.
+    // Each waiter polls every 10 to 50 ms, or 30 ms on average.
     assert!(calls < 200, "{calls} requests in 2 s");
     waiters.iter().for_each(JoinHandle::abort);
 }
 
-/// The subscription was cut before the undo.
+/// The subscription is killed before the undo.
+///
+/// Covers U1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn u1_no_place_in_the_queue_outlives_its_undo() {
+async fn undo_removes_the_queue_entry() {
     let server = Server::start();
     let holder = server.client().await.lock("k").ttl(s(60)).acquire().await.unwrap();
     let client = server.client().await;
-    let gone = patient(&client, "k");
+    let gone = slow_waiter(&client, "k");
     until_queued(&server, 1).await;
     cut_subscription(&server).await;
     let before = server.calls("evalsha");
     gone.abort();
-    until(|| server.calls("evalsha") > before).await; // it is undone
+    until(|| server.calls("evalsha") > before).await; // wait for the undo
     listen_for_another_key(&server, &client).await;
     holder.release().await.unwrap();
     let held = server.client().await.inspect("k").await.unwrap();
     assert!(held.is_free(), "the undone claim holds the key: {held:?}");
 }
 
-/// Its subscription was cut before.
+/// The holder's subscription was killed while it waited.
+///
+/// Covers U1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn u1_no_holder_is_granted_its_own_release() {
+async fn release_does_not_grant_the_key_back_to_its_holder() {
     let server = Server::start();
     let client = server.client().await;
     let first = client.lock("k").ttl(s(60)).acquire().await.unwrap();
-    let second = patient(&client, "k");
+    let second = slow_waiter(&client, "k");
     until_queued(&server, 1).await;
     cut_subscription(&server).await;
     first.release().await.unwrap(); // a hand-over
@@ -95,9 +101,11 @@ async fn u1_no_holder_is_granted_its_own_release() {
     assert!(held.is_free(), "the released claim holds the key: {held:?}");
 }
 
-/// The data is at the key of the fencing counter.
+/// The data is at the fencing counter's key.
+///
+/// Covers X1.
 #[tokio::test]
-async fn x1_a_handover_overwrites_no_foreign_data() {
+async fn handover_does_not_overwrite_foreign_data() {
     let server = Server::start();
     let p = server.provider().await;
     let (a, b) = (p.lock(claim("k", s(30))), claim("k", s(30)));
@@ -109,8 +117,9 @@ async fn x1_a_handover_overwrites_no_foreign_data() {
     assert!(t.contains("list"), "{t}");
 }
 
+/// Covers G5.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g5_a_racing_waiter_that_gives_up_leaves_the_queue() {
+async fn a_racing_waiter_that_gives_up_leaves_the_queue() {
     let server = Server::start();
     let client = server.client().await;
     let _holder = client.lock("k").ttl(s(60)).auto_renew().acquire().await.unwrap();
@@ -121,8 +130,9 @@ async fn g5_a_racing_waiter_that_gives_up_leaves_the_queue() {
     until_queued(&server, 0).await;
 }
 
+/// Covers M3.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn m3_the_queue_outlives_every_lease_that_waiters_know_of() {
+async fn queue_outlives_every_lease_reported_to_waiters() {
     let server = Server::start();
     let p = server.provider().await;
     let holder = p.lock(claim("k", s(1)));
@@ -131,7 +141,7 @@ async fn m3_the_queue_outlives_every_lease_that_waiters_know_of() {
     let w = p.lock(claim("k", s(60)));
     let (queue, other) = (w.as_queue().unwrap(), p.lock(claim("k", s(60))));
     let _subscription = queue.subscribe().await.unwrap();
-    let _ = queue.try_acquire_or_enqueue().await.unwrap(); // it asks again in an hour at the latest
+    let _ = queue.try_acquire_or_enqueue().await.unwrap(); // may next poll in an hour
     let _ = holder.renew(Ttl::new(ms(500)).unwrap()).await.unwrap();
     let queue = other.as_queue().unwrap();
     let _another = queue.subscribe().await.unwrap();
@@ -140,11 +150,12 @@ async fn m3_the_queue_outlives_every_lease_that_waiters_know_of() {
     let _ = holder.renew(Ttl::new(s(3600)).unwrap()).await.unwrap();
     let left = server.send(&["PTTL", QUEUE]);
     let left: u64 = left.trim().trim_start_matches(':').parse().unwrap();
-    assert!(left > 3_600_000, "the waiter's place is kept for {left} ms; it knew of an hour");
+    assert!(left > 3_600_000, "the queue expires in {left} ms, before the hour reported");
 }
 
+/// Covers G4.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g4_a_grant_with_metadata_is_confirmed_without_memory() {
+async fn grant_with_metadata_is_confirmed_when_out_of_memory() {
     let server = Server::start();
     let holder = server.client().await.lock("k").ttl(s(60)).acquire().await.unwrap();
     let c = server.client().await;
@@ -157,8 +168,9 @@ async fn g4_a_grant_with_metadata_is_confirmed_without_memory() {
     assert!(w.await.unwrap().unwrap().is_held());
 }
 
+/// Covers U1.
 #[tokio::test]
-async fn u1_a_second_release_removes_a_late_copy_from_the_queue() {
+async fn a_second_release_removes_a_late_copy_from_the_queue() {
     let server = Server::start();
     let p = server.provider().await;
     let (holder, other) = (p.lock(claim("k", s(60))), p.lock(claim("k", s(60))));
@@ -169,7 +181,7 @@ async fn u1_a_second_release_removes_a_late_copy_from_the_queue() {
     let _ = queue.try_acquire_or_enqueue().await.unwrap();
     let place = server.send(&["ZRANGE", QUEUE, "0", "0"]);
     let place = place.lines().last().unwrap().trim().to_owned();
-    // A copy of the request leaves, and its answer is not waited for.
+    // Send a second copy of the request without waiting for its response.
     let mut copy = queue.try_acquire_or_enqueue();
     let sent = poll_fn(|context| Poll::Ready(copy.as_mut().poll(context).is_pending())).await;
     assert!(sent, "the copy was not sent");
@@ -181,12 +193,14 @@ async fn u1_a_second_release_removes_a_late_copy_from_the_queue() {
     server.send(&["ZADD", QUEUE, "1", &place]); // the copy arrives
     assert_eq!(w.release().await.unwrap(), Release::NotHeld);
     let left = server.send(&["ZCARD", QUEUE]);
-    assert_eq!(left.trim(), ":0", "the undone owner has a place in the queue");
+    assert_eq!(left.trim(), ":0", "the undone owner is still in the queue");
 }
 
-/// It leaves the queue.
+/// The undo removes its queue entry.
+///
+/// Covers U1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn u1_an_owner_that_queues_and_then_listens_can_be_undone() {
+async fn owner_that_queues_and_then_listens_can_be_undone() {
     let server = Server::start();
     let p = server.provider().await;
     let holder = p.lock(claim("k", s(60)));
@@ -200,8 +214,10 @@ async fn u1_an_owner_that_queues_and_then_listens_can_be_undone() {
 }
 
 /// The confirmation adds metadata.
+///
+/// Covers E2.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn e2_a_confirmation_after_a_renewal_does_not_cut_the_lease() {
+async fn confirmation_after_a_renewal_does_not_shorten_the_lease() {
     let server = Server::start();
     let p = server.provider().await;
     let holder = p.lock(claim("k", s(60)));
@@ -214,12 +230,14 @@ async fn e2_a_confirmation_after_a_renewal_does_not_cut_the_lease() {
     let _ = w.try_acquire().await.unwrap();
     let left = server.send(&["PTTL", "k"]);
     let left: u64 = left.trim().trim_start_matches(':').parse().unwrap();
-    assert!(left > 50_000, "renewed to a minute, then acquired again for 10 s: {left} ms are left");
+    assert!(left > 50_000, "renewed to a minute, then confirmed for 10 s: {left} ms remain");
 }
 
-/// An application that chooses its owner tokens waits with the same one again.
+/// An application that chooses its own owner tokens may wait with the same token again.
+///
+/// Covers M3.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn m3_an_owner_that_queues_again_after_its_lease_costs_nobody_a_place() {
+async fn owner_that_queues_again_after_expiry_does_not_jump_the_queue() {
     let server = Server::start();
     let p = server.provider().await;
     let [first, again, third, last] = [(); 4].map(|()| p.lock(claim("k", s(60))));
@@ -236,8 +254,8 @@ async fn m3_an_owner_that_queues_again_after_its_lease_costs_nobody_a_place() {
     drop(subscription);
     server.expire("k");
     let _ = third.try_acquire().await.unwrap();
-    let mut of_last = enqueue(&*last).await;
+    let mut last_signals = enqueue(&*last).await;
     let _subscription = enqueue(&*again).await;
     let _ = third.release().await.unwrap();
-    assert_eq!(soon(of_last.next()).await, Some(Signal::Granted));
+    assert_eq!(soon(last_signals.next()).await, Some(Signal::Granted));
 }

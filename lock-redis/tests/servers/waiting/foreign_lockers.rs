@@ -1,27 +1,27 @@
-//! Lockers of other libraries on the same key, which send `SET NX PX` and `DEL`.
+//! Sharing a key with other lock libraries, which use `SET NX PX` and `DEL`.
 
 use super::*;
 
-/// Starts a waiter that does not poll while a test lasts.
-fn patient(locks: &LockClient, key: &str) -> JoinHandle<Result<LockGuard>> {
-    let acquire = locks.lock(key).ttl(ms(60_000)).wait_forever().retry(Backoff::fixed(LIMIT * 2));
+/// Spawns a waiter whose polling interval is longer than any test.
+fn slow_waiter(locks: &LockClient, key: &str) -> JoinHandle<Result<LockGuard>> {
+    let acquire = locks.lock(key).ttl(ms(60_000)).wait_forever().retry(Backoff::fixed(TIMEOUT * 2));
     tokio::spawn(acquire.acquire())
 }
 
-/// Whether the server reports changes of keys to a connection.
+/// Returns whether any connection has client tracking enabled.
 fn tracks(server: &Server) -> bool {
     let clients = server.command("CLIENT LIST TYPE pubsub");
     clients.split_whitespace().any(|word| word.starts_with("flags=") && word.contains('t'))
 }
 
-/// Ends a foreign hold of six seconds for several waiters, and returns how long each waited for it.
+/// Releases several foreign locks after six seconds, and returns each waiter's latency, sorted.
 async fn waits_after_a_long_foreign_hold(server: &Server, locks: &LockClient) -> Vec<Duration> {
     let keys: Vec<_> = (0..5).map(|number| format!("app:k{number}")).collect();
     let waiters: Vec<_> = keys
         .iter()
         .map(|key| {
             server.command(&format!("SET {key} somebody PX 60000"));
-            patient(locks, key.trim_start_matches("app:"))
+            slow_waiter(locks, key.trim_start_matches("app:"))
         })
         .collect();
     tokio::time::sleep(ms(6_000)).await;
@@ -37,42 +37,46 @@ async fn waits_after_a_long_foreign_hold(server: &Server, locks: &LockClient) ->
     waits
 }
 
+/// Covers N1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn n1_the_release_of_another_library_reaches_a_waiter_at_once() {
+async fn foreign_release_wakes_a_waiter_immediately() {
     let server = Server::start();
     let config = server.config().prefix("app:");
     let locks = LockClient::new(RedisProvider::connect(config).await.unwrap());
     let waits = waits_after_a_long_foreign_hold(&server, &locks).await;
-    // By then a waiter without reports polls every 120 to 600 ms.
+    // Without tracking, a waiter would by now be polling every 120 to 600 ms.
     assert!(waits[2] < ms(100), "the median of {waits:?}");
-    // The reports end when the keys change again and nobody waits.
+    // Tracking stops when the keys next change with no waiter left.
     for number in 0..5 {
         server.command(&format!("SET app:k{number} somebody PX 60000"));
     }
     until(|| !tracks(&server)).await;
 }
 
-/// It does not ask for the permission again and again.
+/// The denied command is not retried constantly.
+///
+/// Covers W2.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn w2_a_waiter_who_may_not_track_polls() {
+async fn waiter_without_the_tracking_permission_polls() {
     let server = Server::acl();
     server.command("ACL SETUSER locks -client|tracking");
     let config = server.config().user("locks").password(PASSWORD).prefix("app:");
     let locks = LockClient::new(RedisProvider::connect(config).await.unwrap());
     let waits = waits_after_a_long_foreign_hold(&server, &locks).await;
     assert!(waits[2] < ms(2_000), "the median of {waits:?}");
-    let refusals = server.command("ACL LOG 100").matches("client|tracking").count();
-    assert!(refusals <= 6, "asked again and again: {refusals}");
+    let denials = server.command("ACL LOG 100").matches("client|tracking").count();
+    assert!(denials <= 6, "tracking was denied {denials} times");
 }
 
+/// Covers N1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn n1_keys_that_begin_with_one_another_are_followed_together() {
+async fn keys_that_prefix_each_other_are_tracked_together() {
     let server = Server::start();
     let locks = server.client().await;
     let keys = ["a", "ab", "abc", "b", "a:{x}"];
     let waiters = keys.map(|key| {
         server.command(&format!("SET {key} somebody PX 60000"));
-        patient(&locks, key)
+        slow_waiter(&locks, key)
     });
     until(|| tracks(&server)).await;
     for (key, waiter) in keys.iter().zip(waiters) {
@@ -82,7 +86,7 @@ async fn n1_keys_that_begin_with_one_another_are_followed_together() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn for_a_second_after_a_foreign_holder_a_released_key_is_free() {
+async fn release_leaves_the_key_free_for_a_second_after_a_foreign_holder() {
     let server = Server::start();
     let (first, second) = (server.client().await, server.client().await);
     let mut free = 0;
@@ -97,7 +101,7 @@ async fn for_a_second_after_a_foreign_holder_a_released_key_is_free() {
             guard = other => guard.unwrap().unwrap(),
         };
         guard.release().await.unwrap();
-        // The queue would have granted it in the same step as the release.
+        // Normally the queue would grant the key atomically with the release.
         free += usize::from(server.command("EXISTS k") == ":0\r\n");
         server.command("DEL k");
         server.send(&["DEL", QUEUE]);
@@ -105,9 +109,9 @@ async fn for_a_second_after_a_foreign_holder_a_released_key_is_free() {
     assert!(free >= 3, "free after {free} of 10 releases");
 }
 
-/// Otherwise a library that polls would never get it.
+/// Otherwise a library that polls would never acquire it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_key_that_is_always_handed_over_is_free_now_and_then() {
+async fn continuously_handed_over_key_is_freed_periodically() {
     let server = Server::start();
     let mut workers = Vec::new();
     for fairness in [Fairness::Turns, Fairness::Fifo, Fairness::Turns] {
@@ -118,13 +122,13 @@ async fn a_key_that_is_always_handed_over_is_free_now_and_then() {
                     let acquire = locks.lock("k").wait_forever().fairness(fairness);
                     let guard = acquire.acquire().await.unwrap();
                     tokio::time::sleep(ms(2)).await;
-                    // Another library may have taken the key with force, which no case does.
+                    // Another library could take the key by force, but this test never does.
                     guard.release().await.unwrap();
                 }
             }));
         }
     }
-    // A library that polls never finds the key free between two of our holders.
+    // Without those pauses, this poller would never find the key free between our holders.
     soon(async {
         while server.command("SET k theirs NX PX 60000") != "+OK\r\n" {
             tokio::time::sleep(ms(5)).await;
@@ -141,9 +145,11 @@ fn claim(ttl: Duration) -> lock_core::backend::Claim {
     lock_core::backend::Claim::new(key, owner.unwrap(), lock_core::backend::Ttl::new(ttl).unwrap())
 }
 
-/// A release by another library has sent the request on behalf of a waiter.
+/// Another library's release triggers the request on the waiter's behalf.
+///
+/// Covers U1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn u1_a_prepared_request_takes_nothing_after_a_release() {
+async fn prepared_request_acquires_nothing_after_a_release() {
     use lock_core::backend::{Attempt, Release};
     let server = Server::start();
     let provider = server.provider().await;
@@ -151,32 +157,33 @@ async fn u1_a_prepared_request_takes_nothing_after_a_release() {
     server.command("SET k somebody PX 60000");
     let queue = lock.as_queue().unwrap();
     let _subscription = queue.subscribe().await.unwrap();
-    let refused = queue.try_acquire_or_enqueue().await.unwrap();
-    assert!(matches!(refused, Attempt::Held(busy) if busy.contested && busy.foreign));
+    let attempt = queue.try_acquire_or_enqueue().await.unwrap();
+    assert!(matches!(attempt, Attempt::Held(busy) if busy.contested && busy.foreign));
     server.command("DEL k");
     until(|| is_ours(&server)).await;
     assert!(matches!(lock.try_acquire().await.unwrap(), Attempt::Granted(_)));
     assert_ne!(lock.release().await.unwrap(), Release::NotHeld);
-    // A late copy of the request would do the same.
+    // A late copy of the request would get the same result.
     assert_eq!(lock.try_acquire().await.unwrap(), Attempt::Undone);
     assert_eq!(server.command("EXISTS k"), ":0\r\n");
 }
 
-/// Whether an owner of ours holds the key.
+/// Returns whether the key is held through this library.
 fn is_ours(server: &Server) -> bool {
     server.command("GET k").contains('\u{1f}')
 }
 
+/// Covers B-P5.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bp5_a_dead_head_is_passed_over_when_a_break_is_due() {
+async fn dead_head_is_skipped_when_a_pause_is_due() {
     let server = Server::start();
     let (holding, waiting) = (server.client().await, server.client().await);
     let holder = holding.lock("k").ttl(ms(60_000)).acquire().await.unwrap();
     let gone = format!("{}q{}60000:nobody", "A".repeat(22), "0".repeat(16));
     server.send(&["ZADD", QUEUE, "1", &gone]);
-    let live = patient(&waiting, "k");
+    let live = slow_waiter(&waiting, "k");
     until_queued(&server, 2).await;
-    // The key was passed on for longer than two seconds without a break.
+    // Pretend that the key has been handed over for more than two seconds without a pause.
     let token = holder.fencing_token().unwrap();
     server.send(&["SET", "k\u{1f}fence{k}", &format!("{token}*,1000000000000"), "KEEPTTL"]);
     let freed = Instant::now();
@@ -185,13 +192,14 @@ async fn bp5_a_dead_head_is_passed_over_when_a_break_is_due() {
     assert!(freed.elapsed() < ms(1_500), "idle for {:?}", freed.elapsed());
 }
 
+/// Covers F1.
 #[tokio::test]
-async fn f1_a_fence_that_was_deleted_is_restored_while_somebody_waits() {
+async fn deleted_fencing_counter_is_restored_while_a_client_waits() {
     let server = Server::start();
     let (holding, waiting) = (server.client().await, server.client().await);
     let guard = holding.lock("k").ttl(ms(60_000)).acquire().await.unwrap();
     server.send(&["DEL", "k\u{1f}fence{k}"]);
-    let waiter = patient(&waiting, "k");
+    let waiter = slow_waiter(&waiting, "k");
     until_queued(&server, 1).await;
     guard.renew_to(ms(60_000)).await.unwrap();
     let token = guard.fencing_token();
