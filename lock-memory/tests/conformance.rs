@@ -1,6 +1,6 @@
-//! The whole suite on the memory store: in paused time on one thread, in real time on two threads,
-//! behind a prefix, and with exclusive claims as permits and as readers. Then the factory and
-//! client suites.
+//! The conformance suite on the memory store: in paused time, in real time on two threads, behind a
+//! prefix, and with permits or readers in place of exclusive locks. Also the factory and client
+//! suites.
 
 #![allow(
     clippy::unwrap_used,
@@ -27,7 +27,7 @@ fn subject() -> Subject {
     })
 }
 
-/// The decorator of core: it must hide no optional trait and mix up no keys.
+/// Tests the `Prefixed` decorator, which must forward every optional trait and keep keys apart.
 fn prefixed() -> Subject {
     let store = MemoryProvider::new();
     let (expiring, neighbour, another) = (store.clone(), store.clone(), store.clone());
@@ -65,13 +65,13 @@ factory_conformance!(memory_factory, || async {
         .pin_skips(include_str!("skips/memory_factory.txt"))
 });
 
-/// Makes the next request of each kind find its connection closed.
+/// Makes the next request of each kind fail with a closed connection.
 fn disconnect(faults: &Faults) {
     let closed = Error::new(ErrorKind::Unavailable, "the connection was closed");
     let closed = closed.with_effect(Effect::Unknown).with_disconnected(true);
     faults.clear();
-    for verb in [Verb::TryAcquire, Verb::Renew, Verb::Inspect, Verb::Release, Verb::HandOver] {
-        faults.next(verb, 1, Fault::Fail(closed.clone()));
+    for operation in [Verb::TryAcquire, Verb::Renew, Verb::Inspect, Verb::Release, Verb::HandOver] {
+        faults.next(operation, 1, Fault::Fail(closed.clone()));
     }
 }
 

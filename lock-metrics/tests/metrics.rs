@@ -1,4 +1,4 @@
-//! What is measured, and that dashboard, alerts and README speak of nothing else.
+//! The recorded metrics, and checks that the dashboard, alerts and README match the catalogue.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -14,27 +14,26 @@ fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// Does something while the events of a client are recorded. The recorder of a test is that of its
-/// thread, and the observer has a thread of its own, so there is one recorder for all.
+/// Returns the global recorder that all tests share. A thread-local one would miss events, because
+/// the observer runs on a separate thread.
 fn recorder() -> &'static PrometheusHandle {
     static RECORDER: std::sync::OnceLock<PrometheusHandle> = std::sync::OnceLock::new();
     RECORDER.get_or_init(|| PrometheusBuilder::new().install_recorder().unwrap())
 }
 
-/// Returns a number that is shown with these labels, whatever other labels there are. Zero if it is
-/// missing.
-fn shown(name: &str, labels: &[&str]) -> f64 {
+/// Sums the series of `name` that have all of `labels`. Returns zero if there are none.
+fn sum(name: &str, labels: &[&str]) -> f64 {
     let text = recorder().render();
-    let is_it = |line: &&str| {
+    let is_match = |line: &&str| {
         line.strip_prefix(name).is_some_and(|rest| rest.starts_with('{'))
             && labels.iter().all(|label| line.contains(label))
     };
-    let values = text.lines().filter(is_it);
+    let values = text.lines().filter(is_match);
     values.map(|line| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap()).sum()
 }
 
 #[tokio::test(start_paused = true)]
-async fn everything_that_happens_to_locks_is_counted_once() {
+async fn every_lock_event_is_counted_once() {
     recorder();
     let (store, faults) = (MemoryProvider::new(), Faults::new());
     let observer = MetricsObserver::new().classes(|key| match key.as_str() {
@@ -47,10 +46,10 @@ async fn everything_that_happens_to_locks_is_counted_once() {
     let guard = locks.lock("report").auto_renew().acquire().await.unwrap();
     assert!(locks.lock("report").try_acquire().await.is_err());
     locks.flush().await;
-    assert_eq!(shown("lock_held", &["client=\"one\""]), 1.0);
+    assert_eq!(sum("lock_held", &["client=\"one\""]), 1.0);
     guard.release().await.unwrap();
 
-    // Whoever notices a loss first, it is one loss: the renewal, the release, or the clock.
+    // A loss is counted once, whether a renewal, the release or the clock detects it first.
     for number in 0..3 {
         let key = format!("lost/{number}");
         let guard = locks.lock(&*key).ttl(ms(3_000)).auto_renew().acquire().await.unwrap();
@@ -76,7 +75,7 @@ async fn everything_that_happens_to_locks_is_counted_once() {
     locks.drain().await;
 
     let one = "client=\"one\"";
-    let count = |name: &str, labels: &[&str]| shown(name, &[&[one], labels].concat());
+    let count = |name: &str, labels: &[&str]| sum(name, &[&[one], labels].concat());
     assert_eq!(count("lock_held", &[]), 0.0);
     assert_eq!(count("lock_acquiring", &[]), 0.0);
     assert_eq!(count("lock_losses_total", &[]), 4.0);
@@ -90,15 +89,15 @@ async fn everything_that_happens_to_locks_is_counted_once() {
     assert!(count("lock_undone_total", &[]) >= 1.0);
     assert_eq!(count("lock_events_dropped_total", &[]), 0.0);
     let text = recorder().render();
-    assert!(!text.contains("lost/"), "no key is a label: {text}");
-    let names: BTreeSet<_> = words(&text).collect();
+    assert!(!text.contains("lost/"), "a key was used as a label: {text}");
+    let names: BTreeSet<_> = metric_names(&text).collect();
     for name in names {
-        assert!(is_known(name), "{name} is in no catalogue");
+        assert!(is_known(name), "{name} is not in the catalogue");
     }
 }
 
-/// Returns the names of metrics in a text.
-fn words(text: &str) -> impl Iterator<Item = &str> {
+/// Returns the metric names that occur in `text`.
+fn metric_names(text: &str) -> impl Iterator<Item = &str> {
     let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     words.filter(|word| {
         word.starts_with("lock_") && !["lock_core", "lock_memory", "lock_metrics"].contains(word)
@@ -121,8 +120,8 @@ fn dashboard_alerts_and_readme_use_the_catalogue() {
     let alerts = include_str!("../grafana/alerts.yaml");
     let readme = include_str!("../README.md");
     for text in [dashboard, alerts, readme] {
-        for name in words(text) {
-            assert!(is_known(name), "{name} is in no catalogue");
+        for name in metric_names(text) {
+            assert!(is_known(name), "{name} is not in the catalogue");
         }
     }
     for metric in CATALOGUE {

@@ -1,4 +1,4 @@
-//! Batches of renewals on a quorum of memory stores, in virtual time.
+//! Batched renewal on a quorum of memory stores, in virtual time.
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
@@ -20,11 +20,12 @@ async fn holding(ttl: Duration) -> ([Arc<Batching>; 3], Vec<LockGuard>) {
     (nodes, guards)
 }
 
+/// Covers T3, Q1, R-37.
 #[tokio::test(start_paused = true)]
-async fn t3_q1_r37_a_failing_minority_costs_no_lock_and_no_single_requests() {
+async fn failing_minority_causes_no_losses_or_single_renewals() {
     let slow = Trouble::Takes(Duration::from_millis(190));
     for trouble in [Trouble::Hangs, Trouble::Fails(ErrorKind::Unavailable), slow] {
-        // The time limit of such a renewal is shorter than that of a node.
+        // With this TTL, the renewal timeout is shorter than the node timeout.
         let ttl = Duration::from_millis(500);
         let (nodes, guards) = holding(ttl).await;
         nodes[0].set(trouble);
@@ -34,8 +35,9 @@ async fn t3_q1_r37_a_failing_minority_costs_no_lock_and_no_single_requests() {
     }
 }
 
+/// Covers T3, Q1, B-Q8.
 #[tokio::test(start_paused = true)]
-async fn t3_q1_bq8_a_minority_renews_nothing() {
+async fn minority_cannot_renew() {
     let (nodes, guards) = holding(TTL).await;
     for node in &nodes[1..] {
         node.set(Trouble::Fails(ErrorKind::Unavailable));
@@ -45,9 +47,11 @@ async fn t3_q1_bq8_a_minority_renews_nothing() {
     assert!(guards.iter().all(|guard| !guard.is_held()));
 }
 
-/// Each node in turn loses all keys, and answers after the majority.
+/// Each node in turn loses all its keys and responds after the majority.
+///
+/// Covers T3, Q1.
 #[tokio::test(start_paused = true)]
-async fn t3_q1_a_node_that_has_lost_its_keys_gets_them_back() {
+async fn node_that_lost_its_keys_is_repaired() {
     let (nodes, guards) = holding(TTL).await;
     for node in &nodes {
         guards.iter().for_each(|guard| node.store.expire_now(guard.key()));
@@ -61,15 +65,15 @@ async fn t3_q1_a_node_that_has_lost_its_keys_gets_them_back() {
     }
 }
 
-/// Lets a node lose all keys, and waits until they are repaired. The node grants them with new
-/// tokens.
+/// Wipes a node's keys and waits for the repair, in which the node grants them with new tokens.
 async fn restart(node: &Batching, guards: &[LockGuard]) {
     guards.iter().for_each(|guard| node.store.expire_now(guard.key()));
     sleep(2 * TTL).await;
 }
 
+/// Covers T3, Q1.
 #[tokio::test(start_paused = true)]
-async fn t3_q1_batches_go_on_after_each_node_was_repaired() {
+async fn batching_resumes_after_each_node_is_repaired() {
     let (nodes, guards) = holding(TTL).await;
     for node in &nodes {
         restart(node, &guards).await;
@@ -80,9 +84,11 @@ async fn t3_q1_batches_go_on_after_each_node_was_repaired() {
     release(guards).await;
 }
 
-/// The lease ends at a majority. Then copies of the acquisition arrive there.
+/// The lease expires on a majority of nodes, which then receive late copies of the acquisition.
+///
+/// Covers T3, Q1, G2.
 #[tokio::test(start_paused = true)]
-async fn t3_q1_g2_a_new_grant_is_not_taken_for_a_repaired_one() {
+async fn new_grant_is_not_mistaken_for_a_repaired_one() {
     let (nodes, mut guards) = holding(TTL).await;
     restart(&nodes[0], &guards).await;
     let lost = guards.swap_remove(150);
@@ -96,8 +102,9 @@ async fn t3_q1_g2_a_new_grant_is_not_taken_for_a_repaired_one() {
     release(guards).await;
 }
 
+/// Covers T3, Q1.
 #[tokio::test(start_paused = true)]
-async fn t3_q1_a_lost_lock_does_not_judge_the_next_grant_of_its_claim() {
+async fn lost_lock_does_not_affect_the_next_grant_of_its_claim() {
     let nodes = [(); 3].map(|()| Batching::new());
     let (quorum, claim) = (Quorum::new(nodes.clone()).unwrap(), Claim::mint("k", TTL).unwrap());
     let (lost, next) = (quorum.lock(claim.clone()), quorum.lock(claim.clone()));
@@ -106,7 +113,7 @@ async fn t3_q1_a_lost_lock_does_not_judge_the_next_grant_of_its_claim() {
     nodes[0].store.expire_now(claim.key());
     let _ = lost.renew(claim.ttl()).await.unwrap();
     sleep(2 * TTL).await;
-    // Every node takes this token.
+    // Every node adopts this token.
     let floor = lock_core::FencingToken::new(1 << 52).unwrap();
     let _ = next.as_fencing_floor().unwrap().try_acquire_above(floor).await.unwrap();
     sleep(TTL / 3).await;
@@ -114,14 +121,15 @@ async fn t3_q1_a_lost_lock_does_not_judge_the_next_grant_of_its_claim() {
     assert!(quorum.renew_batch(&[claim]).await.unwrap()[0].is_some());
 }
 
+/// Covers T3, Q1.
 #[test]
-fn t3_q1_the_suite_accepts_a_node_that_has_missed_an_acquisition() {
+fn suite_accepts_a_node_that_missed_an_acquisition() {
     for case in cases::all().into_iter().filter(|case| case.name.starts_with("t3_")) {
         let outcome = check("missed", Pace::Paused, case, || async {
             let nodes = [(); 3].map(|()| Batching::new());
-            let refusal = lock_core::Error::new(ErrorKind::Denied, "injected");
+            let denied = lock_core::Error::new(ErrorKind::Denied, "injected");
             // The first three attempts measure the latency.
-            nodes[0].faults.next(Verb::TryAcquire, 4, Fault::Fail(refusal));
+            nodes[0].faults.next(Verb::TryAcquire, 4, Fault::Fail(denied));
             Subject::new(Quorum::new(nodes).unwrap())
         });
         assert!(matches!(outcome, Ok(Outcome::Shown)), "{case:?}");

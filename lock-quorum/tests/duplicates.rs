@@ -22,16 +22,18 @@ fn assert_rejected(first: impl LockProvider, second: impl LockProvider) {
     );
 }
 
+/// Covers Q1.
 #[tokio::test]
-async fn q1_decorators_do_not_hide_a_duplicate() {
+async fn decorators_do_not_hide_a_duplicate() {
     let store = MemoryProvider::new();
     let prefixed = |prefix| Prefixed::new(store.clone(), prefix).unwrap();
     assert_rejected(prefixed("a:"), prefixed("b:"));
     assert_rejected(Faults::new().around(store.clone()), store.clone());
 }
 
+/// Covers Q1.
 #[tokio::test]
-async fn q1_a_nested_quorum_does_not_hide_a_duplicate() {
+async fn a_nested_quorum_does_not_hide_a_duplicate() {
     let stores = [(); 3].map(|()| MemoryProvider::new());
     let inner = Quorum::new(stores.clone()).unwrap();
     assert_rejected(inner.clone(), inner.clone());
@@ -57,8 +59,9 @@ impl ProviderFactory for Anonymous {
     }
 }
 
+/// Covers Q1.
 #[tokio::test]
-async fn q1_a_lazy_provider_is_rejected_twice_even_without_a_store_id() {
+async fn duplicate_lazy_provider_is_rejected_without_a_store_id() {
     let registry = ProviderRegistry::new().register(Anonymous).unwrap();
     let lazy = async || registry.provider("anonymous://?connect=lazy").await.unwrap();
     let (first, second) = (lazy().await, lazy().await);

@@ -31,8 +31,9 @@ client_conformance!(
     .pin_skips(include_str!("skips/quorum_clients.txt"))
 );
 
+/// Covers U1, Q1.
 #[tokio::test(start_paused = true)]
-async fn u1_q1_a_failed_attempt_may_have_taken_effect() {
+async fn a_failed_attempt_may_have_taken_effect() {
     let faults = Faults::new();
     let failing = || faults.around(MemoryProvider::new());
     let working = Faults::new().around(MemoryProvider::new());
@@ -43,8 +44,9 @@ async fn u1_q1_a_failed_attempt_may_have_taken_effect() {
     assert_eq!(error.effect(), Effect::Unknown);
 }
 
+/// Covers W3, Q1, B-Q7.
 #[tokio::test(start_paused = true)]
-async fn w3_q1_bq7_one_denied_node_does_not_speak_for_the_quorum() {
+async fn one_denied_node_does_not_make_the_quorum_denied() {
     let (frozen, denied) = (Faults::new(), Faults::new());
     frozen.always(Verb::TryAcquire, Fault::unavailable());
     let error = lock_core::Error::new(lock_core::ErrorKind::Denied, "no");
@@ -62,8 +64,9 @@ fn claim(ttl: Duration) -> Claim {
     Claim::new(key, OwnerToken::mint().unwrap(), ttl)
 }
 
+/// Covers U1, Q1.
 #[tokio::test(start_paused = true)]
-async fn u1_q1_an_owner_that_a_majority_has_seen_release_is_refused() {
+async fn owner_released_on_a_majority_is_rejected() {
     let minute = Duration::from_secs(60);
     let stores = [MemoryProvider::new(), MemoryProvider::new(), MemoryProvider::new()];
     let (faults, late) = (Faults::new(), Faults::new());
@@ -76,14 +79,15 @@ async fn u1_q1_an_owner_that_a_majority_has_seen_release_is_refused() {
     }
     let other = stores[2].lock(claim(minute)).try_acquire().await;
     assert!(matches!(other, Ok(Attempt::Granted(_))));
-    let answer = Quorum::new(nodes).unwrap().lock(gone).try_acquire().await;
-    assert!(matches!(answer, Ok(Attempt::Undone)), "{answer:?}");
+    let result = Quorum::new(nodes).unwrap().lock(gone).try_acquire().await;
+    assert!(matches!(result, Ok(Attempt::Undone)), "{result:?}");
 }
 
-/// A release that comes after the lease has ended leaves a tombstone, also that of a failed
-/// attempt.
+/// A release that arrives after expiry leaves a tombstone, even if it only undoes a failed attempt.
+///
+/// Covers U1, Q1.
 #[tokio::test(start_paused = true)]
-async fn u1_q1_a_late_undo_is_no_release_by_the_owner() {
+async fn late_undo_is_not_mistaken_for_a_release_by_the_owner() {
     let second = Duration::from_secs(1);
     let stores = [MemoryProvider::new(), MemoryProvider::new(), MemoryProvider::new()];
     let faults = Faults::new();
@@ -101,8 +105,8 @@ async fn u1_q1_a_late_undo_is_no_release_by_the_owner() {
         for other in &others {
             assert!(matches!(other.try_acquire().await, Ok(Attempt::Granted(_))));
         }
-        let answer = lock.try_acquire().await;
-        assert!(!matches!(answer, Ok(Attempt::Undone | Attempt::Granted(_))), "{answer:?}");
+        let result = lock.try_acquire().await;
+        assert!(!matches!(result, Ok(Attempt::Undone | Attempt::Granted(_))), "{result:?}");
         for other in &others {
             let _ = other.release().await.unwrap();
         }
@@ -113,7 +117,7 @@ async fn u1_q1_a_late_undo_is_no_release_by_the_owner() {
     assert!(matches!(lock.try_acquire().await, Ok(Attempt::Granted(_))));
 }
 
-/// Three stores, each behind faults of its own.
+/// Returns three stores, a fault script for each, and their quorum.
 fn three() -> ([MemoryProvider; 3], [Faults; 3], Quorum) {
     let stores = [MemoryProvider::new(), MemoryProvider::new(), MemoryProvider::new()];
     let faults = [Faults::new(), Faults::new(), Faults::new()];
@@ -122,12 +126,13 @@ fn three() -> ([MemoryProvider; 3], [Faults; 3], Quorum) {
     (stores, faults, quorum)
 }
 
-fn granted(answer: &lock_core::Result<Attempt>) -> bool {
-    matches!(answer, Ok(Attempt::Granted(_)))
+fn granted(result: &lock_core::Result<Attempt>) -> bool {
+    matches!(result, Ok(Attempt::Granted(_)))
 }
 
+/// Covers Q1.
 #[tokio::test(start_paused = true)]
-async fn q1_a_node_that_is_back_is_asked_again_in_dense_traffic() {
+async fn recovered_node_is_used_again_under_heavy_traffic() {
     let (_, [_, _, third], quorum) = three();
     let traffic = async |times: usize| {
         for _ in 0..times {
@@ -143,12 +148,13 @@ async fn q1_a_node_that_is_back_is_asked_again_in_dense_traffic() {
     third.clear();
     third.forget_calls();
     traffic(100).await;
-    let asked = third.count(Verb::TryAcquire);
-    assert!(asked > 50, "asked {asked} times of 100");
+    let requests = third.count(Verb::TryAcquire);
+    assert!(requests > 50, "the node received {requests} of 100 requests");
 }
 
+/// Covers U1, Q1.
 #[tokio::test(start_paused = true)]
-async fn u1_q1_a_release_that_a_node_has_not_taken_is_sent_again() {
+async fn failed_release_is_resent_to_the_node() {
     for fault in [Fault::unavailable(), Fault::LoseAnswer] {
         let ([_, _, store], [_, _, third], quorum) = three();
         let lock = quorum.lock(claim(Duration::from_secs(60)));
@@ -162,24 +168,26 @@ async fn u1_q1_a_release_that_a_node_has_not_taken_is_sent_again() {
     }
 }
 
+/// Covers U1, Q1.
 #[tokio::test(start_paused = true)]
-async fn u1_q1_a_release_that_a_node_refuses_is_not_sent_for_ever() {
+async fn failing_release_is_not_resent_forever() {
     let (_, [_, _, third], quorum) = three();
     let lock = quorum.lock(claim(Duration::from_secs(60)));
     assert!(granted(&lock.try_acquire().await));
     third.always(Verb::Release, Fault::unavailable());
     let _ = lock.release().await.unwrap();
     tokio::time::sleep(Duration::from_secs(600)).await;
-    let asked = third.count(Verb::Release);
-    assert!((5..20).contains(&asked), "asked {asked} times");
+    let requests = third.count(Verb::Release);
+    assert!((5..20).contains(&requests), "sent {requests} times");
 }
 
+/// Covers G4, Q1.
 #[tokio::test(start_paused = true)]
-async fn g4_q1_a_failed_release_that_the_quorum_has_repeated_is_no_loss() {
+async fn failed_release_completed_in_the_background_is_not_a_loss() {
     let (_, faults, quorum) = three();
     let locks = LockClient::new(quorum);
     let guard = locks.lock("k").ttl(Duration::from_secs(60)).acquire().await.unwrap();
-    tokio::time::sleep(Duration::from_secs(1)).await; // the last node has answered
+    tokio::time::sleep(Duration::from_secs(1)).await; // let the last node respond
     for node in &faults {
         node.next(Verb::Release, 1, Fault::unavailable());
     }
@@ -196,25 +204,27 @@ async fn inspect(quorum: &Quorum) -> lock_core::Result<Occupancy> {
     quorum.as_inspect().unwrap().inspect(&key).await
 }
 
+/// Covers I1, Q1.
 #[tokio::test(start_paused = true)]
-async fn i1_q1_a_key_is_free_only_if_no_majority_can_hold_it() {
+async fn a_key_is_free_only_if_no_majority_can_hold_it() {
     let (_, [_, second, third], quorum) = three();
-    for verb in [Verb::TryAcquire, Verb::Inspect] {
-        third.next(verb, 1, Fault::unavailable());
+    for operation in [Verb::TryAcquire, Verb::Inspect] {
+        third.next(operation, 1, Fault::unavailable());
     }
     let lock = quorum.lock(claim(Duration::from_secs(60)));
     assert!(granted(&lock.try_acquire().await));
     assert!(!inspect(&quorum).await.unwrap().is_free());
     second.always(Verb::Inspect, Fault::unavailable());
-    let told = inspect(&quorum).await;
-    assert!(told.as_ref().is_err_and(lock_core::Error::is_unavailable), "{told:?}");
+    let result = inspect(&quorum).await;
+    assert!(result.as_ref().is_err_and(lock_core::Error::is_unavailable), "{result:?}");
     second.clear();
     let _ = lock.release().await.unwrap();
     assert!(inspect(&quorum).await.unwrap().is_free());
 }
 
+/// Covers U1, Q1, B-Q9.
 #[tokio::test(start_paused = true)]
-async fn u1_q1_bq9_a_dropped_attempt_goes_on_hearing_its_nodes() {
+async fn dropped_attempt_still_processes_node_responses() {
     let (stores, [_, second, third], quorum) = three();
     for late in [&second, &third] {
         late.always(Verb::TryAcquire, Fault::DelayAnswer(Duration::from_millis(100)));
@@ -230,8 +240,9 @@ async fn u1_q1_bq9_a_dropped_attempt_goes_on_hearing_its_nodes() {
     }
 }
 
+/// Covers Q1, R-36.
 #[tokio::test]
-async fn q1_r36_a_store_that_is_named_twice_is_refused() {
+async fn store_listed_twice_is_rejected() {
     let store = MemoryProvider::new();
     let error = Quorum::new([store.clone(), MemoryProvider::new(), store]).unwrap_err();
     assert!(error.is_misconfigured());
@@ -239,76 +250,83 @@ async fn q1_r36_a_store_that_is_named_twice_is_refused() {
     assert!(Quorum::new::<MemoryProvider>([]).unwrap_err().is_misconfigured());
 }
 
+/// Covers K1.
 #[tokio::test]
-async fn k1_a_quorum_accepts_the_keys_that_every_node_accepts() {
+async fn a_quorum_accepts_the_keys_that_every_node_accepts() {
     let node = |prefix: &str| Prefixed::new(MemoryProvider::new(), prefix).unwrap();
     let quorum = Quorum::new([node("a:"), node("longer:"), node("b:")]).unwrap();
     assert_eq!(quorum.info().max_key_len(), LockKey::MAX_LEN - "longer:".len());
 }
 
-fn held(answer: &lock_core::Result<Attempt>) -> bool {
-    matches!(answer, Ok(Attempt::Held { .. }))
+fn held(result: &lock_core::Result<Attempt>) -> bool {
+    matches!(result, Ok(Attempt::Held { .. }))
 }
 
-/// One node is cut off, so both others are needed; each is slower than its time limit, once.
+/// One node is unreachable, so both others are needed. One undo exceeds the node timeout.
+///
+/// Covers W3, Q1.
 #[tokio::test(start_paused = true)]
-async fn w3_q1_a_node_that_was_slow_to_undo_can_grant_again() {
+async fn node_that_was_slow_to_undo_can_grant_again() {
     let ([_, second, _], [first, _, third], quorum) = three();
     third.always(Verb::TryAcquire, Fault::unavailable());
     let other = second.lock(claim(Duration::from_secs(60)));
     assert!(granted(&other.try_acquire().await));
     let lock = quorum.lock(claim(Duration::from_secs(60)));
     first.next(Verb::Release, 1, Fault::DelayAnswer(Duration::from_millis(300)));
-    let answer = lock.try_acquire().await;
-    assert!(held(&answer), "{answer:?}");
-    let answer = lock.try_acquire().await;
-    assert!(held(&answer), "the holder is at a node that answers: {answer:?}");
+    let result = lock.try_acquire().await;
+    assert!(held(&result), "{result:?}");
+    let result = lock.try_acquire().await;
+    assert!(held(&result), "a responsive node reports the holder: {result:?}");
     let _ = other.release().await.unwrap();
-    let answer = lock.try_acquire().await;
-    assert!(granted(&answer), "{answer:?}");
+    let result = lock.try_acquire().await;
+    assert!(granted(&result), "{result:?}");
 }
 
+/// Covers W3, Q1.
 #[tokio::test(start_paused = true)]
-async fn w3_q1_a_node_that_was_slow_to_grant_is_not_freed_twice() {
+async fn a_node_that_was_slow_to_grant_is_not_freed_twice() {
     let ([_, second, _], [first, _, third], quorum) = three();
     third.always(Verb::TryAcquire, Fault::unavailable());
     let other = second.lock(claim(Duration::from_secs(60)));
     let lock = quorum.lock(claim(Duration::from_secs(60)));
     first.next(Verb::TryAcquire, 1, Fault::DelayAnswer(Duration::from_millis(300)));
-    let answer = lock.try_acquire().await;
-    assert!(answer.as_ref().is_err_and(lock_core::Error::is_unavailable), "{answer:?}");
+    let result = lock.try_acquire().await;
+    assert!(result.as_ref().is_err_and(lock_core::Error::is_unavailable), "{result:?}");
     assert!(granted(&other.try_acquire().await));
-    // It has granted the first attempt and grants the second, which is given back: once.
-    let answer = lock.try_acquire().await;
-    assert!(held(&answer), "{answer:?}");
+    // The node granted the first attempt and grants the second, which is released exactly once.
+    let result = lock.try_acquire().await;
+    assert!(held(&result), "{result:?}");
     let _ = other.release().await.unwrap();
-    let answer = lock.try_acquire().await;
-    assert!(granted(&answer), "{answer:?}");
+    let result = lock.try_acquire().await;
+    assert!(granted(&result), "{result:?}");
 }
 
+/// Covers W3, Q1.
 #[tokio::test(start_paused = true)]
-async fn w3_q1_a_dead_node_is_not_waited_for_beside_a_majority() {
+async fn dead_node_is_not_waited_for_when_a_majority_responds() {
     let ([_, second, _], [first, _, third], quorum) = three();
     let other = second.lock(claim(Duration::from_secs(60)));
     assert!(granted(&other.try_acquire().await));
-    for verb in [Verb::TryAcquire, Verb::Release] {
-        third.always(verb, Fault::DelayAnswer(Duration::from_secs(60)));
+    for operation in [Verb::TryAcquire, Verb::Release] {
+        third.always(operation, Fault::DelayAnswer(Duration::from_secs(60)));
     }
     first.next(Verb::TryAcquire, 1, Fault::unavailable());
     let failed = quorum.lock(claim(Duration::from_secs(60))).try_acquire().await;
     assert!(failed.is_err(), "{failed:?}");
-    // Now two have failed lately, of which one is well.
+    // Two nodes have now failed recently, but one of them is healthy.
     let began = tokio::time::Instant::now();
-    let answer = quorum.lock(claim(Duration::from_secs(60))).try_acquire().await;
-    assert!(held(&answer), "{answer:?}");
+    let result = quorum.lock(claim(Duration::from_secs(60))).try_acquire().await;
+    assert!(held(&result), "{result:?}");
     assert!(began.elapsed() < Duration::from_millis(200), "{:?}", began.elapsed());
 }
 
-/// The first attempt's grant at the first node becomes known while the second attempt, which others
-/// have refused, is still being undone. That grant is released twice, as the second attempt's
-/// answer was lost, and the second attempt waits for it.
+/// The first node's grant for the first attempt arrives while the second attempt, which other nodes
+/// rejected, is still being undone. Because the second attempt's response was lost, that grant is
+/// released twice, and the second attempt waits for it.
+///
+/// Covers W3, Q1.
 #[tokio::test(start_paused = true)]
-async fn w3_q1_an_attempt_hears_the_release_of_an_earlier_one() {
+async fn attempt_waits_for_the_release_of_an_earlier_attempt() {
     let milliseconds = Duration::from_millis;
     let ([_, second, third], [slow, undoing, _], quorum) = three();
     let others = [second, third].map(|store| store.lock(claim(Duration::from_secs(60))));
@@ -322,56 +340,60 @@ async fn w3_q1_an_attempt_hears_the_release_of_an_earlier_one() {
     undoing.next(Verb::Release, 1, Fault::DelayAnswer(milliseconds(100)));
 
     let lock = quorum.lock(claim(Duration::from_secs(60)));
-    let answer = lock.try_acquire().await;
-    assert!(held(&answer), "{answer:?}");
+    let result = lock.try_acquire().await;
+    assert!(held(&result), "{result:?}");
     let _ = others[0].release().await.unwrap();
     let began = tokio::time::Instant::now();
-    let answer = lock.try_acquire().await;
-    assert!(held(&answer), "{answer:?}");
+    let result = lock.try_acquire().await;
+    assert!(held(&result), "{result:?}");
     assert!(began.elapsed() >= milliseconds(160), "{:?}", began.elapsed());
 }
 
-/// One node is cut off, so both others are needed; one of them is being released again.
+/// One node is unreachable, so both others are needed, and one of them is retrying a release.
+///
+/// Covers W3, Q1.
 #[tokio::test(start_paused = true)]
-async fn w3_q1_an_attempt_waits_for_a_release_that_is_sent_again() {
+async fn attempt_waits_for_a_resent_release() {
     let milliseconds = Duration::from_millis;
     let ([_, second, _], [slow, _, third], quorum) = three();
     third.always(Verb::TryAcquire, Fault::unavailable());
     let other = second.lock(claim(Duration::from_secs(60)));
     assert!(granted(&other.try_acquire().await));
-    let refusal = lock_core::Error::new(lock_core::ErrorKind::Denied, "no");
+    let denied = lock_core::Error::new(lock_core::ErrorKind::Denied, "no");
     slow.next(Verb::TryAcquire, 1, Fault::DelayAnswer(milliseconds(300)));
-    slow.next(Verb::Release, 1, Fault::Fail(refusal.with_effect(Effect::NotApplied)));
+    slow.next(Verb::Release, 1, Fault::Fail(denied.with_effect(Effect::NotApplied)));
     slow.next(Verb::Release, 1, Fault::DelayAnswer(milliseconds(100)));
 
     let lock = quorum.lock(claim(Duration::from_secs(60)));
-    let answer = lock.try_acquire().await;
-    assert!(answer.as_ref().is_err_and(lock_core::Error::is_unavailable), "{answer:?}");
+    let result = lock.try_acquire().await;
+    assert!(result.as_ref().is_err_and(lock_core::Error::is_unavailable), "{result:?}");
     let _ = other.release().await.unwrap();
     while slow.count(Verb::Release) < 2 {
         tokio::time::sleep(milliseconds(1)).await;
     }
-    let answer = lock.try_acquire().await;
-    assert!(granted(&answer), "{answer:?}");
+    let result = lock.try_acquire().await;
+    assert!(granted(&result), "{result:?}");
 }
 
+/// Covers P1, Q1.
 #[tokio::test(start_paused = true)]
-async fn p1_q1_permits_are_refused_with_the_reason() {
+async fn permits_are_rejected_with_a_reason() {
     let nodes = [(); 3].map(|()| MemoryProvider::new());
     let quorum = Quorum::new(nodes).unwrap();
     let permit = Mode::Permit { of: Limit::new(2).unwrap() };
-    let refused = quorum.lock(claim(Duration::from_secs(60)).with_mode(permit)).try_acquire().await;
-    let refused = [
-        refused.unwrap_err(),
+    let result = quorum.lock(claim(Duration::from_secs(60)).with_mode(permit)).try_acquire().await;
+    let errors = [
+        result.unwrap_err(),
         LockClient::new(quorum).semaphore("k", 2).acquire().await.unwrap_err(),
     ];
-    for error in refused {
+    for error in errors {
         assert!(error.is_unsupported() && error.to_string().contains("majority"), "{error}");
     }
 }
 
+/// Covers I1, Q1.
 #[tokio::test(start_paused = true)]
-async fn i1_q1_readers_are_counted_beyond_those_that_are_listed() {
+async fn reader_count_includes_unlisted_readers() {
     let nodes = [(); 3].map(|()| MemoryProvider::new());
     let locks = LockClient::new(Quorum::new(nodes).unwrap());
     let mut readers = Vec::new();
@@ -386,14 +408,16 @@ fn runtime() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap()
 }
 
-/// The first attempt was refused, and an answer to it is still to come when the runtime ends. The
-/// next runtime must not take this for a claim that is over.
+/// The first attempt is rejected, and one of its responses is still pending when the runtime shuts
+/// down. The next runtime must not treat the claim as abandoned.
+///
+/// Covers E1, R-22.
 #[test]
-fn e1_r22_a_lock_that_was_granted_at_last_survives_its_runtime() {
+fn lock_granted_on_retry_survives_its_runtime() {
     let (stores, [slow, _, _], quorum) = three();
     let lock = quorum.lock(claim(Duration::from_secs(60)));
-    let stranger = || claim(Duration::from_secs(60));
-    let others = stores.each_ref().map(|store| store.lock(stranger()));
+    let other_claim = || claim(Duration::from_secs(60));
+    let others = stores.each_ref().map(|store| store.lock(other_claim()));
     slow.always(Verb::TryAcquire, Fault::DelayAnswer(Duration::from_secs(60)));
     runtime().block_on(async {
         for other in &others[1..] {
@@ -410,29 +434,33 @@ fn e1_r22_a_lock_that_was_granted_at_last_survives_its_runtime() {
         let other = Claim::new(
             LockKey::new("other").unwrap(),
             OwnerToken::mint().unwrap(),
-            stranger().ttl(),
+            other_claim().ttl(),
         );
         let _ = quorum.lock(other).release().await.unwrap();
         tokio::time::sleep(Duration::from_millis(50)).await;
-        assert!(held(&stores[1].lock(stranger()).try_acquire().await), "it is not released");
+        assert!(held(&stores[1].lock(other_claim()).try_acquire().await), "the lock was released");
     });
 }
 
+/// Covers U1, R-22.
 #[test]
-fn u1_r22_what_a_runtime_leaves_is_released_by_the_next_one() {
+fn grant_orphaned_by_a_runtime_is_released_by_the_next() {
     let (stores, [slow, _, _], quorum) = three();
     slow.next(Verb::TryAcquire, 1, Fault::DelayAnswer(Duration::from_secs(60)));
-    let stranger = || claim(Duration::from_secs(60));
+    let other_claim = || claim(Duration::from_secs(60));
     runtime().block_on(async {
         for store in &stores[1..] {
-            assert!(granted(&store.lock(stranger()).try_acquire().await));
+            assert!(granted(&store.lock(other_claim()).try_acquire().await));
         }
-        assert!(held(&quorum.lock(stranger()).try_acquire().await));
+        assert!(held(&quorum.lock(other_claim()).try_acquire().await));
     });
     runtime().block_on(async {
-        assert!(held(&stores[0].lock(stranger()).try_acquire().await), "it was granted late");
-        let _ = quorum.lock(stranger()).release().await.unwrap();
+        assert!(
+            held(&stores[0].lock(other_claim()).try_acquire().await),
+            "the late grant should still be held"
+        );
+        let _ = quorum.lock(other_claim()).release().await.unwrap();
         tokio::time::sleep(Duration::from_millis(50)).await;
-        assert!(granted(&stores[0].lock(stranger()).try_acquire().await));
+        assert!(granted(&stores[0].lock(other_claim()).try_acquire().await));
     });
 }

@@ -4,7 +4,7 @@ use lock_memory::MemoryProvider;
 use lock_quorum::Quorum;
 use lock_testkit::Subject;
 
-/// Makes a quorum with this many nodes.
+/// Returns a subject for a quorum of `size` nodes.
 pub(crate) fn subject(size: usize) -> Subject {
     let nodes: Vec<_> = (0..size).map(|_| MemoryProvider::new()).collect();
     let stores = nodes.clone();
