@@ -1,9 +1,9 @@
-# Installs the named Debian packages, as root, without starting the services they bring.
+# Installs the given Debian packages without starting their services. Must run as root.
 set -eu
 export DEBIAN_FRONTEND=noninteractive
 
-# A package asks this file whether its service may start; 101 means no. One that is there already
-# is the administrator's, and stays as it is.
+# Packages consult this script before starting a service, and exit code 101 forbids it. An existing
+# script belongs to the administrator, so leave it alone.
 policy=/usr/sbin/policy-rc.d
 if [ ! -e "$policy" ]; then
     trap 'rm -f "$policy"' EXIT
@@ -13,6 +13,6 @@ if [ ! -e "$policy" ]; then
 fi
 
 set -x
-# The second try takes what it gets: a broken list of another vendor is no reason to stop.
+# The retry tolerates partial failures, so that a broken third-party repository does not block us.
 apt-get update -o APT::Update::Error-Mode=any || apt-get update
 apt-get install -y --no-install-recommends "$@"

@@ -16,7 +16,7 @@ pub(crate) fn check() -> Result<String> {
     let exists = |object: String| output(command(&format!("git cat-file -e {object}"))).is_ok();
     if let Some(missing) = RELEASED.lines().find(|commit| !exists(format!("{commit}^{{commit}}"))) {
         return Err(format!(
-            "the history lacks the released commit {missing}; fetch it with `git fetch --unshallow`"
+            "released commit {missing} is not in the history; run `git fetch --unshallow`"
         ));
     }
     let tool = tools::from_crates_io("cargo-semver-checks")?;
@@ -29,8 +29,8 @@ pub(crate) fn check() -> Result<String> {
         check.args(["semver-checks", "--release-type", "minor", "--all-features"]);
         check.args(["--baseline-rev", commit]);
         check.args(libraries.iter().flat_map(|name| ["--package", name]));
-        // The tool gives every crate its own target directory, and would compile the shared
-        // dependencies dozens of times.
+        // The tool uses a separate target directory for each crate, and would compile the
+        // shared dependencies dozens of times.
         check.env("CARGO_BUILD_BUILD_DIR", tools::directory("semver-checks-build")?);
         compared.push(format!("{} crates against {commit:.7}", libraries.len()));
         run(check)

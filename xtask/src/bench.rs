@@ -1,12 +1,12 @@
-//! Runs the benchmarks. They are a package outside the workspace, so that the libraries in the
-//! comparison are no dependencies of the workspace.
+//! Runs the benchmarks. They live outside the workspace so that the libraries we compare against
+//! do not become its dependencies.
 
 use std::process::ExitCode;
 
 use crate::run::{Result, cargo, run};
 
-/// Builds every program of the benchmarks, and runs them with the given arguments. Those with
-/// PostgreSQL are packages of their own.
+/// Builds the benchmark binaries and runs them with the given arguments. `postgres` and `scale` are
+/// separate packages.
 pub(crate) fn bench(args: &[&str]) -> Result<ExitCode> {
     if args == ["postgres"] {
         let postgres = cargo("run --release --manifest-path bench/postgres/Cargo.toml");

@@ -1,4 +1,4 @@
-//! Compiles the published crates the way users do: on their own, and for other platforms.
+//! Compiles the published crates the way users do: individually, and for other platforms.
 
 use std::{path::Path, process::Command};
 

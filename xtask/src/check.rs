@@ -1,4 +1,4 @@
-//! Checks everything that can be checked without running the tests. Changes no tracked file.
+//! The static checks behind `cargo xtask check`. None of them modifies a tracked file.
 
 mod citations;
 mod crates;
@@ -16,7 +16,7 @@ use crate::{
 /// The catalogue of laws, known bugs and faults.
 const CATALOGUE: &str = "LAWS.md";
 
-/// Crates that `lock-core` must not depend on: each belongs to a backend.
+/// Crates that `lock-core` must not depend on, because only backends need them.
 const FORBIDDEN_IN_CORE: [&str; 6] =
     ["redis", "rustls", "openssl", "native-tls", "ring", "aws-lc-sys"];
 
@@ -27,27 +27,26 @@ const OUTSIDE: [&str; 2] = ["examples/backend", "compat/peer"];
 type Step = (&'static str, fn() -> Result<String>);
 
 const STEPS: [Step; 12] = [
-    ("format", || quiet("fmt --all --check")),
+    ("format", || run_cargo("fmt --all --check")),
     ("lints", lints),
     ("lints, no features", no_features),
     ("crates outside the workspace", outside),
     ("benchmarks", benchmarks),
     ("docs", docs),
     ("imports run one way", imports),
-    ("lock-harness is a dev-dependency", || none(&crates::harness_dependents()?)),
-    ("#[path] stays in its crate", || none(&includes::foreign_paths()?)),
+    ("lock-harness is a dev-dependency", || report(&crates::harness_dependents()?)),
+    ("#[path] stays in its crate", || report(&includes::foreign_paths()?)),
     ("citations", citations),
     ("dependencies of lock-core", core_dependencies),
     ("minimum Rust version", minimum_rust),
 ];
 
-/// Runs every check whose name contains `part`, even after one that failed. Lists at the end which
-/// failed.
-pub(crate) fn check(part: &str) -> Result<ExitCode> {
-    let steps: Vec<_> = STEPS.into_iter().filter(|(name, _)| name.contains(part)).collect();
+/// Runs every check whose name contains `filter`, continuing after failures, and prints a summary.
+pub(crate) fn check(filter: &str) -> Result<ExitCode> {
+    let steps: Vec<_> = STEPS.into_iter().filter(|(name, _)| name.contains(filter)).collect();
     if steps.is_empty() {
         let names = STEPS.map(|(name, _)| name).join("; ");
-        return Err(format!("there is no check `{part}`; the checks are: {names}"));
+        return Err(format!("no check matches `{filter}`; available checks: {names}"));
     }
     let mut outcomes = Vec::new();
     for (name, step) in steps {
@@ -69,20 +68,20 @@ pub(crate) fn check(part: &str) -> Result<ExitCode> {
     Ok(if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Runs a cargo command, without a remark.
-fn quiet(words: &str) -> Result<String> {
-    run(cargo(words)).map(|()| String::new())
+/// Runs a cargo command as a check that has no remark for the summary.
+fn run_cargo(args: &str) -> Result<String> {
+    run(cargo(args)).map(|()| String::new())
 }
 
-/// Checks every target, also the tests that `cargo test` leaves out.
+/// Runs clippy on every target, including tests with `test = false`.
 fn lints() -> Result<String> {
     run(cargo("clippy --workspace --all-targets --all-features -- -D warnings"))?;
-    quiet("clippy --workspace --test * --all-features -- -D warnings")
+    run_cargo("clippy --workspace --test * --all-features -- -D warnings")
 }
 
-/// Checks the crates without features.
+/// Runs clippy with default features disabled.
 fn no_features() -> Result<String> {
-    quiet("clippy --workspace --no-default-features -- -D warnings")
+    run_cargo("clippy --workspace --no-default-features -- -D warnings")
 }
 
 /// Checks the formatting and lints of the crates in [`OUTSIDE`].
@@ -100,10 +99,10 @@ fn outside() -> Result<String> {
     Ok(String::new())
 }
 
-/// Checks the benchmarks, which are a workspace of their own.
+/// Checks the benchmarks, which form a separate workspace.
 fn benchmarks() -> Result<String> {
     run(cargo("fmt --manifest-path bench/Cargo.toml --all --check"))?;
-    quiet(
+    run_cargo(
         "clippy --locked --manifest-path bench/Cargo.toml --workspace --all-targets -- -D warnings",
     )
 }
@@ -114,43 +113,44 @@ fn docs() -> Result<String> {
     run(doc).map(|()| String::new())
 }
 
-/// Checks that no crate depends on a later one, and that the modules of each import one way.
+/// Checks the dependency order of crates, and of the modules in the larger ones.
 fn imports() -> Result<String> {
-    let mut found = crates::check()?;
-    found.extend(order::check()?);
-    none(&found)
+    let mut problems = crates::check()?;
+    problems.extend(order::check()?);
+    report(&problems)
 }
 
 /// Checks that the catalogue has every citation, and that a test cites every entry.
 fn citations() -> Result<String> {
-    let mut texts = files::ending(".", &[".rs", ".md", ".lua", ".sql"])?;
+    let mut texts = files::read_all(".", &[".rs", ".md", ".lua", ".sql"])?;
     let catalogue = texts.remove(CATALOGUE).ok_or_else(|| format!("{CATALOGUE} is missing"))?;
     // The tests of this check cite what does not exist.
     texts.retain(|file, _| !file.ends_with("check/citations.rs"));
-    none(&citations::wrong((CATALOGUE, &catalogue), &texts))
+    report(&citations::wrong((CATALOGUE, &catalogue), &texts))
 }
 
-/// Prints what was found, and fails if that is anything.
-fn none(found: &[String]) -> Result<String> {
-    found.iter().for_each(|one| println!("{one}"));
-    match found.len() {
+/// Prints the problems, and fails if there are any.
+fn report(problems: &[String]) -> Result<String> {
+    problems.iter().for_each(|problem| println!("{problem}"));
+    match problems.len() {
         0 => Ok(String::new()),
-        number => Err(format!("{number} lines above describe what is wrong")),
+        1 => Err("1 problem, listed above".to_owned()),
+        count => Err(format!("{count} problems, listed above")),
     }
 }
 
-/// Checks that the core depends on no backend and no TLS, on any platform.
+/// Checks that `lock-core` does not depend on a store driver or TLS library on any platform.
 fn core_dependencies() -> Result<String> {
-    let words = "tree -p lock-core -e normal --all-features --target all --prefix none";
-    let tree = cargo(words);
+    let args = "tree -p lock-core -e normal --all-features --target all --prefix none";
+    let tree = cargo(args);
     show(&tree);
     match forbidden(&output(tree)?) {
         None => Ok(String::new()),
-        Some(name) => Err(format!("lock-core depends on {name}; see `cargo {words} -i {name}`")),
+        Some(name) => Err(format!("lock-core depends on {name}; see `cargo {args} -i {name}`")),
     }
 }
 
-/// Finds the first forbidden crate in a tree whose lines read `name v1.2.3 …`.
+/// Finds the first forbidden crate in `cargo tree` output, whose lines look like `name v1.2.3 …`.
 fn forbidden(tree: &str) -> Option<&str> {
     let mut names = tree.lines().filter_map(|line| line.split_whitespace().next());
     names.find(|name| FORBIDDEN_IN_CORE.contains(name))
@@ -171,7 +171,7 @@ fn minimum_rust() -> Result<String> {
     Ok(format!("compiled with {toolchain}"))
 }
 
-/// Finds the installed toolchain of a version: for `1.88`, that is `1.88.0-x86_64-…`.
+/// Finds the installed toolchain for a version, such as `1.88.0-x86_64-…` for `1.88`.
 fn toolchain<'a>(installed: &'a str, version: &str) -> Option<&'a str> {
     let mut names = installed.lines().filter_map(|line| line.split_whitespace().next());
     names.find(|name| {
@@ -185,13 +185,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_backend_in_the_tree_of_the_core_is_named() {
+    fn finds_forbidden_dependencies_by_exact_name() {
         assert_eq!(forbidden("lock-core v0.1.0\nring v0.17.14\n"), Some("ring"));
         assert_eq!(forbidden("lock-core v0.1.0\nrustls-pki-types v1.0.0\n\n"), None);
     }
 
     #[test]
-    fn a_toolchain_is_found_by_the_start_of_its_version() {
+    fn finds_toolchain_by_version_prefix() {
         let installed = "stable-x86_64 (active, default)\n1.88.0-x86_64\n1.95-x86_64\n";
         assert_eq!(toolchain(installed, "1.88"), Some("1.88.0-x86_64"));
         assert_eq!(toolchain(installed, "1.95"), Some("1.95-x86_64"));

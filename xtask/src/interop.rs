@@ -1,4 +1,4 @@
-//! Installs libraries of other languages below `target/`, and measures our locks against them.
+//! Installs Python and Node.js lock libraries under `target/` and benchmarks our locks with them.
 
 use std::process::ExitCode;
 
@@ -8,19 +8,19 @@ use crate::{
 };
 
 /// Where `bench/src/scenario/mixed.rs` looks for the libraries.
-const FOLDER: &str = "target/interop";
+const DIRECTORY: &str = "target/interop";
 
 const PYTHON: &str = "redis==8.1.0";
 const NODE: &str = "redlock@4.2.0 ioredis@6.0.0";
 
-/// Installs the libraries from their ordinary registries, and runs the scenarios that need them.
+/// Installs the libraries from PyPI and npm, then runs the scenarios that need them.
 pub(crate) fn interop(args: &[&str]) -> Result<ExitCode> {
-    for words in [
-        format!("python3 -m venv {FOLDER}/venv"),
-        format!("{FOLDER}/venv/bin/python -m pip install --quiet {PYTHON}"),
-        format!("npm install --prefix {FOLDER} --no-audit --no-fund --save-exact {NODE}"),
+    for line in [
+        format!("python3 -m venv {DIRECTORY}/venv"),
+        format!("{DIRECTORY}/venv/bin/python -m pip install --quiet {PYTHON}"),
+        format!("npm install --prefix {DIRECTORY} --no-audit --no-fund --save-exact {NODE}"),
     ] {
-        run(command(&words))?;
+        run(command(&line))?;
     }
     bench::bench(&[&["interop"], args].concat())
 }

@@ -1,10 +1,6 @@
-//! Runs the project's own tasks: `check`, `fix`, `test`, `bench` and more.
+//! Development tasks for the workspace: `check`, `fix`, `test`, `bench` and more.
 
-#![allow(
-    clippy::print_stdout,
-    clippy::print_stderr,
-    reason = "a command-line program speaks through its standard streams"
-)]
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "this is a command-line tool")]
 
 mod api;
 mod bench;
@@ -33,7 +29,7 @@ usage: cargo xtask <command>
   test <part>…     runs only these parts; an unknown name lists them
   test -- args     runs `cargo test` with these arguments, after installing missing servers
   conformance <directory> [-- args]
-                   tests the crate in that directory, and prints its conformance results by law
+                   tests the crate in that directory and prints its conformance results by guarantee
   matrix           counts which conformance cases catch which mutant; takes an hour
   bench [--quick] [scenario…]
                    compares our locks with baselines and other crates; `bench postgres` measures
@@ -51,22 +47,22 @@ fn main() -> ExitCode {
             print!("{USAGE}");
             return ExitCode::SUCCESS;
         }
-        ["check"] => at_root().and_then(|()| check::check("")),
-        ["check", part] => at_root().and_then(|()| check::check(part)),
-        ["test"] => at_root().and_then(|()| test::test()),
-        ["test", "all"] => at_root().and_then(|()| test::all()),
-        ["test", "--", ref extra @ ..] => at_root().and_then(|()| test::some(extra)),
-        ["test", ref parts @ ..] => at_root().and_then(|()| test::parts(parts)),
-        ["conformance", folder] => {
-            at_root().and_then(|()| report::conformance(folder.as_ref(), &[]))
+        ["check"] => enter_root().and_then(|()| check::check("")),
+        ["check", name] => enter_root().and_then(|()| check::check(name)),
+        ["test"] => enter_root().and_then(|()| test::test()),
+        ["test", "all"] => enter_root().and_then(|()| test::all()),
+        ["test", "--", ref extra @ ..] => enter_root().and_then(|()| test::cargo_test(extra)),
+        ["test", ref parts @ ..] => enter_root().and_then(|()| test::parts(parts)),
+        ["conformance", directory] => {
+            enter_root().and_then(|()| report::conformance(directory.as_ref(), &[]))
         }
-        ["conformance", folder, "--", ref extra @ ..] => {
-            at_root().and_then(|()| report::conformance(folder.as_ref(), extra))
+        ["conformance", directory, "--", ref extra @ ..] => {
+            enter_root().and_then(|()| report::conformance(directory.as_ref(), extra))
         }
-        ["matrix"] => at_root().and_then(|()| matrix::matrix()),
-        ["bench", ref args @ ..] => at_root().and_then(|()| bench::bench(args)),
-        ["interop", ref args @ ..] => at_root().and_then(|()| interop::interop(args)),
-        ["fix"] => at_root().and_then(|()| fix()),
+        ["matrix"] => enter_root().and_then(|()| matrix::matrix()),
+        ["bench", ref args @ ..] => enter_root().and_then(|()| bench::bench(args)),
+        ["interop", ref args @ ..] => enter_root().and_then(|()| interop::interop(args)),
+        ["fix"] => enter_root().and_then(|()| fix()),
         _ => {
             eprint!("unknown command: {}\n\n{USAGE}", args.join(" "));
             return ExitCode::from(2);
@@ -78,16 +74,17 @@ fn main() -> ExitCode {
     })
 }
 
-/// Makes every path and command below relative to the root of the workspace.
-fn at_root() -> Result {
-    // What `cargo run` states comes first: a binary in a shared target folder may be of another
-    // checkout.
+/// Changes to the workspace root, which all other paths and commands are relative to.
+fn enter_root() -> Result {
+    // Prefer the value at run time: with a shared target directory, this binary may have been built
+    // from another checkout.
     let xtask = env::var_os("CARGO_MANIFEST_DIR").unwrap_or(env!("CARGO_MANIFEST_DIR").into());
     let root = Path::new(&xtask).join("..");
-    env::set_current_dir(&root).map_err(|error| format!("cannot enter {}: {error}", root.display()))
+    env::set_current_dir(&root)
+        .map_err(|error| format!("failed to enter {}: {error}", root.display()))
 }
 
-/// Applies the lints that clippy can apply. Then formats the tree, even if clippy failed.
+/// Applies clippy's fixes, then formats the code even if clippy failed.
 fn fix() -> Result<ExitCode> {
     let lints = run(cargo(
         "clippy --fix --allow-dirty --allow-staged --workspace --all-targets --all-features",

@@ -1,4 +1,4 @@
-//! Reads the manifests of the workspace and of its members.
+//! Reads the workspace manifest and the members' manifests.
 
 use std::{fs, path::Path};
 
@@ -57,26 +57,26 @@ pub(crate) fn members_with_test(name: &str) -> Result<Vec<String>> {
     Ok(members)
 }
 
-/// Lists the test targets that `cargo test` leaves out, as `crate/target`.
-pub(crate) fn tests_left_out() -> Result<Vec<String>> {
+/// Lists the test targets that `cargo test` skips by default, as `crate/target`.
+pub(crate) fn opt_in_tests() -> Result<Vec<String>> {
     let mut found = Vec::new();
     for name in members()? {
         let manifest = read(&format!("{name}/Cargo.toml"))?;
-        found.extend(left_out(&manifest).map(|target| format!("{name}/{target}")));
+        found.extend(opt_in_tests_in(&manifest).map(|target| format!("{name}/{target}")));
     }
     Ok(found)
 }
 
 /// Finds the names of the `[[test]]` entries with `test = false`.
-fn left_out(manifest: &str) -> impl Iterator<Item = &str> {
+fn opt_in_tests_in(manifest: &str) -> impl Iterator<Item = &str> {
     let entries = manifest.split("\n[[test]]").skip(1);
     let entries = entries.map(|rest| rest.split("\n[").next().unwrap_or_default());
-    let left_out = entries.filter(|entry| entry.lines().any(|line| line.trim() == "test = false"));
-    left_out.filter_map(|entry| value(entry, "name"))
+    let opt_in = entries.filter(|entry| entry.lines().any(|line| line.trim() == "test = false"));
+    opt_in.filter_map(|entry| value(entry, "name"))
 }
 
 fn read(file: &str) -> Result<String> {
-    fs::read_to_string(file).map_err(|error| format!("cannot read {file}: {error}"))
+    fs::read_to_string(file).map_err(|error| format!("failed to read {file}: {error}"))
 }
 
 fn members_in(manifest: &str) -> Option<Vec<String>> {
@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_manifest_value_is_found_by_its_key() {
+    fn finds_value_by_exact_key() {
         let manifest = "[workspace.package]\nversion = \"0.1.0\"\nrust-version = \"1.88\" # x\n";
         assert_eq!(value(manifest, "version"), Some("0.1.0"));
         assert_eq!(value(manifest, "rust-version"), Some("1.88"));
@@ -118,10 +118,10 @@ mod tests {
     }
 
     #[test]
-    fn the_tests_that_are_left_out_are_listed() {
+    fn lists_opt_in_test_targets() {
         let manifest = "[package]\nname = \"a\"\n\n[[test]]\nname = \"quick\"\n\n\
                         [[test]]\nname = \"slow\"\ntest = false\n\n[lints]\nworkspace = true\n";
-        assert_eq!(left_out(manifest).collect::<Vec<_>>(), ["slow"]);
+        assert_eq!(opt_in_tests_in(manifest).collect::<Vec<_>>(), ["slow"]);
     }
 
     #[test]
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn a_package_that_says_so_is_not_published() {
+    fn publish_false_makes_a_package_private() {
         assert!(is_private("[package]\nname = \"a\"\npublish = false\n"));
         assert!(!is_private("[package]\nname = \"a\"\n"));
     }

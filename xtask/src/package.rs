@@ -10,42 +10,42 @@ use crate::{
     run::{Result, cargo, command, run},
 };
 
-/// Packages every published crate and compiles the packages, each against the others.
+/// Packages every published crate and compiles the packages against each other.
 ///
-/// Cargo's own verification is not used. It caches the unpacked siblings by name and version, and
-/// compiles against those of an earlier run if the version has stayed the same.
+/// This bypasses Cargo's verification, which caches unpacked sibling crates by name and version and
+/// would compile against stale copies as long as the version is unchanged.
 pub(crate) fn package() -> Result<String> {
-    let folder = packages()?;
+    let directory = packages()?;
     let mut check = cargo("check --workspace --all-features --manifest-path");
-    check.arg(folder.join("Cargo.toml")).arg("--target-dir").arg(target());
+    check.arg(directory.join("Cargo.toml")).arg("--target-dir").arg(target());
     run(check).map(|()| String::new())
 }
 
-/// Copies a crate that is outside the workspace, so that it depends on the packages instead of the
-/// sources. Returns the folder of the copy.
-pub(crate) fn with_packages(folder: &Path) -> Result<PathBuf> {
+/// Copies a crate from outside the workspace and makes the copy depend on the packages instead of
+/// the sources. Returns the copy's directory.
+pub(crate) fn with_packages(directory: &Path) -> Result<PathBuf> {
     let packages = packages()?;
-    let failed = |error: io::Error| format!("cannot copy {}: {error}", folder.display());
+    let failed = |error: io::Error| format!("failed to copy {}: {error}", directory.display());
     let copy = packages.join("outside");
     fs::create_dir(&copy).map_err(failed)?;
-    for entry in fs::read_dir(folder).map_err(failed)? {
+    for entry in fs::read_dir(directory).map_err(failed)? {
         let entry = entry.map_err(failed)?;
         if !["target", "Cargo.lock"].map(Into::into).contains(&entry.file_name()) {
-            let mut copying = command("cp -R");
-            copying.arg(entry.path()).arg(&copy);
-            run(copying)?;
+            let mut cp = command("cp -R");
+            cp.arg(entry.path()).arg(&copy);
+            run(cp)?;
         }
     }
     let manifest = copy.join("Cargo.toml");
     let text = fs::read_to_string(&manifest).map_err(failed)?;
     let version = manifest::value_of("version")?;
-    fs::write(&manifest, on_packages(&text, &version)).map_err(failed)?;
+    fs::write(&manifest, redirect_to_packages(&text, &version)).map_err(failed)?;
     fs::copy("Cargo.lock", copy.join("Cargo.lock")).map_err(failed)?;
     Ok(copy)
 }
 
-/// Replaces the paths of our crates by those of their packages.
-fn on_packages(manifest: &str, version: &str) -> String {
+/// Redirects path dependencies on our crates to the unpacked packages.
+fn redirect_to_packages(manifest: &str, version: &str) -> String {
     let line = |line: &str| match line.split_once("\"../../") {
         Some((start, rest)) => {
             let (name, end) = rest.split_once('"').unwrap_or((rest, ""));
@@ -56,38 +56,39 @@ fn on_packages(manifest: &str, version: &str) -> String {
     manifest.lines().map(line).collect()
 }
 
-/// Returns the folder for what cargo builds.
+/// Returns Cargo's target directory.
 pub(crate) fn target() -> PathBuf {
     env::var_os("CARGO_TARGET_DIR").map_or_else(|| "target".into(), PathBuf::from)
 }
 
-/// Packages every published crate, and unpacks the packages as a workspace. Returns its folder.
+/// Packages every published crate and unpacks them into a workspace. Returns its directory.
 fn packages() -> Result<PathBuf> {
-    let folder = target().join("published");
-    fresh(&folder).map_err(|error| format!("cannot empty {}: {error}", folder.display()))?;
+    let directory = target().join("published");
+    recreate(&directory)
+        .map_err(|error| format!("failed to clear {}: {error}", directory.display()))?;
 
     let mut package = cargo("package --allow-dirty --no-verify");
     for name in manifest::published()? {
         package.args(["--package", &name]);
     }
-    package.arg("--target-dir").arg(&folder);
+    package.arg("--target-dir").arg(&directory);
     run(package)?;
-    unpack(&folder)?;
-    Ok(folder)
+    unpack(&directory)?;
+    Ok(directory)
 }
 
-fn fresh(folder: &Path) -> io::Result<()> {
-    if folder.exists() {
-        fs::remove_dir_all(folder)?;
+fn recreate(directory: &Path) -> io::Result<()> {
+    if directory.exists() {
+        fs::remove_dir_all(directory)?;
     }
-    fs::create_dir_all(folder)
+    fs::create_dir_all(directory)
 }
 
-/// Unpacks every package below `folder`, and writes the manifest of a workspace of them.
-fn unpack(folder: &Path) -> Result {
-    let failed = |error: io::Error| format!("cannot unpack in {}: {error}", folder.display());
+/// Unpacks every package in `directory` and writes a workspace manifest that contains them.
+fn unpack(directory: &Path) -> Result {
+    let failed = |error: io::Error| format!("failed to unpack in {}: {error}", directory.display());
     let version = manifest::value_of("version")?;
-    let packages = folder.join("package");
+    let packages = directory.join("package");
     let mut text = format!(
         "[workspace]\nresolver = \"3\"\nmembers = [\"package/*-{version}\"]\n\n\
          [patch.crates-io]\n"
@@ -97,14 +98,14 @@ fn unpack(folder: &Path) -> Result {
         let file = path.file_name().unwrap_or_default().to_string_lossy();
         let Some(name) = file.strip_suffix(&format!("-{version}.crate")) else { continue };
         text += &format!("{name}.path = \"package/{name}-{version}\"\n");
-        // `m` gives the files the time of now. In packages they have one fixed time, by which cargo
-        // would not notice that a file has changed.
+        // Packaged files have a fixed modification time, which would hide changes from Cargo. `-m`
+        // sets it to the current time.
         let mut tar = command("tar -xmzf");
         tar.arg(&path).arg("-C").arg(&packages);
         run(tar)?;
     }
-    fs::write(folder.join("Cargo.toml"), text).map_err(failed)?;
-    fs::copy("Cargo.lock", folder.join("Cargo.lock")).map_err(failed)?;
+    fs::write(directory.join("Cargo.toml"), text).map_err(failed)?;
+    fs::copy("Cargo.lock", directory.join("Cargo.lock")).map_err(failed)?;
     Ok(())
 }
 
@@ -113,9 +114,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_into_the_workspace_become_those_of_packages() {
+    fn redirects_workspace_paths_to_packages() {
         let manifest = "[patch.crates-io]\nlock-core = { path = \"../../lock-core\" }\n";
         let expected = "[patch.crates-io]\nlock-core = { path = \"../package/lock-core-0.1.0\" }\n";
-        assert_eq!(on_packages(manifest, "0.1.0"), expected);
+        assert_eq!(redirect_to_packages(manifest, "0.1.0"), expected);
     }
 }

@@ -1,4 +1,4 @@
-//! Reads the report file of the conformance suites, and summarizes it by suite or by law.
+//! Reads the conformance report and summarizes it by suite or by guarantee.
 
 use std::{
     collections::BTreeMap,
@@ -12,16 +12,16 @@ use crate::{
     run::{Result, cargo, run},
 };
 
-/// The variable that names the file to which each case appends a line.
+/// The environment variable with the report's path. Each case appends one line to that file.
 const VARIABLE: &str = "LOCK_TESTKIT_REPORT";
 
-/// Runs the tests of the crate in `folder`, and prints the results of its suites by law.
-pub(crate) fn conformance(folder: &Path, extra: &[&str]) -> Result<ExitCode> {
+/// Tests the crate in `directory` and prints its conformance results by guarantee.
+pub(crate) fn conformance(directory: &Path, extra: &[&str]) -> Result<ExitCode> {
     let file = File::empty()?;
-    let manifest = folder.join("Cargo.toml");
+    let manifest = directory.join("Cargo.toml");
     let mut test = cargo("test --all-features --no-fail-fast --manifest-path");
     test.arg(&manifest).args(extra);
-    file.name_in(&mut test);
+    file.attach_to(&mut test);
     let tested = run(test);
     let report = file.read();
     if report.0.is_empty() {
@@ -31,26 +31,27 @@ pub(crate) fn conformance(folder: &Path, extra: &[&str]) -> Result<ExitCode> {
     tested.map(|()| ExitCode::SUCCESS)
 }
 
-/// The file that the suites write.
+/// The report file that the suites append to.
 pub(crate) struct File(PathBuf);
 
 impl File {
-    /// Deletes the report of an earlier run.
+    /// Deletes the report left by an earlier run.
     pub(crate) fn empty() -> Result<Self> {
-        let folder = env::current_dir().map_err(|error| format!("no current folder: {error}"))?;
-        let path = folder.join(package::target()).join("conformance.tsv");
-        let _ = fs::remove_file(&path); // there may be none
+        let root = env::current_dir()
+            .map_err(|error| format!("failed to get the current directory: {error}"))?;
+        let path = root.join(package::target()).join("conformance.tsv");
+        let _ = fs::remove_file(&path); // it may not exist
         Ok(Self(path))
     }
 
-    /// Lets the suites that a command runs write to this file.
-    pub(crate) fn name_in(&self, command: &mut Command) {
+    /// Directs the suites that `command` runs to this file.
+    pub(crate) fn attach_to(&self, command: &mut Command) {
         command.env(VARIABLE, &self.0);
     }
 
     /// Reads what has been written so far.
     pub(crate) fn read(&self) -> Report {
-        Report::of(&fs::read_to_string(&self.0).unwrap_or_default())
+        Report::parse(&fs::read_to_string(&self.0).unwrap_or_default())
     }
 }
 
@@ -61,7 +62,7 @@ pub(crate) struct Report(BTreeMap<String, Suite>);
 #[derive(Default)]
 struct Suite {
     total: Counts,
-    laws: BTreeMap<String, Counts>,
+    guarantees: BTreeMap<String, Counts>,
     reruns: usize,
     /// One line for each failure, each rerun, and each skip that can differ between runs.
     notes: Vec<String>,
@@ -86,17 +87,17 @@ impl Counts {
 }
 
 impl Report {
-    fn of(text: &str) -> Self {
+    fn parse(text: &str) -> Self {
         let mut report = Self::default();
         for line in text.lines() {
             let columns: Vec<_> = line.split('\t').collect();
-            let [suite, case, laws, outcome, _seconds, ref added @ ..] = columns[..] else {
+            let [suite, case, guarantees, outcome, _seconds, ref added @ ..] = columns[..] else {
                 continue;
             };
             let suite = report.0.entry(suite.to_owned()).or_default();
             suite.total.add(outcome);
-            for law in laws.split(", ").filter_map(|law| law.strip_prefix("law ")) {
-                suite.laws.entry(law.to_owned()).or_default().add(outcome);
+            for id in guarantees.split(", ").filter_map(|cited| cited.strip_prefix("law ")) {
+                suite.guarantees.entry(id.to_owned()).or_default().add(outcome);
             }
             // The released versions of the test kit write five columns.
             if let [kind, count, messages, ..] = added {
@@ -140,11 +141,11 @@ impl Suite {
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (name, suite) in &self.0 {
-            writeln!(f, "\n== {}\n\nlaw  passed  failed  skipped", suite.summary(name))?;
-            for (law, Counts { passed, failed, skipped }) in &suite.laws {
+            writeln!(f, "\n== {}\n\nid   passed  failed  skipped", suite.summary(name))?;
+            for (id, Counts { passed, failed, skipped }) in &suite.guarantees {
                 let skipped = skipped.iter().map(|(why, count)| format!("{count} because {why}"));
                 let skipped = skipped.collect::<Vec<_>>().join("; ");
-                writeln!(f, "{law:<4} {passed:>6} {failed:>7}  {skipped}")?;
+                writeln!(f, "{id:<4} {passed:>6} {failed:>7}  {skipped}")?;
             }
         }
         Ok(())
@@ -163,7 +164,7 @@ mod tests {
 
     #[test]
     fn summary_lists_reruns_failures_and_slow_skips() {
-        let summary = Report::of(TEXT).counts().join("\n");
+        let summary = Report::parse(TEXT).counts().join("\n");
         assert_eq!(
             summary.lines().map(str::trim).collect::<Vec<_>>(),
             [
@@ -179,8 +180,8 @@ mod tests {
     }
 
     #[test]
-    fn cases_are_counted_by_law() {
-        let report = Report::of(TEXT).to_string();
+    fn cases_are_counted_by_guarantee() {
+        let report = Report::parse(TEXT).to_string();
         assert!(report.contains("E1        1       1"), "{report}");
         assert!(report.contains("X1        0       0  1 because it needs a hook"), "{report}");
     }

@@ -1,4 +1,4 @@
-//! Starts programs: shows each before it runs, and names it in the error if it fails.
+//! Runs external commands, echoing each one first and naming it in any error.
 
 use std::{
     env,
@@ -9,17 +9,17 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// The result of a task. The error is a sentence for the user.
+/// The result of a task. The error is a message for the user.
 pub(crate) type Result<T = ()> = std::result::Result<T, String>;
 
-/// How long [`stream`] waits for a line before it checks the time and the program.
+/// How long [`stream`] waits for a line before checking the timeout and the child's status.
 const POLL: Duration = Duration::from_millis(200);
 
-/// Prepares a cargo command from a line of words.
+/// Prepares a cargo command from whitespace-separated arguments.
 pub(crate) fn cargo(words: &str) -> Command {
     let mut command = command(&format!("cargo {words}"));
-    // Cargo sets these for `xtask`. Build scripts that depend on them would notice a difference
-    // from a plain `cargo build`, and their crates would be rebuilt.
+    // Cargo sets these variables for `xtask` itself. Passing them on would make build scripts that
+    // track them see a change from a plain `cargo build`, and trigger rebuilds.
     for (name, _) in env::vars_os() {
         let text = name.to_string_lossy();
         if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
@@ -29,7 +29,7 @@ pub(crate) fn cargo(words: &str) -> Command {
     command
 }
 
-/// Prepares a command from a line of words. It cannot read from the terminal.
+/// Prepares a command from a whitespace-separated command line, with stdin closed.
 pub(crate) fn command(words: &str) -> Command {
     let mut words = words.split_whitespace();
     let mut command = Command::new(words.next().unwrap_or_default());
@@ -37,10 +37,10 @@ pub(crate) fn command(words: &str) -> Command {
     command
 }
 
-/// Shows a command, runs it, and fails if it fails.
+/// Echoes and runs a command, and fails unless it exits successfully.
 pub(crate) fn run(mut command: Command) -> Result {
     show(&command);
-    let status = command.status().map_err(|error| cannot_start(&command, &error))?;
+    let status = command.status().map_err(|error| spawn_error(&command, &error))?;
     succeeded(&command, status)
 }
 
@@ -53,52 +53,52 @@ pub(crate) fn try_all<T>(
     if errors.is_empty() { Ok(()) } else { Err(errors.join("; ")) }
 }
 
-/// Runs a command quietly and returns what it wrote to its standard output.
+/// Runs a command quietly and returns its stdout.
 pub(crate) fn output(mut command: Command) -> Result<String> {
-    let output = command.output().map_err(|error| cannot_start(&command, &error))?;
+    let output = command.output().map_err(|error| spawn_error(&command, &error))?;
     succeeded(&command, output.status)?;
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// Runs a command, and passes each line of its two streams to `sink` in the order of writing.
+/// Runs a command and passes each line of its stdout and stderr to `sink`, in the order written.
 ///
-/// Returns when the program has ended, even if a process that it left behind still holds the pipe.
+/// Returns once the child exits, even if one of its own children still holds the pipe open.
 ///
 /// # Errors
 ///
-/// The program cannot be started, or was killed because it did not end within `limit`.
+/// Fails if the child cannot be started, or if it runs longer than `timeout`, which kills it.
 pub(crate) fn stream(
     mut command: Command,
-    limit: Duration,
+    timeout: Duration,
     mut sink: impl FnMut(&str),
 ) -> Result<ExitStatus> {
     let line = describe(&command);
-    let failed = |error: io::Error| format!("cannot run `{line}`: {error}");
+    let failed = |error: io::Error| format!("failed to run `{line}`: {error}");
     let (reader, writer) = io::pipe().map_err(failed)?;
     command.stdout(writer.try_clone().map_err(failed)?).stderr(writer);
     let mut child = command.spawn().map_err(failed)?;
-    drop(command); // This closes our ends for writing, so that the reader finds the end.
+    drop(command); // Close our write ends of the pipe so that the reader sees EOF.
 
     let lines = lines(reader);
     let start = Instant::now();
-    let mut ended = false;
+    let mut exited = false;
     loop {
         match lines.recv_timeout(POLL) {
             Ok(line) => sink(&line),
             Err(RecvTimeoutError::Disconnected) => break,
-            // After the program has ended, its last lines may still arrive.
-            Err(RecvTimeoutError::Timeout) if ended => break,
-            Err(RecvTimeoutError::Timeout) => ended = child.try_wait().map_err(failed)?.is_some(),
+            // Wait one more interval after the exit, since the last lines may still be in transit.
+            Err(RecvTimeoutError::Timeout) if exited => break,
+            Err(RecvTimeoutError::Timeout) => exited = child.try_wait().map_err(failed)?.is_some(),
         }
-        if start.elapsed() > limit {
+        if start.elapsed() > timeout {
             child.kill().and_then(|()| child.wait()).map_err(failed)?;
-            return Err(format!("killed after {} s: `{line}`", limit.as_secs()));
+            return Err(format!("killed after {} s: `{line}`", timeout.as_secs()));
         }
     }
     child.wait().map_err(failed)
 }
 
-/// Reads lines in a separate thread, for a caller that must not block.
+/// Reads lines on a separate thread, so that the caller can wait with a timeout.
 fn lines(reader: PipeReader) -> Receiver<String> {
     let (sender, receiver) = mpsc::channel();
     thread::spawn(move || {
@@ -116,7 +116,7 @@ pub(crate) fn show(command: &Command) {
     println!("$ {}", describe(command));
 }
 
-/// Spells a command as one would type it, with the variables that it sets.
+/// Formats a command as a shell command line, including the environment variables it sets.
 fn describe(command: &Command) -> String {
     let variables = command
         .get_envs()
@@ -126,8 +126,8 @@ fn describe(command: &Command) -> String {
     variables.chain(words).collect::<Vec<_>>().join(" ")
 }
 
-fn cannot_start(command: &Command, error: &io::Error) -> String {
-    format!("cannot start `{}`: {error}", describe(command))
+fn spawn_error(command: &Command, error: &io::Error) -> String {
+    format!("failed to start `{}`: {error}", describe(command))
 }
 
 fn succeeded(command: &Command, status: ExitStatus) -> Result {

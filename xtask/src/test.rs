@@ -1,4 +1,4 @@
-//! Runs the tests in tiers: those that every change must pass, and the slower parts.
+//! Runs the tests in two tiers: the tests every change must pass, and slower groups called parts.
 
 mod examples;
 mod mysql;
@@ -49,7 +49,7 @@ pub(crate) fn all() -> Result<ExitCode> {
 pub(crate) fn parts(names: &[&str]) -> Result<ExitCode> {
     let known = parts::names()?;
     if let Some(name) = names.iter().find(|name| !known.iter().any(|known| known == *name)) {
-        return Err(format!("there is no part `{name}`; the parts are {}", known.join(", ")));
+        return Err(format!("unknown part `{name}`; available parts: {}", known.join(", ")));
     }
     let mut session = Session::begin()?;
     for name in names {
@@ -59,7 +59,7 @@ pub(crate) fn parts(names: &[&str]) -> Result<ExitCode> {
 }
 
 /// Runs `cargo test` with these arguments, after installing any missing servers.
-pub(crate) fn some(arguments: &[&str]) -> Result<ExitCode> {
+pub(crate) fn cargo_test(arguments: &[&str]) -> Result<ExitCode> {
     let mut session = Session::begin()?;
     // Cargo ignores `-p` when `--workspace` is given.
     let workspace = if selects_a_package(arguments) { "" } else { "--workspace" };

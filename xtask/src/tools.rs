@@ -7,7 +7,7 @@ use crate::{
     run::{Result, cargo, command, output, run},
 };
 
-/// Returns the absolute path at which a tool is installed.
+/// Returns the absolute path of a tool's installation directory.
 pub(crate) fn directory(name: &str) -> Result<PathBuf> {
     let directory = package::target().join("tools").join(name);
     path::absolute(&directory).map_err(|error| format!("{}: {error}", directory.display()))

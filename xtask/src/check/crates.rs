@@ -1,13 +1,13 @@
-//! The order of the published crates: which may depend on which.
+//! Enforces the dependency order of the published crates.
 
 use crate::{
     manifest,
     run::{Result, cargo, output},
 };
 
-/// Every published crate, and those of the workspace that it may depend on.
+/// Every published crate, with the workspace crates it may depend on.
 ///
-/// Dependencies of tests do not count: every crate is tested with `lock-testkit`.
+/// Dev-dependencies are exempt, since every crate is tested with `lock-testkit`.
 const MAY_DEPEND_ON: [(&str, &[&str]); 13] = [
     ("lock-core", &[]),
     ("lock-memory", &["lock-core"]),
@@ -38,15 +38,15 @@ const MAY_DEPEND_ON: [(&str, &[&str]); 13] = [
     ("lockctl", &["leasehold"]),
 ];
 
-/// Checks that every published crate depends only on those that it may depend on.
+/// Lists the dependencies between published crates that [`MAY_DEPEND_ON`] does not allow.
 pub(super) fn check() -> Result<Vec<String>> {
     let published = manifest::published()?;
-    let mut found = Vec::new();
+    let mut problems = Vec::new();
     for name in &published {
-        let words = "tree -e normal,build --all-features --target all --depth 1 --prefix none -p";
-        found.extend(refused(name, &output(cargo(&format!("{words} {name}")))?, &published));
+        let args = "tree -e normal,build --all-features --target all --depth 1 --prefix none -p";
+        problems.extend(violations(name, &output(cargo(&format!("{args} {name}")))?, &published));
     }
-    Ok(found)
+    Ok(problems)
 }
 
 /// Lists the crates that use `lock-harness` as a normal or build dependency.
@@ -59,42 +59,43 @@ pub(super) fn harness_dependents() -> Result<Vec<String>> {
     Ok(names.map(|name| format!("{name} may use lock-harness only as a dev-dependency")).collect())
 }
 
-/// Lists the dependencies that a crate must not have. Each line of `tree` begins with a name, the
-/// first line with that of the crate itself.
-fn refused(name: &str, tree: &str, published: &[String]) -> Vec<String> {
-    let Some((_, allowed)) = MAY_DEPEND_ON.iter().find(|(one, _)| *one == name) else {
-        return vec![format!("the order of crates in xtask/src/check/crates.rs lacks {name}")];
+/// Lists a crate's disallowed dependencies. Each line of `tree` starts with a crate name, and the
+/// first line is the crate itself.
+fn violations(name: &str, tree: &str, published: &[String]) -> Vec<String> {
+    let Some((_, allowed)) = MAY_DEPEND_ON.iter().find(|(package, _)| *package == name) else {
+        return vec![format!("add {name} to `MAY_DEPEND_ON` in xtask/src/check/crates.rs")];
     };
     let names = tree.lines().skip(1).filter_map(|line| line.split_whitespace().next());
-    let ours = names.filter(|one| published.iter().any(|other| other == one));
-    ours.filter(|one| !allowed.contains(one))
-        .map(|one| format!("{name} depends on {one}, which may not be below it"))
+    let ours = names.filter(|package| published.iter().any(|other| other == package));
+    ours.filter(|package| !allowed.contains(package))
+        .map(|package| format!("{name} must not depend on {package}"))
         .collect()
 }
 
 #[cfg(test)]
 mod tests {
-    fn refused(name: &str, tree: &str) -> Vec<String> {
+    fn violations(name: &str, tree: &str) -> Vec<String> {
         let published = ["lock-core", "lock-memory", "lock-redis", "lock-new"].map(str::to_owned);
-        super::refused(name, tree, &published)
+        super::violations(name, tree, &published)
     }
 
     #[test]
-    fn a_crate_that_depends_on_a_later_one_is_named() {
+    fn reports_disallowed_dependency() {
         assert_eq!(
-            refused("lock-core", "lock-core v0.1.0 (/x)\nlock-memory v0.1.0\nurl v2.0.0\n"),
-            ["lock-core depends on lock-memory, which may not be below it"]
+            violations("lock-core", "lock-core v0.1.0 (/x)\nlock-memory v0.1.0\nurl v2.0.0\n"),
+            ["lock-core must not depend on lock-memory"]
         );
         assert!(
-            refused("lock-redis", "lock-redis v0.1.0\nlock-core v0.1.0\nredis v1.0.0").is_empty()
+            violations("lock-redis", "lock-redis v0.1.0\nlock-core v0.1.0\nredis v1.0.0")
+                .is_empty()
         );
     }
 
     #[test]
-    fn a_crate_without_a_place_in_the_order_is_named() {
+    fn reports_crate_missing_from_the_table() {
         assert_eq!(
-            refused("lock-new", "lock-new v0.1.0"),
-            ["the order of crates in xtask/src/check/crates.rs lacks lock-new"]
+            violations("lock-new", "lock-new v0.1.0"),
+            ["add lock-new to `MAY_DEPEND_ON` in xtask/src/check/crates.rs"]
         );
     }
 }

@@ -1,22 +1,26 @@
-//! Reads the sources and documents below a folder.
+//! Reads the source files and documents in a directory tree.
 
 use std::{collections::BTreeMap, fs, io, path::Path};
 
 use crate::run::Result;
 
-/// Reads every file below a folder whose name has one of the endings. Hidden folders and the target
-/// folder are left out.
+/// Recursively reads every file whose name ends in one of `suffixes`, skipping hidden entries and
+/// `target` directories.
 ///
-/// The keys are paths relative to the current folder, with `/` between folders.
-pub(super) fn ending(folder: &str, endings: &[&str]) -> Result<BTreeMap<String, String>> {
+/// The keys are `/`-separated paths relative to the current directory.
+pub(super) fn read_all(directory: &str, suffixes: &[&str]) -> Result<BTreeMap<String, String>> {
     let mut files = BTreeMap::new();
-    walk(Path::new(folder), endings, &mut files)
-        .map_err(|error| format!("cannot read the sources in {folder}: {error}"))?;
+    walk(Path::new(directory), suffixes, &mut files)
+        .map_err(|error| format!("failed to read the sources in {directory}: {error}"))?;
     Ok(files)
 }
 
-fn walk(folder: &Path, endings: &[&str], files: &mut BTreeMap<String, String>) -> io::Result<()> {
-    for entry in fs::read_dir(folder)? {
+fn walk(
+    directory: &Path,
+    suffixes: &[&str],
+    files: &mut BTreeMap<String, String>,
+) -> io::Result<()> {
+    for entry in fs::read_dir(directory)? {
         let entry = entry?;
         let (path, name) = (entry.path(), entry.file_name());
         let name = name.to_string_lossy();
@@ -24,8 +28,8 @@ fn walk(folder: &Path, endings: &[&str], files: &mut BTreeMap<String, String>) -
             continue;
         }
         if entry.file_type()?.is_dir() {
-            walk(&path, endings, files)?;
-        } else if endings.iter().any(|ending| name.ends_with(ending)) {
+            walk(&path, suffixes, files)?;
+        } else if suffixes.iter().any(|suffix| name.ends_with(suffix)) {
             let parts = path.strip_prefix(".").unwrap_or(&path).components();
             let parts: Vec<_> = parts.map(|part| part.as_os_str().to_string_lossy()).collect();
             files.insert(parts.join("/"), fs::read_to_string(&path)?);

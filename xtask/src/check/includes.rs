@@ -8,9 +8,9 @@ use crate::{manifest, run::Result};
 /// Lists the `#[path]` attributes in workspace crates that point into another crate.
 ///
 /// A crate outside the workspace counts as part of the member whose directory contains it. That
-/// lets `compat` test the very code that `compat/peer` compiles against the released versions.
+/// lets `compat` test the same code that `compat/peer` compiles against the released versions.
 pub(super) fn foreign_paths() -> Result<Vec<String>> {
-    Ok(foreign_paths_in(&files::ending(".", &[".rs"])?, &manifest::members()?))
+    Ok(foreign_paths_in(&files::read_all(".", &[".rs"])?, &manifest::members()?))
 }
 
 fn foreign_paths_in(files: &BTreeMap<String, String>, members: &[String]) -> Vec<String> {
@@ -18,20 +18,20 @@ fn foreign_paths_in(files: &BTreeMap<String, String>, members: &[String]) -> Vec
         let containing = members.iter().filter(|member| Path::new(path).starts_with(member));
         containing.max_by_key(|member| member.len())
     };
-    let mut found = Vec::new();
+    let mut problems = Vec::new();
     for (file, text) in files {
         let Some(own) = crate_of(file) else { continue };
         for (number, line) in (1..).zip(text.lines()) {
             let Some(rest) = line.trim_start().strip_prefix("#[path = \"") else { continue };
             let target = resolve(file, rest.split('"').next().unwrap_or_default());
             if crate_of(&target) != Some(own) {
-                found.push(format!(
+                problems.push(format!(
                     "{file}:{number}: `#[path]` includes {target} from outside {own}"
                 ));
             }
         }
     }
-    found
+    problems
 }
 
 /// Resolves a path relative to the directory of `file`.

@@ -17,7 +17,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Builds and runs every example.
 pub(super) fn run_all(session: &mut Session) -> Result<String> {
-    let names = names().map_err(|error| format!("cannot list the examples: {error}"))?;
+    let names = names().map_err(|error| format!("failed to list the examples: {error}"))?;
     // The tests use the same features, so nothing is recompiled.
     run(cargo("build --workspace --all-features --examples"))?;
     try_all(&names, |name| run_one(session, name)).map(|()| String::new())

@@ -15,7 +15,7 @@ use crate::{
 /// The name of this part.
 pub(super) const PART: &str = "mysql";
 
-/// Names the directory with the programs of MySQL or MariaDB.
+/// The environment variable that points to the MySQL or MariaDB binaries.
 pub(super) const VARIABLE: &str = "LOCK_TEST_MYSQL";
 
 /// Runs every test target of `lock-mysql`, and returns the server's version.

@@ -30,7 +30,7 @@ const INSTALLED_LOCKCTL: &str = "lockctl/stores";
 
 /// Lists all parts, in the order in which `test all` runs them.
 pub(super) fn names() -> Result<Vec<String>> {
-    let mut names = manifest::tests_left_out()?;
+    let mut names = manifest::opt_in_tests()?;
     names.retain(|name| name != INSTALLED_LOCKCTL);
     names.extend(PARTS.map(|(name, _)| name.to_owned()));
     Ok(names)
@@ -53,7 +53,7 @@ pub(super) fn run(session: &mut Session, name: &str) {
 fn test_target(name: &str) -> Result<Command> {
     let (member, target) = name.rsplit_once('/').ok_or("a test target is named `crate/target`")?;
     // `--workspace` reuses the first tier's build, whereas `-p` resolves other features and
-    // recompiles many dependencies. It would also run a namesake in another crate, though.
+    // recompiles many dependencies. It only works if no other crate has a target of this name.
     let selection = match manifest::members_with_test(target)?.len() {
         1 => "--workspace".to_owned(),
         _ => format!("--manifest-path {member}/Cargo.toml"),
@@ -64,7 +64,7 @@ fn test_target(name: &str) -> Result<Command> {
 /// Tests `lockctl` as `cargo install` builds it, without features enabled by other crates.
 fn lockctl(session: &mut Session) -> Result<String> {
     let root = tools::directory("lockctl")?;
-    // This shares the workspace's target directory, so it only compiles crates whose features differ.
+    // This shares the workspace's target directory, so only crates with other features are rebuilt.
     let mut install = cargo("install --path lockctl --locked --debug --force --root");
     install.arg(&root);
     run::run(install)?;

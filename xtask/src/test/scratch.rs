@@ -43,7 +43,7 @@ impl Scratch {
         &self.0
     }
 
-    /// Describes the servers of this run that are still alive after the grace period.
+    /// Describes this run's servers that are still alive after the grace period.
     pub(super) fn leftover_servers(&self) -> Vec<String> {
         let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
         let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());

@@ -7,7 +7,7 @@ use crate::run::{Result, command, output, run};
 /// The oldest major version of Redis that runs all tests.
 const MINIMUM: u32 = 7;
 
-/// Names the Redis server for the tests, if it is not `redis-server`.
+/// The environment variable that selects a Redis server binary other than `redis-server`.
 const VARIABLE: &str = "LOCK_TEST_REDIS_SERVER";
 
 /// Installs the database servers and `openssl` if they are missing. Returns the environment
@@ -15,7 +15,7 @@ const VARIABLE: &str = "LOCK_TEST_REDIS_SERVER";
 ///
 /// # Errors
 ///
-/// Something is missing and cannot be installed, or Redis is too old.
+/// Fails if a missing program cannot be installed, or if Redis is too old.
 pub(super) fn ensure() -> Result<Option<(&'static str, String)>> {
     let missing = missing();
     if !missing.is_empty() {
@@ -52,7 +52,7 @@ fn missing() -> Vec<&'static str> {
     found.into_iter().filter(|(_, found)| !found).map(|(package, _)| package).collect()
 }
 
-/// Finds the Redis server, and the version that it prints.
+/// Finds the Redis server and returns its name and version output.
 fn server() -> Option<(String, String)> {
     let chosen = env::var(VARIABLE).ok();
     let known = ["redis-server", "valkey-server"].map(str::to_owned);

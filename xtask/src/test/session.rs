@@ -1,4 +1,4 @@
-//! One run of tests: its steps, their environment, and the summary at the end.
+//! A test run: its steps, their environment, and the summary at the end.
 
 use std::{
     fs,
@@ -13,7 +13,7 @@ use crate::{
     run::{Result, run},
 };
 
-/// A run of tests, and what its summary will say.
+/// The state of a test run, including the summary collected so far.
 pub(super) struct Session {
     scratch: Scratch,
     report: File,
@@ -87,7 +87,7 @@ impl Session {
         }
         mysql::default_to_mariadb(command);
         command.envs(self.variables.iter().cloned()).env("TMPDIR", self.scratch.path());
-        self.report.name_in(command);
+        self.report.attach_to(command);
         Ok(())
     }
 
@@ -104,7 +104,7 @@ impl Session {
         let directory = package::target().join("conformance");
         let file = directory.join(format!("{}.tsv", step.replace(['/', ' '], "-")));
         let written = fs::create_dir_all(directory).and_then(|()| fs::write(&file, text));
-        written.map_err(|error| format!("cannot write {}: {error}", file.display()))
+        written.map_err(|error| format!("failed to write {}: {error}", file.display()))
     }
 
     /// Prints the summary.
