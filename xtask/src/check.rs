@@ -13,9 +13,6 @@ use crate::{
     run::{Result, cargo, command, output, run, show, try_all},
 };
 
-/// The catalogue of laws, known bugs and faults.
-const CATALOGUE: &str = "LAWS.md";
-
 /// Crates that `lock-core` must not depend on, because only backends need them.
 const FORBIDDEN_IN_CORE: [&str; 6] =
     ["redis", "rustls", "openssl", "native-tls", "ring", "aws-lc-sys"];
@@ -36,7 +33,7 @@ const STEPS: [Step; 12] = [
     ("imports run one way", imports),
     ("lock-harness is a dev-dependency", || report(&crates::harness_dependents()?)),
     ("#[path] stays in its crate", || report(&includes::foreign_paths()?)),
-    ("citations", citations),
+    ("citations", || report(&citations::check()?)),
     ("dependencies of lock-core", core_dependencies),
     ("minimum Rust version", minimum_rust),
 ];
@@ -118,15 +115,6 @@ fn imports() -> Result<String> {
     let mut problems = crates::check()?;
     problems.extend(order::check()?);
     report(&problems)
-}
-
-/// Checks that the catalogue has every citation, and that a test cites every entry.
-fn citations() -> Result<String> {
-    let mut texts = files::read_all(".", &[".rs", ".md", ".lua", ".sql"])?;
-    let catalogue = texts.remove(CATALOGUE).ok_or_else(|| format!("{CATALOGUE} is missing"))?;
-    // The tests of this check cite what does not exist.
-    texts.retain(|file, _| !file.ends_with("check/citations.rs"));
-    report(&citations::wrong((CATALOGUE, &catalogue), &texts))
 }
 
 /// Prints the problems, and fails if there are any.

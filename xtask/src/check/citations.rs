@@ -1,219 +1,211 @@
-//! Code, tests and documents cite only laws, bugs and faults of the catalogue, and a test cites
-//! each of them.
+//! Checks that every cited guarantee, bug pattern and fault is in the catalogue, and that every
+//! catalogue entry is covered by a test.
+//!
+//! Identifiers look like `E1` (guarantee), `B-L4` (bug pattern) or `R-31` (fault). An entry is a
+//! heading or table row in the catalogue that starts with one.
+//!
+//! A test covers the identifiers in its `/// Covers E1, B-L4.` line, and those that prefix its
+//! name, as in `e1_bl4_r31_…`. The following also count as citations, but cover nothing:
+//!
+//! * `guarantee E1` and `guarantees E1, E2 and T1`, or the same with `law`;
+//! * parentheses that contain only identifiers, such as `(E1, G2)`;
+//! * bug patterns and faults anywhere, and any identifier in the catalogue itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Lists, with file and line: citations that the catalogue lacks, entries that it has twice, and
-/// entries that no function's name cites.
-///
-/// An entry is a heading or the first cell of a table's row that begins with an identifier: a law
-/// `E1`, a bug of another library `B-L4`, or a fault `R-31`. Citations are
-///
-/// * `law E2` and `laws E2, E3 and T1`,
-/// * identifiers alone in parentheses, `(E2)` or `(E2, B-L4)`,
-/// * `B-L4` and `R-31` anywhere, and every identifier in the catalogue itself,
-/// * the beginning of a function's name, as in `e2_u1_bl4_r31_…`.
-pub(super) fn wrong(
-    (file, catalogue): (&str, &str),
-    texts: &BTreeMap<String, String>,
-) -> Vec<String> {
+use super::files;
+use crate::run::Result;
+
+const CATALOGUE: [&str; 2] = ["docs/guarantees.md", "lock-testkit/CATALOGUE.md"];
+
+/// Lists unknown citations, duplicate entries and uncovered entries.
+pub(super) fn check() -> Result<Vec<String>> {
+    let mut files = files::read_all(".", &[".rs", ".md", ".lua", ".sql"])?;
+    if let Some(missing) = CATALOGUE.iter().find(|file| !files.contains_key(**file)) {
+        return Err(format!("the catalogue file {missing} is missing"));
+    }
+    // The examples in this file must neither cover an entry nor be reported as unknown.
+    files.remove("xtask/src/check/citations.rs");
+    Ok(problems(&files))
+}
+
+fn problems(files: &BTreeMap<String, String>) -> Vec<String> {
+    let lines = files.iter().flat_map(|(file, text)| {
+        (1..).zip(text.lines()).map(move |(number, line)| (file.as_str(), number, line))
+    });
+    let mut problems = Vec::new();
+
     let mut entries = BTreeMap::new();
-    let mut found = Vec::new();
-    for (number, line) in (1..).zip(catalogue.lines()) {
-        let Some(entry) = entry(line) else { continue };
-        if entries.insert(entry, number).is_some() {
-            found.push(format!("{file}:{number}: {entry} has an entry already"));
+    for (file, number, line) in lines.clone().filter(|(file, ..)| CATALOGUE.contains(file)) {
+        let Some(id) = entry(line) else { continue };
+        if let Some(first) = entries.insert(id, format!("{file}:{number}")) {
+            problems.push(format!("{file}:{number}: {id} is already defined at {first}"));
         }
     }
-    let mut shown = BTreeSet::new();
-    let mut check = |file: &str, number: usize, cited: BTreeSet<String>| {
-        let missing = cited.into_iter().filter(|id| !entries.contains_key(id.as_str()));
-        found.extend(missing.map(|id| format!("{file}:{number}: {id} is not in the catalogue")));
-    };
-    for (number, line) in (1..).zip(catalogue.lines()) {
-        check(file, number, words(line).filter(|word| is_id(word)).map(str::to_owned).collect());
-    }
-    for (file, text) in texts {
-        for (number, line) in (1..).zip(text.lines()) {
-            let named = in_name(line);
-            shown.extend(named.iter().cloned());
-            check(file, number, in_prose(line).into_iter().chain(named).collect());
+
+    let mut covered = BTreeSet::new();
+    for (file, number, line) in lines {
+        let mut cited: BTreeSet<_> = in_prose(line).into_iter().map(str::to_owned).collect();
+        if CATALOGUE.contains(&file) {
+            cited.extend(ids(line).map(str::to_owned));
+        } else if file.ends_with(".rs") {
+            let by_test = covered_by(line);
+            cited.extend(by_test.clone());
+            covered.extend(by_test);
         }
+        let unknown = cited.iter().filter(|id| !entries.contains_key(id.as_str()));
+        problems.extend(unknown.map(|id| format!("{file}:{number}: {id} is not in the catalogue")));
     }
-    let hidden = entries.iter().filter(|(id, _)| !shown.contains(**id));
-    found.extend(hidden.map(|(id, number)| format!("{file}:{number}: no test's name cites {id}")));
-    found
+
+    for (id, location) in entries.iter().filter(|(id, _)| !covered.contains(**id)) {
+        problems.push(format!("{location}: no test has `/// Covers {id}.`"));
+    }
+    problems
 }
 
-/// Finds the identifier of the entry that begins in this line.
+/// Returns the identifier that a heading or table row defines.
 fn entry(line: &str) -> Option<&str> {
-    let text = line.strip_prefix('|').or_else(|| line.strip_prefix('#'))?;
-    words(text.trim_start_matches('#').split('|').next()?).next().filter(|word| is_id(word))
+    let first_cell = line.strip_prefix(['|', '#'])?.split('|').next()?;
+    words(first_cell).next().filter(|word| is_id(word))
 }
 
-/// Splits a text into words, without the signs around them.
+/// Lists the citations in running text.
+fn in_prose(line: &str) -> Vec<&str> {
+    let mut cited = Vec::new();
+    for inside in line.split('(').skip(1).filter_map(|rest| rest.split(')').next()) {
+        if words(inside).all(is_id) {
+            cited.extend(words(inside));
+        }
+    }
+    let mut in_list = false;
+    for word in words(line) {
+        if is_id(word) {
+            // Without context, a word like `S3` may well mean something else.
+            cited.extend((in_list || word.contains('-')).then_some(word));
+        } else if !matches!(word, "and" | "or") {
+            let noun = word.strip_suffix('s').unwrap_or(word);
+            in_list = matches!(noun, "guarantee" | "Guarantee" | "law" | "Law");
+        }
+    }
+    cited
+}
+
+/// Lists the identifiers in a `/// Covers` line, or at the start of a declared function's name.
+fn covered_by(line: &str) -> Vec<String> {
+    if let Some(list) = line.trim_start().strip_prefix("/// Covers ") {
+        return ids(list).map(str::to_owned).collect();
+    }
+    let Some((before, name)) = line.split_once("fn ") else { return Vec::new() };
+    if before.contains("//") || before.ends_with(char::is_alphanumeric) {
+        return Vec::new();
+    }
+    name.split(['_', '(', '<']).map_while(id_in_name).collect()
+}
+
+/// Converts a segment of a function name, such as `bl4`, to an identifier.
+fn id_in_name(segment: &str) -> Option<String> {
+    const TYPES: [&str; 10] = ["f32", "f64", "i8", "i16", "i32", "i64", "u8", "u16", "u32", "u64"];
+    let mut id = segment.to_uppercase();
+    if id.starts_with(['B', 'R']) {
+        id.insert(1, '-');
+    }
+    (is_id(&id) && !TYPES.contains(&segment)).then_some(id)
+}
+
+fn ids(text: &str) -> impl Iterator<Item = &str> {
+    words(text).filter(|word| is_id(word))
+}
+
 fn words(text: &str) -> impl Iterator<Item = &str> {
-    let sign = |letter: char| !letter.is_ascii_alphanumeric() && letter != '-';
-    text.split(sign).filter(|word| !word.is_empty())
+    text.split(|c: char| !c.is_ascii_alphanumeric() && c != '-').filter(|word| !word.is_empty())
 }
 
 fn is_id(word: &str) -> bool {
-    is_law(word) || is_bug(word) || is_fault(word)
-}
-
-/// Whether a word is a capital and one or two digits. The letters of bugs and faults name no law,
-/// so that `b1` and `r1` in a name have one meaning.
-fn is_law(word: &str) -> bool {
-    is_numbered(word) && !word.starts_with(['B', 'R'])
-}
-
-fn is_bug(word: &str) -> bool {
-    word.strip_prefix("B-").is_some_and(is_numbered)
-}
-
-fn is_fault(word: &str) -> bool {
-    word.strip_prefix("R-").is_some_and(is_number)
-}
-
-fn is_numbered(word: &str) -> bool {
-    word.split_at_checked(1).is_some_and(|(letter, number)| {
-        letter.bytes().all(|sign| sign.is_ascii_uppercase()) && is_number(number)
-    })
-}
-
-fn is_number(word: &str) -> bool {
-    (1..=2).contains(&word.len()) && word.bytes().all(|sign| sign.is_ascii_digit())
-}
-
-fn in_prose(line: &str) -> Vec<String> {
-    let unique = words(line).filter(|word| is_bug(word) || is_fault(word));
-    let mut found: Vec<_> = unique.map(str::to_owned).collect();
-    for inside in line.split('(').skip(1).filter_map(|rest| rest.split(')').next()) {
-        if words(inside).all(is_id) {
-            found.extend(words(inside).map(str::to_owned));
-        }
-    }
-    let mut are_laws = false;
-    for word in words(line) {
-        are_laws = match word {
-            "law" | "laws" | "Law" | "Laws" => true,
-            "and" | "or" => are_laws,
-            id if is_id(id) => {
-                found.extend(are_laws.then(|| id.to_owned()));
-                are_laws
-            }
-            _ => false,
-        };
-    }
-    found
-}
-
-/// Lists what the name of a function cites, if the line declares one.
-fn in_name(line: &str) -> Vec<String> {
-    let Some((before, rest)) = line.split_once("fn ") else { return Vec::new() };
-    if before.contains("//") || before.ends_with(|letter: char| letter.is_alphanumeric()) {
-        return Vec::new();
-    }
-    let name = rest.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_').next();
-    let parts: Vec<_> = name.unwrap_or_default().split('_').collect();
-    let cited = parts.iter().map_while(|part| {
-        // A type, as in `f64_from`.
-        let types = ["f32", "f64", "i8", "i16", "i32", "i64", "u8", "u16", "u32", "u64"];
-        let id = part.to_uppercase();
-        let in_two = |letter| id.strip_prefix(letter).map(|rest| format!("{letter}-{rest}"));
-        let written_out = [in_two("B"), in_two("R")].into_iter().flatten().find(|id| is_id(id));
-        if types.contains(part) {
-            None
-        } else if is_law(&id) {
-            Some(id)
-        } else {
-            written_out
-        }
-    });
-    cited.collect()
+    let number = match word.as_bytes() {
+        [b'B', b'-', b'A'..=b'Z', number @ ..] | [b'R', b'-', number @ ..] => number,
+        // No guarantee uses these letters, which keeps `b1` and `r1` in test names unambiguous.
+        [b'B' | b'R', ..] => return false,
+        [b'A'..=b'Z', number @ ..] => number,
+        _ => return false,
+    };
+    matches!(number.len(), 1 | 2) && number.iter().all(u8::is_ascii_digit)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const CATALOGUE: &str = "\
-# Laws
+    const GUARANTEES: &str = CATALOGUE[0];
 
-### E1 exclusion
-### `E2`: a repetition
-
-| law | promise |
-|---|---|
-| **G1 validity** | see E1 |
-| B-L4 | |
-| R-26 | |
-";
-
-    /// Lists what is unknown in one text, without file and line.
-    fn unknown_in(text: &str) -> Vec<String> {
-        let texts = BTreeMap::from([("a.rs".to_owned(), text.to_owned())]);
-        let found = wrong(("LAWS.md", CATALOGUE), &texts).into_iter();
-        let unknown = found.filter_map(|line| {
-            let (_, id) = line.strip_suffix(" is not in the catalogue")?.rsplit_once(": ")?;
-            Some(id.to_owned())
-        });
-        unknown.collect()
+    fn problems_in(files: &[(&str, &str)]) -> Vec<String> {
+        problems(&files.iter().map(|&(file, text)| (file.to_owned(), text.to_owned())).collect())
     }
 
     #[test]
     fn entries_are_headings_and_first_cells() {
-        assert!(unknown_in("laws E1, E2 and G1; B-L4, R-26").is_empty());
-        assert_eq!(unknown_in("law E9"), ["E9"]);
+        assert_eq!(entry("### `E2`: same owner"), Some("E2"));
+        assert_eq!(entry("| **G1 validity** | see E1 |"), Some("G1"));
+        assert_eq!(entry("| B-L4 | |"), Some("B-L4"));
+        for line in ["| id | E1 |", "E1 is a guarantee", "| R1 revocation |", "| B1 barriers |"] {
+            assert_eq!(entry(line), None, "{line}");
+        }
     }
 
     #[test]
-    fn an_unknown_citation_is_named_with_file_and_line() {
-        let texts = BTreeMap::from([("a.md".to_owned(), "one\nas law W5 says\n".to_owned())]);
-        assert_eq!(wrong(("LAWS.md", ""), &texts), ["a.md:2: W5 is not in the catalogue"]);
+    fn finds_citations_in_prose() {
+        assert_eq!(in_prose("/// Guarantees W1, E1 and W2 hold."), ["W1", "E1", "W2"]);
+        assert_eq!(in_prose("guarantee E1, like law E2, but not S3"), ["E1", "E2"]);
+        assert_eq!(in_prose("// reported (W4) or (E1, W9), not (a W8)"), ["W4", "E1", "W9"]);
+        assert_eq!(in_prose("the bug B-P3, the fault R-27."), ["B-P3", "R-27"]);
+        assert!(in_prose("the guarantee of E9; C1 and C2; B-tree, B-; (UTF8); ()").is_empty());
     }
 
     #[test]
-    fn citations_in_prose_are_found() {
-        assert_eq!(unknown_in("/// Laws W1, E1 and W2 hold."), ["W1", "W2"]);
-        assert_eq!(unknown_in("// reported (W4) or (E1, W9), not (a W8)"), ["W4", "W9"]);
-        assert_eq!(unknown_in("the bug B-P3, the fault R-27."), ["B-P3", "R-27"]);
-        assert!(unknown_in("the law of E9; S8, C1 and C2; B-tree, B-; (UTF8); ()").is_empty());
+    fn tests_cover_by_doc_line_or_name_prefix() {
+        assert_eq!(covered_by("    /// Covers E1, B-L4, R-31."), ["E1", "B-L4", "R-31"]);
+        assert_eq!(covered_by("async fn e1_bp3_r27_queues<T>() {"), ["E1", "B-P3", "R-27"]);
+        for line in ["fn f64_from()", "// fn w5_x", "fn lock_w5()", "/// See guarantee E1."] {
+            assert!(covered_by(line).is_empty(), "{line}");
+        }
     }
 
     #[test]
-    fn citations_in_the_names_of_functions_are_found() {
-        assert_eq!(unknown_in("    async fn e1_w5_a_lock_is_held() {"), ["W5"]);
-        assert_eq!(unknown_in("pub fn l15_a_release_fails<T>()"), ["L15"]);
-        assert_eq!(unknown_in("fn e1_bp3_r27_a_queue()"), ["B-P3", "R-27"]);
-        assert!(unknown_in("fn e2_bl4_r26_e1() {}").is_empty());
-        assert!(unknown_in("fn f64_from(); // fn w5_x").is_empty());
-        assert!(unknown_in("fn a_lock_w5_is() {}").is_empty());
+    fn reads_entries_from_both_catalogue_files() {
+        let test = "/// Covers E1.\nfn bl4_works() {}";
+        let files = [(GUARANTEES, "## E1"), (CATALOGUE[1], "| B-L4 | E1 |"), ("a.rs", test)];
+        assert_eq!(problems_in(&files), [""; 0]);
     }
 
     #[test]
-    fn laws_have_neither_the_letter_of_bugs_nor_that_of_faults() {
-        assert_eq!(entry("| R1 revocation |"), None);
-        assert_eq!(entry("| B1 barriers |"), None);
+    fn reports_unknown_citations_with_their_location() {
+        let files = [
+            ("a.md", "\nsee guarantee W5"),
+            ("a.rs", "/// Covers W6."),
+            (GUARANTEES, "implies W7"),
+        ];
+        assert_eq!(
+            problems_in(&files),
+            [
+                "a.md:2: W5 is not in the catalogue",
+                "a.rs:1: W6 is not in the catalogue",
+                "docs/guarantees.md:1: W7 is not in the catalogue",
+            ]
+        );
     }
 
     #[test]
-    fn an_entry_that_is_there_twice_is_named() {
-        let texts = BTreeMap::from([("a.rs".to_owned(), "fn e1_holds() {}".to_owned())]);
-        let catalogue = ("LAWS.md", "## E1\n| E1 | x |\n");
-        assert_eq!(wrong(catalogue, &texts), ["LAWS.md:2: E1 has an entry already"]);
+    fn reports_duplicate_entries() {
+        let files = [(GUARANTEES, "## E1"), (CATALOGUE[1], "| E1 |"), ("a.rs", "fn e1_holds()")];
+        assert_eq!(
+            problems_in(&files),
+            ["lock-testkit/CATALOGUE.md:1: E1 is already defined at docs/guarantees.md:1"]
+        );
     }
 
     #[test]
-    fn an_entry_that_no_test_shows_is_named() {
-        let texts = BTreeMap::from([("a.md".to_owned(), "law E1".to_owned())]);
-        assert_eq!(wrong(("LAWS.md", "## E1"), &texts), ["LAWS.md:1: no test's name cites E1"]);
-    }
-
-    #[test]
-    fn everything_that_the_catalogue_mentions_is_checked() {
-        let found = wrong(("LAWS.md", "it breaks E1 and B-L4"), &BTreeMap::new());
-        let unknown = |id| format!("LAWS.md:1: {id} is not in the catalogue");
-        assert_eq!(found, ["B-L4", "E1"].map(unknown));
+    fn prose_and_examples_in_markdown_cover_nothing() {
+        let files =
+            [(GUARANTEES, "## E1"), ("a.rs", "// guarantee E1"), ("a.md", "/// Covers E1.")];
+        assert_eq!(problems_in(&files), ["docs/guarantees.md:1: no test has `/// Covers E1.`"]);
     }
 }
