@@ -4,6 +4,7 @@ mod citations;
 mod crates;
 mod files;
 mod includes;
+mod links;
 mod order;
 
 use std::{fs, process::ExitCode, time::Instant};
@@ -23,7 +24,7 @@ const OUTSIDE: [&str; 2] = ["examples/backend", "compat/peer"];
 /// A check: its name in the summary, and a function that returns a remark for the summary.
 type Step = (&'static str, fn() -> Result<String>);
 
-const STEPS: [Step; 12] = [
+const STEPS: [Step; 13] = [
     ("format", || run_cargo("fmt --all --check")),
     ("lints", lints),
     ("lints, no features", no_features),
@@ -33,6 +34,7 @@ const STEPS: [Step; 12] = [
     ("imports run one way", imports),
     ("lock-harness is a dev-dependency", || report(&crates::harness_dependents()?)),
     ("#[path] stays in its crate", || report(&includes::foreign_paths()?)),
+    ("links", || report(&links::check()?)),
     ("citations", || report(&citations::check()?)),
     ("dependencies of lock-core", core_dependencies),
     ("minimum Rust version", minimum_rust),

@@ -13,7 +13,7 @@ const DIRECTORY: &str = "target/interop";
 const PYTHON: &str = "redis==8.1.0";
 const NODE: &str = "redlock@4.2.0 ioredis@6.0.0";
 
-/// Installs the libraries from PyPI and npm, then runs the scenarios that need them.
+/// Installs the libraries with pip and npm, then runs the scenarios that need them.
 pub(crate) fn interop(args: &[&str]) -> Result<ExitCode> {
     for line in [
         format!("python3 -m venv {DIRECTORY}/venv"),

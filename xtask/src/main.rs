@@ -22,7 +22,7 @@ use run::{Result, cargo, run};
 const USAGE: &str = "\
 usage: cargo xtask <command>
 
-  check [name]     checks formatting, lints, docs, imports, citations and dependencies
+  check [name]     checks formatting, lints, docs, links, imports, citations and dependencies
   fix              applies clippy's fixes and formats the code
   test             runs the first tier: the tests of every crate, and the examples
   test all         also runs every part and the slow cases, with a fresh random seed

@@ -23,7 +23,7 @@ fn foreign_paths_in(files: &BTreeMap<String, String>, members: &[String]) -> Vec
         let Some(own) = crate_of(file) else { continue };
         for (number, line) in (1..).zip(text.lines()) {
             let Some(rest) = line.trim_start().strip_prefix("#[path = \"") else { continue };
-            let target = resolve(file, rest.split('"').next().unwrap_or_default());
+            let target = files::resolve(file, rest.split('"').next().unwrap_or_default());
             if crate_of(&target) != Some(own) {
                 problems.push(format!(
                     "{file}:{number}: `#[path]` includes {target} from outside {own}"
@@ -32,20 +32,6 @@ fn foreign_paths_in(files: &BTreeMap<String, String>, members: &[String]) -> Vec
         }
     }
     problems
-}
-
-/// Resolves a path relative to the directory of `file`.
-fn resolve(file: &str, relative: &str) -> String {
-    let mut segments: Vec<_> = file.split('/').collect();
-    segments.pop();
-    for segment in relative.split('/') {
-        match segment {
-            "." => {}
-            ".." => drop(segments.pop()),
-            name => segments.push(name),
-        }
-    }
-    segments.join("/")
 }
 
 #[cfg(test)]
