@@ -1,4 +1,4 @@
-//! Each part of the client suite fails a store with a deliberate flaw.
+//! Checks that each group of cases in the client suite catches a store with an injected bug.
 
 #![cfg(unix)]
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test fails by panicking")]
@@ -15,7 +15,7 @@ use lock_testkit::client::check;
 use lock_testkit::{ClientSubject, Outcome, Pace};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Flaw {
+enum Bug {
     None,
     /// Confirms renewals without extending the lease.
     IgnoresRenewals,
@@ -24,7 +24,7 @@ enum Flaw {
 }
 
 #[derive(Debug)]
-struct Broken(MemoryProvider, Flaw);
+struct Broken(MemoryProvider, Bug);
 
 impl LockProvider for Broken {
     fn info(&self) -> &ProviderInfo {
@@ -33,8 +33,8 @@ impl LockProvider for Broken {
 
     fn lock(&self, claim: Claim) -> Arc<dyn Lock> {
         match self.1 {
-            Flaw::IgnoresRenewals => Arc::new(NeverRenewed(self.0.lock(claim))),
-            Flaw::AdmitsEveryReader if claim.mode() == Mode::Shared => {
+            Bug::IgnoresRenewals => Arc::new(NeverRenewed(self.0.lock(claim))),
+            Bug::AdmitsEveryReader if claim.mode() == Mode::Shared => {
                 MemoryProvider::new().lock(claim)
             }
             _ => self.0.lock(claim),
@@ -60,7 +60,7 @@ impl Lock for NeverRenewed {
     }
 }
 
-/// Gives each process a store of its own.
+/// Gives each process a separate store.
 #[derive(Debug)]
 struct Unshared;
 
@@ -75,10 +75,10 @@ impl ProviderFactory for Unshared {
     }
 }
 
-fn subject(flaw: Flaw) -> ClientSubject<MemoryProvider> {
+fn subject(bug: Bug) -> ClientSubject<MemoryProvider> {
     ClientSubject::new(
         async || MemoryProvider::new(),
-        async move |store| Ok(Broken(store.clone(), flaw)),
+        async move |store| Ok(Broken(store.clone(), bug)),
     )
 }
 
@@ -90,23 +90,23 @@ fn assert_fails(outcome: std::thread::Result<Outcome>, expected: &str) {
     assert!(message.contains(expected), "{message}");
 }
 
-fn assert_catches(case: &'static str, flaw: Flaw, expected: &str) {
-    assert_eq!(check("", Pace::Paused, case, subject(Flaw::None)).unwrap(), Outcome::Shown);
-    assert_fails(check("", Pace::Paused, case, subject(flaw)), expected);
+fn assert_catches(case: &'static str, bug: Bug, expected: &str) {
+    assert_eq!(check("", Pace::Paused, case, subject(Bug::None)).unwrap(), Outcome::Shown);
+    assert_fails(check("", Pace::Paused, case, subject(bug)), expected);
 }
 
 #[test]
 fn a_store_that_ignores_renewals_fails() {
-    assert_catches("many_renewed_locks_are_kept", Flaw::IgnoresRenewals, "were not kept");
+    assert_catches("many_renewed_locks_are_kept", Bug::IgnoresRenewals, "were not kept");
 }
 
 #[test]
 fn a_store_that_admits_every_reader_fails() {
-    assert_catches("each_occurrence_runs_once", Flaw::AdmitsEveryReader, "exactly once");
+    assert_catches("each_occurrence_runs_once", Bug::AdmitsEveryReader, "exactly once");
 }
 
 fn in_processes(test: &str, case: &'static str) -> std::thread::Result<Outcome> {
-    let subject = subject(Flaw::None).url_with(Unshared, |_| "unshared://store".to_owned());
+    let subject = subject(Bug::None).url_with(Unshared, |_| "unshared://store".to_owned());
     check(test, Pace::Real, case, subject)
 }
 
@@ -126,7 +126,7 @@ fn a_schedule_that_processes_do_not_share_fails() {
 }
 
 #[test]
-fn children_that_run_no_test_fail_the_case() {
+fn child_processes_that_run_no_test_fail_the_case() {
     assert_fails(in_processes("no_such_test", CONTENTION), "no test named `no_such_test`");
 }
 
@@ -137,7 +137,7 @@ fn a_missing_hook_or_capability_is_a_skip() {
         ("the_first_request_after_a_disconnect_succeeds", "cut_with"),
         ("revocation_never_harms_the_next_holder", "revo"),
     ] {
-        let outcome = check("", Pace::Paused, case, subject(Flaw::None)).unwrap();
+        let outcome = check("", Pace::Paused, case, subject(Bug::None)).unwrap();
         let Outcome::NotShown(why) = &outcome else { unreachable!("`{case}` is {outcome:?}") };
         assert!(why.to_lowercase().contains(missing), "{why}");
     }

@@ -1,4 +1,4 @@
-//! The suite on correct and on flawed stores, in real time.
+//! Runs the conformance suite in real time, on correct stores and on mutants.
 
 #![allow(
     clippy::unwrap_used,
@@ -14,12 +14,12 @@ use std::time::Duration;
 
 use lock_testkit::Pace;
 use stores::assert_passes;
-use stores::unusual::{self, Habit};
+use stores::unusual::{self, Quirk};
 
 const PACE: Pace = Pace::Real;
 
-/// `UNUSUAL_LATENCY_MS` sets how slow the slow store is. The whole suite takes a minute in 60 ms,
-/// and ten in 600 ms.
+/// Reads the slow store's round-trip time from `UNUSUAL_LATENCY_MS`. The suite takes about a minute
+/// at 60 ms, and ten minutes at 600 ms.
 fn latency() -> Duration {
     let millis = std::env::var("UNUSUAL_LATENCY_MS").map_or(60, |text| text.parse().unwrap());
     Duration::from_millis(millis)
@@ -27,24 +27,24 @@ fn latency() -> Duration {
 
 #[test]
 fn a_slow_store_passes() {
-    assert_passes("slow", || unusual::subject(&[Habit::Slow(latency())]));
+    assert_passes("slow", || unusual::subject(&[Quirk::Slow(latency())]));
 }
 
 #[test]
-fn clocks_that_are_fast_or_slow_by_a_hundredth_pass() {
-    assert_passes("fast", || unusual::subject(&[Habit::Drift(101)]));
-    assert_passes("slow by a hundredth", || unusual::subject(&[Habit::Drift(99)]));
+fn clock_drift_of_one_percent_passes() {
+    assert_passes("fast clock", || unusual::subject(&[Quirk::Drift(101)]));
+    assert_passes("slow clock", || unusual::subject(&[Quirk::Drift(99)]));
 }
 
 #[test]
-fn a_store_with_many_unusual_habits_passes() {
+fn a_store_with_many_quirks_passes() {
     assert_passes("many", || {
         unusual::subject(&[
-            Habit::Slow(Duration::from_millis(20)),
-            Habit::Late(Duration::from_millis(500)),
-            Habit::Coarse(Duration::from_millis(100)),
-            Habit::Silent,
-            Habit::TombstoneAlways,
+            Quirk::Slow(Duration::from_millis(20)),
+            Quirk::Late(Duration::from_millis(500)),
+            Quirk::Coarse(Duration::from_millis(100)),
+            Quirk::NoRemainingTime,
+            Quirk::TombstoneAlways,
         ])
     });
 }

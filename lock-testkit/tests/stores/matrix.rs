@@ -1,5 +1,4 @@
-//! What all flawed stores share: the steps of a request, and the matrix of flaws and the cases
-//! that find them, in the pace of the test binary.
+//! Runs conformance cases against mutants, and writes the matrix of which cases catch which.
 
 use std::collections::BTreeMap;
 use std::fmt::{Debug, Write as _};
@@ -13,36 +12,36 @@ use tokio::task::yield_now;
 
 use crate::PACE;
 
-/// How a flaw was found.
+/// How a case reacted to a mutant, unless it passed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Finding {
-    /// By an assertion of the case.
+pub(crate) enum Verdict {
+    /// An assertion failed.
     Assertion,
-    /// By the time limit of the case.
+    /// The case timed out.
     Watchdog,
-    /// Not at all, because the case has nothing to show.
-    NotShown,
+    /// The case was skipped.
+    Skipped,
 }
 
-/// Lets other tasks run between two steps of a request, as a network does.
+/// Lets other tasks run between two steps of a request, as network latency would.
 pub(crate) async fn between_steps() {
     match Handle::current().runtime_flavor() {
-        // Paused time stands still while other tasks are busy.
+        // Sleeping would not do, because paused time does not advance while other tasks are busy.
         RuntimeFlavor::CurrentThread => yield_now().await,
-        // Where all threads share one processor, `yield_now` would let nobody else run.
+        // On a single core, `yield_now` would not give the other threads a chance to run.
         _ => tokio::time::sleep(Duration::from_millis(1)).await,
     }
 }
 
-/// Runs a case on a store with a flaw.
-pub(crate) fn finding<F: Copy + Send + 'static>(
+/// Runs a case against a mutant. Returns `None` if the case passes.
+pub(crate) fn run_mutant<F: Copy + Send + 'static>(
     pace: Pace,
     case: Case,
-    flaw: F,
+    bug: F,
     subject: fn(Option<F>) -> Subject,
-) -> Option<(Finding, String)> {
-    let panic = match check("flawed", pace, case, move || async move { subject(Some(flaw)) }) {
-        Ok(Outcome::NotShown(why)) => return Some((Finding::NotShown, why)),
+) -> Option<(Verdict, String)> {
+    let panic = match check("mutant", pace, case, move || async move { subject(Some(bug)) }) {
+        Ok(Outcome::NotShown(why)) => return Some((Verdict::Skipped, why)),
         Ok(_) => return None,
         Err(panic) => panic,
     };
@@ -51,33 +50,33 @@ pub(crate) fn finding<F: Copy + Send + 'static>(
         Err(panic) => panic.downcast::<&str>().map_or_else(|_| "?".into(), |text| (*text).into()),
     };
     let hangs = text.contains("` hangs: ");
-    Some((if hangs { Finding::Watchdog } else { Finding::Assertion }, text))
+    Some((if hangs { Verdict::Watchdog } else { Verdict::Assertion }, text))
 }
 
-/// Runs every case on every flaw, and appends a table in Markdown to the file that
-/// `LOCK_TESTKIT_MATRIX` names: each flaw, and what finds it.
+/// Runs the cases against every mutant, and appends a Markdown table of the results to the file
+/// named by `LOCK_TESTKIT_MATRIX`.
 ///
-/// A flaw that many cases find is not run on all of them: the first finding by an assertion of a
-/// case that is about its law is enough. `LOCK_TESTKIT_FLAW` selects flaws by a part of their name.
+/// To save time, a mutant is done as soon as an assertion fails in a case that targets its
+/// guarantee. `LOCK_TESTKIT_FLAW` selects only the mutants whose name contains its value.
 pub(crate) fn write_matrix<F>(
     title: &str,
-    flaws: &[(&'static str, F)],
+    bugs: &[(&'static str, F)],
     subject: fn(Option<F>) -> Subject,
 ) where
     F: Copy + Debug + Send + Sync + 'static,
 {
     let only = std::env::var("LOCK_TESTKIT_FLAW").ok();
-    let flaws: Vec<_> = flaws
+    let bugs: Vec<_> = bugs
         .iter()
-        .filter(|(_, flaw)| only.as_ref().is_none_or(|only| format!("{flaw:?}").contains(only)))
+        .filter(|(_, bug)| only.as_ref().is_none_or(|only| format!("{bug:?}").contains(only)))
         .collect();
     let (rows, next) = (Mutex::new(BTreeMap::new()), AtomicUsize::new(0));
     std::thread::scope(|scope| {
         for _ in 0..if PACE == Pace::Real { 48 } else { 4 } {
             scope.spawn(|| {
-                while let Some((law, flaw)) = flaws.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    let row = row(law, *flaw, subject);
-                    rows.lock().unwrap().insert((*law, format!("{flaw:?}")), row);
+                while let Some((guarantee, bug)) = bugs.get(next.fetch_add(1, Ordering::Relaxed)) {
+                    let row = row(guarantee, *bug, subject);
+                    rows.lock().unwrap().insert((*guarantee, format!("{bug:?}")), row);
                 }
             });
         }
@@ -86,34 +85,35 @@ pub(crate) fn write_matrix<F>(
 }
 
 struct Row {
-    /// The cases that are about the law of the flaw.
-    of_the_law: Vec<&'static str>,
+    /// The failing cases that target the guarantee which the mutant violates.
+    targeted: Vec<&'static str>,
     others: Vec<&'static str>,
     schedules: bool,
     watchdog: bool,
 }
 
 fn row<F: Copy + Debug + Send + 'static>(
-    law: &str,
-    flaw: F,
+    guarantee: &str,
+    bug: F,
     subject: fn(Option<F>) -> Subject,
 ) -> Row {
     let mut row =
-        Row { of_the_law: Vec::new(), others: Vec::new(), schedules: false, watchdog: false };
-    let mark = format!("{}_", law.to_lowercase());
-    let is_about = |case: &Case| format!("{}_", case.name).contains(&mark);
-    let (mut all, others): (Vec<_>, Vec<_>) = cases::all().into_iter().partition(is_about);
+        Row { targeted: Vec::new(), others: Vec::new(), schedules: false, watchdog: false };
+    let mark = format!("{}_", guarantee.to_lowercase());
+    let is_targeted = |case: &Case| format!("{}_", case.name).contains(&mark);
+    let (mut all, others): (Vec<_>, Vec<_>) = cases::all().into_iter().partition(is_targeted);
     all.extend(others);
     for case in all {
-        let found = finding(PACE, case, flaw, subject).filter(|(how, _)| *how != Finding::NotShown);
+        let found =
+            run_mutant(PACE, case, bug, subject).filter(|(how, _)| *how != Verdict::Skipped);
         match found {
-            None | Some((Finding::NotShown, _)) => {}
-            Some((Finding::Watchdog, _)) => row.watchdog = true,
+            None | Some((Verdict::Skipped, _)) => {}
+            Some((Verdict::Watchdog, _)) => row.watchdog = true,
             Some(_) if case.name.starts_with("random_schedules") => row.schedules = true,
-            Some(_) if is_about(&case) => row.of_the_law.push(case.name),
+            Some(_) if is_targeted(&case) => row.targeted.push(case.name),
             Some(_) => row.others.push(case.name),
         }
-        if !row.of_the_law.is_empty() {
+        if !row.targeted.is_empty() {
             break;
         }
     }
@@ -126,37 +126,38 @@ fn summary(title: &str, rows: &BTreeMap<(&'static str, String), Row>) -> String 
     let _ = writeln!(text, "\n## {title}, {PACE:?}\n");
     let _ = writeln!(
         text,
-        "{} flaws: {} found by a case of their law, {} by another case only, {} by schedules only, \
-         {} by a watchdog only, {} not found\n",
+        "{} mutants: {} caught by a targeted case, {} only by another case, {} only by random \
+         schedules, {} only by a timeout, {} survived\n",
         rows.len(),
-        count(|row| !row.of_the_law.is_empty()),
-        count(|row| row.of_the_law.is_empty() && !row.others.is_empty()),
-        count(|row| row.of_the_law.is_empty() && row.others.is_empty() && row.schedules),
+        count(|row| !row.targeted.is_empty()),
+        count(|row| row.targeted.is_empty() && !row.others.is_empty()),
+        count(|row| row.targeted.is_empty() && row.others.is_empty() && row.schedules),
         count(|row| {
-            row.of_the_law.is_empty() && row.others.is_empty() && !row.schedules && row.watchdog
+            row.targeted.is_empty() && row.others.is_empty() && !row.schedules && row.watchdog
         }),
         count(|row| {
-            row.of_the_law.is_empty() && row.others.is_empty() && !row.schedules && !row.watchdog
+            row.targeted.is_empty() && row.others.is_empty() && !row.schedules && !row.watchdog
         }),
     );
-    let _ = writeln!(text, "| law | flaw | cases of the law | other cases | schedules |");
+    let _ = writeln!(text, "| guarantee | mutant | targeted cases | other cases | schedules |");
     let _ = writeln!(text, "|---|---|---|---|---|");
-    for ((law, flaw), row) in rows {
+    for ((guarantee, bug), row) in rows {
         let first = |cases: &[&str]| match cases {
             [] => String::new(),
             [one] => format!("`{one}`"),
             [one, rest @ ..] => format!("`{one}` and {} more", rest.len()),
         };
         let schedules = if row.schedules { "yes" } else { "" };
-        let (of_the_law, others) = (first(&row.of_the_law), first(&row.others));
-        let _ = writeln!(text, "| {law} | {flaw} | {of_the_law} | {others} | {schedules} |");
+        let (targeted, others) = (first(&row.targeted), first(&row.others));
+        let _ = writeln!(text, "| {guarantee} | {bug} | {targeted} | {others} | {schedules} |");
     }
     text
 }
 
 fn write(text: &str) {
     use std::io::Write as _;
-    let path = std::env::var_os("LOCK_TESTKIT_MATRIX").expect("LOCK_TESTKIT_MATRIX names a file");
+    let path =
+        std::env::var_os("LOCK_TESTKIT_MATRIX").expect("LOCK_TESTKIT_MATRIX should name a file");
     let file = std::fs::OpenOptions::new().append(true).create(true).open(path);
     file.unwrap().write_all(text.as_bytes()).unwrap();
 }

@@ -1,11 +1,11 @@
-//! The stores on which the suite is tested, correct and flawed ones. Each test binary sets the pace
-//! of its tests.
+//! The stores that the suite itself is tested on: correct ones, and mutants with one injected bug
+//! each. Each test binary sets `PACE` to select real or virtual time.
 
-pub mod flaws_by_another_author;
-pub(crate) mod flaws_of_batches;
-pub(crate) mod flaws_of_exclusive_locks;
-pub(crate) mod flaws_of_joint_locks;
+pub(crate) mod batch_mutants;
+pub mod blind_mutants;
+pub(crate) mod exclusive_lock_mutants;
 pub(crate) mod matrix;
+pub(crate) mod shared_lock_mutants;
 pub(crate) mod unusual;
 
 use std::fmt::Debug;
@@ -15,26 +15,26 @@ use std::sync::{Arc, Mutex};
 
 pub(crate) use lock_testkit::cases::named as case;
 use lock_testkit::{Pace, Subject, cases, check};
-use matrix::Finding;
+use matrix::Verdict;
 
 use crate::PACE;
 
-/// Returns the law or bug that the name of a case begins with.
-fn law_of(case: &'static str) -> &'static str {
+/// Returns the first identifier in a case's name, which is a guarantee or a bug pattern.
+fn guarantee_of(case: &'static str) -> &'static str {
     case.split('_').next().unwrap_or_default()
 }
 
-/// Asserts that a case finds a flaw.
-fn assert_caught<F>(flaw: F, by: &str, subject: fn(Option<F>) -> Subject)
+/// Asserts that the case named `by` catches a mutant.
+fn assert_caught<F>(bug: F, by: &str, subject: fn(Option<F>) -> Subject)
 where
     F: Copy + Debug + Send + 'static,
 {
-    match matrix::finding(PACE, case(by), flaw, subject) {
-        Some((Finding::Assertion, _)) => {}
-        // What takes minutes is shown in virtual time, or with a switch.
-        Some((Finding::NotShown, why)) if PACE == Pace::Real && why.contains("real time") => {}
-        Some((how, why)) => panic!("{by} does not find {flaw:?} by an assertion: {how:?}, {why}"),
-        None => panic!("{by} does not find {flaw:?}"),
+    match matrix::run_mutant(PACE, case(by), bug, subject) {
+        Some((Verdict::Assertion, _)) => {}
+        // Cases that take minutes run only in virtual time, unless they are explicitly enabled.
+        Some((Verdict::Skipped, why)) if PACE == Pace::Real && why.contains("real time") => {}
+        Some((how, why)) => panic!("{by} does not catch {bug:?} with an assertion: {how:?}, {why}"),
+        None => panic!("{by} does not catch {bug:?}"),
     }
 }
 
@@ -52,7 +52,7 @@ pub(crate) fn failures(
     name: &'static str,
     subject: impl Fn() -> Subject + Send + Sync + 'static,
 ) -> Vec<String> {
-    // In real time, most cases wait.
+    // In real time, cases spend most of their time sleeping.
     let threads = if PACE == Pace::Real { 24 } else { 1 };
     let (all, next, failed) = (cases::all(), AtomicUsize::new(0), Mutex::new(Vec::new()));
     let subject = Arc::new(subject);
@@ -77,15 +77,16 @@ pub(crate) fn failures(
 }
 
 #[test]
-#[ignore = "it takes long: `cargo xtask matrix`"]
-fn matrix_of_all_flaws_and_cases() {
-    let flaws = flaws_of_exclusive_locks::flaws();
-    matrix::write_matrix("Flaws of exclusive locks", &flaws, flaws_of_exclusive_locks::subject);
-    let flaws = flaws_of_joint_locks::flaws();
-    matrix::write_matrix("Flaws of readers and permits", &flaws, flaws_of_joint_locks::subject);
-    matrix::write_matrix("Flaws of batches", &flaws_of_batches::flaws(), flaws_of_batches::subject);
-    let (flaws, title) = (flaws_by_another_author::found::FLAWS, "Flaws by another author");
-    matrix::write_matrix(title, flaws, flaws_by_another_author::subject);
-    let (flaws, title) = (flaws_by_another_author::joint::found::FLAWS, "The same, joint locks");
-    matrix::write_matrix(title, flaws, flaws_by_another_author::joint::subject);
+#[ignore = "slow; run it with `cargo xtask matrix`"]
+fn matrix_of_all_mutants_and_cases() {
+    let bugs = exclusive_lock_mutants::bugs();
+    matrix::write_matrix("Exclusive locks", &bugs, exclusive_lock_mutants::subject);
+    let bugs = shared_lock_mutants::bugs();
+    matrix::write_matrix("Shared locks and semaphores", &bugs, shared_lock_mutants::subject);
+    matrix::write_matrix("Batch renewal", &batch_mutants::bugs(), batch_mutants::subject);
+    let (bugs, title) = (blind_mutants::caught::BUGS, "Blind mutants: exclusive locks");
+    matrix::write_matrix(title, bugs, blind_mutants::subject);
+    let (bugs, title) =
+        (blind_mutants::shared::caught::BUGS, "Blind mutants: shared locks and semaphores");
+    matrix::write_matrix(title, bugs, blind_mutants::shared::subject);
 }

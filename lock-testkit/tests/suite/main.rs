@@ -1,4 +1,5 @@
-//! The suite in virtual time: its runner, its schedules, a correct store, and every flawed one.
+//! Tests the suite itself in virtual time: the runner, the random schedules, correct stores and
+//! every mutant.
 
 #![allow(
     clippy::unwrap_used,
@@ -20,7 +21,7 @@ use lock_core::Capability;
 use lock_memory::MemoryProvider;
 use lock_testkit::{Outcome, Pace, Subject, check};
 use stores::assert_passes;
-use stores::unusual::{self, Habit, Hook};
+use stores::unusual::{self, Hook, Quirk};
 
 const PACE: Pace = Pace::Paused;
 
@@ -40,30 +41,30 @@ fn the_reference_store_passes_every_case() {
     });
 }
 
-/// A measured latency leads to such a unit, and a ttl is rounded up to whole milliseconds.
+/// Measured latencies produce such units, whereas TTLs are rounded up to whole milliseconds.
 #[test]
-fn a_unit_of_no_whole_milliseconds_fails_no_correct_store() {
+fn correct_store_passes_with_a_fractional_millisecond_unit() {
     const UNIT: Duration = Duration::from_nanos(10_000_400_001);
-    assert_passes("unit", || unusual::subject(&[Habit::Unit(UNIT)]));
+    assert_passes("unit", || unusual::subject(&[Quirk::Unit(UNIT)]));
 }
 
-fn assert_case_passes(name: &str, habits: &'static [Habit]) {
-    let subject = move || async move { unusual::subject(habits) };
+fn assert_case_passes(name: &str, quirks: &'static [Quirk]) {
+    let subject = move || async move { unusual::subject(quirks) };
     assert_eq!(check("correct", PACE, stores::case(name), subject).unwrap(), Outcome::Shown);
 }
 
 #[test]
 fn schedules_do_not_enqueue_on_a_store_without_a_queue() {
-    const HABITS: &[Habit] = &[Habit::Lacks(Capability::Queue), Habit::Has(Hook::Cut)];
-    assert_case_passes("random_schedules_match_the_model", HABITS);
+    const QUIRKS: &[Quirk] = &[Quirk::Lacks(Capability::Queue), Quirk::Has(Hook::Cut)];
+    assert_case_passes("random_schedules_match_the_model", QUIRKS);
 }
 
 #[test]
-fn a_unit_of_five_round_trips_fails_no_correct_store() {
-    const HABITS: &[Habit] =
-        &[Habit::Slow(Duration::from_millis(600)), Habit::Unit(Duration::from_secs(3))];
+fn correct_store_passes_with_a_unit_of_five_round_trips() {
+    const QUIRKS: &[Quirk] =
+        &[Quirk::Slow(Duration::from_millis(600)), Quirk::Unit(Duration::from_secs(3))];
     for _ in 0..20 {
-        assert_case_passes("m3_100_waiters_are_served_in_the_order_of_arrival", HABITS);
-        assert_case_passes("g4_bw5_nothing_is_sent_after_a_release", HABITS);
+        assert_case_passes("m3_100_waiters_are_served_in_the_order_of_arrival", QUIRKS);
+        assert_case_passes("g4_bw5_nothing_is_sent_after_a_release", QUIRKS);
     }
 }

@@ -31,13 +31,13 @@ enum Glitch {
     SilentForeignRelease,
     /// It reports too much remaining time, which is wrong but not unsafe.
     WrongRemainingTime,
-    /// Nothing but the stall.
+    /// It only stalls.
     None,
 }
 
 struct Script {
     glitch: Glitch,
-    /// For how long the process freezes after the first grant.
+    /// How long the process freezes after the first grant.
     stall: Duration,
     glitched: AtomicBool,
     stalled: AtomicBool,
@@ -146,7 +146,7 @@ impl std::fmt::Debug for Glitchy {
 fn run(name: &'static str, glitch: Glitch, stall: Duration) -> CaseReport {
     let (glitched, stalled) = Default::default();
     let script = Arc::new(Script { glitch, stall, glitched, stalled });
-    // The runner remembers the latency of each suite, so every case gets a suite name of its own.
+    // The runner caches each suite's latency, so every case gets a separate suite name.
     check_in_detail(name, Pace::Real, case(name), move || {
         let store = MemoryProvider::builder().clock(SystemClock).build();
         let info = ProviderInfo::new("glitchy").with_fencing(true).with_semaphores(true);
@@ -155,7 +155,7 @@ fn run(name: &'static str, glitch: Glitch, stall: Duration) -> CaseReport {
     })
 }
 
-/// Asserts that a case fails with this message, both on a calm machine and after a stall.
+/// Asserts that a case fails with this message, both with and without a stall.
 fn assert_final(name: &'static str, glitch: Glitch, expected: &str) {
     for stall in [Duration::ZERO, STALL] {
         let CaseReport { result, reruns, .. } = run(name, glitch, stall);

@@ -1,4 +1,4 @@
-//! What the runner demands of a provider, and what it says about a failure.
+//! Tests what the runner requires of a provider, and how it reports failures.
 
 use std::future::pending;
 
@@ -7,21 +7,21 @@ use lock_core::clock::SystemClock;
 use lock_memory::MemoryProvider;
 use lock_testkit::{Outcome, Pace, Subject, cases, check};
 
-use super::stores::flaws_of_exclusive_locks::{flaw::Flaw, subject};
+use super::stores::exclusive_lock_mutants::{bug::Bug, subject};
 use super::stores::{case, matrix};
 
 #[test]
-fn a_store_on_another_clock_is_refused_in_virtual_time() {
+fn virtual_time_rejects_a_store_on_another_clock() {
     let store = || async { Subject::new(MemoryProvider::builder().clock(SystemClock).build()) };
-    let refusal = check("mine", Pace::Paused, cases::all().remove(0), store).unwrap_err();
-    let message = refusal.downcast::<String>().unwrap();
+    let rejection = check("mine", Pace::Paused, cases::all().remove(0), store).unwrap_err();
+    let message = rejection.downcast::<String>().unwrap();
     assert!(message.contains("`ProviderInfo::with_clock`"), "{message}");
     assert!(check("mine", Pace::Real, cases::all().remove(0), store).is_ok());
 }
 
-/// The subject takes its list from `Capability::ALL`. Its store lacks `List` and `Revoke`.
+/// The subject expects `Capability::ALL`, but its store lacks `List` and `Revoke`.
 #[test]
-fn a_new_capability_is_demanded_only_by_its_name() {
+fn newer_capabilities_are_expected_only_when_named() {
     let case = case("bl38_capabilities_are_the_expected_ones");
     assert!(check("mine", Pace::Paused, case, || async { subject(None) }).is_ok());
     let lists = || async {
@@ -33,9 +33,9 @@ fn a_new_capability_is_demanded_only_by_its_name() {
 }
 
 #[test]
-fn a_failure_names_law_owner_key_and_line() {
+fn failure_names_the_guarantee_owner_key_and_line() {
     let case = case("e3_bl13_a_second_release_touches_nobody");
-    let found = matrix::finding(Pace::Paused, case, Flaw::ReleaseByAnyone, subject);
+    let found = matrix::run_mutant(Pace::Paused, case, Bug::ReleaseByAnyone, subject);
     let (_, text) = found.expect("a failure");
     for part in [
         "law E3, bug B-L13: expected `NotHeld`",
@@ -50,13 +50,13 @@ fn a_failure_names_law_owner_key_and_line() {
 }
 
 #[test]
-fn a_case_that_waits_for_ever_is_reported_soon() {
+fn hanging_case_is_reported_promptly() {
     let subject = || async { Subject::new(MemoryProvider::new()).expire_with(|_| pending()) };
-    let began = std::time::Instant::now();
+    let start = std::time::Instant::now();
     let hang = check("mine", Pace::Paused, case("expire_with_ends_a_lease"), subject).unwrap_err();
     let message = hang.downcast::<String>().unwrap();
     assert!(message.contains("waits for something that never comes"), "{message}");
-    assert!(began.elapsed().as_secs() < 60, "reported after {:?}", began.elapsed());
+    assert!(start.elapsed().as_secs() < 60, "reported after {:?}", start.elapsed());
 }
 
 #[test]

@@ -6,7 +6,7 @@ use fastrand::Rng;
 use lock_core::Capability;
 
 use super::stores::failures;
-use super::stores::unusual::{self, Habit, Hook};
+use super::stores::unusual::{self, Hook, Quirk};
 
 /// The number of combinations per test. `LOCK_TESTKIT_SEED` selects other ones.
 const COMBINATIONS: u64 = 8;
@@ -22,41 +22,41 @@ const HOOKS: [Hook; 8] = [
     Hook::Stall,
 ];
 
-const QUIRKS: [Habit; 7] = [
+const QUIRKS: [Quirk; 7] = [
     // The longest TTL limits the unit, as it does on a quorum.
-    Habit::Narrow(Duration::from_millis(1), Duration::from_secs(60)),
-    // A rerun after a stall of three seconds has this unit.
-    Habit::Unit(Duration::from_secs(30)),
-    Habit::Late(Duration::from_millis(500)),
-    Habit::Coarse(Duration::from_secs(1)),
-    Habit::Silent,
-    Habit::TombstoneAlways,
-    Habit::TombstoneOfTheOwner,
+    Quirk::Narrow(Duration::from_millis(1), Duration::from_secs(60)),
+    // The unit of a rerun after a three-second stall.
+    Quirk::Unit(Duration::from_secs(30)),
+    Quirk::Late(Duration::from_millis(500)),
+    Quirk::Coarse(Duration::from_secs(1)),
+    Quirk::NoRemainingTime,
+    Quirk::TombstoneAlways,
+    Quirk::TombstonePerOwner,
 ];
 
 /// Draws each capability and hook independently, and takes the round-trip times in turn.
-fn combination(seed: u64, round_trips_ms: &[u64]) -> Vec<Habit> {
+fn combination(seed: u64, round_trips_ms: &[u64]) -> Vec<Quirk> {
     let mut rng = Rng::with_seed(seed);
     let round_trip = round_trips_ms[usize::try_from(seed % round_trips_ms.len() as u64).unwrap()];
     let round_trip = Duration::from_millis(round_trip);
-    let mut habits = vec![Habit::Slow(round_trip)];
+    let mut quirks = vec![Quirk::Slow(round_trip)];
     if !round_trip.is_zero() && rng.u8(..4) > 0 {
         // Real time uses half a second for a fast store, and ten round trips for a slow one.
         let unit = round_trip * rng.choice([5, 10, 15]).unwrap();
-        habits.push(Habit::Unit(unit.max(Duration::from_millis(500))));
+        quirks.push(Quirk::Unit(unit.max(Duration::from_millis(500))));
     }
     if rng.bool() {
-        habits.push(rng.choice(QUIRKS).unwrap());
+        quirks.push(rng.choice(QUIRKS).unwrap());
     }
-    let optional = Capability::KNOWN.iter().map(|one| Habit::Lacks(*one)).chain([Habit::NoBatches]);
-    habits.extend(optional.filter(|_| rng.u8(..3) == 0));
+    let optional = Capability::KNOWN.iter().map(|one| Quirk::Lacks(*one)).chain([Quirk::NoBatches]);
+    quirks.extend(optional.filter(|_| rng.u8(..3) == 0));
     let mut hooks = HOOKS.to_vec();
     if rng.bool() {
-        habits.push(Habit::Independent);
+        quirks.push(Quirk::Independent);
         hooks.extend([Hook::Plant, Hook::LoseData, Hook::Count]);
     }
-    habits.extend(hooks.into_iter().filter(|_| rng.u8(..3) > 0).map(Habit::Has));
-    habits
+    quirks.extend(hooks.into_iter().filter(|_| rng.u8(..3) > 0).map(Quirk::Has));
+    quirks
 }
 
 fn assert_all_pass(round_trips_ms: &[u64]) {
@@ -64,9 +64,9 @@ fn assert_all_pass(round_trips_ms: &[u64]) {
     let first: u64 = first.map_or(0, |seed| seed.parse().unwrap());
     let mut failed = Vec::new();
     for seed in (0..COMBINATIONS).map(|number| first.wrapping_add(number)) {
-        let habits = combination(seed, round_trips_ms);
-        let described = format!("seed {seed}, {habits:?}");
-        let cases = failures("combination", move || unusual::subject(&habits));
+        let quirks = combination(seed, round_trips_ms);
+        let described = format!("seed {seed}, {quirks:?}");
+        let cases = failures("combination", move || unusual::subject(&quirks));
         failed.extend((!cases.is_empty()).then(|| format!("{described}:\n{}", cases.join("\n"))));
     }
     assert!(failed.is_empty(), "correct stores fail the suite:\n{}", failed.join("\n\n"));

@@ -1,4 +1,5 @@
-//! The suite in virtual time on unusual stores, and on those with flaws without their flaws.
+//! Runs the suite in virtual time on unusual stores, and on the mutants' stores with no bug
+//! injected.
 
 #![allow(
     clippy::unwrap_used,
@@ -13,24 +14,22 @@ pub mod stores;
 mod unusual_stores;
 
 use lock_testkit::Pace;
-use stores::{
-    assert_passes, flaws_by_another_author, flaws_of_exclusive_locks, flaws_of_joint_locks,
-};
+use stores::{assert_passes, blind_mutants, exclusive_lock_mutants, shared_lock_mutants};
 
 const PACE: Pace = Pace::Paused;
 
 #[test]
-fn the_store_with_flaws_of_exclusive_locks_passes_without_one() {
-    assert_passes("exclusive", || flaws_of_exclusive_locks::subject(None));
+fn unmutated_exclusive_lock_store_passes() {
+    assert_passes("exclusive", || exclusive_lock_mutants::subject(None));
 }
 
 #[test]
-fn the_store_with_flaws_of_joint_locks_passes_without_one() {
-    assert_passes("joint", || flaws_of_joint_locks::subject(None));
+fn unmutated_shared_lock_store_passes() {
+    assert_passes("shared", || shared_lock_mutants::subject(None));
 }
 
 #[test]
-fn the_stores_by_another_author_pass_without_a_flaw() {
-    assert_passes("another author", || flaws_by_another_author::subject(None));
-    assert_passes("another author, joint", || flaws_by_another_author::joint::subject(None));
+fn unmutated_blind_stores_pass() {
+    assert_passes("blind", || blind_mutants::subject(None));
+    assert_passes("blind, shared", || blind_mutants::shared::subject(None));
 }

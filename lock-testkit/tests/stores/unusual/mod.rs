@@ -1,4 +1,4 @@
-//! Correct stores with unusual habits, any subset of the optional capabilities, and any hooks.
+//! Correct stores with unusual quirks, and any combination of optional capabilities and hooks.
 
 mod network;
 mod store;
@@ -11,33 +11,33 @@ use lock_core::{Capability, LockKey, LockProvider};
 use lock_memory::MemoryProvider;
 use lock_testkit::{Pace, Subject};
 
-use super::flaws_by_another_author::{store::Store, translated};
+use super::blind_mutants::{convert_foreign, store::Store};
 use crate::PACE;
 use network::Network;
 use store::Unusual;
 
-/// A property that the laws allow a store to have.
+/// A property that a conforming store may have.
 #[allow(dead_code, reason = "each test binary uses some of them")]
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Habit {
+pub(crate) enum Quirk {
     /// Every request has this round-trip time.
     Slow(Duration),
-    /// Every lease expires this much late.
+    /// Every lease expires late by this much.
     Late(Duration),
     /// TTLs and remaining times are rounded up to a multiple of this.
     Coarse(Duration),
     /// Its clock ticks in these steps, and leases expire on a tick. Remaining times are rounded up.
     Ticks(Duration),
     /// Remaining times are rounded down to a multiple of this.
-    Modest(Duration),
+    RoundsDown(Duration),
     /// It counts all holders, but lists at most this many.
     ListsFew(usize),
     /// It never reports the remaining time.
-    Silent,
+    NoRemainingTime,
     /// It remembers every owner that has released, whether or not that owner held the key.
     TombstoneAlways,
     /// An owner that was undone on one key is rejected on every key.
-    TombstoneOfTheOwner,
+    TombstonePerOwner,
     /// It supports only TTLs in this range, and keys of up to 64 bytes.
     Narrow(Duration, Duration),
     Lacks(Capability),
@@ -78,35 +78,37 @@ enum Base {
     Independent(Store),
 }
 
-/// Creates a subject, and declares the habits that the suite needs to know about.
-pub(crate) fn subject(habits: &[Habit]) -> Subject {
-    let network = Network::new(habits);
-    let (base, [first, another, neighbour]) = providers(habits);
-    // In real time, the suite does not share the clock of the store.
+/// Creates a subject, and declares the quirks that the suite needs to know about.
+pub(crate) fn subject(quirks: &[Quirk]) -> Subject {
+    let network = Network::new(quirks);
+    let (base, [first, another, neighbour]) = providers(quirks);
+    // In real time, the suite does not share the store's clock.
     let clock = first.info().clock().filter(|_| PACE == Pace::Paused).cloned();
     let clock = clock.unwrap_or_else(|| Arc::new(SystemClock));
-    let first = Unusual::new(first, clock, habits, &network);
+    let first = Unusual::new(first, clock, quirks, &network);
     let (another, neighbour) = (first.on(another), first.on(neighbour));
-    habits.iter().fold(Subject::new(first), |subject, habit| match *habit {
-        Habit::Late(by) => subject.late_by(by),
-        Habit::Coarse(step) | Habit::Ticks(step) | Habit::Modest(step) => subject.granularity(step),
-        Habit::Unit(unit) => subject.unit(unit),
-        Habit::Has(Hook::Another) => subject.another(another.clone()),
-        Habit::Has(Hook::Neighbour) => subject.neighbour(neighbour.clone()),
-        Habit::Has(hook) => with_hook(subject, hook, base.clone(), network.clone()),
+    quirks.iter().fold(Subject::new(first), |subject, quirk| match *quirk {
+        Quirk::Late(by) => subject.late_by(by),
+        Quirk::Coarse(step) | Quirk::Ticks(step) | Quirk::RoundsDown(step) => {
+            subject.granularity(step)
+        }
+        Quirk::Unit(unit) => subject.unit(unit),
+        Quirk::Has(Hook::Another) => subject.another(another.clone()),
+        Quirk::Has(Hook::Neighbour) => subject.neighbour(neighbour.clone()),
+        Quirk::Has(hook) => with_hook(subject, hook, base.clone(), network.clone()),
         _ => subject,
     })
 }
 
-/// Returns a fresh store, two providers for it, and one for other keys.
-fn providers(habits: &[Habit]) -> (Base, [Arc<dyn LockProvider>; 3]) {
-    if habits.contains(&Habit::Independent) {
+/// Returns a fresh store, two providers for it, and a third with a separate key space.
+fn providers(quirks: &[Quirk]) -> (Base, [Arc<dyn LockProvider>; 3]) {
+    if quirks.contains(&Quirk::Independent) {
         let store = Store::new(None);
         let all = [store.clone(), store.another(), store.neighbour()];
         return (Base::Independent(store), all.map(|one| Arc::new(one) as _));
     }
-    let percent = habits.iter().find_map(|habit| match habit {
-        Habit::Drift(percent) => Some(*percent),
+    let percent = quirks.iter().find_map(|quirk| match quirk {
+        Quirk::Drift(percent) => Some(*percent),
         _ => None,
     });
     let store = match PACE {
@@ -130,7 +132,7 @@ fn with_hook(subject: Subject, hook: Hook, base: Base, network: Network) -> Subj
         }),
         (Hook::Cut, base) => subject.cut_with(move || {
             if let Base::Independent(store) = &base {
-                store.cut(); // ends the subscriptions too
+                store.cut(); // also closes the subscriptions
             }
             network.change(|state| state.cuts += 1)
         }),
@@ -142,7 +144,7 @@ fn with_hook(subject: Subject, hook: Hook, base: Base, network: Network) -> Subj
         (Hook::Plant, Base::Independent(store)) => {
             let reading = store.clone();
             let plant = move |key, foreign| {
-                store.plant(&key, translated(foreign));
+                store.plant(&key, convert_foreign(foreign));
                 ready(true)
             };
             subject.plant_with(plant, move |key| ready(reading.raw(&key)))

@@ -8,7 +8,7 @@ use lock_core::backend::Effect;
 use lock_core::{Error, ErrorKind, LockKey, Result};
 use tokio::sync::watch;
 
-use super::Habit;
+use super::Quirk;
 
 #[derive(Clone, Debug)]
 pub(super) struct Network {
@@ -26,9 +26,9 @@ pub(super) struct State {
 }
 
 impl Network {
-    pub(super) fn new(habits: &[Habit]) -> Self {
-        let round_trips = habits.iter().filter_map(|habit| match habit {
-            Habit::Slow(round_trip) => Some(*round_trip),
+    pub(super) fn new(quirks: &[Quirk]) -> Self {
+        let round_trips = quirks.iter().filter_map(|quirk| match quirk {
+            Quirk::Slow(round_trip) => Some(*round_trip),
             _ => None,
         });
         Self { one_way: round_trips.sum::<Duration>() / 2, state: watch::Sender::default() }

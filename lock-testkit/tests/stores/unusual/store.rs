@@ -1,4 +1,4 @@
-//! The provider that applies a set of habits to the requests and responses of a correct store.
+//! A provider that applies quirks to the requests and responses of a correct store.
 
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex};
@@ -15,7 +15,7 @@ use lock_core::{
     Result,
 };
 
-use super::Habit;
+use super::Quirk;
 use super::network::Network;
 
 #[derive(Clone, Debug)]
@@ -23,7 +23,7 @@ pub(super) struct Unusual {
     info: ProviderInfo,
     capabilities: Capabilities,
     store: Arc<dyn LockProvider>,
-    habits: Arc<[Habit]>,
+    quirks: Arc<[Quirk]>,
     network: Network,
     undone: Arc<Mutex<HashSet<OwnerToken>>>,
 }
@@ -32,7 +32,7 @@ impl Unusual {
     pub(super) fn new(
         store: Arc<dyn LockProvider>,
         clock: Arc<dyn Clock>,
-        habits: &[Habit],
+        quirks: &[Quirk],
         network: &Network,
     ) -> Self {
         let kept = |one: &Capability| {
@@ -41,7 +41,7 @@ impl Unusual {
                 Capability::Queue => Capability::Hints,
                 other => *other,
             };
-            [*one, prerequisite].iter().all(|needed| !habits.contains(&Habit::Lacks(*needed)))
+            [*one, prerequisite].iter().all(|needed| !quirks.contains(&Quirk::Lacks(*needed)))
         };
         let capabilities: Capabilities = Capabilities::of(&*store).iter().filter(kept).collect();
         let mut info = ProviderInfo::new("unusual")
@@ -51,23 +51,23 @@ impl Unusual {
             .with_server_clock(capabilities.has(Capability::ServerClock))
             .with_shared_locks(capabilities.has(Capability::SharedLocks))
             .with_semaphores(capabilities.has(Capability::Semaphores));
-        for habit in habits {
-            if let Habit::Narrow(shortest, longest) = habit {
+        for quirk in quirks {
+            if let Quirk::Narrow(shortest, longest) = quirk {
                 let ttls = Ttl::new(*shortest).unwrap()..=Ttl::new(*longest).unwrap();
                 info = info.with_ttls(ttls).with_max_key_len(64);
             }
         }
-        let (habits, network, undone) = (habits.into(), network.clone(), Arc::default());
-        Self { info, capabilities, store, habits, network, undone }
+        let (quirks, network, undone) = (quirks.into(), network.clone(), Arc::default());
+        Self { info, capabilities, store, quirks, network, undone }
     }
 
-    /// Returns a provider with the same habits and network, in front of another store.
+    /// Returns a provider with the same quirks and network, wrapping another store.
     pub(super) fn on(&self, store: Arc<dyn LockProvider>) -> Self {
         Self { store, ..self.clone() }
     }
 
-    fn is(&self, habit: Habit) -> bool {
-        self.habits.contains(&habit)
+    fn is(&self, quirk: Quirk) -> bool {
+        self.quirks.contains(&quirk)
     }
 
     fn has(&self, capability: Capability) -> bool {
@@ -76,14 +76,14 @@ impl Unusual {
 
     fn ttl(&self, ttl: Ttl) -> Ttl {
         let mut ttl = ttl.as_duration();
-        for habit in &*self.habits {
-            match habit {
-                Habit::Coarse(step) => ttl = rounded_up(ttl, *step),
-                Habit::Ticks(step) => {
+        for quirk in &*self.quirks {
+            match quirk {
+                Quirk::Coarse(step) => ttl = rounded_up(ttl, *step),
+                Quirk::Ticks(step) => {
                     let now = self.info.clock().unwrap().now().since_start();
                     ttl = rounded_up(now + ttl, *step) - now;
                 }
-                Habit::Late(by) => ttl += *by,
+                Quirk::Late(by) => ttl += *by,
                 _ => {}
             }
         }
@@ -98,12 +98,12 @@ impl Unusual {
     }
 
     fn remaining(&self, left: Option<Duration>) -> Option<Duration> {
-        let mut left = left.filter(|_| !self.is(Habit::Silent))?;
-        for habit in &*self.habits {
-            match habit {
-                Habit::Coarse(step) | Habit::Ticks(step) => left = rounded_up(left, *step),
-                Habit::Modest(step) => left = rounded_up(left, *step).saturating_sub(*step),
-                Habit::Late(by) => left = left.saturating_sub(*by),
+        let mut left = left.filter(|_| !self.is(Quirk::NoRemainingTime))?;
+        for quirk in &*self.quirks {
+            match quirk {
+                Quirk::Coarse(step) | Quirk::Ticks(step) => left = rounded_up(left, *step),
+                Quirk::RoundsDown(step) => left = rounded_up(left, *step).saturating_sub(*step),
+                Quirk::Late(by) => left = left.saturating_sub(*by),
                 _ => {}
             }
         }
@@ -124,8 +124,8 @@ impl Unusual {
             let (left, token) = (self.remaining(holder.remaining()), self.token(holder.fencing()));
             holder.clone().with_remaining(left).with_fencing(token)
         };
-        let few = self.habits.iter().find_map(|habit| match habit {
-            Habit::ListsFew(few) => Some(*few),
+        let few = self.quirks.iter().find_map(|quirk| match quirk {
+            Quirk::ListsFew(few) => Some(*few),
             _ => None,
         });
         let listed = found.holders().iter().take(few.unwrap_or(usize::MAX));
@@ -162,7 +162,7 @@ impl LockProvider for Unusual {
     }
 
     fn as_renew_batch(&self) -> Option<&dyn RenewBatch> {
-        self.store.as_renew_batch().filter(|_| !self.is(Habit::NoBatches)).map(|_| self as _)
+        self.store.as_renew_batch().filter(|_| !self.is(Quirk::NoBatches)).map(|_| self as _)
     }
 }
 
@@ -257,16 +257,16 @@ impl Lock for UnusualLock {
     }
 
     async fn release(&self) -> Result<Release> {
-        let always = self.store.is(Habit::TombstoneAlways);
+        let always = self.store.is(Quirk::TombstoneAlways);
         self.send(async {
-            let answer = self.lock.release().await?;
-            if answer != Release::NotHeld && always {
+            let response = self.lock.release().await?;
+            if response != Release::NotHeld && always {
                 let _ = self.lock.release().await; // the request has already taken effect
             }
-            if answer == Release::NotHeld && self.store.is(Habit::TombstoneOfTheOwner) {
+            if response == Release::NotHeld && self.store.is(Quirk::TombstonePerOwner) {
                 self.store.undone.lock().unwrap().insert(*self.claim.owner_token());
             }
-            Ok(answer)
+            Ok(response)
         })
         .await
     }
@@ -310,17 +310,17 @@ impl Queue for UnusualLock {
 impl HandOver for UnusualLock {
     async fn hand_over(&self, next: &Claim) -> Result<Transfer> {
         self.store.info.check_ttl(next.ttl())?;
-        let (next, always) = (self.store.claim(next), self.store.is(Habit::TombstoneAlways));
+        let (next, always) = (self.store.claim(next), self.store.is(Quirk::TombstoneAlways));
         let transfer = self.send(async {
             let undone = self.store.undone.lock().unwrap().contains(next.owner_token());
             if undone && self.lock.release().await? != Release::NotHeld {
                 return Ok(Transfer::Refused);
             }
-            let answer = self.lock.as_hand_over().unwrap().hand_over(&next).await?;
+            let response = self.lock.as_hand_over().unwrap().hand_over(&next).await?;
             if always {
                 let _ = self.lock.release().await; // the request has already taken effect
             }
-            Ok(answer)
+            Ok(response)
         });
         Ok(match transfer.await? {
             Transfer::Granted { grant, others } => {

@@ -1,5 +1,4 @@
-//! A factory as somebody might write it in an afternoon. It is honest without a flaw, and wrong in
-//! one way with one.
+//! A simple provider factory. It is correct unless a bug is injected.
 
 use std::fmt;
 use std::io::{Read, Write};
@@ -15,76 +14,76 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
-use super::provider::CarelessProvider;
+use super::provider::BuggyProvider;
 use super::server::login;
 
-/// One mistake of the careless factory.
+/// A bug in the factory. Each mutant has exactly one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Flaw {
-    // The URL
+pub(crate) enum Bug {
+    // URL parsing
     SchemeInUpperCase,
     IgnoresUnknownOptions,
-    NamesNoOption,
+    ErrorOmitsTheOption,
     IgnoresOptionsWithoutAName,
     LaterOptionWins,
     PanicsForPortZero,
     DeadlineOverflows,
     SeveralHostsWithoutAReason,
     SeveralHostsAreUnavailable,
-    // The server
+    // Connecting
     UnreachableIsMisconfigured,
-    RetriesForEver,
+    RetriesForever,
     ConnectsLater,
-    HasNoTimeLimit,
+    HasNoTimeout,
     BlocksItsThread,
     SilenceIsDenied,
     ClosedIsDenied,
-    GarbageIsWelcome,
-    EveryByteRenewsTheLimit,
-    // The password
+    AcceptsGarbage,
+    EveryByteResetsTheTimeout,
+    // Passwords
     WrongPasswordIsUnavailable,
     RetriesWrongPasswords,
     PasswordInMessage,
     PasswordInCause,
-    PasswordInTimeOut,
+    PasswordInTimeoutError,
     ProviderShowsThePassword,
     LockShowsThePassword,
     FactoryShowsTheLastPassword,
-    // What remains
+    // Other
     EveryConnectionIsAStore,
     ReleasesNothing,
     DroppedConnectPanics,
     DroppedConnectStaysOpen,
 }
 
-/// The longest answer of the server.
-const LONGEST: usize = 16;
+/// The maximum length of a server response, in bytes.
+const MAX_RESPONSE_LEN: usize = 16;
 
-pub(crate) struct Careless {
-    flaw: Option<Flaw>,
+pub(crate) struct BuggyFactory {
+    bug: Option<Bug>,
     store: MemoryProvider,
     last: Mutex<String>,
 }
 
-impl Careless {
-    pub(crate) fn new(flaw: Option<Flaw>) -> Self {
-        Self { flaw, store: MemoryProvider::new(), last: Mutex::default() }
+impl BuggyFactory {
+    pub(crate) fn new(bug: Option<Bug>) -> Self {
+        Self { bug, store: MemoryProvider::new(), last: Mutex::default() }
     }
 
-    fn has(&self, flaw: Flaw) -> bool {
-        self.flaw == Some(flaw)
+    fn has(&self, bug: Bug) -> bool {
+        self.bug == Some(bug)
     }
 
     fn options(&self, url: &ProviderUrl) -> Result<UrlOptions> {
         url.options(&["connect_timeout"]).or_else(|error| {
-            let said = error.to_string();
-            let ignored = (said.contains("twice") && self.has(Flaw::LaterOptionWins))
-                || (said.contains("option ``") && self.has(Flaw::IgnoresOptionsWithoutAName))
-                || (said.contains("unknown") && self.has(Flaw::IgnoresUnknownOptions));
+            let message = error.to_string();
+            let ignored = (message.contains("twice") && self.has(Bug::LaterOptionWins))
+                || (message.contains("option ``") && self.has(Bug::IgnoresOptionsWithoutAName))
+                || (message.contains("unknown") && self.has(Bug::IgnoresUnknownOptions));
             if ignored {
                 return Ok(UrlOptions::default());
             }
-            let unnamed = self.has(Flaw::NamesNoOption);
+            let unnamed = self.has(Bug::ErrorOmitsTheOption);
             Err(if unnamed { Error::new(ErrorKind::Misconfigured, "a bad option") } else { error })
         })
     }
@@ -92,103 +91,105 @@ impl Careless {
     fn address(&self, url: &ProviderUrl) -> Result<(String, u16)> {
         let misconfigured = |message| Err(Error::new(ErrorKind::Misconfigured, message));
         if !matches!(url.path().as_str(), "" | "/") {
-            return misconfigured("a careless store has no path");
+            return misconfigured("the URL must not have a path");
         }
         match url.hosts() {
             [(host, port)] => {
                 let port = port.unwrap_or(7000);
-                if self.has(Flaw::PanicsForPortZero) {
+                if self.has(Bug::PanicsForPortZero) {
                     NonZeroU16::new(port).expect("a port");
                 }
                 Ok((host.clone(), port))
             }
-            [] => misconfigured("the URL names no host; write `careless://host:port`"),
-            _ if self.has(Flaw::SeveralHostsWithoutAReason) => misconfigured("no"),
-            _ if self.has(Flaw::SeveralHostsAreUnavailable) => {
+            [] => misconfigured("the URL names no host; write `buggy://host:port`"),
+            _ if self.has(Bug::SeveralHostsWithoutAReason) => misconfigured("no"),
+            _ if self.has(Bug::SeveralHostsAreUnavailable) => {
                 Err(Error::new(ErrorKind::Unavailable, "several hosts cannot be reached"))
             }
-            _ => misconfigured("the URL names several hosts; write `careless://host:port`"),
+            _ => misconfigured("the URL names several hosts; write `buggy://host:port`"),
         }
     }
 }
 
-impl fmt::Debug for Careless {
+impl fmt::Debug for BuggyFactory {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let shown = self.has(Flaw::FactoryShowsTheLastPassword);
+        let shown = self.has(Bug::FactoryShowsTheLastPassword);
         let last = if shown { self.last.lock().unwrap().clone() } else { "***".to_owned() };
-        f.debug_struct("Careless").field("last", &last).finish_non_exhaustive()
+        f.debug_struct("BuggyFactory").field("last", &last).finish_non_exhaustive()
     }
 }
 
 #[async_trait]
-impl ProviderFactory for Careless {
+impl ProviderFactory for BuggyFactory {
     fn schemes(&self) -> &[&str] {
-        if self.has(Flaw::SchemeInUpperCase) { &["Careless"] } else { &["careless"] }
+        if self.has(Bug::SchemeInUpperCase) { &["Buggy"] } else { &["buggy"] }
     }
 
     async fn connect(&self, url: &ProviderUrl) -> Result<Arc<dyn LockProvider>> {
         let options = self.options(url)?;
-        let limit = options.duration("connect_timeout")?.unwrap_or(Duration::from_secs(5));
-        if self.has(Flaw::DeadlineOverflows) {
-            let _deadline = Instant::now() + limit;
+        let connect_timeout =
+            options.duration("connect_timeout")?.unwrap_or(Duration::from_secs(5));
+        if self.has(Bug::DeadlineOverflows) {
+            let _deadline = Instant::now() + connect_timeout;
         }
         let user = url.username().unwrap_or_default();
         let password = url.password().unwrap_or_default();
         *self.last.lock().unwrap() = password.clone();
         let session = Session {
-            flaw: self.flaw,
+            bug: self.bug,
             address: self.address(url)?,
-            limit,
+            connect_timeout,
             login: login(&user, &password),
             password: password.clone(),
         };
         session.open().await?;
-        let own = self.has(Flaw::EveryConnectionIsAStore);
+        let own = self.has(Bug::EveryConnectionIsAStore);
         let store = if own { MemoryProvider::new() } else { self.store.clone() };
-        Ok(Arc::new(CarelessProvider { flaw: self.flaw, store, password }))
+        Ok(Arc::new(BuggyProvider { bug: self.bug, store, password }))
     }
 }
 
-/// One way into the server.
+/// The settings for connecting and logging in to the server.
 #[derive(Clone)]
 struct Session {
-    flaw: Option<Flaw>,
+    bug: Option<Bug>,
     address: (String, u16),
-    limit: Duration,
+    connect_timeout: Duration,
     login: String,
     password: String,
 }
 
 impl Session {
-    fn has(&self, flaw: Flaw) -> bool {
-        self.flaw == Some(flaw)
+    fn has(&self, bug: Bug) -> bool {
+        self.bug == Some(bug)
     }
 
     async fn open(self) -> Result<()> {
-        match self.flaw {
-            Some(Flaw::ConnectsLater) => {
-                tokio::spawn(self.within_the_limit());
+        match self.bug {
+            Some(Bug::ConnectsLater) => {
+                tokio::spawn(self.log_in_with_timeout());
                 Ok(())
             }
-            Some(Flaw::DroppedConnectPanics) => {
+            Some(Bug::DroppedConnectPanics) => {
                 let (done, outcome) = tokio::sync::oneshot::channel();
                 tokio::spawn(async move {
-                    done.send(self.within_the_limit().await).expect("somebody waits");
+                    done.send(self.log_in_with_timeout().await)
+                        .expect("the caller should still be waiting");
                 });
                 outcome.await.unwrap()
             }
-            Some(Flaw::DroppedConnectStaysOpen) => {
-                let stays = self.clone();
+            Some(Bug::DroppedConnectStaysOpen) => {
+                let leaked = self.clone();
                 tokio::spawn(async move {
-                    let _open = TcpStream::connect(stays.address).await;
+                    let _open = TcpStream::connect(leaked.address).await;
                     std::future::pending::<()>().await;
                 });
-                self.within_the_limit().await
+                self.log_in_with_timeout().await
             }
-            Some(Flaw::RetriesForEver | Flaw::RetriesWrongPasswords) => loop {
-                let outcome = self.clone().within_the_limit().await;
-                let retries = outcome.as_ref().is_err_and(|error| match self.flaw {
-                    Some(Flaw::RetriesForEver) => error.is_unavailable(),
+            Some(Bug::RetriesForever | Bug::RetriesWrongPasswords) => loop {
+                let outcome = self.clone().log_in_with_timeout().await;
+                let retries = outcome.as_ref().is_err_and(|error| match self.bug {
+                    Some(Bug::RetriesForever) => error.is_unavailable(),
                     _ => error.is_denied(),
                 });
                 if !retries {
@@ -196,24 +197,24 @@ impl Session {
                 }
                 sleep(Duration::from_millis(20)).await;
             },
-            Some(Flaw::HasNoTimeLimit | Flaw::EveryByteRenewsTheLimit) => self.log_in().await,
-            Some(Flaw::BlocksItsThread) => self.log_in_and_block(),
-            _ => self.within_the_limit().await,
+            Some(Bug::HasNoTimeout | Bug::EveryByteResetsTheTimeout) => self.log_in().await,
+            Some(Bug::BlocksItsThread) => self.log_in_and_block(),
+            _ => self.log_in_with_timeout().await,
         }
     }
 
-    async fn within_the_limit(self) -> Result<()> {
-        let (limit, late) = (self.limit, self.late());
-        timeout(limit, self.log_in()).await.unwrap_or(Err(late))
+    async fn log_in_with_timeout(self) -> Result<()> {
+        let (connect_timeout, timed_out) = (self.connect_timeout, self.timed_out());
+        timeout(connect_timeout, self.log_in()).await.unwrap_or(Err(timed_out))
     }
 
-    fn late(&self) -> Error {
-        let (kind, message) = match self.flaw {
-            Some(Flaw::SilenceIsDenied) => (ErrorKind::Denied, "no answer".into()),
-            Some(Flaw::PasswordInTimeOut) => {
-                (ErrorKind::Unavailable, format!("no answer to {}", self.login.trim()))
+    fn timed_out(&self) -> Error {
+        let (kind, message) = match self.bug {
+            Some(Bug::SilenceIsDenied) => (ErrorKind::Denied, "no response".into()),
+            Some(Bug::PasswordInTimeoutError) => {
+                (ErrorKind::Unavailable, format!("no response to {}", self.login.trim()))
             }
-            _ => (ErrorKind::Unavailable, "no answer".to_owned()),
+            _ => (ErrorKind::Unavailable, "no response".to_owned()),
         };
         Error::new(kind, message)
     }
@@ -222,21 +223,21 @@ impl Session {
         let address = (self.address.0.as_str(), self.address.1);
         let mut stream = TcpStream::connect(address).await.map_err(|e| self.unreachable(e))?;
         stream.write_all(self.login.as_bytes()).await.map_err(|e| self.closed(e))?;
-        let mut answer = Vec::new();
-        while !answer.ends_with(b"\n") && answer.len() < LONGEST {
+        let mut response = Vec::new();
+        while !response.ends_with(b"\n") && response.len() < MAX_RESPONSE_LEN {
             let byte = stream.read_u8();
-            let byte = if self.has(Flaw::EveryByteRenewsTheLimit) {
-                // It also waits for a welcome among whatever else arrives.
-                if answer.len() == LONGEST - 1 {
-                    answer.clear();
+            let byte = if self.has(Bug::EveryByteResetsTheTimeout) {
+                // Discard unexpected data and keep waiting for a valid response.
+                if response.len() == MAX_RESPONSE_LEN - 1 {
+                    response.clear();
                 }
-                timeout(self.limit, byte).await.map_err(|_| self.late())?
+                timeout(self.connect_timeout, byte).await.map_err(|_| self.timed_out())?
             } else {
                 byte.await
             };
-            answer.push(byte.map_err(|error| self.closed(error))?);
+            response.push(byte.map_err(|error| self.closed(error))?);
         }
-        self.judge(&answer)
+        self.check_response(&response)
     }
 
     fn log_in_and_block(self) -> Result<()> {
@@ -244,45 +245,45 @@ impl Session {
         let stream = std::net::TcpStream::connect(address);
         let mut stream = stream.map_err(|error| self.unreachable(error))?;
         stream.write_all(self.login.as_bytes()).map_err(|error| self.closed(error))?;
-        let mut answer = [0; LONGEST];
-        let read = stream.read(&mut answer).map_err(|error| self.closed(error))?;
-        self.judge(&answer[..read])
+        let mut response = [0; MAX_RESPONSE_LEN];
+        let read = stream.read(&mut response).map_err(|error| self.closed(error))?;
+        self.check_response(&response[..read])
     }
 
     fn unreachable(&self, cause: std::io::Error) -> Error {
-        let kind = match self.flaw {
-            Some(Flaw::UnreachableIsMisconfigured) => ErrorKind::Misconfigured,
+        let kind = match self.bug {
+            Some(Bug::UnreachableIsMisconfigured) => ErrorKind::Misconfigured,
             _ => ErrorKind::Unavailable,
         };
         Error::new(kind, "the server cannot be reached").with_source(cause)
     }
 
     fn closed(&self, cause: std::io::Error) -> Error {
-        let kind = match self.flaw {
-            Some(Flaw::ClosedIsDenied) => ErrorKind::Denied,
+        let kind = match self.bug {
+            Some(Bug::ClosedIsDenied) => ErrorKind::Denied,
             _ => ErrorKind::Unavailable,
         };
         Error::new(kind, "the connection was closed").with_source(cause)
     }
 
-    fn judge(&self, answer: &[u8]) -> Result<()> {
-        match answer {
+    fn check_response(&self, response: &[u8]) -> Result<()> {
+        match response {
             b"WELCOME\n" => Ok(()),
             b"DENIED\n" => Err(self.denied()),
-            _ if self.has(Flaw::GarbageIsWelcome) => Ok(()),
-            _ => Err(Error::new(ErrorKind::Corrupt, "the server's answer cannot be read")),
+            _ if self.has(Bug::AcceptsGarbage) => Ok(()),
+            _ => Err(Error::new(ErrorKind::Corrupt, "invalid response from the server")),
         }
     }
 
     fn denied(&self) -> Error {
-        let message = "the server refused the user name or password";
-        match self.flaw {
-            Some(Flaw::WrongPasswordIsUnavailable) => Error::new(ErrorKind::Unavailable, message),
-            Some(Flaw::PasswordInMessage) => {
+        let message = "the server rejected the user name or password";
+        match self.bug {
+            Some(Bug::WrongPasswordIsUnavailable) => Error::new(ErrorKind::Unavailable, message),
+            Some(Bug::PasswordInMessage) => {
                 Error::new(ErrorKind::Denied, format!("the password {} is wrong", self.password))
             }
-            Some(Flaw::PasswordInCause) => {
-                let cause = std::io::Error::other(format!("answer to {}", self.login));
+            Some(Bug::PasswordInCause) => {
+                let cause = std::io::Error::other(format!("response to {}", self.login));
                 Error::new(ErrorKind::Denied, message).with_source(cause)
             }
             _ => Error::new(ErrorKind::Denied, message),

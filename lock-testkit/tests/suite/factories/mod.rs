@@ -1,5 +1,4 @@
-//! The test of the suite for factories: a careless factory makes one mistake at a time, and the
-//! case that must find it does.
+//! Mutants of a provider factory, each paired with the factory conformance case that must catch it.
 
 mod factory;
 mod provider;
@@ -7,35 +6,35 @@ mod server;
 
 use std::time::Duration;
 
-use factory::{Careless, Flaw};
+use factory::{Bug, BuggyFactory};
 use lock_testkit::factory::{Case, cases, check};
 use lock_testkit::{FactorySubject, factory_conformance};
 use server::{PASSWORD, Server};
 
-const WRONG: &str = "hunter2";
+const WRONG_PASSWORD: &str = "hunter2";
 
-async fn subject(flaw: Option<Flaw>) -> FactorySubject {
+async fn subject(bug: Option<Bug>) -> FactorySubject {
     let server = Server::start().await;
-    let (address, factory) = (server.address(), Careless::new(flaw));
-    FactorySubject::new(factory, format!("careless://locks:{PASSWORD}@{address}"))
-        .at(|address| format!("careless://locks:{PASSWORD}@{address}?connect_timeout=200ms"))
+    let (address, factory) = (server.address(), BuggyFactory::new(bug));
+    FactorySubject::new(factory, format!("buggy://locks:{PASSWORD}@{address}"))
+        .at(|address| format!("buggy://locks:{PASSWORD}@{address}?connect_timeout=200ms"))
         .secret(PASSWORD)
-        .wrong_password(format!("careless://locks:{WRONG}@{address}"))
-        .secret(WRONG)
-        .several_hosts(format!("careless://locks:{PASSWORD}@{address},{address}"))
+        .wrong_password(format!("buggy://locks:{WRONG_PASSWORD}@{address}"))
+        .secret(WRONG_PASSWORD)
+        .several_hosts(format!("buggy://locks:{PASSWORD}@{address},{address}"))
         .option("connect_timeout", "5s")
         .option("prefix", "app:")
         .guarded_by(server)
 }
 
-factory_conformance!(without_a_mistake, || async { subject(None).await.pin_skips("") });
+factory_conformance!(correct_factory, || async { subject(None).await.pin_skips("") });
 
 fn case(name: &str) -> Case {
-    cases::all().into_iter().find(|case| case.name == name).expect("a case of this name")
+    cases::all().into_iter().find(|case| case.name == name).expect("the case should exist")
 }
 
-/// Runs a case, and returns what it says if it fails.
-fn finding<S: Future<Output = FactorySubject>>(
+/// Runs a case, and returns its failure message if it fails.
+fn failure<S: Future<Output = FactorySubject>>(
     by: &str,
     subject: impl FnOnce() -> S + Send + 'static,
 ) -> Option<String> {
@@ -46,106 +45,103 @@ fn finding<S: Future<Output = FactorySubject>>(
     })
 }
 
-fn is_caught(flaw: Flaw, by: &'static str) {
-    let limit = Duration::from_secs(2);
-    let subject = move || async move { subject(Some(flaw)).await.time_limit(limit) };
-    let finding = finding(by, subject).expect("the case fails");
-    assert!(!finding.contains("has not ended within"), "found only by the watchdog: {finding}");
-    assert!(finding.contains("should"), "it says what was expected: {finding}");
-    for secret in [PASSWORD, WRONG] {
-        assert!(!finding.contains(secret), "it shows no secret itself: {finding}");
+fn assert_caught(bug: Bug, by: &'static str) {
+    let timeout = Duration::from_secs(2);
+    let subject = move || async move { subject(Some(bug)).await.time_limit(timeout) };
+    let failure = failure(by, subject).expect("the case should fail");
+    assert!(!failure.contains("has not ended within"), "caught only by the watchdog: {failure}");
+    assert!(failure.contains("should"), "the message omits the expectation: {failure}");
+    for secret in [PASSWORD, WRONG_PASSWORD] {
+        assert!(!failure.contains(secret), "the message leaks a secret: {failure}");
     }
 }
 
-/// One line per test: its name, the flaw, and the case that must find it.
+/// Defines one test per entry, written as `test_name: Bug by case;`.
 ///
-/// No flaw is for `w3_a_malformed_url_is_refused`: core parses the URL, so that the factory never
-/// sees a malformed one.
+/// There is no mutant for `w3_a_malformed_url_is_refused`, because `lock-core` parses the URL
+/// before the factory sees it.
 macro_rules! caught {
-    ($($test:ident: $flaw:ident by $case:ident;)*) => {$(
+    ($($test:ident: $bug:ident by $case:ident;)*) => {$(
         #[test]
         fn $test() {
-            is_caught(Flaw::$flaw, stringify!($case));
+            assert_caught(Bug::$bug, stringify!($case));
         }
     )*};
 }
 
 caught! {
-    a_release_that_does_nothing_is_caught: ReleasesNothing
+    catches_release_without_effect: ReleasesNothing
         by the_working_url_connects_and_a_lock_is_granted_and_released;
-    a_store_per_connection_is_caught: EveryConnectionIsAStore
+    catches_separate_store_per_connection: EveryConnectionIsAStore
         by e1_connecting_twice_makes_providers_that_share_their_locks;
-    a_scheme_in_upper_case_is_caught: SchemeInUpperCase by bl36_every_scheme_is_in_lower_case;
+    catches_upper_case_scheme: SchemeInUpperCase by bl36_every_scheme_is_in_lower_case;
 
-    an_unknown_option_that_is_ignored_is_caught: IgnoresUnknownOptions
+    catches_ignored_unknown_option: IgnoresUnknownOptions
         by w3_bl36_an_unknown_option_is_refused_and_named;
-    an_unknown_option_that_is_not_named_is_caught: NamesNoOption
+    catches_error_not_naming_the_option: ErrorOmitsTheOption
         by w3_bl36_an_unknown_option_is_refused_and_named;
-    an_option_without_a_name_that_is_ignored_is_caught: IgnoresOptionsWithoutAName
+    catches_ignored_unnamed_option: IgnoresOptionsWithoutAName
         by w3_bl36_an_option_without_a_name_is_refused;
-    a_later_option_that_wins_is_caught: LaterOptionWins
+    catches_accepted_duplicate_option: LaterOptionWins
         by w3_an_option_that_is_given_twice_is_refused_and_named;
-    a_panic_for_a_bad_port_is_caught: PanicsForPortZero by w3_an_unusual_url_is_refused_or_works;
-    a_deadline_that_overflows_is_caught: DeadlineOverflows
+    catches_panic_on_an_invalid_port: PanicsForPortZero by w3_an_unusual_url_is_refused_or_works;
+    catches_deadline_overflow: DeadlineOverflows
         by w3_an_unusual_value_of_an_option_is_refused_or_works;
 
-    an_unreachable_store_as_a_mistake_of_the_user_is_caught: UnreachableIsMisconfigured
+    catches_unreachable_store_reported_as_misconfigured: UnreachableIsMisconfigured
         by w3_a_port_where_nobody_listens_is_unavailable;
-    retries_for_ever_are_caught: RetriesForEver by w3_a_port_where_nobody_listens_is_unavailable;
-    a_connection_that_is_opened_later_is_caught: ConnectsLater
-        by w3_a_port_where_nobody_listens_is_unavailable;
-    a_missing_time_limit_is_caught: HasNoTimeLimit by w3_a_server_that_never_answers_is_unavailable;
-    a_connect_that_blocks_its_thread_is_caught: BlocksItsThread
+    catches_endless_retries: RetriesForever by w3_a_port_where_nobody_listens_is_unavailable;
+    catches_deferred_connection: ConnectsLater by w3_a_port_where_nobody_listens_is_unavailable;
+    catches_missing_timeout: HasNoTimeout by w3_a_server_that_never_answers_is_unavailable;
+    catches_blocking_connect: BlocksItsThread by w3_a_server_that_never_answers_is_unavailable;
+    catches_unresponsive_server_reported_as_denied: SilenceIsDenied
         by w3_a_server_that_never_answers_is_unavailable;
-    a_silent_server_as_a_denial_is_caught: SilenceIsDenied
-        by w3_a_server_that_never_answers_is_unavailable;
-    a_closed_connection_as_a_denial_is_caught: ClosedIsDenied
+    catches_closed_connection_reported_as_denied: ClosedIsDenied
         by w3_a_server_that_closes_every_connection_is_unavailable;
-    any_answer_as_a_welcome_is_caught: GarbageIsWelcome
+    catches_garbage_accepted_as_a_login_response: AcceptsGarbage
         by w3_a_server_that_answers_garbage_is_an_error;
-    a_time_limit_that_every_byte_renews_is_caught: EveryByteRenewsTheLimit
+    catches_timeout_reset_by_every_byte: EveryByteResetsTheTimeout
         by w3_a_server_that_answers_garbage_is_an_error;
 
-    a_wrong_password_as_unavailable_is_caught: WrongPasswordIsUnavailable
+    catches_wrong_password_reported_as_unavailable: WrongPasswordIsUnavailable
         by w3_bl19_a_wrong_password_is_denied;
-    a_wrong_password_that_is_tried_for_ever_is_caught: RetriesWrongPasswords
+    catches_endless_retries_of_a_wrong_password: RetriesWrongPasswords
         by w3_bl19_a_wrong_password_is_denied;
-    several_hosts_refused_without_a_reason_are_caught: SeveralHostsWithoutAReason
+    catches_multiple_hosts_rejected_without_a_reason: SeveralHostsWithoutAReason
         by w3_several_hosts_work_or_are_refused_with_a_reason;
-    several_hosts_as_unavailable_are_caught: SeveralHostsAreUnavailable
+    catches_multiple_hosts_reported_as_unavailable: SeveralHostsAreUnavailable
         by w3_several_hosts_work_or_are_refused_with_a_reason;
 
-    a_password_in_a_message_is_caught: PasswordInMessage by no_error_shows_a_secret;
-    a_password_in_a_cause_is_caught: PasswordInCause by no_error_shows_a_secret;
-    a_password_in_the_message_of_a_time_limit_is_caught: PasswordInTimeOut
-        by no_error_shows_a_secret;
-    a_provider_that_shows_its_password_is_caught: ProviderShowsThePassword
+    catches_password_in_an_error_message: PasswordInMessage by no_error_shows_a_secret;
+    catches_password_in_an_error_source: PasswordInCause by no_error_shows_a_secret;
+    catches_password_in_a_timeout_error: PasswordInTimeoutError by no_error_shows_a_secret;
+    catches_password_in_provider_debug_output: ProviderShowsThePassword
         by no_provider_lock_or_registry_shows_a_secret;
-    a_lock_that_shows_its_password_is_caught: LockShowsThePassword
+    catches_password_in_lock_debug_output: LockShowsThePassword
         by no_provider_lock_or_registry_shows_a_secret;
-    a_factory_that_shows_the_last_password_is_caught: FactoryShowsTheLastPassword
+    catches_password_in_factory_debug_output: FactoryShowsTheLastPassword
         by no_provider_lock_or_registry_shows_a_secret;
 
-    a_task_that_panics_without_its_connect_is_caught: DroppedConnectPanics
+    catches_panic_after_a_cancelled_connect: DroppedConnectPanics
         by g5_a_dropped_connect_leaves_nothing_that_panics;
-    a_connection_that_outlives_its_connect_is_caught: DroppedConnectStaysOpen
+    catches_connection_leaked_by_a_cancelled_connect: DroppedConnectStaysOpen
         by g5_a_dropped_connect_closes_its_connections;
 }
 
 #[test]
-fn a_hook_that_leads_elsewhere_is_caught() {
-    let elsewhere = "careless://locks@127.0.0.1:1?connect_timeout=200ms";
+fn catches_at_hook_ignoring_its_address() {
+    let elsewhere = "buggy://locks@127.0.0.1:1?connect_timeout=200ms";
     for by in [
         "w3_a_server_that_never_answers_is_unavailable",
         "w3_a_server_that_closes_every_connection_is_unavailable",
         "w3_a_server_that_answers_garbage_is_an_error",
     ] {
-        let limit = Duration::from_secs(1);
+        let timeout = Duration::from_secs(1);
         let subject = move || async move {
-            subject(None).await.at(|_| elsewhere.to_owned()).time_limit(limit)
+            subject(None).await.at(|_| elsewhere.to_owned()).time_limit(timeout)
         };
-        let finding = finding(by, subject).expect("the case fails");
-        assert!(finding.contains("`at`"), "{finding}");
+        let failure = failure(by, subject).expect("the case should fail");
+        assert!(failure.contains("`at`"), "{failure}");
     }
 }
 
@@ -158,7 +154,7 @@ fn a_subject_without_hooks_passes() {
 }
 
 #[tokio::test]
-async fn a_subject_shows_no_secret() {
+async fn subject_debug_output_hides_secrets() {
     let shown = format!("{:?}", subject(None).await);
-    assert!(shown.contains("careless://locks:***@") && !shown.contains(PASSWORD), "{shown}");
+    assert!(shown.contains("buggy://locks:***@") && !shown.contains(PASSWORD), "{shown}");
 }

@@ -1,4 +1,4 @@
-//! The provider of the careless factory: a memory store, and what it remembers of its URL.
+//! The buggy factory's provider: a memory store, plus the password from its URL.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,33 +8,33 @@ use lock_core::backend::{Attempt, Claim, Inspect, ProviderInfo, Release, Renewal
 use lock_core::{Lock, LockProvider, Result};
 use lock_memory::MemoryProvider;
 
-use super::factory::Flaw;
+use super::factory::Bug;
 
-pub(crate) struct CarelessProvider {
-    pub(crate) flaw: Option<Flaw>,
+pub(crate) struct BuggyProvider {
+    pub(crate) bug: Option<Bug>,
     pub(crate) store: MemoryProvider,
     pub(crate) password: String,
 }
 
-impl fmt::Debug for CarelessProvider {
+impl fmt::Debug for BuggyProvider {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let shown = self.flaw == Some(Flaw::ProviderShowsThePassword);
+        let shown = self.bug == Some(Bug::ProviderShowsThePassword);
         let password = if shown { &self.password } else { "***" };
-        f.debug_struct("CarelessProvider").field("password", &password).finish_non_exhaustive()
+        f.debug_struct("BuggyProvider").field("password", &password).finish_non_exhaustive()
     }
 }
 
-impl LockProvider for CarelessProvider {
+impl LockProvider for BuggyProvider {
     fn info(&self) -> &ProviderInfo {
         self.store.info()
     }
 
     fn lock(&self, claim: Claim) -> Arc<dyn Lock> {
         let lock = self.store.lock(claim);
-        let shown = self.flaw == Some(Flaw::LockShowsThePassword);
+        let shown = self.bug == Some(Bug::LockShowsThePassword);
         let password = shown.then(|| self.password.clone());
-        let releases = self.flaw != Some(Flaw::ReleasesNothing);
-        Arc::new(CarelessLock { lock, password, releases })
+        let releases = self.bug != Some(Bug::ReleasesNothing);
+        Arc::new(BuggyLock { lock, password, releases })
     }
 
     fn as_inspect(&self) -> Option<&dyn Inspect> {
@@ -43,16 +43,16 @@ impl LockProvider for CarelessProvider {
 }
 
 #[derive(Debug)]
-struct CarelessLock {
+struct BuggyLock {
     lock: Arc<dyn Lock>,
     /// Only `Debug` reads it.
-    #[allow(dead_code, reason = "this is the flaw")]
+    #[allow(dead_code, reason = "printing it is the injected bug")]
     password: Option<String>,
     releases: bool,
 }
 
 #[async_trait]
-impl Lock for CarelessLock {
+impl Lock for BuggyLock {
     async fn try_acquire(&self) -> Result<Attempt> {
         self.lock.try_acquire().await
     }

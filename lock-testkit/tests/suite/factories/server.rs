@@ -1,4 +1,4 @@
-//! The server of the careless factory, which knows one command.
+//! A server for the buggy factory. Its only command is `LOGIN`.
 
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -8,7 +8,7 @@ use tokio::task::JoinHandle;
 
 pub(crate) const PASSWORD: &str = "s3cret-of-the-tests";
 
-/// A server that welcomes the user `locks` with its password. It stops when it is dropped.
+/// A server that accepts the user `locks` with [`PASSWORD`]. It stops when dropped.
 pub(crate) struct Server {
     address: SocketAddr,
     task: JoinHandle<()>,
@@ -37,7 +37,7 @@ impl Drop for Server {
     }
 }
 
-/// Returns the command by which a user logs in.
+/// Formats a login command.
 pub(crate) fn login(user: &str, password: &str) -> String {
     format!("LOGIN {user:?} {password:?}\n")
 }
@@ -47,8 +47,8 @@ async fn serve(stream: TcpStream) {
     let mut stream = BufReader::new(stream);
     let mut line = String::new();
     while stream.read_line(&mut line).await.is_ok_and(|read| read > 0) {
-        let answer = if line == login("locks", PASSWORD) { "WELCOME\n" } else { "DENIED\n" };
-        if stream.write_all(answer.as_bytes()).await.is_err() {
+        let response = if line == login("locks", PASSWORD) { "WELCOME\n" } else { "DENIED\n" };
+        if stream.write_all(response.as_bytes()).await.is_err() {
             return;
         }
         line.clear();
