@@ -80,6 +80,14 @@ impl Proxy {
         Self::with_filter(Some(server), |_| |_, _: &[u8]| Action::Forward)
     }
 
+    /// Starts a proxy that delays every request by 20 ms, on all connections.
+    pub fn distant(server: u16) -> Self {
+        Self::with_filter(Some(server), |connection| {
+            connection.0.send_modify(|faults| faults.delay = Duration::from_millis(20));
+            |_, _: &[u8]| Action::Forward
+        })
+    }
+
     /// Starts a proxy for faults that depend on the protocol.
     ///
     /// `new_filter` is called for each connection, and the filter it returns decides what happens

@@ -160,5 +160,10 @@ client_conformance!(
         .url_with(lock_mysql::factory(), |own| {
             format!("mysql://{0}:s3cret@127.0.0.1:{1}/{0}", own.name, own.server.port)
         })
-        .pin_skips("")
+        .pin_skips(
+            "a_blocked_key_delays_no_other_key
+             calls_time_out_while_the_store_is_frozen
+             distant_readers_keep_their_locks
+             silent_connections_cost_no_lock"
+        )
 );

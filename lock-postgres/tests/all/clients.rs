@@ -18,5 +18,10 @@ client_conformance!(
     .url_with(lock_postgres::factory(), |database| {
         format!("postgres://postgres@127.0.0.1:{}/{}", database.server.port, database.name)
     })
-    .pin_skips("")
+    .pin_skips(
+        "a_blocked_key_delays_no_other_key
+         calls_time_out_while_the_store_is_frozen
+         distant_readers_keep_their_locks
+         silent_connections_cost_no_lock"
+    )
 );

@@ -49,5 +49,11 @@ client_conformance!(
     )
     .cut_with(async |user| user.cut())
     .url_with(lock_redis::factory(), ClusterUser::url)
-    .pin_skips("")
+    // The cases share one cluster. `servers/partial_outages.rs` injects such faults into its own.
+    .pin_skips(
+        "a_blocked_key_delays_no_other_key
+         calls_time_out_while_the_store_is_frozen
+         distant_readers_keep_their_locks
+         silent_connections_cost_no_lock"
+    )
 );

@@ -27,7 +27,12 @@ client_conformance!(
     ClientSubject::new(async || Server::start(), async |server| Ok(server.provider().await))
         .cut_with(async |server| cut(server))
         .url_with(lock_redis::factory(), Server::url)
-        .pin_skips("")
+        .pin_skips(
+            "a_blocked_key_delays_no_other_key
+         calls_time_out_while_the_store_is_frozen
+         distant_readers_keep_their_locks
+         silent_connections_cost_no_lock"
+        )
 );
 
 client_conformance!(
@@ -42,7 +47,11 @@ client_conformance!(
     .cut_with(async |server| cut(server))
     // An application's pool cannot be described by a URL.
     .pin_skips(
-        "killed_and_stopped_processes_never_lead_together
+        "a_blocked_key_delays_no_other_key
+         calls_time_out_while_the_store_is_frozen
+         distant_readers_keep_their_locks
+         silent_connections_cost_no_lock
+         killed_and_stopped_processes_never_lead_together
          killed_and_stopped_processes_never_share_a_key
          processes_with_skewed_clocks_run_each_occurrence_once"
     )
@@ -66,7 +75,12 @@ client_conformance!(
     )
     .cut_with(async |servers| servers.iter().for_each(cut))
     .url_with(lock_redis::factory(), redlock_url)
-    .pin_skips("")
+    .pin_skips(
+        "a_blocked_key_delays_no_other_key
+         calls_time_out_while_the_store_is_frozen
+         distant_readers_keep_their_locks
+         silent_connections_cost_no_lock"
+    )
 );
 
 /// Covers J4.

@@ -17,6 +17,12 @@ macro_rules! __client_cases {
                 revocation_never_harms_the_next_holder,
                 many_renewed_locks_are_kept,
             }
+            asynchronous faults {
+                silent_connections_cost_no_lock,
+                distant_readers_keep_their_locks,
+                a_blocked_key_delays_no_other_key,
+                calls_time_out_while_the_store_is_frozen,
+            }
             blocking runtimes {
                 the_first_request_after_a_disconnect_succeeds,
                 one_client_serves_many_runtimes,

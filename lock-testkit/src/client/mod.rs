@@ -1,6 +1,7 @@
 //! The client suite: a store under load, under the recipes, and shared by crashing processes.
 
 mod cases;
+mod faults;
 mod load;
 #[cfg(all(unix, feature = "processes"))]
 mod processes;
@@ -23,6 +24,7 @@ pub use subject::ClientSubject;
 /// | cases | feature | what they do |
 /// |---|---|---|
 /// | client | | bursts of jobs, hundreds of renewed locks, closed connections, several runtimes |
+/// | faults | | silent connections, distant readers, a blocked key, a frozen store |
 /// | recipes | `recipes` | the jobs, elections, lock sets and idempotency keys of `lock-recipes` |
 /// | processes | `processes` (Unix) | processes contend for a key while being killed and stopped |
 /// | recipes in processes | both | the same for leaders and scheduled jobs |

@@ -9,7 +9,7 @@ use lock_core::{Capability, ClientBuilder, LockClient, LockProvider};
 use tokio::runtime::{Builder, Handle, Runtime};
 
 use super::stalls::Stalls;
-use super::subject::Server;
+use super::subject::{Connected, Server};
 use crate::Pace;
 use crate::skip::{Skip, SkipKind};
 
@@ -35,7 +35,15 @@ pub(super) struct Store {
 
 impl Store {
     pub(super) async fn provider(&self) -> Prefixed<Arc<dyn LockProvider>> {
-        let provider = self.server.connect().await;
+        self.prefixed(self.server.connect().await)
+    }
+
+    pub(super) async fn distant_provider(&self) -> Result<Prefixed<Arc<dyn LockProvider>>, Skip> {
+        let connect = self.server.connect_distant();
+        Ok(self.prefixed(connect.ok_or_else(|| needs("`ClientSubject::distant_with`"))?.await))
+    }
+
+    fn prefixed(&self, provider: Connected) -> Prefixed<Arc<dyn LockProvider>> {
         let provider = provider.unwrap_or_else(|error| panic!("cannot connect: {error:#}"));
         assert!(
             !self.is_virtual() || provider.info().clock().is_some(),

@@ -13,15 +13,30 @@ use crate::skip::Pins;
 
 type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
-/// An async closure over the server, in a form that can be boxed.
-trait Hook<S, T>: Send {
-    fn call<'a>(&'a self, server: &'a S) -> BoxFuture<'a, T>;
+pub(super) type Connected = Result<Arc<dyn LockProvider>>;
+
+/// An async closure over the server and one argument, in a form that can be boxed.
+trait Hook<S, A, T>: Send {
+    /// Returns a future that does nothing until it is polled.
+    fn call<'a>(&'a self, server: &'a S, argument: A) -> BoxFuture<'a, T>;
 }
 
-impl<S, T: 'static, F: AsyncFn(&S) -> T + Send> Hook<S, T> for F {
-    fn call<'a>(&'a self, server: &'a S) -> BoxFuture<'a, T> {
-        Box::pin(self(server))
+impl<S, A: 'static, T: 'static, F: AsyncFn(&S, A) -> T + Send> Hook<S, A, T> for F {
+    fn call<'a>(&'a self, server: &'a S, argument: A) -> BoxFuture<'a, T> {
+        Box::pin(async move { self(server, argument).await })
     }
+}
+
+type BoxHook<S, A = (), T = ()> = Box<dyn Hook<S, A, T>>;
+
+fn boxed<S, T: 'static>(hook: impl AsyncFn(&S) -> T + Send + 'static) -> BoxHook<S, (), T> {
+    Box::new(async move |server: &S, ()| hook(server).await)
+}
+
+fn connector<S: 'static, P: LockProvider>(
+    connect: impl AsyncFn(&S) -> Result<P> + Send + 'static,
+) -> BoxHook<S, (), Connected> {
+    boxed(async move |server: &S| Ok(Arc::new(connect(server).await?) as Arc<dyn LockProvider>))
 }
 
 type UrlHook<S> = Box<dyn Fn(&S) -> String + Send>;
@@ -47,9 +62,14 @@ type UrlHook<S> = Box<dyn Fn(&S) -> String + Send>;
 /// ```
 #[must_use = "a subject does nothing until it is passed to `client_conformance!`"]
 pub struct ClientSubject<S> {
-    start: Box<dyn Hook<(), S>>,
-    connect: Box<dyn Hook<S, Result<Arc<dyn LockProvider>>>>,
-    cut: Option<Box<dyn Hook<S, ()>>>,
+    start: BoxHook<(), (), S>,
+    connect: BoxHook<S, (), Connected>,
+    connect_distant: Option<BoxHook<S, (), Connected>>,
+    cut: Option<BoxHook<S>>,
+    blackhole: Option<BoxHook<S>>,
+    mute: Option<BoxHook<S, bool>>,
+    stall: Option<BoxHook<S, (String, bool)>>,
+    sessions: Option<(usize, BoxHook<S, (), usize>)>,
     url: Option<UrlHook<S>>,
     pub(super) registry: ProviderRegistry,
     pub(super) pins: Pins,
@@ -66,11 +86,14 @@ impl<S: 'static> ClientSubject<S> {
         connect: impl AsyncFn(&S) -> Result<P> + Send + 'static,
     ) -> Self {
         Self {
-            start: Box::new(async move |(): &()| start().await),
-            connect: Box::new(async move |server: &S| {
-                Ok(Arc::new(connect(server).await?) as Arc<dyn LockProvider>)
-            }),
+            start: boxed(async move |(): &()| start().await),
+            connect: connector(connect),
+            connect_distant: None,
             cut: None,
+            blackhole: None,
+            mute: None,
+            stall: None,
+            sessions: None,
             url: None,
             registry: ProviderRegistry::new(),
             pins: Pins::default(),
@@ -84,7 +107,57 @@ impl<S: 'static> ClientSubject<S> {
     /// open. The client's runtime is suspended meanwhile, so the next request is the first to find
     /// out.
     pub fn cut_with(mut self, cut: impl AsyncFn(&S) + Send + 'static) -> Self {
-        self.cut = Some(Box::new(cut));
+        self.cut = Some(boxed(cut));
+        self
+    }
+
+    /// Sets how to make the open connections of this case's providers drop all traffic without
+    /// closing, as a proxy that has lost its state does. New connections must work.
+    pub fn blackhole_with(mut self, blackhole: impl AsyncFn(&S) + Send + 'static) -> Self {
+        self.blackhole = Some(boxed(blackhole));
+        self
+    }
+
+    /// Sets how to make the store stop responding to this case's providers, on new connections too
+    /// (`true`), and how to make it respond again (`false`).
+    pub fn mute_with(mut self, mute: impl AsyncFn(&S, bool) + Send + 'static) -> Self {
+        self.mute = Some(Box::new(mute));
+        self
+    }
+
+    /// Sets how to block all writes to a held key in the store (`true`), and how to unblock them
+    /// (`false`).
+    ///
+    /// Block the key the way an operator would by accident, for example with an open transaction
+    /// that has locked its row. The hook receives the key as the provider sees it. Its case also
+    /// needs [`sessions_with`](Self::sessions_with).
+    pub fn stall_with(mut self, stall: impl AsyncFn(&S, &str, bool) + Send + 'static) -> Self {
+        let stall =
+            async move |server: &S, (key, on): (String, bool)| stall(server, &key, on).await;
+        self.stall = Some(Box::new(stall));
+        self
+    }
+
+    /// Sets the documented maximum number of sessions of one provider, and how to count the
+    /// sessions of this case's providers on the server.
+    ///
+    /// The count must include sessions that are still running after their client has closed them.
+    pub fn sessions_with(
+        mut self,
+        max: usize,
+        count: impl AsyncFn(&S) -> usize + Send + 'static,
+    ) -> Self {
+        self.sessions = Some((max, boxed(count)));
+        self
+    }
+
+    /// Sets how to connect a provider whose round trips to the store take about 20 ms longer, for
+    /// example through a proxy that delays every request.
+    pub fn distant_with<P: LockProvider>(
+        mut self,
+        connect: impl AsyncFn(&S) -> Result<P> + Send + 'static,
+    ) -> Self {
+        self.connect_distant = Some(connector(connect));
         self
     }
 
@@ -109,7 +182,7 @@ impl<S: 'static> ClientSubject<S> {
     }
 
     pub(super) async fn start(self) -> Box<dyn Server> {
-        Box::new(Started { server: self.start.call(&()).await, subject: self })
+        Box::new(Started { server: self.start.call(&(), ()).await, subject: self })
     }
 }
 
@@ -123,9 +196,17 @@ impl<S> fmt::Debug for ClientSubject<S> {
 }
 
 /// A started subject without its type parameter, so that the cases are compiled only once.
+///
+/// A missing hook is `None`. The futures are lazy, so a case can check for its hooks up front.
 pub(super) trait Server {
-    fn connect(&self) -> BoxFuture<'_, Result<Arc<dyn LockProvider>>>;
+    fn connect(&self) -> BoxFuture<'_, Connected>;
+    fn connect_distant(&self) -> Option<BoxFuture<'_, Connected>>;
     fn cut(&self) -> Option<BoxFuture<'_, ()>>;
+    fn blackhole(&self) -> Option<BoxFuture<'_, ()>>;
+    fn mute(&self, on: bool) -> Option<BoxFuture<'_, ()>>;
+    fn stall(&self, key: &str, on: bool) -> Option<BoxFuture<'_, ()>>;
+    /// Returns the maximum and the current number of sessions.
+    fn sessions(&self) -> Option<(usize, BoxFuture<'_, usize>)>;
     #[cfg_attr(not(all(unix, feature = "processes")), expect(dead_code, reason = "no children"))]
     fn url(&self) -> Option<String>;
 }
@@ -136,12 +217,33 @@ struct Started<S> {
 }
 
 impl<S> Server for Started<S> {
-    fn connect(&self) -> BoxFuture<'_, Result<Arc<dyn LockProvider>>> {
-        self.subject.connect.call(&self.server)
+    fn connect(&self) -> BoxFuture<'_, Connected> {
+        self.subject.connect.call(&self.server, ())
+    }
+
+    fn connect_distant(&self) -> Option<BoxFuture<'_, Connected>> {
+        Some(self.subject.connect_distant.as_ref()?.call(&self.server, ()))
     }
 
     fn cut(&self) -> Option<BoxFuture<'_, ()>> {
-        self.subject.cut.as_ref().map(|cut| cut.call(&self.server))
+        Some(self.subject.cut.as_ref()?.call(&self.server, ()))
+    }
+
+    fn blackhole(&self) -> Option<BoxFuture<'_, ()>> {
+        Some(self.subject.blackhole.as_ref()?.call(&self.server, ()))
+    }
+
+    fn mute(&self, on: bool) -> Option<BoxFuture<'_, ()>> {
+        Some(self.subject.mute.as_ref()?.call(&self.server, on))
+    }
+
+    fn stall(&self, key: &str, on: bool) -> Option<BoxFuture<'_, ()>> {
+        Some(self.subject.stall.as_ref()?.call(&self.server, (key.to_owned(), on)))
+    }
+
+    fn sessions(&self) -> Option<(usize, BoxFuture<'_, usize>)> {
+        let (max, count) = self.subject.sessions.as_ref()?;
+        Some((*max, count.call(&self.server, ())))
     }
 
     fn url(&self) -> Option<String> {
