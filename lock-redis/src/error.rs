@@ -295,8 +295,9 @@ mod tests {
         translate(value.extract_error().unwrap_err())
     }
 
+    /// Covers W3, R-26, R-28, R-29, R-30.
     #[test]
-    fn w3_r26_r28_r29_r30_classifies_server_errors() {
+    fn classifies_server_errors() {
         use Effect::{NotApplied, Unknown};
         use ErrorKind::{Denied, Foreign, Misconfigured, Unavailable};
         for (line, kind, effect) in [
@@ -358,8 +359,9 @@ mod tests {
         }
     }
 
+    /// Covers W3, B-L19.
     #[test]
-    fn w3_bl19_cluster_auth_failure_is_denied() {
+    fn cluster_auth_failure_is_denied() {
         let from_nodes = |detail: &str| {
             let message = "Failed to create initial connections";
             translate(RedisError::from((RedisKind::Io, message, detail.to_owned())))

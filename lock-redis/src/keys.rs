@@ -247,8 +247,9 @@ mod tests {
         Keys::new(&Prefix::new(prefix).unwrap(), &LockKey::new(key).unwrap(), &owner)
     }
 
+    /// Covers K1.
     #[test]
-    fn k1_siblings_share_the_slot_of_their_lock() {
+    fn siblings_share_the_slot_of_their_lock() {
         for prefix in ["", "app:", "{app}:", "}{"] {
             for key in AWKWARD {
                 let keys = keys(prefix, key);
@@ -264,8 +265,10 @@ mod tests {
     }
 
     /// All client versions must pick the same number.
+    ///
+    /// Covers K1.
     #[test]
-    fn k1_sibling_suffix_is_the_smallest_that_fits() {
+    fn sibling_suffix_is_the_smallest_that_fits() {
         let text = crc16(0, "}a{\u{1f}fence\u{1f}");
         let mut left: HashSet<_> = (0..SLOTS).collect();
         for number in 0.. {
@@ -279,13 +282,15 @@ mod tests {
         }
     }
 
+    /// Covers K1.
     #[test]
-    fn k1_six_digits_are_enough_for_every_slot() {
+    fn six_digits_are_enough_for_every_slot() {
         assert!(smallest_numbers(6).iter().all(Option::is_some));
     }
 
+    /// Covers K1.
     #[test]
-    fn k1_no_two_locks_share_a_key() {
+    fn no_two_locks_share_a_key() {
         let mut seen = HashSet::new();
         for key in AWKWARD {
             let keys = keys("", key);
@@ -295,8 +300,9 @@ mod tests {
         }
     }
 
+    /// Covers K1.
     #[test]
-    fn k1_siblings_start_with_prefix_and_key() {
+    fn siblings_start_with_prefix_and_key() {
         for key in AWKWARD {
             let keys = keys("app:", key);
             let [lock, fence, tombstone, queue] = keys.for_grant();

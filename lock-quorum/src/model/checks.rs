@@ -22,8 +22,8 @@ fn holds(world: World) -> usize {
 /// The search is depth-first, which finds one within a few hundred states.
 fn fails(world: World) -> &'static str {
     let checker = world.checker().threads(1).spawn_dfs().join();
-    let path = checker.discovery("nothing goes wrong").expect("the mutant is caught");
-    path.last_state().violation.expect("something is wrong")
+    let path = checker.discovery("nothing goes wrong").expect("the mutant was not caught");
+    path.last_state().violation.expect("the final state has a violation")
 }
 
 const SAME_TOKEN: &str = "two acquisitions have the same token";
@@ -37,72 +37,85 @@ fn readers(readers: usize, clients: usize) -> World {
     World { readers, ..World::new(3, clients) }
 }
 
+/// Covers F1, Q1.
 #[test]
-fn f1_q1_tokens_are_unique_and_increase() {
+fn tokens_are_unique_and_increase() {
     assert!(holds(World::new(3, 2)) > 1_000);
     assert!(holds(World { proposals: true, ..World::new(3, 2) }) > 1_000);
     assert!(holds(World { give_up: 1, ..World::new(2, 2) }) > 1_000);
 }
 
+/// Covers E1, Q1.
 #[test]
-fn e1_q1_lock_is_mutually_exclusive() {
+fn lock_is_mutually_exclusive() {
     assert!(holds(timed(2, 3)) > 10_000);
 }
 
+/// Covers M1, F1, Q1.
 #[test]
-fn m1_f1_q1_reader_and_writer_tokens_increase() {
+fn reader_and_writer_tokens_increase() {
     assert!(holds(readers(1, 2)) > 1_000);
 }
 
+/// Covers E1, U1.
 #[test]
-fn e1_u1_a_claim_that_tries_again_leaves_nothing_behind() {
+fn retried_claim_leaves_nothing_behind() {
     assert!(holds(World { attempts: 2, ..World::new(3, 1) }) > 1_000);
 }
 
+/// Covers F1, Q1.
 #[test]
-fn f1_q1_detects_data_loss_without_a_token_floor() {
+fn detects_data_loss_without_a_token_floor() {
     assert_eq!(fails(World { forget: 1, ..World::new(3, 2) }), SAME_TOKEN);
 }
 
+/// Covers E1, Q1.
 #[test]
-fn e1_q1_data_loss_breaks_exclusion_as_documented() {
+fn data_loss_breaks_exclusion_as_documented() {
     assert_eq!(fails(World { forget: 1, ..timed(3, 3) }), TWO_HOLDERS);
 }
 
+/// Covers F1, Q1.
 #[test]
-fn f1_q1_detects_a_skipped_agreement_round() {
+fn detects_a_skipped_agreement_round() {
     let world = World { proposals: true, ..World::new(3, 2) };
     assert_eq!(fails(world.with(Mutant::OneRoundOfMaxima)), SAME_TOKEN);
 }
 
+/// Covers F1, Q1.
 #[test]
-fn f1_q1_detects_a_raise_by_a_non_holder() {
+fn detects_a_raise_by_a_non_holder() {
     assert_eq!(fails(World::new(2, 2).with(Mutant::RaisesAreNotStrict)), SAME_TOKEN);
 }
 
+/// Covers F1, Q1.
 #[test]
-fn f1_q1_detects_a_forgotten_reader_raise() {
+fn detects_a_forgotten_reader_raise() {
     let world = World { give_up: 1, ..readers(1, 2) };
     assert_eq!(fails(world.with(Mutant::RaisesOfReadersAreForgotten)), SAME_TOKEN);
 }
 
+/// Covers E1, Q1, B-Q6.
 #[test]
-fn e1_q1_bq6_detects_a_lease_measured_from_the_response() {
+fn detects_a_lease_measured_from_the_response() {
     assert_eq!(fails(timed(1, 3).with(Mutant::DeadlineFromTheResponse)), TWO_HOLDERS);
 }
 
+/// Covers E1, Q1, B-Q8.
 #[test]
-fn e1_q1_bq8_detects_renewal_by_one_node() {
+fn detects_renewal_by_one_node() {
     assert_eq!(fails(timed(2, 3).with(Mutant::RenewedByOneNode)), TWO_HOLDERS);
 }
 
+/// Covers E1, Q1.
 #[test]
-fn e1_q1_detects_a_missing_drift_margin() {
+fn detects_a_missing_drift_margin() {
     assert_eq!(fails(timed(1, 3).with(Mutant::NoMarginForDrift)), TWO_HOLDERS);
 }
 
+/// Covers M1, Q1.
 #[test]
-fn m1_q1_detects_readers_overlapping_a_writer() {
+fn detects_readers_overlapping_a_writer() {
     let world = World { readers: 1, ..timed(3, 3) };
     assert_eq!(fails(world.clone().with(Mutant::ReadersIgnoreWriters)), TWO_HOLDERS);
     assert_eq!(fails(world.with(Mutant::WritersIgnoreReaders)), TWO_HOLDERS);
@@ -112,94 +125,109 @@ fn m1_q1_detects_readers_overlapping_a_writer() {
 mod large {
     use super::*;
 
+    /// Covers F1, Q1.
     #[test]
     #[ignore = "takes long without optimization: `cargo xtask test model`"]
-    fn f1_q1_tokens_are_unique_and_increase_on_3_nodes() {
+    fn tokens_are_unique_and_increase_on_3_nodes() {
         assert!(holds(World { give_up: 1, ..World::new(3, 2) }) > 1_000);
         assert!(holds(World { give_up: 1, proposals: true, ..World::new(3, 2) }) > 1_000);
     }
 
+    /// Covers F1, Q1.
     #[test]
     #[ignore = "takes long without optimization: `cargo xtask test model`"]
-    fn f1_q1_tokens_are_unique_and_increase_on_an_even_number_of_nodes() {
+    fn tokens_are_unique_and_increase_on_an_even_number_of_nodes() {
         holds(World::new(2, 3));
         holds(World { proposals: true, ..World::new(2, 3) });
         holds(World { give_up: 1, ..World::new(4, 2) });
     }
 
+    /// Covers F1, Q1.
     #[test]
     #[ignore = "takes long without optimization: `cargo xtask test model`"]
-    fn f1_q1_tokens_are_unique_and_increase_on_5_nodes() {
+    fn tokens_are_unique_and_increase_on_5_nodes() {
         assert!(holds(World { give_up: 1, ..World::new(5, 2) }) > 100_000);
         assert!(holds(World { proposals: true, ..World::new(5, 2) }) > 1_000_000);
     }
 
+    /// Covers F1, Q1.
     #[test]
     #[ignore = "takes long without optimization: `cargo xtask test model`"]
-    fn f1_q1_tokens_are_unique_and_increase_over_3_acquisitions() {
+    fn tokens_are_unique_and_increase_over_3_acquisitions() {
         assert!(holds(World::new(3, 3)) > 1_000_000);
     }
 
+    /// Covers F1, Q1.
     #[test]
     #[ignore = "takes long without optimization: `cargo xtask test model`"]
-    fn f1_q1_duplicate_requests_are_harmless() {
+    fn duplicate_requests_are_harmless() {
         holds(World { repeats: true, ..World::new(3, 2) });
     }
 
+    /// Covers F1, Q1.
     #[test]
     #[ignore = "takes long without optimization: `cargo xtask test model`"]
-    fn f1_q1_data_loss_is_harmless_if_time_is_a_floor() {
+    fn data_loss_is_harmless_if_time_is_a_floor() {
         holds(World { forget: 1, time_is_a_floor: true, ..World::new(3, 2) });
     }
 
+    /// Covers E1, U1.
     #[test]
     #[ignore = "takes long without optimization: `cargo xtask test model`"]
-    fn e1_u1_claims_that_try_again_leave_nothing_behind() {
+    fn retried_claims_leave_nothing_behind() {
         assert!(holds(World { attempts: 2, give_up: 1, ..World::new(3, 1) }) > 10_000);
         assert!(holds(World { attempts: 1, ..World::new(2, 2) }) > 10_000);
     }
 
+    /// Covers E1, U1.
     #[test]
     #[ignore = "takes long without optimization: `cargo xtask test model`"]
-    fn e1_u1_claims_that_give_up_twice_leave_nothing_behind() {
+    fn claims_that_time_out_twice_leave_nothing_behind() {
         assert!(holds(World { attempts: 2, give_up: 2, ..World::new(3, 1) }) > 100_000);
         assert!(holds(World { attempts: 1, give_up: 1, ..World::new(2, 2) }) > 1_000_000);
     }
 
     /// A delayed rollback of one attempt must not release the next.
+    ///
+    /// Covers E1, U1.
     #[test]
     #[ignore = "takes long without optimization: `cargo xtask test model`"]
-    fn e1_u1_late_undo_cannot_release_the_next_attempt() {
+    fn late_undo_cannot_release_the_next_attempt() {
         let world = World { attempts: 2, give_up: 1, first_alone: true, ..World::new(2, 2) };
         assert!(holds(world) > 1_000_000);
     }
 
+    /// Covers E1, Q1.
     #[test]
     #[ignore = "takes long without optimization: `cargo xtask test model`"]
-    fn e1_q1_lock_is_mutually_exclusive_on_3_nodes() {
+    fn lock_is_mutually_exclusive_on_3_nodes() {
         holds(timed(3, 3));
         assert!(holds(timed(3, 4)) > 1_000_000);
     }
 
+    /// Covers M1, F1, Q1.
     #[test]
     #[ignore = "takes long without optimization: `cargo xtask test model`"]
-    fn m1_f1_q1_tokens_increase_between_readers_and_a_writer() {
+    fn tokens_increase_between_readers_and_a_writer() {
         assert!(holds(World { give_up: 1, ..readers(1, 2) }) > 1_000);
         assert!(holds(World { attempts: 1, readers: 1, ..World::new(2, 2) }) > 10_000);
         assert!(holds(readers(2, 3)) > 1_000_000);
     }
 
+    /// Covers M1, Q1.
     #[test]
     #[ignore = "takes long without optimization: `cargo xtask test model`"]
-    fn m1_q1_writer_never_overlaps_two_readers() {
+    fn writer_never_overlaps_two_readers() {
         assert!(holds(World { readers: 2, clients: 3, renews: false, ..timed(3, 3) }) > 1_000_000);
         assert!(holds(World { readers: 1, ..timed(3, 3) }) > 100_000);
     }
 
     /// The small models would miss a bug that needs three nodes or clients to appear.
+    ///
+    /// Covers Q1.
     #[test]
     #[ignore = "takes long without optimization: `cargo xtask test model`"]
-    fn q1_detects_mutants_on_3_nodes() {
+    fn detects_mutants_on_3_nodes() {
         let tokens = World { give_up: 1, ..World::new(3, 2) };
         for (world, mutant) in [
             (World { proposals: true, ..World::new(3, 3) }, Mutant::OneRoundOfMaxima),

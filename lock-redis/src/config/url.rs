@@ -361,8 +361,10 @@ mod tests {
     }
 
     /// Without the `tls` feature, the address is rejected later instead of being downgraded.
+    ///
+    ///
     #[test]
-    fn r31_tls_url_never_falls_back_to_plaintext() {
+    fn tls_url_never_falls_back_to_plaintext() {
         let address = read("rediss://h").unwrap().fixed_address().unwrap();
         assert!(matches!(address, redis::ConnectionAddr::TcpTls { insecure: false, .. }));
     }

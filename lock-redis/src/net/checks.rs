@@ -200,8 +200,9 @@ mod tests {
         }
     }
 
+    ///
     #[test]
-    fn r27_rejects_unsafe_servers_with_a_remedy() {
+    fn rejects_unsafe_servers_with_a_remedy() {
         assert_eq!(check(""), "fine");
         assert!(check("maxmemory_policy:volatile-ttl").contains("set it to `noeviction`"));
         assert!(check("role:slave").contains("connect to its master"));
@@ -214,8 +215,10 @@ mod tests {
     }
 
     /// Redis Cloud and Upstash omit some `INFO` fields.
+    ///
+    ///
     #[test]
-    fn r27_handles_missing_info_fields() {
+    fn handles_missing_info_fields() {
         assert!(check("maxmemory_policy:").contains("does not report its maxmemory-policy"));
         let by_hand = EnabledChecks { eviction: false, ..ALL };
         assert_eq!(check_with("maxmemory_policy:", by_hand, false), "fine");
