@@ -21,7 +21,7 @@ pub(crate) fn explain(error: RedisError, peer: Peer, over_tls: Option<bool>) -> 
     if over_tls == Some(true) && error.is_timeout() {
         // A plaintext server reads the TLS handshake as an incomplete command and waits for the
         // rest.
-        let message = "the server did not respond; perhaps it does not speak TLS on this port";
+        let message = "the server did not respond; check that it accepts TLS on this port";
         return reject(ErrorKind::Unavailable, message.into()).with_source(error);
     }
     if over_tls == Some(false) && error.is_connection_dropped() && !error.is_connection_refusal() {
@@ -36,7 +36,7 @@ pub(crate) fn explain(error: RedisError, peer: Peer, over_tls: Option<bool>) -> 
     }
     if error.kind() == RedisKind::Parse && !is_truncated(&error) && !is_tls_alert(&error) {
         // Omit the source, which would only show the first bytes as numbers.
-        let message = "what answers there is no Redis server; check the host and the port";
+        let message = "the peer is not a Redis server; check the host and port";
         return reject(ErrorKind::Misconfigured, message.into());
     }
     if peer == Peer::Sentinels { explain_sentinels(error) } else { translate(error) }
@@ -65,8 +65,8 @@ fn explain_sentinels(error: RedisError) -> Error {
             whether the master is down";
         (ErrorKind::Unavailable, message.into())
     } else if error.to_string().contains("not point to a sentinel") {
-        let message = "this is the address of a Redis server, and not of a sentinel; write `redis://`, or \
-                       the port of the sentinels";
+        let message = "this is a Redis server, not a sentinel; use the sentinel port, or connect \
+            directly with `redis://`";
         (ErrorKind::Misconfigured, message.into())
     } else if translated.is_denied() {
         let message = format!(
@@ -75,7 +75,7 @@ fn explain_sentinels(error: RedisError) -> Error {
         );
         (ErrorKind::Denied, message)
     } else if error.is_connection_refusal() {
-        let message = "the sentinels refused the connection, or their master did";
+        let message = "the sentinels or their master refused the connection";
         (ErrorKind::Unavailable, message.into())
     } else {
         return translated;

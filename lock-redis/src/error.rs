@@ -15,7 +15,8 @@ pub(crate) fn translate(error: RedisError) -> Error {
     }
     if let Some(command) = missing_command(&error).filter(|command| *command != "HELLO") {
         let message = format!(
-            "the server does not allow the command `{command}`, which locks need; perhaps it was renamed"
+            "the required command `{command}` is not available on the server; check whether it \
+             was renamed or disabled"
         );
         return Error::new(ErrorKind::Misconfigured, message).with_effect(Effect::NotApplied);
     }
@@ -62,7 +63,7 @@ fn classify(error: &RedisError) -> (ErrorKind, Effect, &'static str) {
     use ErrorKind::{Corrupt, Denied, Misconfigured, Unavailable, Unsupported};
     match error.kind() {
         RedisKind::AuthenticationFailed => {
-            (Denied, NotApplied, "the server refused the user name or password")
+            (Denied, NotApplied, "the server rejected the user name or password")
         }
         RedisKind::Io if is_missing_socket(error) => {
             (Unavailable, NotApplied, "the server's socket does not exist")
@@ -82,16 +83,16 @@ fn classify(error: &RedisError) -> (ErrorKind, Effect, &'static str) {
             (Misconfigured, Unknown, "the server expects TLS on this port; write `rediss://`")
         }
         RedisKind::Parse | RedisKind::UnexpectedReturnType => {
-            (Corrupt, Unknown, "the server's answer cannot be read")
+            (Corrupt, Unknown, "failed to parse the server's response")
         }
         RedisKind::InvalidClientConfig | RedisKind::EmptySentinelList => {
-            (Misconfigured, NotApplied, "the connection settings are not usable")
+            (Misconfigured, NotApplied, "invalid connection settings")
         }
         RedisKind::RESP3NotSupported => (Misconfigured, NotApplied, NO_RESP3),
         RedisKind::MasterNameNotFoundBySentinel
         | RedisKind::NoValidReplicasFoundBySentinel
         | RedisKind::ClusterConnectionNotFound => {
-            (Unavailable, NotApplied, "no server was found to connect to")
+            (Unavailable, NotApplied, "no server is available to connect to")
         }
         RedisKind::Server(kind) => classify_server(error, kind),
         _ => match error.code() {
@@ -105,7 +106,7 @@ fn classify(error: &RedisError) -> (ErrorKind, Effect, &'static str) {
 }
 
 const IS_REPLICA: &str = "the server is a read-only replica; connect to the master";
-const NO_PERMISSION: &str = "the server's ACL denies this user the command";
+const NO_PERMISSION: &str = "the server's ACL denies this command to this user";
 const NO_RESP3: &str = "the server does not support RESP3; use Redis 6 or later, and enable RESP3 \
     if the service has a setting for it";
 
@@ -205,13 +206,13 @@ fn classify_server(error: &RedisError, kind: ServerErrorKind) -> (ErrorKind, Eff
     use ErrorKind::{Denied, Misconfigured, Unavailable};
     let detail = error.detail().unwrap_or_default();
     if detail == "DB index is out of range" {
-        return (Misconfigured, NotApplied, "the server has no database of this number");
+        return (Misconfigured, NotApplied, "the database number is out of range for this server");
     }
     if detail.contains("cluster support disabled") {
         return (
             Misconfigured,
             NotApplied,
-            "the server is no cluster; write `redis://` for one server",
+            "the server is not in cluster mode; use `redis://` for a standalone server",
         );
     }
     if missing_command(error) == Some("HELLO") {
@@ -221,14 +222,14 @@ fn classify_server(error: &RedisError, kind: ServerErrorKind) -> (ErrorKind, Eff
         return (
             Misconfigured,
             Unknown,
-            "the server does not allow a command that a script needs; in a quorum, these include `INFO` and \
-             `LASTSAVE`, unless it has `settle=off`",
+            "a command used by the lock scripts is not available on the server; quorum nodes also \
+             need `INFO` and `LASTSAVE` unless you set `settle=off`",
         );
     }
     if is_denied_in_script(detail) {
         // The commands that the script ran before this one keep their effect.
-        let command =
-            "the server's ACL denies this user a command that a script needs; `ACL LOG` names it";
+        let command = "the server's ACL denies this user a command used by the lock scripts; see \
+            `ACL LOG` for its name";
         return (Denied, Unknown, denied(detail, command));
     }
     if let Some(inner) = script_error(detail) {
@@ -265,7 +266,7 @@ fn classify_code(code: &str) -> (ErrorKind, Effect, &'static str) {
         "NOPROTO" => (ErrorKind::Misconfigured, NotApplied, NO_RESP3),
         "READONLY" => (Unavailable, NotApplied, IS_REPLICA),
         "NOAUTH" => (Denied, NotApplied, "the server requires a password"),
-        "WRONGPASS" => (Denied, NotApplied, "the server refused the user name or password"),
+        "WRONGPASS" => (Denied, NotApplied, "the server rejected the user name or password"),
         "NOPERM" => (Denied, NotApplied, NO_PERMISSION),
         "OOM" => (Unavailable, NotApplied, "the server is out of memory"),
         "BUSY" => (Unavailable, NotApplied, "the server is busy with a script"),
@@ -275,7 +276,7 @@ fn classify_code(code: &str) -> (ErrorKind, Effect, &'static str) {
         "NOREPLICAS" => {
             (Unavailable, NotApplied, "the server has too few replicas to accept a write")
         }
-        "WRONGTYPE" => (Foreign, NotApplied, "the key holds another type of data"),
+        "WRONGTYPE" => (Foreign, NotApplied, "the key holds data of another type"),
         _ => (Unavailable, Unknown, "the server returned an error"),
     }
 }

@@ -51,7 +51,7 @@ const MARK_READ_INTERVAL: Duration = Duration::from_millis(100);
 /// # Ok(()) }
 /// ```
 #[derive(Clone)]
-#[must_use = "a configuration does nothing until it is connected"]
+#[must_use = "a configuration does nothing until you connect with it"]
 pub struct RedlockConfig {
     nodes: Vec<RedisConfig>,
     node_timeout: Option<Duration>,
@@ -246,7 +246,7 @@ async fn connect_majority(
             Some(Ok(Err(error))) if error.is_unavailable() => failures.push(error.to_string()),
             Some(Ok(Err(error))) => return Err(error),
             Some(Err(gone)) => {
-                let message = "a connection could not be opened";
+                let message = "failed to open a connection";
                 return Err(Error::new(ErrorKind::Unavailable, message).with_source(gone));
             }
         }
@@ -258,7 +258,7 @@ async fn connect_majority(
     Err(Error::new(
         ErrorKind::Unavailable,
         format!(
-            "{} of {} nodes of the quorum can be reached; it needs {majority}; {}",
+            "only {} of {} quorum nodes are reachable, need {majority}; {}",
             reached.len(),
             nodes.len(),
             failures.join("; ")

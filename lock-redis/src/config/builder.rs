@@ -28,7 +28,7 @@ use crate::error::misconfigured;
 /// assert!(!format!("{config:?}").contains("s3cret"));
 /// ```
 #[derive(Clone)]
-#[must_use = "a configuration does nothing until it is connected"]
+#[must_use = "a configuration does nothing until you connect with it"]
 pub struct RedisConfig {
     pub(super) topology: Topology,
     pub(super) over_tls: bool,
@@ -321,7 +321,7 @@ mod tests {
         let here = || RedisConfig::tcp("h", 1);
         assert!(why(here().user("locks")).contains("set a password too"));
         assert!(why(here().connect_timeout(Duration::ZERO)).contains("`connect_timeout` is zero"));
-        assert!(why(here().fencing_ttl(Duration::ZERO)).contains("keep tokens for 60s to "));
+        assert!(why(here().fencing_ttl(Duration::ZERO)).contains("expected 60s to "));
         assert!(why(here().replicas(0, Duration::from_secs(1))).contains("`replicas` is 0"));
         let sentinels = RedisConfig::sentinel("s", [("h", 1)]).sentinel_user("locks");
         assert!(why(sentinels).contains("set `sentinel_password` too"));

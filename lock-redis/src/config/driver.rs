@@ -224,13 +224,13 @@ impl RedisConfig {
     #[cfg(not(feature = "cluster"))]
     pub(crate) fn cluster_client(&self) -> Result<Infallible> {
         self.check()?;
-        let message = "a cluster needs the feature `cluster` of the crate `lock-redis`";
+        let message = "Redis Cluster requires the `cluster` feature of `lock-redis`";
         Err(Error::new(ErrorKind::Unsupported, message))
     }
 
     #[cfg(not(feature = "sentinel"))]
     fn sentinel_client(&self, _: &Sentinels) -> Result<()> {
-        let message = "sentinels need the feature `sentinel` of the crate `lock-redis`";
+        let message = "Redis Sentinel requires the `sentinel` feature of `lock-redis`";
         Err(Error::new(ErrorKind::Unsupported, message))
     }
 }
@@ -261,7 +261,7 @@ impl RedisConfig {
         let read = |option: &str, content: &str, path: &Path| {
             let file = format!("the `{option}` file `{}`", path.display());
             let text = std::fs::read(path).map_err(|source| {
-                let message = format!("{file} cannot be read");
+                let message = format!("failed to read {file}");
                 Error::new(ErrorKind::Misconfigured, message).with_source(source)
             })?;
             // Each PEM section states its type in its header line.
@@ -289,6 +289,6 @@ impl RedisConfig {
 fn no_tls<T>() -> Result<T> {
     Err(lock_core::Error::new(
         ErrorKind::Unsupported,
-        "TLS needs the feature `tls` of the crate `lock-redis`; there is no plain-text fallback",
+        "TLS requires the `tls` feature of `lock-redis`; there is no plaintext fallback",
     ))
 }

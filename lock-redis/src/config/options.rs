@@ -30,7 +30,7 @@ use crate::error::misconfigured;
 /// # }
 /// ```
 #[derive(Clone, Debug)]
-#[must_use = "options do nothing until they are passed on"]
+#[must_use = "options do nothing until they are passed to a provider"]
 pub struct RedisOptions {
     pub(crate) prefix: String,
     pub(crate) checks: EnabledChecks,
@@ -188,7 +188,7 @@ impl RedisOptions {
             && !(Duration::from_secs(60)..=longest).contains(&time)
         {
             return misconfigured(format!(
-                "`fencing_ttl` is {time:?}; keep tokens for 60s to {longest:?}"
+                "`fencing_ttl` is {time:?}; expected 60s to {longest:?}"
             ));
         }
         if self.connect_timeout.is_zero() {
@@ -197,7 +197,7 @@ impl RedisOptions {
         let Some(Replicas { count, limit }) = self.replicas else { return Ok(()) };
         let longest = Timeouts::default().response / 2;
         if count == 0 {
-            return misconfigured("`replicas` is 0; leave it out to wait for none");
+            return misconfigured("`replicas` is 0; omit it to skip waiting for replicas");
         }
         // `WAIT` treats a timeout of zero as "block forever".
         if limit < Duration::from_millis(1) || limit > longest {

@@ -126,7 +126,7 @@ impl RedisConfig {
             "sentinel" => sentinels(url, &given)?,
             "cluster" => {
                 if url.hosts().is_empty() || !url.path().trim_matches('/').is_empty() {
-                    let form = "`redis+cluster://host1,host2`; the locks are in its database 0";
+                    let form = "`redis+cluster://host1,host2`; cluster locks always use database 0";
                     return misconfigured(format!("write the cluster as {form}"));
                 }
                 let nodes = url.hosts().iter();
@@ -156,7 +156,11 @@ impl RedisConfig {
         let number = match (path.trim_matches('/'), given.get("db")) {
             (path, None) => path,
             ("", Some(option)) => option,
-            _ => return misconfigured("the URL names its database twice; remove the option `db`"),
+            _ => {
+                return misconfigured(
+                    "the URL specifies its database twice; remove the `db` option",
+                );
+            }
         };
         config.database(database(number)?).with_url_options(url, given, tls)
     }
@@ -206,7 +210,8 @@ impl RedisConfig {
             self = self.replicas(count, limit.unwrap_or(REPLICAS_TIMEOUT));
         } else if given.get("replicas_timeout").is_some() {
             return misconfigured(
-                "`replicas_timeout` has no effect without `replicas`; give both or none",
+                "`replicas_timeout` has no effect without `replicas`; set `replicas` too, or \
+                 remove it",
             );
         }
         self.user = given.beside("user", url.username())?;
@@ -266,11 +271,11 @@ fn strip_brackets(host: &str) -> &str {
 fn only_host(url: &ProviderUrl) -> Result<(&str, Option<u16>)> {
     match url.hosts() {
         [(host, port)] => Ok((host, *port)),
-        [] => misconfigured("the URL names no host; write `redis://host:port/database`"),
+        [] => misconfigured("the URL has no host; write `redis://host:port/database`"),
         _ => misconfigured(
-            "the URL names several hosts; write `redlock://host1,host2,host3` for a quorum, \
-             `redis+sentinel://host1,host2/service` for sentinels, \
-             `redis+cluster://host1,host2` for a cluster",
+            "the URL has several hosts; write `redlock://host1,host2,host3` for a quorum, \
+             `redis+sentinel://host1,host2/service` for sentinels, `redis+cluster://host1,host2` \
+             for a cluster",
         ),
     }
 }
@@ -281,7 +286,7 @@ fn database(number: &str) -> Result<u32> {
     }
     number.parse().or_else(|_| {
         misconfigured(format!(
-            "`{}` is not a database number; write one such as `0`",
+            "`{}` is not a database number; expected an integer such as `0`",
             number.escape_debug()
         ))
     })

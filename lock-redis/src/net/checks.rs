@@ -112,8 +112,8 @@ pub(crate) fn translate_info_error(error: RedisError) -> Error {
     let is_missing = missing_command(&error) == Some("INFO");
     let error = translate(error);
     if is_missing {
-        let message = "the server does not allow the command `INFO`, by which it is checked; perhaps it was \
-                       renamed; permit it, or add `server_checks=off`";
+        let message = "the server checks need the command `INFO`, which was renamed or disabled; \
+            enable it, or add `server_checks=off`";
         return Error::new(ErrorKind::Misconfigured, message);
     }
     if !error.is_denied() {
@@ -144,13 +144,13 @@ pub(crate) fn check_server(info: &InfoDict, checks: EnabledChecks, in_cluster: b
     let major = version.split('.').next().and_then(|major| major.parse::<u32>().ok());
     if major.is_none_or(|major| major < MIN_VERSION) {
         return reject(format!(
-            "the server has version `{version}`; use Redis 6 or Valkey, or later"
+            "unsupported server version `{version}`; use Redis 6 or later, or Valkey"
         ));
     }
     if in_cluster && major.is_some_and(|major| major < MIN_CLUSTER_VERSION) {
         return reject(format!(
-            "the cluster has version `{version}`, which lacks sharded pub/sub; use Redis 7 or Valkey, or \
-             later"
+            "the cluster runs version `{version}`, which lacks sharded pub/sub; use Redis 7 or \
+             later, or Valkey"
         ));
     }
     if is_replica(info) {

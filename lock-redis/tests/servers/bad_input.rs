@@ -37,7 +37,7 @@ async fn invalid_url_is_rejected_with_a_remedy() {
         ("redis:localhost", "it looks like `scheme://host/path?option=value`"),
         ("redis://", "write `redis://host:port/database`"),
         ("redis://h:port", "the provider URL is malformed"),
-        ("redis://h/one", "`one` is not a database number; write one such as `0`"),
+        ("redis://h/one", "`one` is not a database number; expected an integer such as `0`"),
         ("redsi://h", "no provider for the scheme `redsi`; known are: redis, redis+cluster"),
         ("redis://h?prefx=a", "unknown option `prefx`; known are: prefix, server_checks"),
         ("redis://h?prefix=a&prefix=b", "the option `prefix` is given twice"),
@@ -71,7 +71,7 @@ async fn nonexistent_database_is_a_configuration_error() {
     let server = Server::start();
     let error = connect(&format!("{}/99", server.url())).await;
     assert!(error.is_misconfigured(), "{error:?}");
-    assert!(error.to_string().contains("the server has no database of this number"), "{error}");
+    assert!(error.to_string().contains("the database number is out of range"), "{error}");
 }
 
 #[tokio::test]
@@ -95,7 +95,7 @@ async fn wrong_password_is_denied_without_being_revealed() {
     ] {
         let error = connect(&url).await;
         assert!(error.is_denied(), "{error:?}");
-        assert!(error.to_string().contains("refused the user name or password"), "{error}");
+        assert!(error.to_string().contains("rejected the user name or password"), "{error}");
     }
 }
 
@@ -108,7 +108,7 @@ async fn a_cluster_denies_a_wrong_password() {
     for user in ["locks:hunter2", &format!("nobody:{PASSWORD}")] {
         let error = connect(&format!("redis+cluster://{user}@127.0.0.1:{}", server.port)).await;
         assert!(error.is_denied(), "{error:?}");
-        assert!(error.to_string().contains("refused the user name or password"), "{error}");
+        assert!(error.to_string().contains("rejected the user name or password"), "{error}");
     }
 }
 
@@ -153,7 +153,10 @@ async fn tls_is_verified_and_never_falls_back() {
     expect_error(RedisProvider::connect(RedisConfig::tcp("127.0.0.1", port))).await;
     let missing = RedisConfig::tls("localhost", port).ca("/does/not/exist.pem");
     let error = expect_error(RedisProvider::connect(missing)).await;
-    assert!(error.to_string().contains("`/does/not/exist.pem` cannot be read"), "{error}");
+    assert!(
+        error.to_string().contains("failed to read the `ca` file `/does/not/exist.pem`"),
+        "{error}"
+    );
 }
 
 /// The error names the remedy.

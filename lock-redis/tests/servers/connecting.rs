@@ -37,7 +37,7 @@ async fn tls_errors_name_the_remedy() {
     let other_name = format!("rediss://127.0.0.1:{secure}?ca={ca}");
     assert_fails(other_name, Misconfigured, "another host name").await;
     let plain = format!("rediss://localhost:{port}?ca={ca}&connect_timeout=1s");
-    assert_fails(plain, ErrorKind::Unavailable, "perhaps it does not speak TLS").await;
+    assert_fails(plain, ErrorKind::Unavailable, "check that it accepts TLS").await;
     // The server sends an alert and closes the connection, but the alert is sometimes lost.
     let error = open(format!("redis://localhost:{secure}")).await.unwrap_err();
     assert!(error.to_string().contains("write `rediss://`"), "{error:#}");
@@ -95,7 +95,7 @@ async fn mixing_up_cluster_and_standalone_urls_is_explained() {
 
     let single = Server::start();
     let url = format!("redis+cluster://127.0.0.1:{}", single.port);
-    assert_fails(url, ErrorKind::Misconfigured, "is no cluster").await;
+    assert_fails(url, ErrorKind::Misconfigured, "not in cluster mode").await;
 }
 
 /// Covers W3.
@@ -113,7 +113,7 @@ async fn connecting_to_the_wrong_kind_of_server_is_explained() {
     let address = format!("127.0.0.1:{}", server.port);
     assert_fails(format!("redis+sentinel://{address}/main"), Denied, "`sentinel_password`").await;
     let open = format!("redis+sentinel://:{PASSWORD}@{address}/main?sentinel_password={PASSWORD}");
-    assert_fails(open, Misconfigured, "not of a sentinel").await;
+    assert_fails(open, Misconfigured, "not a sentinel").await;
 
     let web = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = web.local_addr().unwrap();
@@ -123,7 +123,7 @@ async fn connecting_to_the_wrong_kind_of_server_is_explained() {
             let _ = browser.read(&mut [0; 1024]).await;
         }
     });
-    assert_fails(format!("redis://{address}"), Misconfigured, "no Redis server").await;
+    assert_fails(format!("redis://{address}"), Misconfigured, "not a Redis server").await;
 }
 
 /// Covers W3.
@@ -170,8 +170,7 @@ async fn permission_missing_inside_a_script_is_denied() {
 async fn errors_identify_a_renamed_command() {
     let server = Server::with(&["--rename-command", "INFO", "", "--rename-command", "EVALSHA", ""]);
     let url = format!("redis://127.0.0.1:{}", server.port);
-    assert_fails(&url, ErrorKind::Misconfigured, "the command `INFO`, by which it is checked")
-        .await;
+    assert_fails(&url, ErrorKind::Misconfigured, "the server checks need the command `INFO`").await;
     let locks = open(format!("{url}?server_checks=off")).await.unwrap();
     let error = soon(locks.lock("k").wait_forever().acquire()).await.unwrap_err();
     assert!(error.is_misconfigured() && error.to_string().contains("`EVALSHA`"), "{error:#}");

@@ -89,7 +89,7 @@ async fn client_recovers_after_its_password_is_rejected() {
             Ok(_) => panic!("a deleted user acquired a lock"),
         }
     };
-    assert!(error.to_string().contains("refused the user name or password"), "{error}");
+    assert!(error.to_string().contains("rejected the user name or password"), "{error}");
     server.command("ACL SETUSER locks on >pw ~* +@all");
     recovers(&locks).await;
 }

@@ -254,7 +254,7 @@ async fn password_rotation_does_not_affect_held_locks() {
             }
         }
     });
-    assert!(denied.await.to_string().contains("refused the user name or password"));
+    assert!(denied.await.to_string().contains("rejected the user name or password"));
     *known.lock().unwrap() = "the-new-one".into();
     acquire_again(&locks, "other").await.release().await.unwrap();
     guard.renew_to(Duration::from_secs(20)).await.unwrap();

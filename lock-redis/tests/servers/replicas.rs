@@ -111,7 +111,7 @@ async fn invalid_replica_options_are_rejected_with_a_remedy() {
     let registry = ProviderRegistry::new().register(lock_redis::factory()).unwrap();
     for (options, expected) in [
         ("replicas=two", "`replicas` is `two`; expected a number"),
-        ("replicas=0", "leave it out to wait for none"),
+        ("replicas=0", "omit it to skip waiting for replicas"),
         ("replicas=1&replicas_timeout=1h", "expected 1ms to 2.5s"),
         ("replicas_timeout=1s", "has no effect without `replicas`"),
     ] {
