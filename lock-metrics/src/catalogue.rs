@@ -45,20 +45,20 @@ macro_rules! catalogue {
 
 catalogue! {
     ACQUIRE "lock_acquire_duration_seconds" Histogram ["mode", "outcome"]
-        "The time from the beginning of an acquisition to its end, waiting included";
+        "Duration of lock acquisitions, including time spent waiting";
     HOLD "lock_hold_duration_seconds" Histogram ["mode", "outcome"]
-        "The time for which a lock was held";
+        "How long locks were held";
     REQUEST "lock_request_duration_seconds" Histogram ["verb", "outcome"]
-        "The time that a request to the store took";
-    HELD "lock_held" Gauge [] "The locks that are held now";
-    ACQUIRING "lock_acquiring" Gauge [] "The acquisitions that are under way now";
+        "Duration of requests to the store";
+    HELD "lock_held" Gauge [] "Locks currently held";
+    ACQUIRING "lock_acquiring" Gauge [] "Acquisitions currently in flight";
     RENEWALS "lock_renewals_total" Counter ["outcome"] "Lease renewals, by outcome";
-    LOSSES "lock_losses_total" Counter ["reason"] "The locks that were lost";
+    LOSSES "lock_losses_total" Counter ["reason"] "Locks lost, by reason";
     RELEASES_FAILED "lock_release_failures_total" Counter []
-        "The releases that were given up. The key is free after its ttl";
-    UNDONE "lock_undone_total" Counter [] "The acquisitions without a known outcome that were undone";
+        "Releases abandoned after failing, which leave the key locked until its TTL expires";
+    UNDONE "lock_undone_total" Counter [] "Acquisitions undone because their outcome was unknown";
     DROPPED "lock_events_dropped_total" Counter []
-        "The events that these metrics lack, because the observer was too slow";
+        "Events missing from these metrics because the observer fell behind";
 }
 
 /// Registers each metric's unit and description with the recorder.

@@ -86,8 +86,8 @@ impl QuorumLock {
     /// Tries to acquire the key. A new grant's fencing token is at least `min_token`.
     async fn attempt(&self, min_token: Option<FencingToken>) -> Result<Attempt> {
         if let Mode::Permit { .. } = self.coordinator.claim.mode() {
-            let message = "a quorum has no semaphores, because majority votes cannot enforce a \
-                           limit: with 3 nodes and 2 permits, 3 owners could each win 2 nodes";
+            let message = "a quorum does not support semaphores, because majority votes cannot \
+                enforce a limit: with 3 nodes and 2 permits, 3 owners could each win 2 nodes";
             return Err(Error::new(ErrorKind::Unsupported, message));
         }
         let Members { clock, .. } = &*self.coordinator.members;

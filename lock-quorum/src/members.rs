@@ -56,7 +56,7 @@ impl Members {
     pub(crate) fn new(nodes: Box<[Node]>, node_timeout: Duration) -> Result<Self> {
         let reject = |why: String| Err(Error::new(ErrorKind::Misconfigured, why));
         if nodes.is_empty() || nodes.len() > 255 {
-            return reject(format!("a quorum has 1 to 255 nodes, not {}", nodes.len()));
+            return reject(format!("a quorum needs 1 to 255 nodes, got {}", nodes.len()));
         }
         for (number, node) in nodes.iter().enumerate() {
             let info = node.provider.info();
