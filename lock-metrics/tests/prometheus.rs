@@ -1,6 +1,6 @@
-//! The dashboard and the alerts on a real Prometheus, which has to be installed.
+//! Runs the dashboard and alert queries against a real Prometheus, which must be installed.
 //!
-//! With `LOCK_PICTURE=<file>`, it also draws the panels from the answers.
+//! With `LOCK_PICTURE=<file>`, it also plots the panels, as in `grafana/picture.svg`.
 
 #![allow(
     clippy::unwrap_used,
@@ -25,10 +25,10 @@ use serde_json::Value;
 
 const SECONDS: [f64; 10] = [0.001, 0.005, 0.02, 0.1, 0.5, 2.0, 10.0, 60.0, 600.0, 3600.0];
 
-/// How long all is well, and how long something is wrong after that.
+/// The duration of the healthy phase, and of the failing phase that follows it.
 const PHASE: Duration = Duration::from_secs(20);
 
-static IS_WRONG: AtomicBool = AtomicBool::new(false);
+static IS_FAILING: AtomicBool = AtomicBool::new(false);
 
 struct Server {
     _process: Process,
@@ -36,37 +36,37 @@ struct Server {
 }
 
 #[test]
-fn every_panel_and_every_alert_has_an_answer() {
+fn alerts_fire_only_on_failures_and_every_panel_has_data() {
     let buckets = Matcher::Suffix("_duration_seconds".into());
     let builder = PrometheusBuilder::new().set_buckets_for_metric(buckets, &SECONDS).unwrap();
     let port = serve(builder.install_recorder().unwrap());
     std::thread::spawn(work);
-    let folder = lock_harness::directory();
-    let server = start(folder.path(), port);
+    let directory = lock_harness::directory();
+    let server = start(directory.path(), port);
 
     let dashboard: Value = serde_json::from_str(include_str!("../grafana/dashboard.json")).unwrap();
     let panels = dashboard["panels"].as_array().unwrap();
     let began = SystemTime::now();
     std::thread::sleep(PHASE);
-    let rules = server.ask("/api/v1/rules");
+    let rules = server.get("/api/v1/rules");
     let alerts = rules["groups"][0]["rules"].as_array().unwrap().clone();
     assert_eq!(alerts.len(), 5, "{rules}");
     for alert in &alerts {
         assert_eq!(alert["health"], "ok", "{alert}");
-        let answer = server.query(alert["query"].as_str().unwrap());
-        assert!(answer.is_empty(), "all is well, but {} says {answer:?}", alert["name"]);
+        let response = server.query(alert["query"].as_str().unwrap());
+        assert!(response.is_empty(), "{} fired while healthy: {response:?}", alert["name"]);
     }
-    IS_WRONG.store(true, Ordering::SeqCst);
+    IS_FAILING.store(true, Ordering::SeqCst);
     std::thread::sleep(PHASE);
     for alert in &alerts {
-        let answer = server.query(alert["query"].as_str().unwrap());
-        assert!(!answer.is_empty(), "{} says nothing", alert["name"]);
+        let response = server.query(alert["query"].as_str().unwrap());
+        assert!(!response.is_empty(), "{} did not fire", alert["name"]);
     }
     for panel in panels {
         for target in panel["targets"].as_array().unwrap() {
-            let answer = server.query(&filled_in(target));
+            let response = server.query(&expand_query(target));
             let number = |one: &Value| one["value"][1].as_str().unwrap().parse::<f64>().unwrap();
-            let is_shown = answer.iter().any(|one| number(one).is_finite());
+            let is_shown = response.iter().any(|one| number(one).is_finite());
             assert!(is_shown, "{} shows nothing for {}", panel["title"], target["legendFormat"]);
         }
     }
@@ -75,28 +75,28 @@ fn every_panel_and_every_alert_has_an_answer() {
     }
 }
 
-/// Returns a query of the dashboard with its variables.
-fn filled_in(target: &Value) -> String {
+/// Returns a dashboard query with its variables substituted.
+fn expand_query(target: &Value) -> String {
     let query = target["expr"].as_str().unwrap().replace("$__rate_interval", "10s");
     query.replace("$provider", ".*").replace("$client", ".*")
 }
 
-/// Serves the metrics over HTTP, and returns the port.
+/// Serves the metrics over HTTP and returns the port.
 fn serve(metrics: PrometheusHandle) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
     std::thread::spawn(move || {
-        for mut asked in listener.incoming().flatten() {
-            let _ = asked.read(&mut [0; 4096]);
+        for mut stream in listener.incoming().flatten() {
+            let _ = stream.read(&mut [0; 4096]);
             let text = metrics.render();
             let head = "HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nConnection: close\r\n";
-            let _ = write!(asked, "{head}Content-Length: {}\r\n\r\n{text}", text.len());
+            let _ = write!(stream, "{head}Content-Length: {}\r\n\r\n{text}", text.len());
         }
     });
     port
 }
 
-/// Uses locks. Each round takes minutes of virtual time, and an instant of real time.
+/// Generates lock traffic. Each round takes minutes of virtual time but almost no real time.
 fn work() {
     for round in 0.. {
         let runtime = tokio::runtime::Builder::new_current_thread();
@@ -107,12 +107,12 @@ fn work() {
             let observer = MetricsObserver::new();
             let locks = LockClient::builder(provider).name("billing").observer(observer);
             let locks = locks.build().unwrap();
-            let is_wrong = IS_WRONG.load(Ordering::SeqCst);
-            let held = Duration::from_millis(if is_wrong { 50_000 } else { 20 + round % 7 * 30 });
+            let is_failing = IS_FAILING.load(Ordering::SeqCst);
+            let held = Duration::from_millis(if is_failing { 50_000 } else { 20 + round % 7 * 30 });
             let one =
                 async || locks.lock("invoice").run(async |_| tokio::time::sleep(held).await).await;
             let _ = tokio::join!(one(), one(), one());
-            if is_wrong {
+            if is_failing {
                 let lost = locks.lock("lost").auto_renew().acquire().await.unwrap();
                 store.take_over("lost").unwrap();
                 lost.lost().await;
@@ -134,40 +134,40 @@ fn work() {
     }
 }
 
-fn start(folder: &std::path::Path, metrics: u16) -> Server {
+fn start(directory: &std::path::Path, metrics: u16) -> Server {
     let rules = concat!(env!("CARGO_MANIFEST_DIR"), "/grafana/alerts.yaml");
     let config = format!(
         "global: {{ scrape_interval: 1s, evaluation_interval: 1s }}\n\
          rule_files: [{rules}]\n\
          scrape_configs: [{{ job_name: locks, static_configs: [{{ targets: ['127.0.0.1:{metrics}'] }}] }}]\n"
     );
-    std::fs::write(folder.join("prometheus.yml"), config).unwrap();
+    std::fs::write(directory.join("prometheus.yml"), config).unwrap();
     let port = Port::reserve();
     let address = format!("127.0.0.1:{}", port.number());
     let mut command = Command::new("prometheus");
     command.args(["--config.file=prometheus.yml", "--storage.tsdb.path=data"]);
-    command.arg(format!("--web.listen-address={address}")).current_dir(folder);
-    let mut process = Process::server(&mut command, &folder.join("log"), Signal::KILL);
+    command.arg(format!("--web.listen-address={address}")).current_dir(directory);
+    let mut process = Process::server(&mut command, &directory.join("log"), Signal::KILL);
     process.wait_until_ready(|| TcpStream::connect(&address).is_ok());
     Server { _process: process, port }
 }
 
 impl Server {
-    fn ask(&self, path: &str) -> Value {
-        let mut asked = TcpStream::connect(("127.0.0.1", self.port.number())).unwrap();
-        write!(asked, "GET {path} HTTP/1.0\r\n\r\n").unwrap();
-        let mut answer = String::new();
-        asked.read_to_string(&mut answer).unwrap();
-        let (_, body) = answer.split_once("\r\n\r\n").unwrap();
-        let answer: Value =
-            serde_json::from_str(body).unwrap_or_else(|_| panic!("{path}: {answer}"));
-        assert_eq!(answer["status"], "success", "{path}: {answer}");
-        answer["data"].clone()
+    fn get(&self, path: &str) -> Value {
+        let mut stream = TcpStream::connect(("127.0.0.1", self.port.number())).unwrap();
+        write!(stream, "GET {path} HTTP/1.0\r\n\r\n").unwrap();
+        let mut response = String::new();
+        stream.read_to_string(&mut response).unwrap();
+        let (_, body) = response.split_once("\r\n\r\n").unwrap();
+        let response: Value =
+            serde_json::from_str(body).unwrap_or_else(|_| panic!("{path}: {response}"));
+        assert_eq!(response["status"], "success", "{path}: {response}");
+        response["data"].clone()
     }
 
     fn query(&self, query: &str) -> Vec<Value> {
-        let answer = self.ask(&format!("/api/v1/query?query={}", escaped(query)));
-        answer["result"].as_array().unwrap().clone()
+        let response = self.get(&format!("/api/v1/query?query={}", escaped(query)));
+        response["result"].as_array().unwrap().clone()
     }
 }
 
@@ -181,7 +181,7 @@ fn escaped(query: &str) -> String {
     })
 }
 
-/// Draws the panels as Grafana shows them: a line for each series.
+/// Plots the panels as an SVG, with one line per series as in Grafana.
 fn draw(server: &Server, panels: &[Value], began: SystemTime) -> String {
     const COLOURS: [&str; 6] = ["#4c78a8", "#f58518", "#54a24b", "#e45756", "#72b7b2", "#b279a2"];
     const SIZE: (f64, f64) = (440.0, 180.0);
@@ -198,9 +198,9 @@ fn draw(server: &Server, panels: &[Value], began: SystemTime) -> String {
             (SIZE.0 * (number % 2) as f64 + 10.0, SIZE.1 * (number / 2) as f64 + 10.0);
         let mut series = Vec::new();
         for target in panel["targets"].as_array().unwrap() {
-            let query = escaped(&filled_in(target));
+            let query = escaped(&expand_query(target));
             let path = format!("/api/v1/query_range?query={query}&start={start}&end={end}&step=1");
-            for one in server.ask(&path)["result"].as_array().unwrap() {
+            for one in server.get(&path)["result"].as_array().unwrap() {
                 let mut name = target["legendFormat"].as_str().unwrap().to_owned();
                 for (label, value) in one["metric"].as_object().unwrap() {
                     name = name.replace(&format!("{{{{{label}}}}}"), value.as_str().unwrap());
@@ -221,7 +221,7 @@ fn draw(server: &Server, panels: &[Value], began: SystemTime) -> String {
             }
         }
         let all = series.iter().flat_map(|(_, points)| points.iter().map(|point| point.1));
-        let most = all.fold(1e-9, f64::max);
+        let max = all.fold(1e-9, f64::max);
         writeln!(
             text,
             "<text x=\"{left}\" y=\"{}\" font-weight=\"bold\">{}</text>",
@@ -240,7 +240,7 @@ fn draw(server: &Server, panels: &[Value], began: SystemTime) -> String {
         .unwrap();
         writeln!(
             text,
-            "<text x=\"{}\" y=\"{}\" fill=\"#666\">{most:.3}</text>",
+            "<text x=\"{}\" y=\"{}\" fill=\"#666\">{max:.3}</text>",
             left + 3.0,
             top + 30.0
         )
@@ -248,10 +248,8 @@ fn draw(server: &Server, panels: &[Value], began: SystemTime) -> String {
         for (index, (name, points)) in series.iter().enumerate() {
             let colour = COLOURS[index % COLOURS.len()];
             let line = points.iter().fold(String::new(), |mut line, (at, value)| {
-                let (x, y) = (
-                    left + at / (end - start) as f64 * width,
-                    bottom - value / most * height * 0.9,
-                );
+                let (x, y) =
+                    (left + at / (end - start) as f64 * width, bottom - value / max * height * 0.9);
                 write!(line, "{x:.0},{y:.1} ").unwrap();
                 line
             });

@@ -1,4 +1,4 @@
-//! Renews many leases with one request per node (laws Q1, T3).
+//! Renews many leases with one request per node (guarantees Q1, T3).
 //!
 //! A batch confirms a claim only if a majority renewed its grant and no node disagreed. Any other
 //! claim is deferred to its campaign, which repairs nodes and detects lost locks.

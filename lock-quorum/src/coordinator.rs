@@ -110,7 +110,7 @@ impl Coordinator {
     /// Describes the contention that keeps the claim from a majority for `remaining`.
     ///
     /// The key is contested if any node reports competition from other libraries. The holder is
-    /// foreign if they hold enough nodes to deny everyone else a majority (law X1).
+    /// foreign if they hold enough nodes to deny everyone else a majority (guarantee X1).
     pub(crate) fn busy(&self, remaining: Option<Duration>) -> Busy {
         let holders = locked(&self.holders);
         let foreign = holders.values().filter(|busy| busy.foreign).count();

@@ -1,4 +1,4 @@
-//! The provider, which holds each lock on a majority of independent nodes (law Q1).
+//! The provider, which holds each lock on a majority of independent nodes (guarantee Q1).
 
 use std::fmt;
 use std::sync::Arc;

@@ -27,7 +27,8 @@ pub(crate) enum Outcome<E> {
     /// The vote was split between claims, possibly leaving none with a majority, so a prompt retry
     /// may succeed. The duration is as for [`Rejected`](Self::Rejected).
     Split(Option<Duration>),
-    /// This owner has tombstones on so many nodes that it can never win a majority again (law U1).
+    /// This owner has tombstones on so many nodes that it can never win a majority again (guarantee
+    /// U1).
     Undone,
     /// Too many nodes failed to form a majority. Contains their indices and errors.
     Failed(Vec<(usize, E)>),

@@ -372,7 +372,7 @@ impl<E: Clone> Campaign<E> {
     }
 
     /// After a successful renewal, reacquires the key on nodes that have lost it. This is safe
-    /// because an acquisition never displaces another holder (law E1).
+    /// because an acquisition never displaces another holder (guarantee E1).
     fn repair(&mut self, requests: &mut Vec<Request>) {
         if !matches!(self.outcome, Some(Outcome::Accepted(_))) {
             return;

@@ -27,7 +27,7 @@ fn fails(world: World) -> &'static str {
 }
 
 const SAME_TOKEN: &str = "two acquisitions have the same token";
-const TWO_HOLDERS: &str = "two clients rely on the lock at once";
+const TWO_HOLDERS: &str = "two clients rely on the lock concurrently";
 
 fn timed(nodes: usize, horizon: u8) -> World {
     World { horizon: Some(horizon), ..World::new(nodes, 2) }

@@ -202,7 +202,7 @@ impl Model for World {
         let conflict =
             |one: &usize| holding.iter().any(|other| one < other && self.exclude(*one, *other));
         if holding.iter().any(conflict) {
-            state.violation = Some("two clients rely on the lock at once");
+            state.violation = Some("two clients rely on the lock concurrently");
         }
         let all_is_over = state.network.values().all(|flight| *flight == Flight::Over)
             && state
