@@ -72,7 +72,8 @@ impl Step<'_> {
             let waiters = self.data.queues.values_mut().flatten();
             let own =
                 waiters.filter(|waiter| waiter.key == key && waiter.claim.owner_token() == owner);
-            own.for_each(|waiter| waiter.subscribed = false); // outlives the subscription closed below
+            // Keep the entry from being pruned when its subscription is closed below.
+            own.for_each(|waiter| waiter.subscribed = false);
         } else {
             self.leave_queue(key, owner);
         }

@@ -17,7 +17,7 @@ use super::rows::{trimmed, truncated};
 #[derive(Debug, Default)]
 pub(crate) struct WaitQueue {
     waiters: HashMap<OwnerToken, (Claim, SignalSender)>,
-    queue: Vec<OwnerToken>,
+    order: Vec<OwnerToken>,
     /// Only mutants read this field and the next.
     arrivals: usize,
     numbers: HashMap<OwnerToken, usize>,
@@ -33,7 +33,7 @@ impl WaitQueue {
         match bug {
             Some(Bug::InspectCountsNoWaiters) => 0,
             Some(Bug::InspectCountsFormerWaiters) => self.arrivals,
-            _ => self.queue.len(),
+            _ => self.order.len(),
         }
     }
 
@@ -54,20 +54,20 @@ impl BuggyLock {
         }
         if self.has(Bug::OneQueueEntryPerOwner) {
             let here = self.queue_name();
-            let others = tables.queues.iter_mut().filter(|(queue, _)| **queue != here);
-            others.for_each(|(_, queue)| queue.queue.retain(|queued| *queued != self.owner()));
+            let others = tables.queues.iter_mut().filter(|(name, _)| **name != here);
+            others.for_each(|(_, queue)| queue.order.retain(|queued| *queued != self.owner()));
         }
         let Some(queue) = tables.queues.get_mut(&self.queue_name()) else { return };
         let owner = self.owner();
         let waits = queue.waiters.get(&owner).is_some_and(|(_, sender)| !sender.is_closed());
         if self.has(Bug::RetryLosesItsPosition) {
-            queue.queue.retain(|queued| *queued != owner);
+            queue.order.retain(|queued| *queued != owner);
         }
-        if (waits || self.has(Bug::PlainAttemptEnqueues)) && !queue.queue.contains(&owner) {
-            if self.has(Bug::WaitersAreCapped) && queue.queue.len() >= 64 {
+        if (waits || self.has(Bug::PlainAttemptEnqueues)) && !queue.order.contains(&owner) {
+            if self.has(Bug::WaitersAreCapped) && queue.order.len() >= 64 {
                 return;
             }
-            queue.queue.push(owner);
+            queue.order.push(owner);
             queue.arrivals += 1;
             queue.numbers.insert(owner, queue.arrivals);
             if self.has(Bug::QueueCollidesWithKeys) {
@@ -102,10 +102,10 @@ impl BuggyLock {
 
     pub(crate) fn dequeue(&self, tables: &mut Tables, owner: OwnerToken) {
         if let Some(queue) = tables.queues.get_mut(&self.queue_name()) {
-            if self.has(Bug::LongQueuesKeepUndoneWaiters) && queue.queue.len() > 64 {
+            if self.has(Bug::LongQueuesKeepUndoneWaiters) && queue.order.len() > 64 {
                 return;
             }
-            queue.queue.retain(|queued| *queued != owner);
+            queue.order.retain(|queued| *queued != owner);
             if !self.has(Bug::UndoKeepsTheSubscription) {
                 queue.waiters.remove(&owner);
             }
@@ -116,30 +116,30 @@ impl BuggyLock {
     }
 
     pub(crate) fn dequeue_everywhere(&self, tables: &mut Tables, owner: OwnerToken) {
-        tables.queues.values_mut().for_each(|queue| queue.queue.retain(|queued| *queued != owner));
+        tables.queues.values_mut().for_each(|queue| queue.order.retain(|queued| *queued != owner));
     }
 
     /// Grants a free key to the head of its queue, unless the head is `requester`.
     pub(crate) fn serve(&self, tables: &mut Tables, requester: Option<OwnerToken>) {
         let queue = tables.queues.entry(self.queue_name()).or_default();
-        queue.queue.retain(|owner| {
+        queue.order.retain(|owner| {
             queue.waiters.get(owner).is_some_and(|(_, sender)| !sender.is_closed())
         });
-        if requester.is_some() && queue.queue.first().copied() == requester {
+        if requester.is_some() && queue.order.first().copied() == requester {
             return;
         }
         let head = match self.shared.bug {
-            Some(Bug::QueueIsAStack) => queue.queue.len().saturating_sub(1),
+            Some(Bug::QueueIsAStack) => queue.order.len().saturating_sub(1),
             Some(Bug::QueueSortedAsText) => {
                 let number = |(_, owner): &(usize, &OwnerToken)| queue.numbers[*owner].to_string();
-                queue.queue.iter().enumerate().min_by_key(number).map_or(0, |(head, _)| head)
+                queue.order.iter().enumerate().min_by_key(number).map_or(0, |(head, _)| head)
             }
             _ => 0,
         };
-        let Some(owner) = queue.queue.get(head).copied() else { return };
+        let Some(owner) = queue.order.get(head).copied() else { return };
         let (claim, sender) = queue.waiters[&owner].clone();
         if !self.has(Bug::DeadWaiterStaysAtTheHead) {
-            queue.queue.remove(head);
+            queue.order.remove(head);
         }
         let window = match self.shared.bug {
             Some(Bug::QueueGrantsForTheWholeTtl) => claim.ttl().as_duration(),
@@ -258,7 +258,7 @@ impl BuggyLock {
 
     fn transferred(&self, tables: &Tables) -> Transfer {
         let queue = tables.queues.get(&self.queue_name());
-        let others = queue.is_some_and(|queue| !queue.queue.is_empty());
+        let others = queue.is_some_and(|queue| !queue.order.is_empty());
         let grant = Grant::new(self.fencing(tables));
         Transfer::Granted { grant, others: others && !self.has(Bug::HandOverHidesWaiters) }
     }

@@ -65,7 +65,7 @@ pub(crate) enum Hook {
     Refuse,
     Deny,
     Stall,
-    /// This hook and the following ones need [`Habit::Independent`].
+    /// This hook and the following ones need [`Quirk::Independent`].
     Plant,
     LoseData,
     Count,
