@@ -4,3 +4,30 @@
 
 #[doc = include_str!("../README.md")]
 mod readme {}
+
+#[doc = include_str!("configuration.md")]
+mod configuration {}
+
+#[doc = include_str!("fencing.md")]
+mod fencing {}
+
+#[doc = include_str!("locking.md")]
+mod locking {}
+
+#[doc = include_str!("migrating.md")]
+mod migrating {}
+
+#[doc = include_str!("operations.md")]
+mod operations {}
+
+#[doc = include_str!("recipes.md")]
+mod recipes {}
+
+#[doc = include_str!("stores/quorum.md")]
+mod quorum {}
+
+#[doc = include_str!("testing.md")]
+mod testing {}
+
+#[doc = include_str!("writing-a-backend.md")]
+mod writing_a_backend {}

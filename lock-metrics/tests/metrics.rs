@@ -1,4 +1,4 @@
-//! The recorded metrics, and checks that the dashboard, alerts and README match the catalogue.
+//! The recorded metrics, and checks that the dashboard, alerts and manual match the catalogue.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -114,18 +114,18 @@ fn is_known(name: &str) -> bool {
 }
 
 #[test]
-fn dashboard_alerts_and_readme_use_the_catalogue() {
+fn dashboard_alerts_and_manual_use_the_catalogue() {
     let dashboard = include_str!("../grafana/dashboard.json");
     serde_json::from_str::<serde_json::Value>(dashboard).unwrap();
     let alerts = include_str!("../grafana/alerts.yaml");
-    let readme = include_str!("../README.md");
-    for text in [dashboard, alerts, readme] {
+    let manual = include_str!("../../docs/operations.md");
+    for text in [dashboard, alerts, manual] {
         for name in metric_names(text) {
             assert!(is_known(name), "{name} is not in the catalogue");
         }
     }
     for metric in CATALOGUE {
-        assert!(readme.contains(&format!("`{}`", metric.name)), "the README lacks {}", metric.name);
+        assert!(manual.contains(&format!("`{}`", metric.name)), "the manual lacks {}", metric.name);
     }
 }
 

@@ -48,5 +48,6 @@ pub use running::{CaseReport, Outcome, check, check_in_detail, run};
 pub use skip::{Skip, SkipKind};
 pub use subject::{Foreign, Subject};
 
-#[doc = include_str!("../GUIDE.md")]
+/// The guide for backend authors is `docs/writing-a-backend.md` in the repository. It covers
+/// hooks, reruns, pinned skips and the report format.
 pub mod guide {}
