@@ -1,4 +1,4 @@
-//! `Case`: one named case of the suite.
+//! A named conformance case.
 
 use std::fmt;
 use std::future::Future;
@@ -6,24 +6,18 @@ use std::pin::Pin;
 
 use crate::Subject;
 
-/// One named case of the suite.
-///
-/// # Examples
-///
-/// ```
-/// let names: Vec<_> = lock_testkit::cases::all().into_iter().map(|case| case.name).collect();
-/// assert!(names.iter().any(|name| name.contains("e1_one_of_two_owners_is_granted")));
-/// ```
+/// A named conformance case.
 #[derive(Clone, Copy)]
 pub struct Case {
-    /// The name: the laws or known bugs that the case tests, and the promise.
+    /// The codes of the guarantees or bug patterns that the case covers, followed by the behaviour
+    /// it checks.
     pub name: &'static str,
     pub(crate) body: for<'a> fn(&'a Subject) -> Pin<Box<dyn Future<Output = ()> + 'a>>,
 }
 
 impl Case {
-    /// Returns whether the case runs on one thread in real time as well. It sends its requests one
-    /// after the other, and no verb may need a second thread.
+    /// Returns whether the case uses a single-threaded runtime even in real time. Its requests are
+    /// sequential, so it also checks that no operation depends on a second thread.
     pub(crate) fn needs_one_thread(&self) -> bool {
         self.name == "random_schedules_match_the_model"
     }

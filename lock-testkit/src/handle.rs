@@ -1,4 +1,4 @@
-//! One owner's lock as the cases use it: the claim, the verbs, and the optional traits.
+//! One owner's lock as the cases use it, with its claim and its optional traits.
 
 use std::fmt;
 use std::ops::Deref;
@@ -11,15 +11,15 @@ use lock_core::backend::{
 };
 use lock_core::{FencingToken, Holder, Lock, LockProvider, Occupancy, Result};
 
-use crate::place::{Owner, Place, What};
+use crate::steps::{Action, Owner, StepTracker};
 
-/// A lock, with the claim that it was made from and the provider that made it.
+/// A lock, together with its claim and the provider that created it.
 #[derive(Clone)]
 pub(crate) struct Handle {
     provider: Arc<dyn LockProvider>,
     /// Creates further locks for the claim, from the second provider if the case runs across two.
     other: Arc<dyn LockProvider>,
-    place: Arc<Place>,
+    steps: Arc<StepTracker>,
     claim: Arc<Claim>,
     lock: Arc<dyn Lock>,
 }
@@ -27,54 +27,55 @@ pub(crate) struct Handle {
 impl Handle {
     pub(crate) fn new(
         [provider, other]: [&Arc<dyn LockProvider>; 2],
-        place: &Arc<Place>,
+        steps: &Arc<StepTracker>,
         claim: Claim,
     ) -> Self {
         let lock = provider.lock(claim.clone());
         let (provider, other) = (Arc::clone(provider), Arc::clone(other));
-        Self { provider, other, place: Arc::clone(place), claim: Arc::new(claim), lock }
+        Self { provider, other, steps: Arc::clone(steps), claim: Arc::new(claim), lock }
     }
 
     pub(crate) fn claim(&self) -> &Claim {
         &self.claim
     }
 
-    /// Returns another lock of the same claim.
+    /// Returns another lock for the same claim, from the other provider if the case uses two.
     pub(crate) fn another(&self) -> Self {
-        Self::new([&self.other, &self.provider], &self.place, (*self.claim).clone())
+        Self::new([&self.other, &self.provider], &self.steps, (*self.claim).clone())
     }
 
     /// Returns another lock for the same claim, from the same provider.
     ///
-    /// A place in a queue belongs to the provider that has the subscription.
+    /// A queue entry belongs to the provider that holds the subscription.
     pub(crate) fn twin(&self) -> Self {
-        Self::new([&self.provider, &self.other], &self.place, (*self.claim).clone())
+        Self::new([&self.provider, &self.other], &self.steps, (*self.claim).clone())
     }
 
-    /// Returns the lock of another claim, of the same provider.
+    /// Returns a lock for a different claim from the same provider.
     ///
-    /// A hand-over ends the place of the next owner in the queue only if both are of one provider.
-    pub(crate) fn beside(&self, claim: Claim) -> Self {
-        Self::new([&self.provider, &self.other], &self.place, claim)
+    /// A hand-over removes the recipient's queue entry only if both locks come from the same
+    /// provider.
+    pub(crate) fn on_same_provider(&self, claim: Claim) -> Self {
+        Self::new([&self.provider, &self.other], &self.steps, claim)
     }
 
     /// Returns whether another lock is from the same provider.
-    pub(crate) fn is_beside(&self, other: &Self) -> bool {
+    pub(crate) fn same_provider(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.provider, &other.provider)
     }
 
-    /// Records a request as the current step of the case until its answer arrives.
+    /// Records a request as the case's current step until its response arrives.
     #[track_caller]
     fn request<'a, T>(
         &'a self,
-        verb: &'static str,
+        operation: &'static str,
         request: impl Future<Output = Result<T>> + Send + 'a,
     ) -> impl Future<Output = Result<T>> + Send + 'a {
-        let step = self.place.step(What::Request(verb, Arc::clone(&self.claim)));
+        let step = self.steps.step(Action::Request(operation, Arc::clone(&self.claim)));
         async move {
-            let answer = request.await;
+            let response = request.await;
             drop(step);
-            answer
+            response
         }
     }
 
@@ -130,38 +131,49 @@ impl Handle {
     /// Prepares the failure message for the next request.
     #[track_caller]
     pub(crate) fn failure(&self) -> Failure {
-        let (place, claim) = (Arc::clone(&self.place), Arc::clone(&self.claim));
-        Failure { place, claim, at: Location::caller() }
+        let (steps, claim) = (Arc::clone(&self.steps), Arc::clone(&self.claim));
+        Failure { steps, claim, at: Location::caller() }
     }
 
-    /// Returns who holds the key, or the first holder if there are several.
+    /// Returns the key's holder, or the first if there are several.
     pub(crate) async fn inspect(&self) -> Result<Option<Holder>> {
         Ok(self.occupancy().await?.holder().cloned())
     }
 
-    /// Returns all that an inspection of the key reports.
+    /// Returns the full result of inspecting the key.
     pub(crate) async fn occupancy(&self) -> Result<Occupancy> {
-        let inspect = self.provider.as_inspect().expect("the provider can inspect");
-        let step = self.place.step(What::Request("inspect", Arc::clone(&self.claim)));
-        let answer = inspect.inspect(self.claim.key()).await;
+        let inspect = self
+            .provider
+            .as_inspect()
+            .expect("the provider declares inspection, so `as_inspect` should return `Some`");
+        let step = self.steps.step(Action::Request("inspect", Arc::clone(&self.claim)));
+        let response = inspect.inspect(self.claim.key()).await;
         drop(step);
-        answer
+        response
     }
 
     pub(crate) fn hints(&self) -> &dyn Hints {
-        self.lock.as_hints().expect("the lock has hints")
+        self.lock
+            .as_hints()
+            .expect("the provider declares hints, so `as_hints` should return `Some`")
     }
 
     pub(crate) fn queue(&self) -> &dyn Queue {
-        self.lock.as_queue().expect("the lock has a queue")
+        self.lock
+            .as_queue()
+            .expect("the provider declares a queue, so `as_queue` should return `Some`")
     }
 
     pub(crate) fn hand_over(&self) -> &dyn HandOver {
-        self.lock.as_hand_over().expect("the lock can be handed over")
+        self.lock
+            .as_hand_over()
+            .expect("the provider declares hand-overs, so `as_hand_over` should return `Some`")
     }
 
     pub(crate) fn floor(&self) -> &dyn FencingFloor {
-        self.lock.as_fencing_floor().expect("the lock has a fencing floor")
+        self.lock.as_fencing_floor().expect(
+            "the provider declares a fencing floor, so `as_fencing_floor` should return `Some`",
+        )
     }
 
     #[track_caller]
@@ -169,8 +181,8 @@ impl Handle {
         self.request("subscribe", self.hints().subscribe())
     }
 
-    /// Subscribes, if the lock has hints.
-    pub(crate) async fn subscribe_if_it_can(&self) -> Option<Subscription> {
+    /// Subscribes if the lock supports hints.
+    pub(crate) async fn subscribe_if_supported(&self) -> Option<Subscription> {
         match self.lock.as_hints() {
             Some(_) => Some(self.subscribe().await.unwrap()),
             None => None,
@@ -180,22 +192,22 @@ impl Handle {
 
 /// The failure message for one request.
 pub(crate) struct Failure {
-    place: Arc<Place>,
+    steps: Arc<StepTracker>,
     claim: Arc<Claim>,
     at: &'static Location<'static>,
 }
 
 impl Failure {
-    /// Fails with a message that contains the law, the expectation, the owner, the key and the
-    /// answer.
-    pub(crate) fn of(self, expected: &str, answer: impl fmt::Debug) -> ! {
-        let (laws, of, at) = (self.place.laws(), Owner(&self.claim), self.at);
+    /// Panics with a message that names the guarantee, the expectation, the owner, the key and the
+    /// response.
+    pub(crate) fn of(self, expected: &str, response: impl fmt::Debug) -> ! {
+        let (codes, owner, at) = (self.steps.codes(), Owner(&self.claim), self.at);
         let (file, line) = (at.file(), at.line());
-        panic!("{laws}: expected {expected}; the answer to {of} is {answer:?}; at {file}:{line}");
+        panic!("{codes}: expected {expected}; {owner} got {response:?}; at {file}:{line}");
     }
 }
 
-/// The other methods of the lock.
+/// Gives access to the lock's remaining methods.
 impl Deref for Handle {
     type Target = dyn Lock;
 

@@ -1,4 +1,4 @@
-//! `History`: a record of holds that finds overlaps and fencing tokens out of order.
+//! Records lock holds and detects overlaps and out-of-order fencing tokens.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -7,7 +7,7 @@ use lock_core::backend::Mode;
 use lock_core::clock::Moment;
 use lock_core::{FencingToken, LockKey};
 
-/// Records holds, and checks exclusion and the order of fencing tokens.
+/// A record of who held which key when, for checking mutual exclusion and fencing token order.
 ///
 /// # Examples
 ///
@@ -40,15 +40,15 @@ struct Hold {
 }
 
 impl History {
-    /// Makes an empty history.
+    /// Creates an empty history.
     pub fn new() -> Self {
         Self::default()
     }
 
     /// Records one exclusive hold of a key.
     ///
-    /// Pass the moment at which the grant arrived, and the moment before the release left or the
-    /// deadline.
+    /// `from` is when the grant arrived. `until` is a time just before the release was sent, or the
+    /// lease's deadline.
     pub fn held(&self, key: &LockKey, from: Moment, until: Moment, fencing: Option<FencingToken>) {
         self.held_as(Mode::Exclusive, key, from, until, fencing);
     }
@@ -69,7 +69,7 @@ impl History {
     /// history.held_as(Mode::Shared, &key, at(1), at(3), None);
     /// history.held_as(Mode::Shared, &key, at(2), at(4), None); // two readers
     /// history.check().unwrap();
-    /// history.held(&key, at(3), at(5), None); // a writer beside a reader
+    /// history.held(&key, at(3), at(5), None); // a writer while a reader holds the key
     /// assert!(history.check().unwrap_err().contains("overlap"));
     /// ```
     pub fn held_as(
@@ -94,15 +94,15 @@ impl History {
         self.len() == 0
     }
 
-    /// Checks exclusion and fencing.
+    /// Checks mutual exclusion and fencing.
     ///
-    /// * Holds of a key overlap only if their [`Mode`]s fit together (laws E1, M1, P1).
-    /// * Of two holds whose modes do not fit together, the later has the larger fencing token (law
-    ///   F1).
+    /// * Holds of a key may overlap only if their [`Mode`]s are compatible (guarantees E1, M1, P1).
+    /// * If two holds have incompatible modes, the later one has the greater fencing token
+    ///   (guarantee F1).
     ///
     /// # Errors
     ///
-    /// A text with the first holds that contradict each other.
+    /// Returns a description of the first conflicting holds.
     pub fn check(&self) -> Result<(), String> {
         let mut holds = self.holds.lock().unwrap_or_else(PoisonError::into_inner).clone();
         holds.sort_by(|a, b| (&a.key, a.from, a.until).cmp(&(&b.key, b.from, b.until)));
@@ -110,7 +110,7 @@ impl History {
     }
 }
 
-/// Checks the holds of one key, in the order in which they began.
+/// Checks the holds of one key, which must be sorted by start time.
 fn check_key(holds: &[Hold]) -> Result<(), String> {
     let mut live: Vec<&Hold> = Vec::new();
     // The hold with the largest token, for each kind of mode.
@@ -118,7 +118,9 @@ fn check_key(holds: &[Hold]) -> Result<(), String> {
     for hold in holds {
         live.retain(|earlier| hold.from < earlier.until);
         if !hold.mode.fits(live.iter().map(|earlier| earlier.mode)) {
-            return Err(format!("{hold:?} overlaps with {live:?}, and they do not fit together"));
+            return Err(format!(
+                "{hold:?} overlaps with {live:?}, but their modes are incompatible"
+            ));
         }
         live.push(hold);
         let ahead = largest.values().find(|earlier| {
@@ -127,7 +129,9 @@ fn check_key(holds: &[Hold]) -> Result<(), String> {
                 && !hold.mode.fits([earlier.mode])
         });
         if let Some(earlier) = ahead {
-            return Err(format!("a fencing token does not grow: {earlier:?}, {hold:?}"));
+            return Err(format!(
+                "fencing tokens should increase, but {earlier:?} was followed by {hold:?}"
+            ));
         }
         let before = largest.entry(std::mem::discriminant(&hold.mode)).or_insert(hold);
         if before.fencing < hold.fencing {

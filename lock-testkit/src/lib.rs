@@ -1,5 +1,5 @@
 #![doc = include_str!("../README.md")]
-// docs.rs compiles with nightly and this flag: each item then shows the feature it needs.
+// docs.rs builds on nightly with this flag, which labels each item with the feature it needs.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 #![allow(
     clippy::panic,
@@ -8,12 +8,12 @@
     reason = "a test library fails by panicking"
 )]
 
-mod at_once;
 mod case;
 #[doc(hidden)]
 pub mod cases;
 #[doc(hidden)]
 pub mod client;
+mod concurrent;
 #[doc(hidden)]
 pub mod factory;
 mod handle;
@@ -25,13 +25,13 @@ mod macros;
 #[cfg(feature = "mocks")]
 mod mock;
 mod model;
-mod place;
 #[doc(hidden)]
 pub mod register;
 mod running;
 mod safety;
 mod schedules;
 mod skip;
+mod steps;
 mod subject;
 
 #[doc(hidden)]

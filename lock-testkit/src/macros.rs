@@ -1,6 +1,6 @@
-//! `conformance!`, and the macros that make a test of each case in the list.
+//! `conformance!` and the helper macros that generate a test for each case.
 
-/// Makes a `#[test]` of every case of the suite, in a module of the given name.
+/// Generates a module with one `#[test]` for each conformance case.
 ///
 /// The closure returns a fresh [`Subject`](crate::Subject) for each case. The default pace is
 /// [`Pace::Real`](crate::Pace::Real).
@@ -24,7 +24,7 @@ macro_rules! conformance {
             #[allow(unused_imports, reason = "the closure may need them")]
             use super::*;
 
-            /// A function, so that its code is compiled once and not in each of the hundreds of
+            /// A function, so that the closure is compiled once rather than in each of hundreds of
             /// tests.
             fn __fresh_subject() -> ::std::pin::Pin<
                 ::std::boxed::Box<dyn ::std::future::Future<Output = $crate::Subject>>,

@@ -1,8 +1,8 @@
-//! Mocks for unit tests of code *around* a provider.
+//! Mocks for unit-testing code that wraps a provider.
 //!
-//! To test code that takes locks, use `lock-memory`, because a mock keeps no laws.
+//! To test code that takes locks, use `lock-memory` instead, because a mock upholds no guarantees.
 
-#![allow(missing_docs, reason = "mockall writes the methods")]
+#![allow(missing_docs, reason = "mockall generates the methods")]
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use lock_core::backend::{Attempt, Claim, ProviderInfo, Release, Renewal, Ttl};
 use lock_core::{Lock, Result};
 
 mockall::mock! {
-    /// A provider whose answers a test sets, made by mockall.
+    /// A mockall mock of `LockProvider`.
     pub LockProvider {}
 
     impl lock_core::LockProvider for LockProvider {
@@ -22,7 +22,7 @@ mockall::mock! {
 }
 
 mockall::mock! {
-    /// A lock whose answers a test sets, made by mockall.
+    /// A mockall mock of `Lock`.
     pub Lock {}
 
     #[async_trait]

@@ -66,7 +66,7 @@ pub(crate) struct Pins(Option<Arc<[String]>>);
 impl Pins {
     /// Parses case names separated by whitespace. `#` starts a comment.
     pub(crate) fn parse(list: &str) -> Self {
-        let list = list.trim_start_matches('\u{feff}'); // some Windows editors add a byte order mark
+        let list = list.trim_start_matches('\u{feff}'); // some Windows editors add a BOM
         let lines = list.lines().map(|line| line.split('#').next().unwrap_or_default());
         Self(Some(lines.flat_map(str::split_whitespace).map(str::to_owned).collect()))
     }
@@ -90,7 +90,8 @@ impl Pins {
                  what is missing, or add the case to the list"
             )),
             (None, true) => Err(format!(
-                "`{case}` passed, but `pin_skips` expects it to be skipped; remove it from the list"
+                "`{case}` passed, but `pin_skips` expects it to be skipped; remove it from the \
+                 list"
             )),
             _ => Ok(()),
         }

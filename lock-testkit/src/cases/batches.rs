@@ -1,4 +1,4 @@
-//! T3: many renewals in one request.
+//! Batch renewal: many renewals in one request (T3).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,12 +18,12 @@ fn lacks_batches(subject: &Subject) -> bool {
     lacks
 }
 
-/// Names a key. The braces bring all of them into one group of a Redis Cluster.
+/// Returns a key with a hash tag, so that Redis Cluster puts all of these keys in one group.
 fn key(subject: &Subject, name: impl std::fmt::Display) -> LockKey {
     subject.key(&format!("{{batch}}{name}"))
 }
 
-/// Returns a lock of the provider that gets the batches. A client also uses only one provider.
+/// Binds a claim to the provider that receives the batches, since a client also uses only one.
 fn bind(subject: &Subject, claim: Claim) -> Handle {
     subject.bind_at(subject.provider(), claim)
 }
@@ -32,62 +32,69 @@ fn lock(subject: &Subject, mode: Mode, key: &LockKey, ttl: Duration) -> Handle {
     bind(subject, subject.claim(key, ttl).with_mode(mode))
 }
 
-/// A claim of a batch, with its lock and the answer that it should get.
+/// A claim in a batch, with its lock and the expected response.
 #[derive(Clone)]
 struct Expected {
     claim: Claim,
     lock: Handle,
-    answer: Option<Grant>,
+    response: Option<Grant>,
 }
 
-/// Acquires the key. Returns the claim that renews it to `ttl`, with its grant.
+/// Acquires the key, and returns a claim that renews it to `ttl` along with the grant.
 async fn held(lock: &Handle, ttl: Duration) -> Expected {
     match lock.try_acquire().await.unwrap() {
-        Attempt::Granted(grant) => Expected { answer: Some(grant), ..not_held(lock, ttl) },
+        Attempt::Granted(grant) => Expected { response: Some(grant), ..not_held(lock, ttl) },
         other => lock.failure().of("a grant", other),
     }
 }
 
 fn not_held(lock: &Handle, ttl: Duration) -> Expected {
     let claim = lock.claim().clone().with_ttl(Ttl::new(ttl).unwrap());
-    Expected { claim, lock: lock.clone(), answer: None }
+    Expected { claim, lock: lock.clone(), response: None }
 }
 
-/// Sends one batch for each group, and returns the answers in the order of the claims.
+/// Sends one batch per group, and returns the responses in claim order.
 async fn send(subject: &Subject, all: &[Expected]) -> Vec<Option<Grant>> {
-    let batches = subject.provider().as_renew_batch().expect("the provider renews in batches");
+    let batches =
+        subject.provider().as_renew_batch().expect("the provider should support batch renewal");
     let mut groups = BTreeMap::<_, Vec<_>>::new();
-    for (place, Expected { claim, .. }) in all.iter().enumerate() {
-        groups.entry(batches.group(claim.key())).or_default().push(place);
+    for (index, Expected { claim, .. }) in all.iter().enumerate() {
+        groups.entry(batches.group(claim.key())).or_default().push(index);
     }
-    let mut answers = vec![None; all.len()];
-    for places in groups.into_values() {
-        let claims: Vec<_> = places.iter().map(|place| all[*place].claim.clone()).collect();
+    let mut responses = vec![None; all.len()];
+    for indices in groups.into_values() {
+        let claims: Vec<_> = indices.iter().map(|index| all[*index].claim.clone()).collect();
         let grants = batches.renew_batch(&claims).await.unwrap();
-        assert_eq!(grants.len(), claims.len(), "law T3: each claim should have one answer");
-        places.into_iter().zip(grants).for_each(|(place, grant)| answers[place] = grant);
+        assert_eq!(
+            grants.len(),
+            claims.len(),
+            "guarantee T3: a batch should return one result per claim"
+        );
+        indices.into_iter().zip(grants).for_each(|(index, grant)| responses[index] = grant);
     }
-    answers
+    responses
 }
 
-/// Sends a batch, and checks its answers. A store may leave a held claim unconfirmed, but not every
-/// time. Such a claim is renewed alone, as core does it. That lets a quorum repair its nodes.
-async fn expect_answers(subject: &Subject, all: &[Expected]) {
+/// Sends a batch and checks the responses. A store may leave a held claim unconfirmed, as long as
+/// it does not do so every time. Like `lock-core`, this then renews the claim individually, which
+/// lets a quorum repair its nodes.
+async fn expect_responses(subject: &Subject, all: &[Expected]) {
     for tries_left in (0..5).rev() {
-        let (answers, mut is_complete) = (send(subject, all).await, true);
-        for (place, (one, answer)) in all.iter().zip(answers).enumerate() {
-            let Expected { claim, lock, answer: expected } = one;
+        let (responses, mut is_complete) = (send(subject, all).await, true);
+        for (index, (one, response)) in all.iter().zip(responses).enumerate() {
+            let Expected { claim, lock, response: expected } = one;
             assert!(
-                answer == *expected || answer.is_none() && tries_left > 0,
-                "law T3: claim {place} of a batch of {}, {claim:?}, should get {expected:?}, but got {answer:?}",
+                response == *expected || response.is_none() && tries_left > 0,
+                "guarantee T3: claim {index} in a batch of {}, {claim:?}, should get \
+                 {expected:?}, but got {response:?}",
                 all.len()
             );
-            if answer != *expected {
+            if response != *expected {
                 is_complete = false;
-                // The ttl is that of the acquisition, so that only a batch sets the new one.
+                // Use the original TTL, so that only a batch can set the new one.
                 match lock.renew(lock.claim().ttl()).await.unwrap() {
                     Renewal::Renewed(grant) if Some(grant) == *expected => {}
-                    other => lock.failure().of("a renewal of its grant", other),
+                    other => lock.failure().of("a renewal of the existing grant", other),
                 }
             }
         }
@@ -98,14 +105,14 @@ async fn expect_answers(subject: &Subject, all: &[Expected]) {
     }
 }
 
-/// A full batch has holders of every mode, claims that have released, and claims that never held.
+/// A full batch mixes holders in every mode with claims that were released or never granted.
 pub async fn t3_each_claim_of_a_batch_has_its_own_answer(subject: &Subject) {
     if lacks_batches(subject) {
         return;
     }
     let (modes, ttl, mut all) = (subject.modes(), subject.long(), Vec::new());
     for number in (0..MAX_BATCH).rev() {
-        // A store that writes its keys as a list has to quote these characters.
+        // A store that sends its keys as a list has to quote these characters.
         let key = key(subject, format_args!("{number}, \"é\\'"));
         let lock = lock(subject, modes[number % modes.len()], &key, ttl);
         all.push(match number % 7 {
@@ -118,11 +125,11 @@ pub async fn t3_each_claim_of_a_batch_has_its_own_answer(subject: &Subject) {
             _ => held(&lock, ttl).await,
         });
     }
-    expect_answers(subject, &all).await;
-    expect_answers(subject, &all[..1]).await;
+    expect_responses(subject, &all).await;
+    expect_responses(subject, &all[..1]).await;
 }
 
-/// One batch makes a lease longer and another one shorter, in every mode.
+/// A single batch extends one lease and shortens another, in every mode.
 pub async fn t3_t2_each_lease_of_a_batch_gets_its_own_ttl(subject: &Subject) {
     if lacks_batches(subject) {
         return;
@@ -135,11 +142,15 @@ pub async fn t3_t2_each_lease_of_a_batch_gets_its_own_ttl(subject: &Subject) {
         }
     }
     let before = subject.clock().now();
-    expect_answers(subject, &all).await;
+    expect_responses(subject, &all).await;
     for Expected { claim: shorter, .. } in all.iter().step_by(2) {
         let free = subject.until_free(shorter.key(), subject.units(20)).await.since(before);
-        let least = short - short / 100;
-        assert!(free >= least, "law T3: {shorter:?} was renewed, but free after {free:?}");
+        let min = short - short / 100;
+        assert!(
+            free >= min,
+            "guarantee T3: {shorter:?} should last for its renewed TTL, but the key was free \
+             after {free:?}"
+        );
     }
     subject.outlast(subject.short()).await;
     for Expected { claim: longer, .. } in all.iter().skip(1).step_by(2) {
@@ -147,7 +158,8 @@ pub async fn t3_t2_each_lease_of_a_batch_gets_its_own_ttl(subject: &Subject) {
     }
 }
 
-/// A stranger, the holder in another mode, and the holder of another key renew nothing.
+/// A batch renews nothing for a non-owner, for the holder in a different mode, or for the holder of
+/// a different key.
 pub async fn t3_e3_m4_a_batch_renews_only_for_the_holder(subject: &Subject) {
     if lacks_batches(subject) {
         return;
@@ -155,18 +167,19 @@ pub async fn t3_e3_m4_a_batch_renews_only_for_the_holder(subject: &Subject) {
     let (ours, theirs, long) = (key(subject, "ours"), key(subject, "theirs"), subject.long());
     let holder = lock(subject, Mode::Exclusive, &theirs, subject.units(4));
     let elsewhere = held(&lock(subject, Mode::Exclusive, &ours, long), long).await;
-    let of_holder = held(&holder, long).await.claim;
-    let refused = |claim| not_held(&bind(subject, claim), long);
+    let holder_claim = held(&holder, long).await.claim;
+    let rejected = |claim| not_held(&bind(subject, claim), long);
     let stranger = subject.claim(&theirs, long);
-    let of_other_key = elsewhere.claim.clone().with_key(theirs.clone());
-    let mut all = vec![refused(of_other_key), elsewhere, refused(stranger)];
+    let other_key_claim = elsewhere.claim.clone().with_key(theirs.clone());
+    let mut all = vec![rejected(other_key_claim), elsewhere, rejected(stranger)];
     let other_modes = subject.modes().into_iter().filter(|mode| *mode != Mode::Exclusive);
-    all.extend(other_modes.map(|mode| refused(of_holder.clone().with_mode(mode))));
-    expect_answers(subject, &all).await;
+    all.extend(other_modes.map(|mode| rejected(holder_claim.clone().with_mode(mode))));
+    expect_responses(subject, &all).await;
     subject.until_free(&theirs, subject.units(20)).await;
 }
 
-/// Holders of one key are renewed together. One that is not in the batch keeps its own lease.
+/// Holders of the same key can be renewed together, without affecting a holder that is not in the
+/// batch.
 pub async fn t3_m2_holders_of_one_key_can_share_a_batch(subject: &Subject) {
     if lacks_batches(subject) || subject.lacks(lock_core::Capability::SharedLocks) {
         return;
@@ -177,14 +190,14 @@ pub async fn t3_m2_holders_of_one_key_can_share_a_batch(subject: &Subject) {
     let lasting = held(&lasting, long).await;
     grant(&ending).await;
     let mut all = vec![held(&one, long).await, held(&two, long).await];
-    expect_answers(subject, &all).await;
+    expect_responses(subject, &all).await;
     subject.outlast(short).await;
     all.extend([not_held(&ending, long), lasting]);
-    expect_answers(subject, &all).await;
+    expect_responses(subject, &all).await;
 }
 
-/// Copies of a batch arrive after its commit. They add no time, and they bring back no lease that
-/// was released or has ended.
+/// Duplicates of a batch that arrive after it committed neither accumulate time nor revive a
+/// released or expired lease.
 pub async fn t3_t2_a_repeated_batch_adds_nothing_and_brings_nothing_back(subject: &Subject) {
     if lacks_batches(subject) {
         return;
@@ -194,20 +207,20 @@ pub async fn t3_t2_a_repeated_batch_adds_nothing_and_brings_nothing_back(subject
         ["kept", "released"].map(|name| lock(subject, Mode::Exclusive, &key(subject, name), ttl));
     let mut all = [held(&kept, ttl).await, held(&released, ttl).await];
     for _ in 0..5 {
-        expect_answers(subject, &all).await;
+        expect_responses(subject, &all).await;
     }
     release(&released).await;
-    all[1].answer = None;
-    expect_answers(subject, &all).await;
+    all[1].response = None;
+    expect_responses(subject, &all).await;
     subject.outlast(ttl).await;
-    all[0].answer = None;
-    expect_answers(subject, &all).await;
+    all[0].response = None;
+    expect_responses(subject, &all).await;
     for Expected { claim, .. } in &all {
         grant(&subject.lock(claim.key(), ttl)).await;
     }
 }
 
-/// Whichever comes first, the key is free afterwards.
+/// The key ends up free, whichever request arrives first.
 pub async fn t3_bw5_a_batch_that_races_a_release_changes_nothing(subject: &Subject) {
     if lacks_batches(subject) {
         return;
@@ -222,8 +235,8 @@ pub async fn t3_bw5_a_batch_that_races_a_release_changes_nothing(subject: &Subje
     }
 }
 
-/// A client renews many locks in the background. The one that has lost its key learns of it, and
-/// the others outlive their ttl.
+/// When a client renews many locks in the background and loses one, that guard reports the loss and
+/// the others outlive their TTL.
 pub async fn t3_g2_one_loss_among_many_renewed_locks_is_reported(subject: &Subject) {
     if lacks_batches(subject) {
         return;
@@ -233,10 +246,10 @@ pub async fn t3_g2_one_loss_among_many_renewed_locks_is_reported(subject: &Subje
         guards
             .push(locks.lock(key(subject, number)).ttl(ttl).auto_renew().acquire().await.unwrap());
     }
-    let (robbed, began) = (guards.swap_remove(11), subject.clock().now());
-    let claim = Claim::new(robbed.key().clone(), *robbed.owner_token(), Ttl::new(ttl).unwrap());
+    let (evicted, began) = (guards.swap_remove(11), subject.clock().now());
+    let claim = Claim::new(evicted.key().clone(), *evicted.owner_token(), Ttl::new(ttl).unwrap());
     release(&subject.bind(claim)).await;
-    subject.until("the holder learns of its loss", || !robbed.is_held()).await;
+    subject.until("the holder detects the loss", || !evicted.is_held()).await;
     subject.outlast(ttl.saturating_sub(elapsed(subject.clock(), began))).await;
     for guard in guards {
         guard.release().await.unwrap();

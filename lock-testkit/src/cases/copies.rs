@@ -1,11 +1,10 @@
-//! E2 and U1: copies of a request that arrive at the same time, and requests that their caller has
-//! dropped.
+//! Concurrent duplicates of a request, and requests cancelled by their caller (E2, U1).
 
 use lock_core::backend::{Attempt, Release, Renewal, Transfer, Ttl};
 use lock_core::{Capability, FencingToken};
 
 use super::{
-    enqueue, expect_held, expect_not_held, expect_same, grant, hand_over, polled, release,
+    enqueue, expect_held, expect_not_held, expect_same, grant, hand_over, poll_and_drop, release,
     renew_with, try_renew,
 };
 use crate::Subject;
@@ -13,62 +12,63 @@ use crate::handle::Handle;
 
 const COPIES: usize = 8;
 
-/// Sends several copies of a request at the same time, and returns the answers.
+/// Sends several copies of a request concurrently and returns the responses.
 async fn copies<T, F>(lock: &Handle, request: impl Fn(Handle) -> F) -> Vec<T>
 where
     F: Future<Output = lock_core::Result<T>> + Send + 'static,
     T: Send + 'static,
 {
     let sent: Vec<_> = (0..COPIES).map(|_| tokio::spawn(request(lock.clone()))).collect();
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for one in sent {
-        answers.push(one.await.unwrap().unwrap());
+        responses.push(one.await.unwrap().unwrap());
     }
-    answers
+    responses
 }
 
-/// A renewal, a raise of the token and an attempt with a floor take effect once, however many
-/// copies arrive at the same time.
+/// Renewing, raising the token and acquiring with a floor are idempotent, however many copies
+/// arrive concurrently.
 pub async fn e2_t2_copies_of_a_request_of_the_holder_have_one_effect(subject: &Subject) {
     for round in 0..5 {
         let key = subject.key(&format!("k{round}"));
         let lock = subject.lock(&key, subject.units(30));
         let mut token = grant(&lock).await;
         let ttl = Ttl::new(subject.units(40)).unwrap();
-        let answers = copies(&lock, |lock| async move { lock.renew(ttl).await }).await;
+        let responses = copies(&lock, |lock| async move { lock.renew(ttl).await }).await;
         let same = Renewal::renewed(token);
         assert!(
-            answers.iter().all(|one| *one == same),
-            "law T2: all answers should be {same:?}: {answers:?}"
+            responses.iter().all(|one| *one == same),
+            "guarantee T2: every copy of the renewal should return {same:?}, but got {responses:?}"
         );
         if subject.has(Capability::FencingFloor) {
             let to = FencingToken::new(token.unwrap().as_u64() + 10).unwrap();
-            let answers = copies(&lock, |lock| async move { lock.raise(to).await }).await;
+            let responses = copies(&lock, |lock| async move { lock.raise(to).await }).await;
             assert!(
-                answers.iter().all(|one| *one == Some(to)),
-                "law Q1: all answers should be {to:?}: {answers:?}"
+                responses.iter().all(|one| *one == Some(to)),
+                "guarantee Q1: every copy of the raise should return {to:?}, but got {responses:?}"
             );
             token = Some(to);
-            let answers =
+            let responses =
                 copies(&lock, |lock| async move { lock.try_acquire_above(to).await }).await;
             let same = Attempt::granted(token);
             assert!(
-                answers.iter().all(|one| *one == same),
-                "law E2: all answers should be {same:?}: {answers:?}"
+                responses.iter().all(|one| *one == same),
+                "guarantee E2: every copy of the attempt should return {same:?}, but got \
+                 {responses:?}"
             );
         }
         let left = expect_held(&subject.lock(&key, subject.long())).await;
-        let most = subject.most_left(subject.units(40));
+        let max = subject.max_remaining(subject.units(40));
         assert!(
-            left.is_none_or(|left| left <= most),
-            "law T2: {lock} should have at most {most:?} left, but has {left:?}"
+            left.is_none_or(|left| left <= max),
+            "guarantee T2: {lock} should have at most {max:?} left, but has {left:?}"
         );
         renew_with(&lock, token).await;
         release(&lock).await;
     }
 }
 
-/// Copies of a hand-over that arrive at the same time are one grant.
+/// Concurrent copies of a hand-over result in a single grant.
 pub async fn e2_copies_of_a_hand_over_are_one_grant(subject: &Subject) {
     if subject.lacks(Capability::HandOver) {
         return;
@@ -78,7 +78,7 @@ pub async fn e2_copies_of_a_hand_over_are_one_grant(subject: &Subject) {
         let (lock, next) = (subject.lock(&key, subject.long()), subject.lock(&key, subject.long()));
         grant(&lock).await;
         let to = next.claim().clone();
-        let answers = copies(&lock, move |lock| {
+        let responses = copies(&lock, move |lock| {
             let to = to.clone();
             async move { lock.hand_to(&to).await }
         })
@@ -86,15 +86,16 @@ pub async fn e2_copies_of_a_hand_over_are_one_grant(subject: &Subject) {
         let token = grant(&next).await;
         let same = |one: &Transfer| matches!(one, Transfer::Granted { grant, .. } if grant.fencing == token);
         assert!(
-            answers.iter().all(same),
-            "law E2: each copy should hand the key to {next} with {token:?}: {answers:?}"
+            responses.iter().all(same),
+            "guarantee E2: every copy should hand the key to {next} with {token:?}, but got \
+             {responses:?}"
         );
         release(&next).await;
         expect_not_held(&lock).await;
     }
 }
 
-/// Copies of a request for a place in the queue take one place.
+/// Concurrent copies of an enqueue request create a single queue entry.
 pub async fn e2_m3_copies_of_an_attempt_that_queues_take_one_place(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
@@ -105,25 +106,28 @@ pub async fn e2_m3_copies_of_an_attempt_that_queues_take_one_place(subject: &Sub
         grant(&holder).await;
         let waiter = subject.lock(&key, subject.long());
         let mut subscription = waiter.subscribe().await.unwrap();
-        let answers = copies(&waiter, |lock| async move { lock.enqueue().await }).await;
-        let refused = answers.iter().all(|one| matches!(one, Attempt::Held(_)));
+        let responses = copies(&waiter, |lock| async move { lock.enqueue().await }).await;
+        let rejected = responses.iter().all(|one| matches!(one, Attempt::Held(_)));
         assert!(
-            refused,
-            "law E1: all should be refused, because {holder} holds the key: {answers:?}"
+            rejected,
+            "guarantee E1: every copy should be rejected because {holder} holds the key, but got \
+             {responses:?}"
         );
-        // The holder gets no place either if it tries to queue.
+        // Nor does the holder get a queue entry if it tries to enqueue.
         let _own = holder.subscribe().await.unwrap();
-        assert!(matches!(holder.enqueue().await.unwrap(), Attempt::Granted(_)), "law E2: {holder}");
+        assert!(
+            matches!(holder.enqueue().await.unwrap(), Attempt::Granted(_)),
+            "guarantee E2: {holder} holds the key, so enqueueing should return its grant"
+        );
         release(&holder).await;
-        let limit = subject.limit();
-        super::expect_served(limit, &waiter, &mut subscription).await;
+        let timeout = subject.signal_timeout();
+        super::expect_served(timeout, &waiter, &mut subscription).await;
         release(&waiter).await;
         grant(&subject.lock(&key, subject.long())).await;
     }
 }
 
-/// If a hand-over is dropped at any point, either the old owner or the next one holds the key, and
-/// nobody else.
+/// Wherever a hand-over is cancelled, either the old or the new owner holds the key afterwards.
 pub async fn e1_u1_a_dropped_hand_over_leaves_one_holder(subject: &Subject) {
     if subject.lacks(Capability::HandOver) {
         return;
@@ -132,14 +136,17 @@ pub async fn e1_u1_a_dropped_hand_over_leaves_one_holder(subject: &Subject) {
         let key = subject.key(&format!("k{polls}"));
         let (lock, next) = (subject.lock(&key, subject.long()), subject.lock(&key, subject.long()));
         let first = grant(&lock).await;
-        polled(polls, lock.hand_to(next.claim())).await;
+        poll_and_drop(polls, lock.hand_to(next.claim())).await;
         for _ in 0..3 {
             expect_held(&subject.lock(&key, subject.long())).await;
         }
         // The dropped request may still arrive. Repeating the hand-over settles the outcome.
         let (token, _) = hand_over(&lock, &next).await;
         let grows = !subject.has(Capability::Fencing) || token > first;
-        assert!(grows, "law F1: {token:?} of {next} should be larger than {first:?}");
+        assert!(
+            grows,
+            "guarantee F1: {next} should have a greater token than {first:?}, but got {token:?}"
+        );
         super::expect_lost(&lock).await;
         expect_same(&next, token).await;
         release(&next).await;
@@ -148,42 +155,46 @@ pub async fn e1_u1_a_dropped_hand_over_leaves_one_holder(subject: &Subject) {
     }
 }
 
-/// If a release, a renewal or a raise of the token is dropped at any point, it takes full effect or
-/// none.
+/// A release, renewal or token raise is atomic, wherever it is cancelled.
 pub async fn e3_t2_dropped_requests_of_a_holder_take_effect_as_a_whole(subject: &Subject) {
     for polls in 1..8 {
         let key = subject.key(&format!("k{polls}"));
         let lock = subject.lock(&key, subject.long());
         let mut token = grant(&lock).await;
-        polled(polls, lock.renew(lock.claim().ttl())).await;
+        poll_and_drop(polls, lock.renew(lock.claim().ttl())).await;
         if subject.has(Capability::Inspect) {
-            polled(polls, lock.occupancy()).await;
+            poll_and_drop(polls, lock.occupancy()).await;
         }
         expect_held(&subject.lock(&key, subject.long())).await;
         renew_with(&lock, token).await;
         if subject.has(Capability::FencingFloor) {
             let to = FencingToken::new(token.unwrap().as_u64() + 10).unwrap();
-            polled(polls, lock.raise(to)).await;
+            poll_and_drop(polls, lock.raise(to)).await;
             super::raise(&lock, to).await;
             token = Some(to);
         }
-        polled(polls, lock.release()).await;
+        poll_and_drop(polls, lock.release()).await;
         let freed = !try_renew(&lock).await;
-        let answer = lock.release().await.unwrap();
+        let response = lock.release().await.unwrap();
         assert!(
-            !freed || answer == Release::NotHeld,
-            "law E3: {lock} could not renew its key, but then released it: {answer:?}"
+            !freed || response == Release::NotHeld,
+            "guarantee E3: {lock} failed to renew, so its release should return `NotHeld`, but \
+             got {response:?}"
         );
         let next = subject.until_free(&key, subject.units(20));
         next.await;
         let after = grant(&subject.lock(&key, subject.long())).await;
         let grows = !subject.has(Capability::Fencing) || after > token;
-        assert!(grows, "law F1: {after:?} should be larger than {token:?} of {lock}");
+        assert!(
+            grows,
+            "guarantee F1: the next token should be greater than {token:?}, which {lock} had, but \
+             got {after:?}"
+        );
     }
 }
 
-/// If an attempt that queues is dropped at any point, it takes at most one place in the queue. Its
-/// undo removes that place.
+/// Wherever an enqueue request is cancelled, it leaves at most one queue entry, which its undo
+/// removes.
 pub async fn m3_u1_a_dropped_attempt_that_queues_is_undone_as_a_whole(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
@@ -194,14 +205,14 @@ pub async fn m3_u1_a_dropped_attempt_that_queues_is_undone_as_a_whole(subject: &
         grant(&holder).await;
         let dropped = subject.lock(&key, subject.long());
         let open = dropped.subscribe().await.unwrap();
-        polled(polls, dropped.enqueue()).await;
+        poll_and_drop(polls, dropped.enqueue()).await;
         let next = subject.lock(&key, subject.long());
         let mut subscription = next.subscribe().await.unwrap();
         enqueue(&next).await;
         expect_not_held(&dropped).await;
         release(&holder).await;
-        let limit = subject.limit();
-        super::expect_served(limit, &next, &mut subscription).await;
+        let timeout = subject.signal_timeout();
+        super::expect_served(timeout, &next, &mut subscription).await;
         release(&next).await;
         grant(&subject.lock(&key, subject.long())).await;
         super::expect_undone(&dropped).await;

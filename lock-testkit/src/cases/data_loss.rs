@@ -1,4 +1,4 @@
-//! The promises that hold after the store has lost its data (fault R-5).
+//! Behaviour after the store loses its data (fault R-5).
 
 use lock_core::Capability;
 use lock_core::backend::Renewal;
@@ -6,7 +6,7 @@ use lock_core::backend::Renewal;
 use super::{elapsed, expect_not_held, grant, release, renew};
 use crate::Subject;
 
-/// Fencing tokens grow even after the store has lost its data, because the data that they protect
+/// Fencing tokens keep increasing after the store loses its data, because the resource they protect
 /// still exists.
 pub async fn f1_r5_tokens_grow_after_the_store_has_lost_its_data(subject: &Subject) {
     if subject.lacks(Capability::Fencing) {
@@ -21,21 +21,20 @@ pub async fn f1_r5_tokens_grow_after_the_store_has_lost_its_data(subject: &Subje
                 let token = grant(&lock).await;
                 assert!(
                     token > last,
-                    "law F1: {token:?} of {lock}, which is {mode}, should be larger than {last:?}, \
-                     which was granted before; the store has lost its data {round} times"
+                    "guarantee F1: {lock} ({mode}) should get a greater token than the previous \
+                     {last:?}, but got {token:?} after {round} data losses"
                 );
                 last = token;
                 release(&lock).await;
             }
             lose_data.call(()).await;
-            // Tokens may begin with the time, and the clock of the store may count in steps.
+            // Tokens may be seeded from the store's clock, which may be coarse.
             subject.pass(subject.lateness()).await;
         }
     }
 }
 
-/// A holder whose store has lost its data learns of it from its next request, which does not bring
-/// the lease back.
+/// After data loss, the holder's next request reports the loss and does not recreate the lease.
 pub async fn t2_r5_a_lease_that_the_store_has_lost_is_not_brought_back(subject: &Subject) {
     let Some(lose_data) = subject.lose_data() else { return };
     for mode in subject.modes() {
@@ -44,10 +43,11 @@ pub async fn t2_r5_a_lease_that_the_store_has_lost_is_not_brought_back(subject: 
         grant(&lock).await;
         renew(&lock).await;
         lose_data.call(()).await;
-        let answer = lock.renew(lock.claim().ttl()).await.unwrap();
+        let response = lock.renew(lock.claim().ttl()).await.unwrap();
         assert!(
-            answer == Renewal::Lost,
-            "law T2: the lease of {lock}, which is {mode}, should be lost with the data: {answer:?}"
+            response == Renewal::Lost,
+            "guarantee T2: renewing {lock} ({mode}) after data loss should return `Lost`, but got \
+             {response:?}"
         );
         let next = subject.lock(&key, subject.long());
         grant(&next).await;
@@ -56,7 +56,7 @@ pub async fn t2_r5_a_lease_that_the_store_has_lost_is_not_brought_back(subject: 
     }
 }
 
-/// A guard whose store has lost its data is reported as lost at its next renewal.
+/// After data loss, a guard reports the loss at its next renewal.
 pub async fn g2_r5_a_guard_learns_that_the_store_has_lost_its_data(subject: &Subject) {
     let Some(lose_data) = subject.lose_data() else { return };
     let (client, key) = (subject.client(), subject.key("k"));
@@ -66,12 +66,18 @@ pub async fn g2_r5_a_guard_learns_that_the_store_has_lost_its_data(subject: &Sub
     let began = subject.clock().now();
     let loss = guard.lost().await;
     let waited = elapsed(subject.clock(), began);
-    assert!(loss.is_some(), "law G2: the lock on `{key}` should be reported as lost");
-    let most = subject.units(12);
-    assert!(waited < most, "law G2: the loss on `{key}` was reported after {waited:?}");
+    assert!(
+        loss.is_some(),
+        "guarantee G2: the lock on `{key}` should be reported as lost, but was not"
+    );
+    let max = subject.units(12);
+    assert!(
+        waited < max,
+        "guarantee G2: the loss of `{key}` should be reported within one TTL, but took {waited:?}"
+    );
 }
 
-/// A waiter is served even after the store has lost its data, its queue and its subscriptions.
+/// A waiter acquires the lock even if the store loses its data, queue and subscriptions.
 pub async fn n1_r5_a_waiter_is_served_after_the_store_has_lost_its_data(subject: &Subject) {
     let Some(lose_data) = subject.lose_data() else { return };
     let (client, key) = (subject.client(), subject.key("k"));
@@ -82,7 +88,8 @@ pub async fn n1_r5_a_waiter_is_served_after_the_store_has_lost_its_data(subject:
         subject.pass(subject.units(1)).await;
         lose_data.call(()).await;
     });
-    let guard = waited.expect("law N1: a waiter should be served without a signal");
+    let guard =
+        waited.expect("guarantee N1: a waiter should acquire the lock even without a signal");
     guard.release().await.unwrap();
     holder.forget();
 }

@@ -1,5 +1,5 @@
-//! K1 for every verb: keys that a store could confuse have separate locks, queues and internal
-//! records.
+//! Keys that a store might confuse have separate locks, queues and internal records, for every
+//! operation (K1).
 
 use lock_core::backend::Subscription;
 use lock_core::{Capability, LockKey, Metadata};
@@ -13,8 +13,8 @@ use super::{
 use crate::Subject;
 use crate::handle::Handle;
 
-/// Pairs of keys that differ at the end, and that some stores treat as equal.
-const BEHIND: &[[&str; 2]] = &[
+/// Pairs of keys whose endings differ in a way that some stores ignore.
+const SIMILAR_SUFFIXES: &[[&str; 2]] = &[
     ["a", "ab"],
     ["a", "A"],
     ["\u{e9}", "\u{c9}"],
@@ -51,13 +51,13 @@ const BEHIND: &[[&str; 2]] = &[
     ["1", "1.0"],
     ["1", "-1"],
     ["\u{1f512}", "\u{1f513}"],
-    // The same CRC-32, and the same polynomial of 31.
+    // Collisions under CRC-32 and under a base-31 polynomial hash.
     ["plumless", "buckeroo"],
     ["Aa", "BB"],
 ];
 
 /// Pairs of keys that differ at the beginning.
-const IN_FRONT: &[[&str; 2]] = &[
+const SIMILAR_PREFIXES: &[[&str; 2]] = &[
     ["a", "A"],
     ["a", " a"],
     ["a", "\u{feff}a"],
@@ -66,7 +66,7 @@ const IN_FRONT: &[[&str; 2]] = &[
     ["a", ":a"],
     ["a", "{}a"],
     ["{a}", "{b}"],
-    // The same CRC-32, FNV-1a, FNV-1, and polynomials of 33 and 31.
+    // Collisions under CRC-32, FNV-1a, FNV-1, and base-33 and base-31 polynomial hashes.
     ["plumless", "buckeroo"],
     ["costarring", "liquid"],
     ["creamwove", "quists"],
@@ -76,7 +76,7 @@ const IN_FRONT: &[[&str; 2]] = &[
 
 /// Suffixes that a store may append to a key, with or without a separator, to name an internal
 /// record.
-const ROWS: &[&str] = &[
+const INTERNAL_SUFFIXES: &[&str] = &[
     "lock",
     "lease",
     "fence",
@@ -99,27 +99,27 @@ const ROWS: &[&str] = &[
     "1",
 ];
 
-/// The pairs of keys. No key is in two pairs.
+/// Returns all pairs of similar keys. No key appears twice.
 pub(super) fn pairs(subject: &Subject) -> Vec<[LockKey; 2]> {
     let (mut all, salt) = (Vec::new(), subject.key(""));
-    for (number, pair) in BEHIND.iter().enumerate() {
+    for (number, pair) in SIMILAR_SUFFIXES.iter().enumerate() {
         all.push(pair.map(|name| subject.key(&format!("{number}-{name}"))));
     }
-    for (number, pair) in IN_FRONT.iter().enumerate() {
+    for (number, pair) in SIMILAR_PREFIXES.iter().enumerate() {
         all.push(pair.map(|name| LockKey::new(format!("{name}-{number}-{salt}")).unwrap()));
     }
     all
 }
 
-/// Returns one lock per key, each with a fresh owner: those of the left keys of the pairs, and
-/// those of the right keys.
+/// Returns a lock with a fresh owner for every key, split into the left and right sides of the
+/// pairs.
 fn locks(subject: &Subject, pairs: &[[LockKey; 2]]) -> [Vec<Handle>; 2] {
     [0, 1].map(|side| pairs.iter().map(|pair| subject.lock(&pair[side], subject.long())).collect())
 }
 
-/// Acquires every key for an owner of its own, with metadata that names the key.
+/// Acquires every key for a different owner, with metadata that names the key.
 async fn all_held(subject: &Subject) -> [Vec<Handle>; 2] {
-    let noted = |key: &LockKey| {
+    let labelled = |key: &LockKey| {
         let claim = subject.claim(key, subject.long());
         match subject.has(Capability::Metadata) {
             true => claim.with_metadata(Metadata::new(key.as_str()).unwrap()),
@@ -128,7 +128,7 @@ async fn all_held(subject: &Subject) -> [Vec<Handle>; 2] {
     };
     let pairs = pairs(subject);
     let sides = [0, 1].map(|side| -> Vec<_> {
-        pairs.iter().map(|pair| subject.bind(noted(&pair[side]))).collect()
+        pairs.iter().map(|pair| subject.bind(labelled(&pair[side]))).collect()
     });
     for side in &sides {
         each(side.clone(), |lock| async move { grant(&lock).await }).await;
@@ -136,7 +136,7 @@ async fn all_held(subject: &Subject) -> [Vec<Handle>; 2] {
     sides
 }
 
-/// Subscribes for each lock, and then takes a place in the queue or registers for hints.
+/// Subscribes for each lock, then either joins the queue or registers for hints.
 async fn all_wait(locks: Vec<Handle>, queues: bool) -> Vec<(Handle, Subscription)> {
     each(locks, move |lock| async move {
         let subscription = lock.subscribe().await.unwrap();
@@ -150,7 +150,7 @@ async fn all_wait(locks: Vec<Handle>, queues: bool) -> Vec<(Handle, Subscription
     .await
 }
 
-/// Each holder can renew its key. Releasing another key does not end its lease.
+/// Every holder can renew its key, even after a similar key is released.
 pub async fn k1_bl30_renewing_one_key_leaves_all_others_alone(subject: &Subject) {
     let [left, right] = all_held(subject).await;
     let all = || left.iter().chain(&right).cloned();
@@ -163,13 +163,13 @@ pub async fn k1_bl30_renewing_one_key_leaves_all_others_alone(subject: &Subject)
     let renewals = left.iter().cloned().zip(tokens);
     each(renewals, |(lock, token)| async move {
         let now = renew(&lock).await;
-        assert_eq!(now, token, "law F1: {lock} should keep its token when it is renewed");
+        assert_eq!(now, token, "guarantee F1: {lock} should keep its token across renewals");
         release(&lock).await;
     })
     .await;
 }
 
-/// Successive grants of one key do not change the token of another key.
+/// Granting a key repeatedly does not change another key's token.
 pub async fn k1_f1_a_grant_of_one_key_changes_the_token_of_no_other(subject: &Subject) {
     if subject.lacks(Capability::Fencing) {
         return;
@@ -186,13 +186,16 @@ pub async fn k1_f1_a_grant_of_one_key_changes_the_token_of_no_other(subject: &Su
     each(right, |lock| async move { grant(&lock).await }).await;
     each(left.into_iter().zip(tokens), |(lock, token)| async move {
         let now = renew(&lock).await;
-        assert_eq!(now, token, "law F1: {lock} should keep its token when other keys are granted");
+        assert_eq!(
+            now, token,
+            "guarantee F1: {lock} should keep its token when other keys are granted"
+        );
     })
     .await;
 }
 
-/// An inspection reports the owner, the token and the metadata of exactly the requested key, and no
-/// holder for the other key of the pair.
+/// Inspection reports the owner, token and metadata of the requested key, never those of a similar
+/// key.
 pub async fn k1_i1_inspecting_one_key_reports_its_own_holder_and_note(subject: &Subject) {
     if subject.lacks(Capability::Inspect) {
         return;
@@ -201,29 +204,29 @@ pub async fn k1_i1_inspecting_one_key_reports_its_own_holder_and_note(subject: &
     each(left.iter().chain(&right).cloned(), |lock| async move {
         let token = renew(&lock).await;
         let holder = expect_holder(&lock).await;
-        let note = lock.claim().metadata();
+        let metadata = lock.claim().metadata();
         assert_eq!(
             holder.metadata(),
-            note,
-            "law I1: an inspection should report the metadata of {lock}"
+            metadata,
+            "guarantee I1: inspection should report the metadata of {lock}"
         );
         assert_eq!(
             holder.fencing(),
             token,
-            "law I1: an inspection should report the token of {lock}"
+            "guarantee I1: inspection should report the token of {lock}"
         );
     })
     .await;
     each(right, |lock| async move {
         release(&lock).await;
         let found = lock.inspect().await.unwrap();
-        assert_eq!(found, None, "law I1: the key should be free after its release by {lock}");
+        assert_eq!(found, None, "guarantee I1: the key should be free after {lock} released it");
     })
     .await;
     each(left, |lock| async move { expect_holder(&lock).await }).await;
 }
 
-/// An owner that was undone is refused for any key, and other owners can acquire that key.
+/// For any key, an undone owner is rejected while other owners can still acquire it.
 pub async fn k1_u1_an_undo_is_remembered_for_every_key(subject: &Subject) {
     if subject.is_too_slow_for_tombstones() {
         return;
@@ -245,7 +248,7 @@ pub async fn k1_u1_an_undo_is_remembered_for_every_key(subject: &Subject) {
     }
 }
 
-/// A subscriber for a key is notified of its release, whatever the key looks like.
+/// A subscriber is notified when its key is released, whatever characters the key contains.
 pub async fn k1_n1_a_release_is_reported_to_those_who_listen_for_that_key(subject: &Subject) {
     if subject.lacks(Capability::Hints) {
         return;
@@ -255,19 +258,19 @@ pub async fn k1_n1_a_release_is_reported_to_those_who_listen_for_that_key(subjec
     let [left, right] = locks(subject, &pairs);
     let (left, right) = (all_wait(left, false).await, all_wait(right, false).await);
     for (holders, waiters) in holders.into_iter().zip([left, right]).rev() {
-        let limits: Vec<_> = waiters.iter().map(|_| subject.limit()).collect();
+        let limits: Vec<_> = waiters.iter().map(|_| subject.signal_timeout()).collect();
         let all = holders.into_iter().zip(waiters).zip(limits);
-        each(all, |((holder, (waiter, mut subscription)), limit)| async move {
+        each(all, |((holder, (waiter, mut subscription)), timeout)| async move {
             release(&holder).await;
-            expect_hint(limit, &waiter, &mut subscription).await;
+            expect_hint(timeout, &waiter, &mut subscription).await;
             grant(&waiter).await;
         })
         .await;
     }
 }
 
-/// A waiter in the queue of a key is granted that key when it is released, whatever the key looks
-/// like. It keeps its place until then.
+/// A queued waiter keeps its position until its key is released and is then granted it, whatever
+/// characters the key contains.
 pub async fn k1_m3_every_key_has_its_own_queue_whatever_it_looks_like(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
@@ -275,22 +278,21 @@ pub async fn k1_m3_every_key_has_its_own_queue_whatever_it_looks_like(subject: &
     let holders = all_held(subject).await;
     let [left, right] = locks(subject, &pairs(subject));
     let (left, right) = (all_wait(left, true).await, all_wait(right, true).await);
-    // The last to arrive are served first. If both keys shared one queue, they would be served
-    // last.
+    // Serve the later arrivals first, which would fail if both keys shared a queue.
     for (holders, waiters) in holders.into_iter().zip([left, right]).rev() {
-        let limits: Vec<_> = waiters.iter().map(|_| subject.limit()).collect();
+        let limits: Vec<_> = waiters.iter().map(|_| subject.signal_timeout()).collect();
         let all = holders.into_iter().zip(waiters).zip(limits);
-        each(all, |((holder, (waiter, mut subscription)), limit)| async move {
+        each(all, |((holder, (waiter, mut subscription)), timeout)| async move {
             expect_held(&waiter).await;
             release(&holder).await;
-            expect_served(limit, &waiter, &mut subscription).await;
+            expect_served(timeout, &waiter, &mut subscription).await;
             release(&waiter).await;
         })
         .await;
     }
 }
 
-/// A hand-over passes on exactly the key of its holder, whatever the key looks like.
+/// A hand-over transfers only the holder's own key, whatever characters it contains.
 pub async fn k1_e3_handing_one_key_over_leaves_all_others_alone(subject: &Subject) {
     if subject.lacks(Capability::HandOver) {
         return;
@@ -301,7 +303,10 @@ pub async fn k1_e3_handing_one_key_over_leaves_all_others_alone(subject: &Subjec
         each(holders.into_iter().zip(nexts), |(holder, next)| async move {
             renew(&holder).await;
             let (token, others) = hand_over(&holder, &next).await;
-            assert!(!others, "law M3: no waiter should be reported for the key of {next}");
+            assert!(
+                !others,
+                "guarantee M3: the hand-over to {next} reported other waiters, but there are none"
+            );
             renew_with(&next, token).await;
             expect_lost(&holder).await;
         })
@@ -309,7 +314,7 @@ pub async fn k1_e3_handing_one_key_over_leaves_all_others_alone(subject: &Subjec
     }
 }
 
-/// A floor applies to one grant. Raising a token changes the token of one key.
+/// A floor applies to a single grant, and raising a token affects a single key.
 pub async fn k1_q1_every_key_has_its_own_floor_and_is_raised_alone(subject: &Subject) {
     if subject.lacks(Capability::FencingFloor) {
         return;
@@ -321,25 +326,35 @@ pub async fn k1_q1_every_key_has_its_own_floor_and_is_raised_alone(subject: &Sub
     let tokens = each(left.clone(), |lock| async move { grant(&lock).await }).await;
     each(right, move |lock| async move {
         let token = grant_above(&lock, floor).await;
-        assert!(token >= Some(floor), "law Q1: {token:?} of {lock} is below {floor:?}");
+        assert!(
+            token >= Some(floor),
+            "guarantee Q1: {lock} should get a token of at least {floor:?}, but got {token:?}"
+        );
         let higher = above(token, 5_000);
         raise(&lock, higher).await;
         let now = renew(&lock).await;
-        assert_eq!(now, Some(higher), "law Q1: {lock} should have raised its token");
+        assert_eq!(
+            now,
+            Some(higher),
+            "guarantee Q1: renewing {lock} should report the raised token"
+        );
     })
     .await;
     each(left.into_iter().zip(tokens), |(lock, token)| async move {
         let now = renew(&lock).await;
-        assert_eq!(now, token, "law F1: {lock} should keep its token when others are raised");
+        assert_eq!(
+            now, token,
+            "guarantee F1: {lock} should keep its token when other keys' tokens are raised"
+        );
         raise(&lock, above(token, 5_000)).await;
     })
     .await;
 }
 
-/// Keys of the maximum length that differ only in their last byte work with every verb.
+/// Every operation works on maximum-length keys that differ only in their last byte.
 pub async fn k1_the_longest_keys_work_with_every_verb(subject: &Subject) {
-    let most = subject.provider().info().max_key_len() - subject.key("").as_str().len();
-    let keys = ["x", "y"].map(|last| subject.key(&format!("{}{last}", "k".repeat(most - 1))));
+    let max = subject.provider().info().max_key_len() - subject.key("").as_str().len();
+    let keys = ["x", "y"].map(|last| subject.key(&format!("{}{last}", "k".repeat(max - 1))));
     let [kept, key] = keys.each_ref().map(|key| subject.lock(key, subject.long()));
     let token = grant(&kept).await;
     grant(&key).await;
@@ -354,19 +369,19 @@ pub async fn k1_the_longest_keys_work_with_every_verb(subject: &Subject) {
         let mut subscription = waiter.subscribe().await.unwrap();
         listen(&waiter).await;
         release(&holder).await;
-        expect_hint(subject.limit(), &waiter, &mut subscription).await;
+        expect_hint(subject.signal_timeout(), &waiter, &mut subscription).await;
         grant(&waiter).await;
         holder = waiter;
     }
     if subject.has(Capability::Queue) {
-        let [waiter, on_the_other] = [fresh(), subject.lock(&keys[0], subject.long())];
-        let _other = on_the_other.subscribe().await.unwrap();
-        enqueue(&on_the_other).await;
+        let [waiter, other_key_waiter] = [fresh(), subject.lock(&keys[0], subject.long())];
+        let _other = other_key_waiter.subscribe().await.unwrap();
+        enqueue(&other_key_waiter).await;
         let mut subscription = waiter.subscribe().await.unwrap();
         enqueue(&waiter).await;
         release(&holder).await;
-        expect_served(subject.limit(), &waiter, &mut subscription).await;
-        expect_not_held(&on_the_other).await;
+        expect_served(subject.signal_timeout(), &waiter, &mut subscription).await;
+        expect_not_held(&other_key_waiter).await;
         holder = waiter;
     }
     if subject.has(Capability::HandOver) {
@@ -387,13 +402,13 @@ pub async fn k1_the_longest_keys_work_with_every_verb(subject: &Subject) {
     expect_undone(&undone).await;
     expect_lost(&undone).await;
     let now = renew(&kept).await;
-    assert_eq!(now, token, "law K1: requests for the other key should not affect {kept}");
+    assert_eq!(now, token, "guarantee K1: requests for the other key should not affect {kept}");
     release(&kept).await;
     grant(&fresh()).await;
 }
 
-/// A key that is named like an internal record of the store, or like an owner or a token of another
-/// key, is free. Requests for that other key do not change this.
+/// A key that is named like one of the store's internal records, or like another key's owner or
+/// token, stays free whatever happens to that other key.
 pub async fn k1_bl30_keys_that_look_like_rows_of_the_store_are_free(subject: &Subject) {
     if subject.is_too_slow_for_tombstones() {
         return;
@@ -403,19 +418,19 @@ pub async fn k1_bl30_keys_that_look_like_rows_of_the_store_are_free(subject: &Su
     let token = grant(&holder).await;
     expect_not_held(&undone).await;
     let waiter = subject.lock(&key, subject.long());
-    let waits = waiter.subscribe_if_it_can().await;
+    let waits = waiter.subscribe_if_supported().await;
     if subject.has(Capability::Queue) {
         enqueue(&waiter).await;
     } else if subject.has(Capability::Hints) {
         listen(&waiter).await;
     }
-    let mut names: Vec<_> = ROWS.iter().map(|name| (*name).to_owned()).collect();
+    let mut names: Vec<_> = INTERNAL_SUFFIXES.iter().map(|name| (*name).to_owned()).collect();
     names.extend(token.map(|token| token.to_string()));
     let owners = [&holder, &undone, &waiter].map(|lock| lock.claim().owner_token().expose());
     names.extend(owners.map(str::to_owned));
     let joined = |name: &String| [":", "/", "_", ".", ""].map(|by| format!("{key}{by}{name}"));
     let mut keys: Vec<_> = names.iter().flat_map(joined).collect();
-    keys.extend(owners.map(str::to_owned)); // unique without a salt, because owners are random
+    keys.extend(owners.map(str::to_owned)); // owner tokens are random, so no salt is needed
     let keys = keys.into_iter().map(|name| LockKey::new(name).unwrap());
     let fresh: Vec<_> = keys.map(|key| subject.lock(&key, subject.long())).collect();
     each(fresh, |lock| async move {
@@ -424,7 +439,7 @@ pub async fn k1_bl30_keys_that_look_like_rows_of_the_store_are_free(subject: &Su
     })
     .await;
     let now = renew(&holder).await;
-    assert_eq!(now, token, "law K1: requests for other keys should not affect {holder}");
+    assert_eq!(now, token, "guarantee K1: requests for other keys should not affect {holder}");
     expect_undone(&undone).await;
     expect_held(&waiter).await;
     drop(waits);

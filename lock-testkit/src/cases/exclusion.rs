@@ -1,4 +1,4 @@
-//! E1 exclusion, E2 same owner.
+//! Mutual exclusion (E1) and repeated attempts by the same owner (E2).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,29 +9,28 @@ use lock_core::{Capability, LockKey, Metadata, OwnerToken};
 use super::{expect_held, expect_holder, expect_lost, expect_same, grant, release, renew_with};
 use crate::{History, Subject};
 
-/// Of two owners of one key, the first is granted, and the second learns how long the lease has
-/// left.
+/// The first of two owners is granted the key, and the second is told how long the lease has left.
 pub async fn e1_one_of_two_owners_is_granted(subject: &Subject) {
     let key = subject.key("k");
     let (first, second) = (subject.lock(&key, subject.long()), subject.lock(&key, subject.long()));
     grant(&first).await;
     let remaining = expect_held(&second).await;
-    subject.assert_left(remaining, subject.long());
+    subject.assert_remaining(remaining, subject.long());
     expect_held(&second).await;
 }
 
-/// Of 64 owners that try at the same time, exactly one is granted.
+/// Exactly one of 64 concurrent owners is granted the key.
 pub async fn e1_bl35_one_of_64_racing_owners_is_granted(subject: &Subject) {
     one_of_64_is_granted(subject, &subject.key("k")).await;
 }
 
-/// Of 64 owners that find a lease at its end at the same time, exactly one is granted.
+/// Exactly one of 64 concurrent owners takes over an expired lease.
 pub async fn e1_bl35_one_of_64_racing_owners_takes_over_an_expired_lease(subject: &Subject) {
     let keys: Vec<_> = (0..8).map(|number| subject.key(&format!("k{number}"))).collect();
     for key in &keys {
         grant(&subject.lock(key, subject.units(1))).await;
     }
-    // The leases end by themselves: what they leave in the store is what is raced for.
+    // Let the leases expire naturally, so that the race is over whatever they leave in the store.
     subject.outlast(subject.units(1)).await;
     for key in &keys {
         one_of_64_is_granted(subject, key).await;
@@ -49,7 +48,11 @@ async fn one_of_64_is_granted(subject: &Subject, key: &LockKey) {
     for racer in racers {
         grants += usize::from(matches!(racer.await.unwrap(), Attempt::Granted(_)));
     }
-    assert!(grants == 1, "law E1: one of 64 racing owners should get `{key}`, but {grants} did");
+    assert!(
+        grants == 1,
+        "guarantee E1: exactly one of 64 racing owners should be granted `{key}`, but {grants} \
+         were"
+    );
 }
 
 /// A released key is granted to the next owner, ten times in a row.
@@ -62,7 +65,7 @@ pub async fn e1_a_released_key_is_granted_to_others(subject: &Subject) {
     }
 }
 
-/// Holding one key says nothing about another.
+/// Holding one key has no effect on another.
 pub async fn e1_keys_are_independent(subject: &Subject) {
     let one = subject.lock(&subject.key("one"), subject.long());
     let two = subject.lock(&subject.key("two"), subject.long());
@@ -72,39 +75,39 @@ pub async fn e1_keys_are_independent(subject: &Subject) {
     expect_held(&subject.lock(&subject.key("two"), subject.long())).await;
 }
 
-/// Attempts of others do not change the owner, note, token and time of the holder.
+/// Rejected attempts do not change the holder's identity, metadata, token or expiry.
 pub async fn e1_a_refused_attempt_changes_nothing(subject: &Subject) {
     let key = subject.key("k");
-    let noted = |claim: Claim, note| match subject.has(Capability::Metadata) {
-        true => claim.with_metadata(Metadata::new(note).unwrap()),
+    let labelled = |claim: Claim, metadata| match subject.has(Capability::Metadata) {
+        true => claim.with_metadata(Metadata::new(metadata).unwrap()),
         false => claim,
     };
-    let holder = subject.bind(noted(subject.claim(&key, subject.units(20)), "holder"));
+    let holder = subject.bind(labelled(subject.claim(&key, subject.units(20)), "holder"));
     let token = grant(&holder).await;
     for ttl in [subject.short(), subject.long()] {
-        expect_held(&subject.bind(noted(subject.claim(&key, ttl), "stranger"))).await;
+        expect_held(&subject.bind(labelled(subject.claim(&key, ttl), "stranger"))).await;
     }
     subject.pass(subject.units(1) / 5).await;
     let left = expect_held(&subject.lock(&key, subject.long())).await;
-    subject.assert_left(left, subject.units(20));
+    subject.assert_remaining(left, subject.units(20));
     if subject.has(Capability::Inspect) {
         let found = expect_holder(&holder).await;
         assert!(
             (found.metadata(), found.fencing()) == (holder.claim().metadata(), token),
-            "law E1: refused attempts should not change the metadata and the token of {holder}, \
-             which has {token:?}: {found:?}"
+            "guarantee E1: rejected attempts should not change the metadata of {holder} or its \
+             token {token:?}, but inspection found {found:?}"
         );
     }
     renew_with(&holder, token).await;
 }
 
-/// Sixteen workers that take turns never hold the key together, and each turn's token is larger.
+/// Sixteen competing workers never hold the key concurrently, and each grant has a greater token.
 pub async fn e1_f1_holds_of_16_workers_never_overlap_and_tokens_grow(subject: &Subject) {
     let key = subject.key("k");
     let history = Arc::new(History::new());
     let workers: Vec<_> = (0..16)
         .map(|_| {
-            // Each has its own client, because the waiters of one client would form a line.
+            // Use one client each, because waiters that share a client queue locally.
             let (client, history, key) = (subject.client(), Arc::clone(&history), key.clone());
             tokio::spawn(async move {
                 for _ in 0..8 {
@@ -121,10 +124,14 @@ pub async fn e1_f1_holds_of_16_workers_never_overlap_and_tokens_grow(subject: &S
         worker.await.unwrap();
     }
     subject.assert_consistent(&history);
-    assert_eq!(history.len(), 16 * 8, "law W2: every worker should get its turns");
+    assert_eq!(
+        history.len(),
+        16 * 8,
+        "guarantee W2: every worker should complete all of its acquisitions"
+    );
 }
 
-/// An owner that asks again for what it holds gets the same answer, so a request can be repeated.
+/// An owner that repeats its attempt gets the same grant, which makes retries safe.
 pub async fn e2_the_same_owner_is_granted_again_with_the_same_token(subject: &Subject) {
     let key = subject.key("k");
     let lock = subject.lock(&key, subject.long());
@@ -135,8 +142,8 @@ pub async fn e2_the_same_owner_is_granted_again_with_the_same_token(subject: &Su
     release(&lock).await;
 }
 
-/// A request that is sent many times at once, as drivers and proxies do, is granted each time, and
-/// is one grant.
+/// Concurrent duplicates of an attempt, as drivers and proxies can produce, all return the same
+/// grant.
 pub async fn e2_bl17_copies_of_an_attempt_are_one_grant(subject: &Subject) {
     for round in subject.rounds(20) {
         let lock = subject.lock(&subject.key(&format!("k{round}")), subject.long());
@@ -146,23 +153,23 @@ pub async fn e2_bl17_copies_of_an_attempt_are_one_grant(subject: &Subject) {
                 tokio::spawn(async move { lock.try_acquire().await.unwrap() })
             })
             .collect();
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for copy in copies {
-            answers.push(copy.await.unwrap());
+            responses.push(copy.await.unwrap());
         }
         let fencing = grant(&lock).await;
         let same = Attempt::granted(fencing);
         assert!(
-            answers.iter().all(|answer| *answer == same),
-            "law E2: all copies of one request should get {same:?}, the grant that {lock} has: \
-             {answers:?}"
+            responses.iter().all(|response| *response == same),
+            "guarantee E2: every copy of the attempt by {lock} should return {same:?}, but got \
+             {responses:?}"
         );
         release(&lock).await;
     }
 }
 
-/// Asking again gives the whole ttl again, however often, and never cuts a longer lease short: the
-/// request may be an old one that arrives after a renewal.
+/// Repeating an attempt restores the full TTL without accumulating time. It never shortens a longer
+/// lease, because it may be a delayed request that arrives after a renewal.
 pub async fn e2_granting_again_gives_the_whole_ttl_and_cuts_nothing(subject: &Subject) {
     let key = subject.key("k");
     let owner = OwnerToken::mint().unwrap();
@@ -185,24 +192,26 @@ pub async fn e2_granting_again_gives_the_whole_ttl_and_cuts_nothing(subject: &Su
     subject.until_free(&key, subject.units(20)).await;
 }
 
-/// No metadata makes one owner pass for another.
+/// Metadata cannot be used to impersonate another owner.
 pub async fn e3_bl4_metadata_cannot_pass_for_an_owner(subject: &Subject) {
     if subject.lacks(Capability::Metadata) {
         return;
     }
-    for (of_the_holder, with_note) in [(true, false), (true, true), (false, false), (false, true)] {
+    for (use_holder_token, has_metadata) in
+        [(true, false), (true, true), (false, false), (false, true)]
+    {
         let key = subject.key("k");
         let holder = subject.claim(&key, subject.long());
-        let poser = subject.claim(&key, subject.long());
-        let owner = if of_the_holder { holder.owner_token() } else { poser.owner_token() };
-        let note = Metadata::new(owner.expose()).unwrap();
-        let lock = subject.bind(holder.clone().with_metadata(note.clone()));
+        let impostor = subject.claim(&key, subject.long());
+        let owner = if use_holder_token { holder.owner_token() } else { impostor.owner_token() };
+        let metadata = Metadata::new(owner.expose()).unwrap();
+        let lock = subject.bind(holder.clone().with_metadata(metadata.clone()));
         grant(&lock).await;
-        let poser = if with_note { poser.with_metadata(note) } else { poser };
-        let posing = subject.bind(poser);
-        expect_held(&posing).await;
-        expect_lost(&posing).await;
-        // The holder is known by its token, with or without the note.
+        let impostor = if has_metadata { impostor.with_metadata(metadata) } else { impostor };
+        let impostor_lock = subject.bind(impostor);
+        expect_held(&impostor_lock).await;
+        expect_lost(&impostor_lock).await;
+        // The owner token identifies the holder, with or without metadata.
         grant(&subject.bind(holder)).await;
         release(&lock).await;
     }

@@ -1,4 +1,4 @@
-//! Assertions on answers. A failure names the law, the owner, the key and the line of the case.
+//! Assertions on responses. A failure names the guarantee, the owner, the key and the calling line.
 
 use std::fmt::Debug;
 use std::time::Duration;
@@ -9,8 +9,8 @@ use lock_core::{FencingToken, Holder, Result};
 
 use crate::handle::Handle;
 
-/// Sends a request, and extracts the expected part of its answer. Fails for every other answer and
-/// for an error.
+/// Sends a request and extracts the expected part of the response. Panics on an error or any other
+/// response.
 #[track_caller]
 fn expect<T: Debug, R>(
     lock: &Handle,
@@ -20,13 +20,13 @@ fn expect<T: Debug, R>(
 ) -> impl Future<Output = R> + Send {
     let failure = lock.failure();
     async move {
-        let answer = match request.await {
-            Ok(answer) => answer,
+        let response = match request.await {
+            Ok(response) => response,
             Err(error) => failure.of(expected.as_ref(), error),
         };
-        match pick(&answer) {
+        match pick(&response) {
             Some(picked) => picked,
-            None => failure.of(expected.as_ref(), answer),
+            None => failure.of(expected.as_ref(), response),
         }
     }
 }
@@ -44,24 +44,24 @@ pub(super) fn grant(lock: &Handle) -> impl Future<Output = Option<FencingToken>>
     expect(lock, lock.try_acquire(), "a grant", fencing_of)
 }
 
-/// Asserts that the owner gets its grant again when it repeats its attempt.
+/// Asserts that repeating the attempt returns the existing grant.
 #[track_caller]
 pub(super) fn expect_same(
     lock: &Handle,
     token: Option<FencingToken>,
 ) -> impl Future<Output = ()> + Send {
-    let expected = format!("the same grant with the token {token:?}, because it was not released");
+    let expected = format!("the same grant with token {token:?}, because it was not released");
     let is_same = move |attempt: &Attempt| (fencing_of(attempt) == Some(token)).then_some(());
     expect(lock, lock.try_acquire(), expected, is_same)
 }
 
-/// Asserts that the owner holds the key, and that renewing it keeps its token.
+/// Asserts that a renewal succeeds and keeps the token.
 #[track_caller]
 pub(super) fn renew_with(
     lock: &Handle,
     token: Option<FencingToken>,
 ) -> impl Future<Output = ()> + Send {
-    let expected = format!("a renewal with the token {token:?}, because this owner holds the key");
+    let expected = format!("a renewal with token {token:?}, because this owner holds the key");
     expect(lock, lock.renew(lock.claim().ttl()), expected, move |renewal| {
         matches!(renewal, Renewal::Renewed(grant) if grant.fencing == token).then_some(())
     })
@@ -70,14 +70,14 @@ pub(super) fn renew_with(
 /// Asserts that a permit is granted with this seat.
 #[track_caller]
 pub(super) fn expect_seat(lock: &Handle, seat: u32) -> impl Future<Output = ()> + Send {
-    let expected = format!("a permit with the seat {seat}, because it is the lowest free one");
+    let expected = format!("a permit with seat {seat}, because that is the lowest free seat");
     expect(lock, lock.try_acquire(), expected, move |attempt| match attempt {
         Attempt::Granted(grant) => (grant.seat == Some(seat)).then_some(()),
         _ => None,
     })
 }
 
-/// Asserts a grant to a claim with a floor.
+/// Asserts that an attempt with a fencing floor is granted.
 #[track_caller]
 pub(super) fn grant_above(
     lock: &Handle,
@@ -86,7 +86,7 @@ pub(super) fn grant_above(
     expect(lock, lock.try_acquire_above(floor), "a grant", fencing_of)
 }
 
-const HELD: &str = "a refusal, because another owner holds the key";
+const HELD: &str = "`Held`, because another owner holds the key";
 
 /// Asserts that another owner holds the key.
 #[track_caller]
@@ -97,21 +97,21 @@ pub(super) fn expect_held(lock: &Handle) -> impl Future<Output = Option<Duration
     })
 }
 
-/// Asserts that another owner holds the key, and that this owner gets a place in its queue.
+/// Joins the queue, and asserts that another owner holds the key.
 #[track_caller]
 pub(super) fn enqueue(lock: &Handle) -> impl Future<Output = ()> + Send {
     let is_held = |attempt: &Attempt| matches!(attempt, Attempt::Held(_)).then_some(());
-    expect(lock, lock.enqueue(), "a refusal and a place in the queue", is_held)
+    expect(lock, lock.enqueue(), "`Held`, because this owner has to wait in the queue", is_held)
 }
 
-/// Asserts that another owner holds the key, and registers for a hint of its release.
+/// Registers for a release hint, and asserts that another owner holds the key.
 #[track_caller]
 pub(super) fn listen(lock: &Handle) -> impl Future<Output = ()> + Send {
     let is_held = |attempt: &Attempt| matches!(attempt, Attempt::Held(_)).then_some(());
     expect(lock, lock.listen(), HELD, is_held)
 }
 
-/// Asserts that the owner held the key until this release.
+/// Releases the key, and asserts that the owner held it.
 #[track_caller]
 pub(super) fn release(lock: &Handle) -> impl Future<Output = ()> + Send {
     expect(lock, lock.release(), "`Released`, because this owner holds the key", |release| {
@@ -119,20 +119,20 @@ pub(super) fn release(lock: &Handle) -> impl Future<Output = ()> + Send {
     })
 }
 
-/// Asserts that the owner does not hold the key, by a release.
+/// Asserts that a release returns `NotHeld`.
 #[track_caller]
 pub(super) fn expect_not_held(lock: &Handle) -> impl Future<Output = ()> + Send {
     let expected = "`NotHeld`, because this owner does not hold the key";
-    let is_it = |release: &Release| (*release == Release::NotHeld).then_some(());
-    expect(lock, lock.release(), expected, is_it)
+    let is_match = |release: &Release| (*release == Release::NotHeld).then_some(());
+    expect(lock, lock.release(), expected, is_match)
 }
 
-/// Asserts that the owner is refused because it was undone.
+/// Asserts that an attempt is rejected because the owner was undone.
 #[track_caller]
 pub(super) fn expect_undone(lock: &Handle) -> impl Future<Output = ()> + Send {
-    let expected = "`Undone`, because this owner released before";
-    let is_it = |attempt: &Attempt| (*attempt == Attempt::Undone).then_some(());
-    expect(lock, lock.try_acquire(), expected, is_it)
+    let expected = "`Undone`, because this owner has already released";
+    let is_match = |attempt: &Attempt| (*attempt == Attempt::Undone).then_some(());
+    expect(lock, lock.try_acquire(), expected, is_match)
 }
 
 /// Renews, and returns whether the owner held the key.
@@ -141,13 +141,13 @@ pub(super) async fn try_renew(lock: &Handle) -> bool {
     matches!(lock.renew(ttl).await.unwrap(), Renewal::Renewed(_))
 }
 
-/// Asserts that the owner holds the key and renews it for the ttl of its claim.
+/// Renews for the claim's TTL, and asserts that the owner held the key.
 #[track_caller]
 pub(super) fn renew(lock: &Handle) -> impl Future<Output = Option<FencingToken>> + Send {
     renew_for(lock, lock.claim().ttl())
 }
 
-/// Asserts that the owner holds the key and renews it for this ttl.
+/// Renews for `ttl`, and asserts that the owner held the key.
 #[track_caller]
 pub(super) fn renew_for(
     lock: &Handle,
@@ -160,15 +160,15 @@ pub(super) fn renew_for(
     })
 }
 
-/// Asserts that the owner does not hold the key, by a renewal.
+/// Asserts that a renewal returns `Lost`.
 #[track_caller]
 pub(super) fn expect_lost(lock: &Handle) -> impl Future<Output = ()> + Send {
     let expected = "`Lost`, because this owner does not hold the key";
-    let is_it = |renewal: &Renewal| (*renewal == Renewal::Lost).then_some(());
-    expect(lock, lock.renew(lock.claim().ttl()), expected, is_it)
+    let is_match = |renewal: &Renewal| (*renewal == Renewal::Lost).then_some(());
+    expect(lock, lock.renew(lock.claim().ttl()), expected, is_match)
 }
 
-/// Asserts that the owner holds the key and hands it over. Returns whether others are waiting.
+/// Asserts that a hand-over succeeds. Returns the new token and whether others are waiting.
 #[track_caller]
 pub(super) fn hand_over<'a>(
     lock: &'a Handle,
@@ -185,29 +185,29 @@ pub(super) fn hand_over<'a>(
     )
 }
 
-/// Asserts that the owner cannot hand the key over, because it does not hold it.
+/// Asserts that a hand-over fails because the owner does not hold the key.
 #[track_caller]
 pub(super) fn expect_not_handed<'a>(
     lock: &'a Handle,
     next: &'a Handle,
 ) -> impl Future<Output = ()> + Send + 'a {
     let expected = "`NotHeld`, because this owner does not hold the key";
-    let is_it = |transfer: &Transfer| (*transfer == Transfer::NotHeld).then_some(());
-    expect(lock, lock.hand_to(next.claim()), expected, is_it)
+    let is_match = |transfer: &Transfer| (*transfer == Transfer::NotHeld).then_some(());
+    expect(lock, lock.hand_to(next.claim()), expected, is_match)
 }
 
-/// Asserts that a hand-over frees the key, because the next owner cannot have it.
+/// Asserts that a hand-over frees the key because the next owner is not eligible.
 #[track_caller]
 pub(super) fn expect_refused<'a>(
     lock: &'a Handle,
     next: &'a Handle,
     why: &str,
 ) -> impl Future<Output = ()> + Send + 'a {
-    let is_it = |transfer: &Transfer| (*transfer == Transfer::Refused).then_some(());
-    expect(lock, lock.hand_to(next.claim()), format!("`Refused`, because {why}"), is_it)
+    let is_match = |transfer: &Transfer| (*transfer == Transfer::Refused).then_some(());
+    expect(lock, lock.hand_to(next.claim()), format!("`Refused`, because {why}"), is_match)
 }
 
-/// Asserts that nobody but the holder can raise a fencing token.
+/// Asserts that raising the fencing token fails because the owner does not hold the key.
 #[track_caller]
 pub(super) fn expect_not_raised(
     lock: &Handle,
@@ -224,7 +224,7 @@ pub(super) fn raise(lock: &Handle, to: FencingToken) -> impl Future<Output = ()>
     expect(lock, lock.raise(to), expected, move |token| (*token == Some(to)).then_some(()))
 }
 
-/// Asserts that an inspection finds this owner.
+/// Asserts that inspection reports this owner as the holder.
 #[track_caller]
 pub(super) fn expect_holder(lock: &Handle) -> impl Future<Output = Holder> + Send {
     let failure = lock.failure();
@@ -236,42 +236,42 @@ pub(super) fn expect_holder(lock: &Handle) -> impl Future<Output = Holder> + Sen
     }
 }
 
-/// Asserts that the queue grants the key to this waiter and notifies it, and confirms the grant.
+/// Asserts that the queue grants the key to this waiter and notifies it, then confirms the grant.
 #[track_caller]
 pub(super) fn expect_served(
-    limit: Sleep,
+    timeout: Sleep,
     lock: &Handle,
     subscription: &mut Subscription,
 ) -> impl Future<Output = Option<FencingToken>> + Send {
-    let (failure, served) = (lock.failure(), served(limit, lock, subscription));
+    let (failure, served) = (lock.failure(), served(timeout, lock, subscription));
     async move {
-        let ended = "the end of the subscription";
-        served.await.unwrap_or_else(|()| failure.of("the signal of a grant by the queue", ended))
+        let ended = "a closed subscription";
+        served.await.unwrap_or_else(|()| failure.of("a grant signal from the queue", ended))
     }
 }
 
-/// Asserts the same, unless the subscription ends. Its end is the error.
+/// Like [`expect_served`], but returns an error if the subscription closes.
 #[track_caller]
 pub(super) fn served(
-    limit: Sleep,
+    timeout: Sleep,
     lock: &Handle,
     subscription: &mut Subscription,
 ) -> impl Future<Output = Result<Option<FencingToken>, ()>> + Send {
     let failure = lock.failure();
     async move {
-        let mut limit = limit;
+        let mut timeout = timeout;
         loop {
-            let told = tokio::select! {
-                told = subscription.next() => told,
-                () = &mut limit => failure.of("the signal of a grant by the queue", "no signal"),
+            let reported = tokio::select! {
+                reported = subscription.next() => reported,
+                () = &mut timeout => failure.of("a grant signal from the queue", "no signal"),
             };
-            match told {
+            match reported {
                 Some(Signal::Granted) => return Ok(grant(lock).await),
-                // A hint may be spurious, or stand for both signals.
+                // A hint may be spurious, or may stand in for either signal.
                 Some(_) => match lock.enqueue().await {
                     Ok(Attempt::Granted(grant)) => return Ok(grant.fencing),
                     Ok(Attempt::Held(_)) => {}
-                    other => failure.of("a grant, or a place in the queue", other),
+                    other => failure.of("a grant or a position in the queue", other),
                 },
                 None => return Err(()),
             }
@@ -282,18 +282,18 @@ pub(super) fn served(
 /// Asserts that this waiter is notified of a release.
 #[track_caller]
 pub(super) fn expect_hint(
-    limit: Sleep,
+    timeout: Sleep,
     lock: &Handle,
     subscription: &mut Subscription,
 ) -> impl Future<Output = ()> + Send {
     let failure = lock.failure();
     async move {
         tokio::select! {
-            told = subscription.next() => match told {
+            reported = subscription.next() => match reported {
                 Some(_) => {}
-                None => failure.of("a signal of the release", "the end of the subscription"),
+                None => failure.of("a release signal", "a closed subscription"),
             },
-            () = limit => failure.of("a signal of the release", "no signal"),
+            () = timeout => failure.of("a release signal", "no signal"),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! F1 fencing.
+//! Fencing tokens (F1).
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -9,8 +9,8 @@ use lock_core::backend::Attempt;
 use super::{expect_held, expect_same, grant, release, renew_with};
 use crate::Subject;
 
-/// Over hundreds of grants that end by release, by expiry or by force, with undos in
-/// between, every token is larger than the one before.
+/// Tokens increase strictly over hundreds of grants that are released or expire, naturally or by
+/// force, with undos in between.
 pub async fn f1_bf1_tokens_grow_over_grants_releases_and_expiries(subject: &Subject) {
     if subject.lacks(Capability::Fencing) {
         return;
@@ -23,14 +23,14 @@ pub async fn f1_bf1_tokens_grow_over_grants_releases_and_expiries(subject: &Subj
         let token = grant(&lock).await;
         assert!(
             token.is_some() && token > last,
-            "law F1: {lock} should have a larger token than {last:?} in round {round}, but has \
-             {token:?}"
+            "guarantee F1: in round {round}, {lock} should have a greater token than {last:?}, \
+             but got {token:?}"
         );
         last = token;
         if round % 4 == 3 {
             subject.expire(&key, subject.short()).await;
         } else {
-            // On a machine that stands still, the lease may have ended by itself.
+            // The lease may already have expired if the machine stalled.
             let _ = lock.release().await.unwrap();
         }
         if round % 4 >= 2 {
@@ -42,13 +42,16 @@ pub async fn f1_bf1_tokens_grow_over_grants_releases_and_expiries(subject: &Subj
     let late = subject.lock(&key, subject.short());
     for _ in 0..3 {
         let token = grant(&late).await;
-        assert!(token > last, "law F1: {token:?} of {late} should be larger than {last:?}");
+        assert!(
+            token > last,
+            "guarantee F1: {late} should have a greater token than {last:?}, but got {token:?}"
+        );
         last = token;
         subject.outlast(subject.short()).await;
     }
 }
 
-/// The next token of a key that was idle for months is larger than the last one.
+/// Tokens keep increasing after a key has been idle for months.
 pub async fn f1_bf3_tokens_grow_over_idle_months(subject: &Subject) {
     if subject.lacks(Capability::Fencing) {
         return;
@@ -61,13 +64,16 @@ pub async fn f1_bf3_tokens_grow_over_idle_months(subject: &Subject) {
     for _ in 0..3 {
         let lock = subject.lock(&key, subject.units(1));
         let token = grant(&lock).await;
-        assert!(token > last, "law F1: {token:?} of {lock} should be larger than {last:?}");
+        assert!(
+            token > last,
+            "guarantee F1: {lock} should have a greater token than {last:?}, but got {token:?}"
+        );
         last = token;
         subject.pass(Duration::from_secs(30 * 24 * 60 * 60)).await;
     }
 }
 
-/// Of owners that race and release at once, the later holder has the larger token, even if its
+/// When owners race and release immediately, each later holder has a greater token, even if its
 /// request was slow.
 pub async fn f1_tokens_of_racing_owners_grow_in_the_order_of_their_holds(subject: &Subject) {
     if subject.lacks(Capability::Fencing) {
@@ -93,14 +99,19 @@ pub async fn f1_tokens_of_racing_owners_grow_in_the_order_of_their_holds(subject
         racer.await.unwrap();
     }
     let tokens = tokens.lock().unwrap();
-    assert!(!tokens.is_empty(), "law E1: one of 16 racing owners should get `{key}`");
+    assert!(
+        !tokens.is_empty(),
+        "guarantee E1: at least one of 16 racing owners should be granted `{key}`, but none was"
+    );
     assert!(
         tokens.is_sorted_by(|a, b| a < b),
-        "law F1: the tokens of `{key}` should grow in the order of the holds: {tokens:?}"
+        "guarantee F1: tokens for `{key}` should increase from one holder to the next, but got \
+         {tokens:?}"
     );
 }
 
-/// Renewing and asking again are no new grants, whatever is granted on other keys meanwhile.
+/// Renewals and repeated attempts keep the token, whatever is granted on other keys in the
+/// meantime.
 pub async fn f1_bf2_renewing_and_repeating_keep_the_token(subject: &Subject) {
     let lock = subject.lock(&subject.key("k"), subject.long());
     let first = grant(&lock).await;
@@ -113,7 +124,7 @@ pub async fn f1_bf2_renewing_and_repeating_keep_the_token(subject: &Subject) {
     }
 }
 
-/// Attempts of others do not change the token that the holder has.
+/// Other owners' failed attempts do not change the holder's token.
 pub async fn f1_a_failed_attempt_mints_nothing_for_the_holder(subject: &Subject) {
     let key = subject.key("k");
     let lock = subject.lock(&key, subject.long());
@@ -125,13 +136,14 @@ pub async fn f1_a_failed_attempt_mints_nothing_for_the_holder(subject: &Subject)
     release(&lock).await;
 }
 
-/// A provider that does not declare fencing yields no token, never a made-up one.
+/// A provider that does not declare fencing returns no token rather than inventing one.
 pub async fn f1_bf4_without_fencing_there_is_no_token(subject: &Subject) {
     let lock = subject.lock(&subject.key("k"), subject.long());
     let token = grant(&lock).await;
     let declares = subject.has(Capability::Fencing);
     assert!(
         token.is_some() == declares,
-        "law F1: a provider should yield tokens exactly if it declares them ({declares}): {token:?}"
+        "guarantee F1: a provider should return tokens if and only if it declares fencing \
+         (declared: {declares}), but got {token:?}"
     );
 }

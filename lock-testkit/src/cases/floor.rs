@@ -1,4 +1,4 @@
-//! F1, Q1: fencing tokens that can be raised, so that the nodes of a quorum agree on one.
+//! Raising fencing tokens, which lets the nodes of a quorum agree on one (F1, Q1).
 
 use lock_core::{Capability, Error, FencingToken};
 
@@ -12,8 +12,8 @@ pub(super) fn above(token: Option<FencingToken>, steps: u64) -> FencingToken {
     FencingToken::new(token.unwrap().as_u64() + steps).unwrap()
 }
 
-/// A new grant has a token that is no smaller than the floor of its claim, and granting it again
-/// changes nothing.
+/// A new grant's token is at least the requested floor, and repeating the attempt does not change
+/// it.
 pub async fn f1_q1_a_grant_heeds_the_floor_of_its_claim(subject: &Subject) {
     if subject.lacks(Capability::FencingFloor) {
         return;
@@ -27,26 +27,30 @@ pub async fn f1_q1_a_grant_heeds_the_floor_of_its_claim(subject: &Subject) {
     let token = grant_above(&lock, floor).await;
     assert!(
         token >= Some(floor),
-        "law Q1: {lock} got {token:?}, which is below its floor {floor:?}"
+        "guarantee Q1: {lock} should get a token of at least {floor:?}, but got {token:?}"
     );
     let higher = above(token, 100_000);
     let again = lock.another();
     let now = grant_above(&again, higher).await;
-    assert!(now == token, "law Q1: a floor is for new grants, but {token:?} became {now:?}");
+    assert!(
+        now == token,
+        "guarantee Q1: a floor should apply only to new grants, but it changed {token:?} to \
+         {now:?}"
+    );
     release(&lock).await;
     let next = grant(&subject.lock(&key, subject.long())).await;
     assert_grows(token, next);
 }
 
-/// The holder can raise its token. Later answers report the raised token, and the next grant gets a
-/// larger one.
+/// The holder can raise its token. Later responses report the raised token, and the next grant gets
+/// a greater one.
 pub async fn f1_q1_a_holder_raises_its_token(subject: &Subject) {
     if subject.lacks(Capability::FencingFloor) {
         return;
     }
     let key = subject.key("k");
     let lock = subject.lock(&key, subject.long());
-    // The clock, from which tokens may come, does not catch up with it during the case.
+    // Far enough ahead that a clock-based token cannot catch up during the case.
     let higher = above(grant(&lock).await, 60_000_000);
     for _ in 0..2 {
         raise(&lock, higher).await;
@@ -57,7 +61,8 @@ pub async fn f1_q1_a_holder_raises_its_token(subject: &Subject) {
         let shown = expect_holder(&lock).await.fencing();
         assert!(
             shown == Some(higher),
-            "law I1: {lock} has raised its token to {higher:?}, but {shown:?} is reported"
+            "guarantee I1: {lock} raised its token to {higher:?}, but inspection reported \
+             {shown:?}"
         );
     }
     release(&lock).await;
@@ -78,16 +83,19 @@ pub async fn f1_t2_q1_raising_changes_nothing_else(subject: &Subject) {
     let token = grant(&lock).await;
     let smaller = FencingToken::new(1).unwrap();
     let now = lock.raise(smaller).await.unwrap();
-    assert!(now == token, "law Q1: a raise to {smaller:?} should keep {token:?}, but got {now:?}");
+    assert!(
+        now == token,
+        "guarantee Q1: raising to {smaller:?} should keep {token:?}, but got {now:?}"
+    );
     expect_same(&lock, token).await;
     subject.pass(subject.units(1)).await;
     lock.raise(above(token, 7)).await.unwrap();
-    // On a machine that stands still the lease may have ended even before.
+    // The lease may have expired even earlier if the machine stalled.
     subject.outlast(subject.units(1)).await;
     grant(&subject.lock(&key, subject.long())).await;
 }
 
-/// A token that leaves no number for the next grant is refused and changes nothing.
+/// A raise that would leave no room for the next token is rejected and changes nothing.
 pub async fn f1_q1_no_token_is_raised_beyond_the_largest(subject: &Subject) {
     if subject.lacks(Capability::FencingFloor) {
         return;
@@ -96,11 +104,11 @@ pub async fn f1_q1_no_token_is_raised_beyond_the_largest(subject: &Subject) {
     let lock = subject.lock(&key, subject.long());
     let token = grant(&lock).await;
     for beyond in [i64::MAX.unsigned_abs(), FencingToken::MAX_RAISE.as_u64() + 1] {
-        let refused = lock.raise(FencingToken::new(beyond).unwrap()).await;
+        let rejected = lock.raise(FencingToken::new(beyond).unwrap()).await;
         assert!(
-            refused.as_ref().is_err_and(Error::is_invalid),
-            "law Q1: a raise to {beyond} should be refused as invalid, because it leaves no number \
-             for the next grant: {refused:?}"
+            rejected.as_ref().is_err_and(Error::is_invalid),
+            "guarantee Q1: raising to {beyond} leaves no room for the next token and should be \
+             rejected as invalid, but got {rejected:?}"
         );
     }
     expect_same(&lock, token).await;
@@ -108,12 +116,12 @@ pub async fn f1_q1_no_token_is_raised_beyond_the_largest(subject: &Subject) {
     let next = grant(&subject.lock(&key, subject.long())).await;
     assert!(
         next > token && next < Some(FencingToken::MAX_RAISE),
-        "law F1: the token after {token:?} should be a little larger, but is {next:?}"
+        "guarantee F1: the token after {token:?} should be slightly greater, but got {next:?}"
     );
     grant(&subject.lock(&other, subject.long())).await;
 }
 
-/// Nobody else can raise a token, and an ended lease has none to raise.
+/// Only the current holder can raise a token, and only until its lease expires or is released.
 pub async fn e3_q1_only_a_holder_can_raise(subject: &Subject) {
     if subject.lacks(Capability::FencingFloor) {
         return;

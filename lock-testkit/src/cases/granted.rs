@@ -1,5 +1,5 @@
-//! Every law of a grant, for each way to get one: by an attempt, by an attempt with a floor, from
-//! the queue, and by a hand-over.
+//! Checks the guarantees for every way to obtain a grant: a plain attempt, an attempt with a floor,
+//! the queue, and a hand-over.
 
 use std::time::Duration;
 
@@ -13,78 +13,79 @@ use super::{
 use crate::Subject;
 use crate::handle::Handle;
 
-/// A way to be granted a key.
+/// A way to obtain a grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Way {
+enum GrantPath {
     Attempt,
     Floor,
     Queue,
     HandOver,
 }
 
-impl Way {
-    /// Returns the ways that the provider supports.
+impl GrantPath {
+    /// Returns the paths that the provider supports.
     fn all(subject: &Subject) -> Vec<Self> {
-        let ways = [
+        let paths = [
             (Self::Attempt, true),
             (Self::Floor, subject.has(Capability::FencingFloor)),
             (Self::Queue, subject.can_queue()),
             (Self::HandOver, subject.has(Capability::HandOver)),
         ];
-        ways.into_iter().filter(|(_, has)| *has).map(|(way, _)| way).collect()
+        paths.into_iter().filter(|(_, has)| *has).map(|(path, _)| path).collect()
     }
 }
 
-/// A grant, and the grant before it.
+/// A grant and its predecessor.
 struct Granted {
     lock: Handle,
     token: Option<FencingToken>,
-    /// The previous owner, and its token.
+    /// The previous owner and its token.
     former: Handle,
     token_before: Option<FencingToken>,
-    /// Kept open, as a waiter does until it releases.
+    /// Kept open, as a real waiter's would be until it releases.
     _subscription: Option<Subscription>,
 }
 
-/// Grants a key in the given way, after another owner has held it.
-async fn granted(subject: &Subject, way: Way, key: &LockKey, ttl: Duration) -> Granted {
+/// Obtains a grant through the given path, after another owner has held the key.
+async fn granted(subject: &Subject, path: GrantPath, key: &LockKey, ttl: Duration) -> Granted {
     let former = subject.lock(key, subject.long());
     let token_before = grant(&former).await;
     let claim = subject.claim(key, ttl);
     let lock = subject.bind(match subject.has(Capability::Metadata) {
-        true => claim.with_metadata(Metadata::new(format!("by {way:?}")).unwrap()),
+        true => claim.with_metadata(Metadata::new(format!("by {path:?}")).unwrap()),
         false => claim,
     });
     let mut subscription = None;
-    let token = match way {
-        Way::Attempt => {
+    let token = match path {
+        GrantPath::Attempt => {
             release(&former).await;
             grant(&lock).await
         }
-        Way::Floor => {
+        GrantPath::Floor => {
             release(&former).await;
             let floor = FencingToken::new(token_before.map_or(0, FencingToken::as_u64) + 1);
             grant_above(&lock, floor.unwrap()).await
         }
-        Way::Queue => {
+        GrantPath::Queue => {
             let mut open = lock.subscribe().await.unwrap();
             enqueue(&lock).await;
             release(&former).await;
-            let token = expect_served(subject.limit(), &lock, &mut open).await;
+            let token = expect_served(subject.signal_timeout(), &lock, &mut open).await;
             subscription = Some(open);
             token
         }
-        Way::HandOver => hand_over(&former, &lock).await.0,
+        GrantPath::HandOver => hand_over(&former, &lock).await.0,
     };
     Granted { lock, token, former, token_before, _subscription: subscription }
 }
 
-/// However a key was granted, no other owner can acquire it, and only its owner can renew it,
-/// release it or hand it over. The previous owner no longer holds anything.
+/// However a key was granted, only its owner can acquire it again, renew it, release it or hand it
+/// over. The previous owner has no rights left.
 pub async fn e1_e3_every_kind_of_grant_belongs_to_its_owner_alone(subject: &Subject) {
-    for way in Way::all(subject) {
-        let key = subject.key(&format!("{way:?}"));
-        let Granted { lock, token, former, .. } = granted(subject, way, &key, subject.long()).await;
+    for path in GrantPath::all(subject) {
+        let key = subject.key(&format!("{path:?}"));
+        let Granted { lock, token, former, .. } =
+            granted(subject, path, &key, subject.long()).await;
         let stranger = subject.lock(&key, subject.long());
         expect_held(&stranger).await;
         for other in [&stranger, &former] {
@@ -93,16 +94,18 @@ pub async fn e1_e3_every_kind_of_grant_belongs_to_its_owner_alone(subject: &Subj
                 let raised = other.raise(FencingToken::MAX_RAISE).await.unwrap();
                 assert_eq!(
                     raised, None,
-                    "law E3: {other} should not raise a token that it does not hold ({way:?})"
+                    "guarantee E3: {other} does not hold the key, so it should not be able to \
+                     raise the token ({path:?})"
                 );
             }
             if subject.has(Capability::HandOver) {
-                let friend = subject.lock(&key, subject.long());
-                let answer = other.hand_to(friend.claim()).await.unwrap();
+                let recipient = subject.lock(&key, subject.long());
+                let response = other.hand_to(recipient.claim()).await.unwrap();
                 assert_eq!(
-                    answer,
+                    response,
                     Transfer::NotHeld,
-                    "law E3: {other} should not hand over a key that it does not hold ({way:?})"
+                    "guarantee E3: {other} does not hold the key, so it should not be able to \
+                     hand it over ({path:?})"
                 );
             }
             expect_not_held(other).await;
@@ -110,30 +113,31 @@ pub async fn e1_e3_every_kind_of_grant_belongs_to_its_owner_alone(subject: &Subj
             assert_eq!(
                 again,
                 Attempt::Undone,
-                "law U1: {other} should be refused, because it has released ({way:?})"
+                "guarantee U1: {other} has already released, so its attempt should be rejected \
+                 ({path:?})"
             );
         }
         assert_eq!(
             grant(&lock).await,
             token,
-            "law E2: {lock} should keep its token when it repeats its attempt ({way:?})"
+            "guarantee E2: {lock} should keep its token when it repeats its attempt ({path:?})"
         );
         assert_eq!(
             renew(&lock).await,
             token,
-            "law F1: {lock} should keep its token when it is renewed ({way:?})"
+            "guarantee F1: {lock} should keep its token across renewals ({path:?})"
         );
         if subject.has(Capability::Inspect) {
             let holder = expect_holder(&lock).await;
             assert_eq!(
                 holder.metadata(),
                 lock.claim().metadata(),
-                "law I1: an inspection should report the metadata of {lock} ({way:?})"
+                "guarantee I1: inspection should report the metadata of {lock} ({path:?})"
             );
-            let fits = holder.fencing().is_none_or(|shown| Some(shown) == token);
+            let fits = holder.fencing().is_none_or(|reported| Some(reported) == token);
             assert!(
                 fits,
-                "law I1: an inspection reported {:?}, but {token:?} was granted",
+                "guarantee I1: inspection should report the granted token {token:?}, but got {:?}",
                 holder.fencing()
             );
         }
@@ -143,38 +147,46 @@ pub async fn e1_e3_every_kind_of_grant_belongs_to_its_owner_alone(subject: &Subj
     }
 }
 
-/// However a key was granted, the lease ends after its own ttl and not earlier. It cannot be
+/// However a key was granted, the lease expires after its own TTL and no sooner, and cannot be
 /// renewed afterwards.
 pub async fn t1_t2_every_kind_of_grant_ends_by_its_own_ttl(subject: &Subject) {
     let ttl = subject.units(3);
     let mut all = Vec::new();
-    for way in Way::all(subject) {
-        let key = subject.key(&format!("{way:?}"));
+    for path in GrantPath::all(subject) {
+        let key = subject.key(&format!("{path:?}"));
         let before = subject.clock().now();
-        all.push((way, key.clone(), before, granted(subject, way, &key, ttl).await));
+        all.push((path, key.clone(), before, granted(subject, path, &key, ttl).await));
     }
-    for (way, key, before, granted) in all {
+    for (path, key, before, granted) in all {
         let free = subject.until_free(&key, subject.units(20)).await.since(before);
-        let least = ttl - ttl / 100;
-        assert!(free >= least, "law T1: a lease by {way:?} for {ttl:?} ended after {free:?}");
+        let min = ttl - ttl / 100;
+        assert!(
+            free >= min,
+            "guarantee T1: a lease should last for its TTL of {ttl:?}, but expired after {free:?} \
+             ({path:?})"
+        );
         expect_lost(&granted.lock).await;
         expect_not_held(&granted.lock).await;
     }
 }
 
-/// However a key was granted, a renewal replaces the remaining time by a longer or a shorter one.
+/// However a key was granted, a renewal can both extend and shorten the lease.
 pub async fn t2_every_kind_of_grant_can_be_renewed_longer_and_shorter(subject: &Subject) {
     let mut all = Vec::new();
-    for way in Way::all(subject) {
-        let key = subject.key(&format!("{way:?}"));
-        all.push((way, key.clone(), granted(subject, way, &key, subject.units(4)).await));
+    for path in GrantPath::all(subject) {
+        let key = subject.key(&format!("{path:?}"));
+        all.push((path, key.clone(), granted(subject, path, &key, subject.units(4)).await));
     }
     let longer = Ttl::new(subject.units(40)).unwrap();
-    for (way, _, granted) in &all {
+    for (path, _, granted) in &all {
         // If the machine stalls, the lease may have expired.
-        let answer = granted.lock.renew(longer).await.unwrap();
+        let response = granted.lock.renew(longer).await.unwrap();
         let expected = Renewal::renewed(granted.token);
-        assert_eq!(answer, expected, "law T2: {} should hold its key ({way:?})", granted.lock);
+        assert_eq!(
+            response, expected,
+            "guarantee T2: {} should hold its key ({path:?})",
+            granted.lock
+        );
     }
     subject.pass(subject.units(5).max(2 * Signal::CONFIRM_WINDOW)).await;
     let shorter = Ttl::new(subject.units(1)).unwrap();
@@ -183,19 +195,19 @@ pub async fn t2_every_kind_of_grant_can_be_renewed_longer_and_shorter(subject: &
         expect_held(&subject.lock(key, subject.long())).await;
         renew_for(&granted.lock, shorter).await;
     }
-    for (way, key, _) in &all {
+    for (path, key, _) in &all {
         subject.until_free(key, subject.units(20)).await;
         let waited = elapsed(subject.clock(), before);
-        let most = subject.units(20) + subject.lateness();
+        let max = subject.units(20) + subject.lateness();
         assert!(
-            waited < most,
-            "law T2: a lease by {way:?} was shortened, but took {waited:?} to end"
+            waited < max,
+            "guarantee T2: a renewal should shorten the lease, but it took {waited:?} to expire \
+             ({path:?})"
         );
     }
 }
 
-/// However a key was granted, its token is larger than all earlier ones. The token of the next
-/// grant is larger again, even after a raise.
+/// However a key was granted, its token is greater than all earlier ones, including raised ones.
 pub async fn f1_every_kind_of_grant_has_a_larger_token(subject: &Subject) {
     if subject.lacks(Capability::Fencing) {
         return;
@@ -203,19 +215,23 @@ pub async fn f1_every_kind_of_grant_has_a_larger_token(subject: &Subject) {
     let key = subject.key("k");
     let mut last = None;
     for round in 0..3 {
-        for way in Way::all(subject) {
-            let granted = granted(subject, way, &key, subject.long()).await;
+        for path in GrantPath::all(subject) {
+            let granted = granted(subject, path, &key, subject.long()).await;
             let Granted { lock, token, token_before, .. } = granted;
             assert!(
                 token_before > last && token > token_before,
-                "law F1: tokens should increase: {last:?}, then {token_before:?}, and {token:?} \
-                 of {lock} by {way:?}"
+                "guarantee F1: tokens should increase, but got {last:?}, then {token_before:?}, \
+                 then {token:?} for {lock} ({path:?})"
             );
             last = token;
             if round > 0 && subject.has(Capability::FencingFloor) {
                 let raised = FencingToken::new(token.unwrap().as_u64() + 100).unwrap();
                 last = lock.raise(raised).await.unwrap();
-                assert_eq!(last, Some(raised), "law Q1: {lock} should raise its token ({way:?})");
+                assert_eq!(
+                    last,
+                    Some(raised),
+                    "guarantee Q1: {lock} should be able to raise its token ({path:?})"
+                );
             }
             if round == 1 {
                 release(&lock).await;
@@ -229,7 +245,7 @@ pub async fn f1_every_kind_of_grant_has_a_larger_token(subject: &Subject) {
     }
 }
 
-/// A grant by the queue has its token before the waiter confirms it, and keeps that token.
+/// A grant by the queue gets its token before the waiter confirms it, and keeps that token.
 pub async fn f1_i1_confirming_a_grant_of_the_queue_keeps_its_token(subject: &Subject) {
     if subject.lacks(Capability::Queue)
         || subject.lacks(Capability::Inspect)
@@ -246,24 +262,25 @@ pub async fn f1_i1_confirming_a_grant_of_the_queue_keeps_its_token(subject: &Sub
         enqueue(&waiter).await;
         release(&holder).await;
         let freed = subject.clock().now();
-        let shown = waiter.inspect().await.unwrap();
-        let limit = subject.limit();
-        let token = expect_served(limit, &waiter, &mut subscription).await;
+        let reported = waiter.inspect().await.unwrap();
+        let timeout = subject.signal_timeout();
+        let token = expect_served(timeout, &waiter, &mut subscription).await;
         let in_time = elapsed(subject.clock(), freed) < Signal::CONFIRM_WINDOW;
         let own = waiter.claim().owner_token().fingerprint();
-        if let Some(shown) = shown.filter(|holder| in_time && holder.owner() == own) {
+        if let Some(reported) = reported.filter(|holder| in_time && holder.owner() == own) {
             assert!(
-                shown.fencing().is_none() || shown.fencing() == token,
-                "law F1: {waiter} was granted {:?}, but got {token:?} when it confirmed",
-                shown.fencing()
+                reported.fencing().is_none() || reported.fencing() == token,
+                "guarantee F1: confirming a grant should keep its token, but {waiter} was granted \
+                 {:?} and confirmed with {token:?}",
+                reported.fencing()
             );
         }
         release(&waiter).await;
     }
 }
 
-/// Every verb that acquires refuses an owner that was undone, whether the key is free or held. That
-/// owner gets no place in the queue either.
+/// Every acquiring operation rejects an undone owner, whether the key is free or held, and does not
+/// add it to the queue.
 pub async fn u1_m3_every_verb_that_acquires_refuses_an_undone_owner(subject: &Subject) {
     for is_held in [false, true] {
         let key = subject.key(&format!("held {is_held}"));
@@ -273,46 +290,48 @@ pub async fn u1_m3_every_verb_that_acquires_refuses_an_undone_owner(subject: &Su
         }
         let undone = subject.lock(&key, subject.long());
         expect_not_held(&undone).await;
-        let mut answers = vec![("try_acquire", undone.try_acquire().await)];
+        let mut responses = vec![("try_acquire", undone.try_acquire().await)];
         if subject.has(Capability::FencingFloor) {
             let floor = FencingToken::new(1).unwrap();
-            answers.push(("try_acquire_above", undone.try_acquire_above(floor).await));
+            responses.push(("try_acquire_above", undone.try_acquire_above(floor).await));
         }
         let mut subscription = None;
         if subject.has(Capability::Hints) {
             subscription = Some(undone.subscribe().await.unwrap());
-            answers.push(("try_acquire_or_listen", undone.listen().await));
+            responses.push(("try_acquire_or_listen", undone.listen().await));
         }
         if subject.can_queue() {
-            answers.push(("try_acquire_or_enqueue", undone.enqueue().await));
+            responses.push(("try_acquire_or_enqueue", undone.enqueue().await));
         }
-        for (verb, answer) in answers {
+        for (operation, response) in responses {
             assert_eq!(
-                answer.unwrap(),
+                response.unwrap(),
                 Attempt::Undone,
-                "law U1: `{verb}` should refuse {undone}, because it was undone"
+                "guarantee U1: `{operation}` should reject {undone}, which has been undone"
             );
         }
         if is_held {
             release(&holder).await;
         }
         let next = subject.lock(&key, subject.long());
-        grant(&next).await; // the undone owner has no place in the queue
+        grant(&next).await; // the undone owner is not in the queue
         if subject.has(Capability::HandOver) {
-            let answer = next.hand_to(undone.claim()).await.unwrap();
+            let response = next.hand_to(undone.claim()).await.unwrap();
             assert_eq!(
-                answer,
+                response,
                 Transfer::Refused,
-                "law U1: the hand-over should be refused, because {undone} was undone"
+                "guarantee U1: a hand-over to {undone}, which has been undone, should be rejected"
             );
-            assert!(!try_renew(&undone).await, "law U1: {undone} should hold nothing");
+            assert!(
+                !try_renew(&undone).await,
+                "guarantee U1: {undone} should not hold the key, but was able to renew it"
+            );
         }
         drop(subscription);
     }
 }
 
-/// A hand-over to an owner that was undone frees the key, and the queue grants it to its next
-/// waiter.
+/// A hand-over to an undone owner frees the key, and the queue grants it to the next waiter.
 pub async fn m3_u1_a_refused_hand_over_serves_the_queue(subject: &Subject) {
     if subject.lacks(Capability::HandOver) || subject.lacks(Capability::Queue) {
         return;
@@ -324,17 +343,17 @@ pub async fn m3_u1_a_refused_hand_over_serves_the_queue(subject: &Subject) {
     let waiter = subject.lock(&key, subject.long());
     let mut subscription = waiter.subscribe().await.unwrap();
     enqueue(&waiter).await;
-    let answer = holder.hand_to(undone.claim()).await.unwrap();
+    let response = holder.hand_to(undone.claim()).await.unwrap();
     assert_eq!(
-        answer,
+        response,
         Transfer::Refused,
-        "law U1: the hand-over should be refused, because {undone} was undone"
+        "guarantee U1: a hand-over to {undone}, which has been undone, should be rejected"
     );
-    expect_served(subject.limit(), &waiter, &mut subscription).await;
+    expect_served(subject.signal_timeout(), &waiter, &mut subscription).await;
     release(&waiter).await;
 }
 
-/// The next owner of a hand-over leaves the queue, so it is not granted the key a second time.
+/// The recipient of a hand-over leaves the queue, so it is not granted the key a second time.
 pub async fn m3_e1_the_next_owner_of_a_hand_over_has_left_the_queue(subject: &Subject) {
     if subject.lacks(Capability::HandOver) || subject.lacks(Capability::Queue) {
         return;
@@ -342,24 +361,27 @@ pub async fn m3_e1_the_next_owner_of_a_hand_over_has_left_the_queue(subject: &Su
     let key = subject.key("k");
     let holder = subject.lock(&key, subject.long());
     grant(&holder).await;
-    let next = holder.beside(subject.claim(&key, subject.long()));
+    let next = holder.on_same_provider(subject.claim(&key, subject.long()));
     let _subscription = next.subscribe().await.unwrap();
     enqueue(&next).await;
     let other = subject.lock(&key, subject.long());
     let mut waiting = other.subscribe().await.unwrap();
     enqueue(&other).await;
     let (_, others) = hand_over(&holder, &next).await;
-    assert!(others, "law M3: the hand-over should report that {other} is waiting");
+    assert!(others, "guarantee M3: the hand-over should report that {other} is waiting");
     release(&next).await;
-    expect_served(subject.limit(), &other, &mut waiting).await;
+    expect_served(subject.signal_timeout(), &other, &mut waiting).await;
     let last = subject.lock(&key, subject.long());
     let (_, others) = hand_over(&other, &last).await;
-    assert!(!others, "law M3: no waiter should be reported, because {next} has left the queue");
+    assert!(
+        !others,
+        "guarantee M3: {next} has left the queue, but the hand-over still reported other waiters"
+    );
     release(&last).await;
 
-    // Check the same when the next owner hands the key on, because a release would remove its place
-    // anyway. A place belongs to the provider of its subscription, so all locks are from one
-    // provider.
+    // Repeat with a recipient that hands the key on, because a release would remove its queue entry
+    // anyway. An entry belongs to the provider that holds the subscription, so use one provider for
+    // all the locks.
     let [first, waiter, last] =
         [(); 3].map(|()| subject.bind_at(subject.provider(), subject.claim(&key, subject.long())));
     grant(&first).await;
@@ -371,9 +393,9 @@ pub async fn m3_e1_the_next_owner_of_a_hand_over_has_left_the_queue(subject: &Su
     let holder = subject.lock(&key, subject.long());
     grant(&holder).await; // the queue is empty
 
-    // The end of a lease removes no place either.
-    let ttl = subject.until_expire();
-    let next = holder.beside(subject.claim(&key, ttl));
+    // Repeat with a lease that expires, which does not remove a queue entry either.
+    let ttl = subject.ttl_until_expire();
+    let next = holder.on_same_provider(subject.claim(&key, ttl));
     let _subscription = next.subscribe().await.unwrap();
     enqueue(&next).await;
     hand_over(&holder, &next).await;
@@ -381,8 +403,8 @@ pub async fn m3_e1_the_next_owner_of_a_hand_over_has_left_the_queue(subject: &Su
     grant(&subject.lock(&key, subject.long())).await;
 }
 
-/// A waiter whose subscription has ended delays others no longer than a waiter that does not
-/// confirm its grant. It is not granted the key later.
+/// A waiter whose subscription has closed delays others by at most one confirmation window, and is
+/// not granted the key later.
 pub async fn m3_bp5_a_waiter_without_a_subscription_holds_nobody_up(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
@@ -404,14 +426,15 @@ pub async fn m3_bp5_a_waiter_without_a_subscription_holds_nobody_up(subject: &Su
     let window = Signal::CONFIRM_WINDOW + subject.lateness() + subject.units(1) / 10;
     tokio::select! {
         () = signal => {}
-        () = subject.pass(window) => {} // the store may notice only when the window ends
+        () = subject.pass(window) => {} // the store may not notice until the window expires
     }
     grant(&next).await;
     let waited = elapsed(subject.clock(), freed);
-    let most = window + subject.units(4);
+    let max = window + subject.units(4);
     assert!(
-        waited < most,
-        "law M3: {next} waited {waited:?} behind a waiter without a subscription"
+        waited < max,
+        "guarantee M3: a waiter without a subscription should not block the queue, but {next} \
+         waited {waited:?} behind one"
     );
     release(&next).await;
     grant(&subject.lock(&key, subject.long())).await;
@@ -429,11 +452,14 @@ pub async fn e1_f1_a_chain_of_hand_overs_leaves_one_holder(subject: &Subject) {
         let next = subject.lock(&key, subject.long());
         let (token, _) = hand_over(&owners[number - 1], &next).await;
         let grows = !subject.has(Capability::Fencing) || token > last;
-        assert!(grows, "law F1: {token:?} of {next} should be larger than {last:?}");
+        assert!(
+            grows,
+            "guarantee F1: {next} should have a greater token than {last:?}, but got {token:?}"
+        );
         last = token;
         owners.push(next);
     }
-    let holder = owners.pop().expect("the last one");
+    let holder = owners.pop().expect("the chain is not empty");
     for former in &owners {
         expect_lost(former).await;
         expect_not_held(former).await;

@@ -1,4 +1,4 @@
-//! G1 validity, and what a guard can do.
+//! Lease validity (G1) and the operations on a guard.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,12 +9,12 @@ use lock_core::{Capability, Error, ErrorKind, LockGuard, LockKey, Metadata, Owne
 use lock_memory::{Fault, Verb};
 
 use super::check::assert_kind;
-use super::{elapsed, polled};
+use super::{elapsed, poll_and_drop};
 use crate::Subject;
 
 fn assert_usable_everywhere<T: Send + Sync + 'static>(_: &T) {}
 
-/// A guard reports key, token and metadata of its acquisition.
+/// A guard reports the key, token and metadata that it was acquired with.
 pub async fn bl5_a_guard_reports_what_it_was_asked_for(subject: &Subject) {
     let (client, key) = (subject.client(), subject.key("k"));
     let token = OwnerToken::mint().unwrap();
@@ -24,57 +24,75 @@ pub async fn bl5_a_guard_reports_what_it_was_asked_for(subject: &Subject) {
     }
     let guard: LockGuard = wanted.acquire().await.unwrap();
     assert_usable_everywhere(&guard);
-    let is_its_own = (guard.key(), guard.owner_token()) == (&key, &token);
-    assert!(is_its_own, "bug B-L5: a guard should report its own key and owner: {guard:?}");
+    let has_own_identity = (guard.key(), guard.owner_token()) == (&key, &token);
+    assert!(
+        has_own_identity,
+        "bug B-L5: a guard should report its own key and owner, but got {guard:?}"
+    );
     let has_token = guard.fencing_token().is_some() == subject.has(Capability::Fencing);
-    assert!(has_token, "law F1: a guard should have a token if the provider does: {guard:?}");
+    assert!(
+        has_token,
+        "guarantee F1: a guard should have a token if and only if the provider supports fencing, \
+         but got {guard:?}"
+    );
     if subject.has(Capability::Metadata) {
-        let note = guard.metadata().map(Metadata::as_bytes);
-        let fits = note == Some(&b"worker-7"[..]);
-        assert!(fits, "bug B-L5: a guard should report its metadata `worker-7`, not {note:?}");
+        let metadata = guard.metadata().map(Metadata::as_bytes);
+        let fits = metadata == Some(&b"worker-7"[..]);
+        assert!(
+            fits,
+            "bug B-L5: a guard should report its metadata `worker-7`, but got {metadata:?}"
+        );
     }
-    assert!(guard.is_held(), "law G1: a guard should hold its lock after the grant: {guard:?}");
+    assert!(
+        guard.is_held(),
+        "guarantee G1: a newly acquired guard should hold its lock, but got {guard:?}"
+    );
     guard.check(Duration::ZERO).unwrap();
     let error = guard.check(subject.units(30)).unwrap_err();
-    assert_kind(&error, ErrorKind::Lost, "so much time was never granted");
+    assert_kind(&error, ErrorKind::Lost, "the requested margin exceeds the TTL");
     if subject.has(Capability::Inspect) {
         let left = guard.remaining().await.unwrap();
-        subject.assert_left(left, subject.units(20));
+        subject.assert_remaining(left, subject.units(20));
     }
     guard.release().await.unwrap();
 }
 
-/// The lock of an idle holder is no longer held before the store can grant the key to another
-/// owner.
+/// An idle guard stops reporting the lock as held before the store can grant it to another owner.
 pub async fn g1_a_held_lock_is_let_go_before_another_can_have_it(subject: &Subject) {
     let (client, key) = (subject.client(), subject.key("k"));
     let guard = client.lock(&key).ttl(subject.units(2)).acquire().await.unwrap();
     let probe = subject.lock(&key, subject.long());
-    let give_up = subject.clock().now().after(subject.units(40) + subject.lateness());
+    let deadline = subject.clock().now().after(subject.units(40) + subject.lateness());
     loop {
         let held = guard.is_held();
-        // The question is asked after the answer of `is_held`, so a grant here would be too early.
+        // Probe after calling `is_held`, so that a grant while it was true is provably too early.
         let granted =
             matches!(probe.try_acquire().await.unwrap(), lock_core::backend::Attempt::Granted(_));
         if granted {
             let still = guard.is_held() || held && subject.is_exact();
-            assert!(!still, "law G1: {probe} was granted the key while a guard relied on it");
+            assert!(
+                !still,
+                "guarantee G1: {probe} was granted the key while a guard still reported it as held"
+            );
             let error = guard.check(Duration::ZERO).unwrap_err();
-            assert_kind(&error, ErrorKind::Lost, "the lease has ended");
+            assert_kind(&error, ErrorKind::Lost, "the lease has expired");
             break;
         }
-        assert!(subject.clock().now() < give_up, "law T1: the lease on `{key}` never ended");
+        assert!(
+            subject.clock().now() < deadline,
+            "guarantee T1: the lease on `{key}` never expired"
+        );
         subject.pass(subject.units(2) / 400).await;
     }
 }
 
-/// A lease is believed from before its request left: an answer that is long on its way does not
-/// lengthen it, neither that to an acquisition nor that to a renewal.
+/// Validity counts from before the request was sent, so a slow response to an acquisition or a
+/// renewal does not extend it.
 pub async fn g1_a_slow_answer_does_not_lengthen_a_lease(subject: &Subject) {
     let (builder, faults) = subject.faulty_builder();
     let client = builder.request_timeout(subject.units(8)).build().unwrap();
     let slow = || Fault::DelayAnswer(subject.units(4));
-    // The request has left by then, the answer has not come.
+    // By this time the request has been sent, but the response has not arrived.
     let between = || client.clock().now().after(subject.units(3));
     let (latest, ttl) = (between(), subject.long());
     faults.next(Verb::TryAcquire, 1, slow());
@@ -82,8 +100,8 @@ pub async fn g1_a_slow_answer_does_not_lengthen_a_lease(subject: &Subject) {
     let until = guard.held_until().unwrap();
     assert!(
         until < latest.after(ttl),
-        "law G1: a lease of {ttl:?} counts from before its request, which had left at {latest:?}, \
-         but the guard relies on it until {until:?}"
+        "guarantee G1: a lease of {ttl:?} should count from its request, sent by {latest:?}, but \
+         the guard relies on it until {until:?}"
     );
     let (latest, ttl) = (between(), subject.units(12));
     faults.next(Verb::Renew, 1, slow());
@@ -91,56 +109,75 @@ pub async fn g1_a_slow_answer_does_not_lengthen_a_lease(subject: &Subject) {
     let until = guard.held_until().unwrap();
     assert!(
         until < latest.after(ttl),
-        "law G1: a lease of {ttl:?} counts from before its request, which had left at {latest:?}, \
-         but the guard relies on it until {until:?}"
+        "guarantee G1: a lease of {ttl:?} should count from its request, sent by {latest:?}, but \
+         the guard relies on it until {until:?}"
     );
     guard.release().await.unwrap();
 }
 
-/// A grant whose answer comes when its lease may already be over is no grant, and is undone.
+/// A grant that arrives after its lease may have expired is discarded and undone.
 pub async fn g1_a_grant_that_comes_too_late_is_no_grant(subject: &Subject) {
     let (builder, faults) = subject.faulty_builder();
     let client = builder.request_timeout(subject.units(8)).build().unwrap();
     let (key, ttl) = (subject.key("k"), subject.units(4));
-    // Before the ttl is over, and after what the safety margins leave of it.
+    // Within the TTL, but past the safety margins.
     faults.next(Verb::TryAcquire, 1, Fault::DelayAnswer(ttl - ttl / 200));
     let error = client.lock(&key).ttl(ttl).try_acquire().await.unwrap_err();
-    assert_kind(&error, ErrorKind::Unavailable, "the answer came when the lease might be over");
-    subject.until("it was undone", || faults.count(Verb::Release) >= 1).await;
+    assert_kind(
+        &error,
+        ErrorKind::Unavailable,
+        "the lease may have expired before the response arrived",
+    );
+    subject.until("the grant is undone", || faults.count(Verb::Release) >= 1).await;
     subject.until_free(&key, subject.units(20)).await;
 }
 
-/// Renewing by hand sets deadline and remaining time, longer or shorter.
+/// A manual renewal can move the deadline and the remaining time in either direction.
 pub async fn t2_bl6_a_guard_renews_by_hand(subject: &Subject) {
     let (client, key) = (subject.client(), subject.key("k"));
     let guard = client.lock(&key).ttl(subject.units(20)).acquire().await.unwrap();
     let (token, first) = (guard.fencing_token(), guard.held_until().unwrap());
     guard.renew_to(subject.units(50)).await.unwrap();
     let longer = guard.held_until().unwrap();
-    assert!(longer > first, "law T2: a longer renewal should move {first:?}, but to {longer:?}");
+    assert!(
+        longer > first,
+        "guarantee T2: a longer renewal should move the deadline past {first:?}, but it is \
+         {longer:?}"
+    );
     let now = guard.fencing_token();
-    assert!(now == token, "law F1: a renewal should keep the token {token:?}, not make it {now:?}");
+    assert!(
+        now == token,
+        "guarantee F1: a renewal should keep the token {token:?}, but got {now:?}"
+    );
     guard.renew_to(subject.units(20)).await.unwrap();
     let shorter = guard.held_until().unwrap();
     let is_shorter = shorter < first.after(subject.units(25));
     assert!(
         is_shorter,
-        "law T2: a shorter renewal should replace {longer:?}, but left {shorter:?}"
+        "guarantee T2: a shorter renewal should bring the deadline {longer:?} forward, but it is \
+         {shorter:?}"
     );
     for bad in [Duration::ZERO, Duration::MAX, Duration::from_millis(1)] {
         let error = guard.renew_to(bad).await.unwrap_err();
-        assert_kind(&error, ErrorKind::Invalid, format!("no lease can last {bad:?}"));
+        assert_kind(&error, ErrorKind::Invalid, format!("{bad:?} is not a usable TTL"));
     }
-    assert!(guard.is_held(), "law T2: a refused renewal should change nothing: {guard:?}");
+    assert!(
+        guard.is_held(),
+        "guarantee T2: a rejected renewal should leave the lock held, but got {guard:?}"
+    );
     subject.expire(&key, subject.units(20)).await;
     let error = guard.renew_to(subject.units(20)).await.unwrap_err();
-    assert_kind(&error, ErrorKind::Lost, "the lease has ended");
+    assert_kind(&error, ErrorKind::Lost, "the lease has expired");
     let knows = !guard.is_held() && guard.held_until().is_none() && guard.lost().await.is_some();
-    assert!(knows, "law G2: a guard should know of a loss that its renewal has found: {guard:?}");
+    assert!(
+        knows,
+        "guarantee G2: a guard should report the loss that its renewal discovered, but got \
+         {guard:?}"
+    );
 }
 
-/// A renewal to a shorter time may have taken effect although its answer was lost: from then on the
-/// guard believes the shorter one.
+/// A shortening renewal may have taken effect even though its response was lost, so the guard
+/// adopts the shorter deadline.
 pub async fn g1_a_shorter_renewal_that_is_lost_is_believed(subject: &Subject) {
     let (client, faults) = subject.faulty_client();
     let key = subject.key("k");
@@ -150,19 +187,24 @@ pub async fn g1_a_shorter_renewal_that_is_lost_is_believed(subject: &Subject) {
     let error = guard.renew_to(subject.units(3)).await.unwrap_err();
     assert_kind(&error, ErrorKind::Unavailable, "the request was not sent");
     let now = guard.held_until();
-    assert!(now == deadline, "law G1: a request that was not sent moved {deadline:?} to {now:?}");
+    assert!(
+        now == deadline,
+        "guarantee G1: a request that was never sent should not move the deadline, but \
+         {deadline:?} became {now:?}"
+    );
     faults.next(Verb::Renew, 1, Fault::LoseAnswer);
     let error = guard.renew_to(subject.units(3)).await.unwrap_err();
-    assert_kind(&error, ErrorKind::Unavailable, "the answer was lost");
+    assert_kind(&error, ErrorKind::Unavailable, "the response was lost");
     let left = guard.held_until().unwrap().since(client.clock().now());
     assert!(
         left <= subject.units(3),
-        "law G1: a renewal to {:?} may have taken effect, but the guard relies on {left:?}",
+        "guarantee G1: a renewal to {:?} may have taken effect, but the guard still relies on \
+         {left:?}",
         subject.units(3)
     );
 }
 
-/// A process that knows key and token can take over a lock, without a gap.
+/// A process that knows the key and the owner token can take over a lock without a gap.
 pub async fn a_detached_lock_is_resumed_elsewhere(subject: &Subject) {
     let key = subject.key("k");
     let here = subject.client();
@@ -171,20 +213,27 @@ pub async fn a_detached_lock_is_resumed_elsewhere(subject: &Subject) {
     let lease = guard.lease();
     let token = guard.detach().await;
     let is_gone = !lease.is_held() && lease.held_until().is_none() && lease.lost().await.is_none();
-    assert!(is_gone, "law G2: a detached lock is neither held here nor lost: {lease:?}");
+    assert!(
+        is_gone,
+        "guarantee G2: a detached lock should be reported as neither held nor lost, but got \
+         {lease:?}"
+    );
     let carried = token.expose().parse::<OwnerToken>().unwrap();
     let elsewhere = subject.client();
     let resumed = elsewhere.resume(&key, carried).await.unwrap();
     let now = resumed.fencing_token();
     assert!(
         now == fencing,
-        "law F1: resuming should keep the token {fencing:?}, not make it {now:?}"
+        "guarantee F1: resuming should keep the token {fencing:?}, but got {now:?}"
     );
-    assert!(resumed.is_held(), "law E3: the owner should hold `{key}` elsewhere: {resumed:?}");
-    let note = resumed.metadata();
     assert!(
-        note.is_none(),
-        "bug B-L5: the metadata is in the store alone, but {note:?} was reported"
+        resumed.is_held(),
+        "guarantee E3: the resumed guard should hold `{key}`, but got {resumed:?}"
+    );
+    let metadata = resumed.metadata();
+    assert!(
+        metadata.is_none(),
+        "bug B-L5: a resumed guard cannot know its metadata, but reported {metadata:?}"
     );
     let error = here.lock(&key).try_acquire().await.unwrap_err();
     assert_kind(&error, ErrorKind::Contended, "the lock was resumed elsewhere");
@@ -192,13 +241,13 @@ pub async fn a_detached_lock_is_resumed_elsewhere(subject: &Subject) {
     here.lock(&key).try_acquire().await.unwrap().release().await.unwrap();
 }
 
-/// Resuming a lock that is no longer held is an error, and takes nothing from a new holder.
+/// Resuming a lock that is no longer held fails and does not affect the new holder.
 pub async fn resuming_a_lost_lock_takes_nothing(subject: &Subject) {
     let (client, key) = (subject.client(), subject.key("k"));
-    let nobody = OwnerToken::mint().unwrap();
-    let error = client.resume(&key, nobody).await.unwrap_err();
+    let unknown_owner = OwnerToken::mint().unwrap();
+    let error = client.resume(&key, unknown_owner).await.unwrap_err();
     assert_kind(&error, ErrorKind::Lost, "this owner never held the key");
-    let ttl = subject.until_expire();
+    let ttl = subject.ttl_until_expire();
     let token = client.lock(&key).ttl(ttl).acquire().await.unwrap().detach().await;
     subject.expire(&key, ttl).await;
     let holder = client.lock(&key).acquire().await.unwrap();
@@ -207,7 +256,7 @@ pub async fn resuming_a_lost_lock_takes_nothing(subject: &Subject) {
     holder.release().await.unwrap();
 }
 
-/// A forgotten lock keeps others out until its ttl ends.
+/// A forgotten lock keeps others out until it expires.
 pub async fn a_forgotten_lock_stays_until_its_ttl(subject: &Subject) {
     let (client, key) = (subject.client(), subject.key("k"));
     let ttl = subject.units(2);
@@ -218,41 +267,47 @@ pub async fn a_forgotten_lock_stays_until_its_ttl(subject: &Subject) {
     let is_late = after >= ttl - ttl / 100;
     assert!(
         is_late,
-        "law T1: a forgotten lock should last for {ttl:?}, but was free after {after:?}"
+        "guarantee T1: a forgotten lock should last for {ttl:?}, but was free after {after:?}"
     );
 }
 
-/// `run` gives back what the work returned, errors included, and the key is free afterwards.
+/// `run` returns the work's result, even an error, and frees the key.
 pub async fn w3_bw14_run_returns_the_result_and_frees_the_key(subject: &Subject) {
     let (client, key) = (subject.client(), subject.key("k"));
     let result: Result<u32, String> =
         client.lock(&key).run(|_| async { Ok::<_, String>(42) }).await.unwrap();
-    assert_eq!(result, Ok(42), "law W3: `run` should return what the work returned");
+    assert_eq!(result, Ok(42), "guarantee W3: `run` should return the work's result");
     let result: Result<u32, String> =
         client.lock(&key).run(|_| async { Err("no".to_owned()) }).await.unwrap();
-    assert_eq!(result, Err("no".to_owned()), "law W3: `run` should return the error of the work");
-    let guard = client.lock(&key).try_acquire().await.expect("law G5: the key is free after `run`");
+    assert_eq!(result, Err("no".to_owned()), "guarantee W3: `run` should return the work's error");
+    let guard = client
+        .lock(&key)
+        .try_acquire()
+        .await
+        .expect("guarantee G5: the key should be free after `run`");
     let error = client.lock(&key).no_wait().run(|_| async {}).await.unwrap_err();
     assert_kind(&error, ErrorKind::Contended, "another guard holds the key");
     guard.release().await.unwrap();
-    // A release that fails does not hide the result.
+    // A failed release does not hide the result.
     let (client, faults) = subject.faulty_client();
     faults.next(Verb::Release, 1, Fault::unavailable());
     let result = client.lock(&key).run(|_| async { 7 }).await;
-    let result = result.expect("law W3: a failed release should not hide the result");
-    assert_eq!(result, 7, "law W3: `run` should return what the work returned");
+    let result = result.expect("guarantee W3: a failed release should not hide the result");
+    assert_eq!(result, 7, "guarantee W3: `run` should return the work's result");
     subject.until_free(&key, subject.units(10)).await;
 }
 
-/// A panic of the work goes on to the caller, and the key is free.
+/// A panic in the work propagates to the caller and frees the key.
 pub async fn g5_bw14_a_panic_in_run_reaches_the_caller_and_frees_the_key(subject: &Subject) {
     let (client, key) = (subject.client(), subject.key("k"));
     let running = {
         let (client, key) = (client.clone(), key.clone());
-        tokio::spawn(async move { client.lock(&key).run(|_| async { panic!("the work") }).await })
+        tokio::spawn(async move {
+            client.lock(&key).run(|_| async { panic!("deliberate panic in the work") }).await
+        })
     };
     let panics = running.await.is_err_and(|error| error.is_panic());
-    assert!(panics, "law G5: the panic of the work should reach the caller of `run`");
+    assert!(panics, "guarantee G5: a panic in the work should propagate to the caller of `run`");
     subject.until_free(&key, subject.units(10)).await;
 }
 
@@ -277,34 +332,37 @@ pub async fn g2_bw14_run_drops_the_work_when_the_lock_is_lost(subject: &Subject)
     let error = running.await.unwrap_err();
     assert_lost(&error, &key);
     let (is_dropped, took) = (dropped.load(Ordering::SeqCst), elapsed(subject.clock(), started));
-    assert!(is_dropped, "law G2: `run` should drop the work when the lock is lost");
-    let most = subject.units(40);
-    assert!(took < most, "law G2: `run` should notice the loss within {most:?}, not {took:?}");
+    assert!(is_dropped, "guarantee G2: `run` should drop the work when the lock is lost");
+    let max = subject.units(40);
+    assert!(
+        took < max,
+        "guarantee G2: `run` should notice the loss within {max:?}, but took {took:?}"
+    );
 }
 
-/// Asserts that an error reports a loss, and names the key.
+/// Asserts that an error reports a loss and names the key.
 fn assert_lost(error: &Error, key: &LockKey) {
     assert_kind(error, ErrorKind::Lost, "this owner no longer holds the key");
-    let names_it = error.to_string().contains(key.as_str());
-    assert!(names_it, "law W3: the error should name `{key}`: {error}");
+    let is_mentioned = error.to_string().contains(key.as_str());
+    assert!(is_mentioned, "guarantee W3: the error should name `{key}`, but got: {error}");
 }
 
-/// Work that goes on beyond its lease without a pause, so that it cannot be dropped, has no result:
-/// another may have held the lock meanwhile.
+/// Work that outlives its lease without yielding cannot be cancelled. Its result is discarded,
+/// because another owner may have held the lock in the meantime.
 pub async fn g4_bw14_work_that_outlives_its_lease_has_no_result(subject: &Subject) {
     let (client, key, ttl) = (subject.client(), subject.key("k"), subject.units(1));
     let running =
         client.lock(&key).ttl(ttl).no_renewal().run(async |_| match subject.is_virtual() {
-            // The first poll moves the clock.
-            true => polled(1, tokio::time::advance(ttl * 2)).await,
+            // The first poll advances the clock.
+            true => poll_and_drop(1, tokio::time::advance(ttl * 2)).await,
             false => std::thread::sleep(ttl * 2),
         });
     let error = running.await.unwrap_err();
-    assert_kind(&error, ErrorKind::Lost, "the work went on after the end of the lease");
+    assert_kind(&error, ErrorKind::Lost, "the work continued after the lease expired");
     subject.until_free(&key, subject.units(10)).await;
 }
 
-/// A limit on the time to hold ends a lock that would be renewed for ever.
+/// `max_hold` ends a lock that would otherwise be renewed forever.
 pub async fn g2_bw12_max_hold_ends_a_hold_that_is_renewed(subject: &Subject) {
     let (client, faults) = subject.faulty_client();
     let key = subject.key("k");
@@ -314,34 +372,46 @@ pub async fn g2_bw12_max_hold_ends_a_hold_that_is_renewed(subject: &Subject) {
     let guard = acquire.acquire().await.unwrap();
     let loss = guard.lost().await;
     let held = elapsed(subject.clock(), started);
-    let is_it = matches!(loss, Some(Loss::MaxHold)) && held >= limit;
-    assert!(is_it, "law G2: a hold of {limit:?} at most ended after {held:?}, with {loss:?}");
-    assert!(!guard.is_held(), "law G2: the lock should be lost at its limit: {guard:?}");
+    let is_match = matches!(loss, Some(Loss::MaxHold)) && held >= limit;
+    assert!(
+        is_match,
+        "guarantee G2: the lock should be lost with `MaxHold` after {limit:?}, but got {loss:?} \
+         after {held:?}"
+    );
+    assert!(
+        !guard.is_held(),
+        "guarantee G2: the lock should not be held past `max_hold`, but got {guard:?}"
+    );
     let renewals = faults.count(Verb::Renew);
-    // Every third of a ttl, until the lease outlasts the limit; not more often towards the end.
-    assert!(renewals <= 6, "law W2: 6 renewals are enough for one and a half ttls, not {renewals}");
+    // One renewal every third of a TTL until the lease covers the limit, with no burst at the end.
+    assert!(
+        renewals <= 6,
+        "guarantee W2: one and a half TTLs should take at most 6 renewals, but took {renewals}"
+    );
     subject.pass(subject.units(4)).await;
     let now = faults.count(Verb::Renew);
     assert!(
         now == renewals,
-        "law G4: no renewal should follow the limit, but {renewals} became {now}"
+        "guarantee G4: renewals should stop at `max_hold`, but the count rose from {renewals} to \
+         {now}"
     );
     drop(guard);
     subject.until_free(&key, subject.units(10)).await;
 }
 
-/// A ttl within the safety margins is refused. A longer one works, or fails with the reason.
+/// A TTL within the safety margins is rejected. A longer one either works or fails with a clear
+/// reason.
 pub async fn g1_bw13_tiny_ttls_are_refused_or_work(subject: &Subject) {
     let (client, key) = (subject.client(), subject.key("k"));
     for millis in [1, 2] {
         let acquire = client.lock(&key).ttl(Duration::from_millis(millis)).auto_renew();
         let error = acquire.acquire().await.unwrap_err();
-        let names_the_least = error.to_string().contains("at least 3ms");
+        let mentions_minimum = error.to_string().contains("at least 3ms");
         let is_out_of_range = subject.ttls()[0] > Duration::from_millis(millis);
         assert!(
-            error.is_invalid() && (names_the_least || is_out_of_range),
-            "law G1: a ttl of {millis} ms is within the safety margin, so it should be refused with \
-             the least one that works: {error:?}"
+            error.is_invalid() && (mentions_minimum || is_out_of_range),
+            "guarantee G1: a TTL of {millis} ms is within the safety margin and should be \
+             rejected with an error that states the minimum, but got {error:?}"
         );
     }
     let ttls = [3, 5, 10, 50, 1_000].map(Duration::from_millis);
@@ -349,7 +419,7 @@ pub async fn g1_bw13_tiny_ttls_are_refused_or_work(subject: &Subject) {
         let acquire = client.lock(&key).ttl(ttl).auto_renew();
         match acquire.acquire().await {
             Ok(guard) => drop(guard.release().await),
-            // A backend that is slower than the ttl cannot grant it.
+            // A backend cannot grant a TTL shorter than its own latency.
             Err(error) => assert_kind(&error, ErrorKind::Unavailable, "the store was too slow"),
         }
         subject.until_free(&key, subject.units(20)).await;
@@ -358,6 +428,7 @@ pub async fn g1_bw13_tiny_ttls_are_refused_or_work(subject: &Subject) {
     let error = late.acquire().await.unwrap_err();
     assert!(
         error.is_invalid() && error.to_string().contains("is too late"),
-        "law G1: renewing only at the end of the ttl should be refused as too late: {error:?}"
+        "guarantee G1: a renewal interval as long as the TTL should be rejected as too late, but \
+         got {error:?}"
     );
 }

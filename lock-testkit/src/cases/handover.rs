@@ -1,4 +1,4 @@
-//! The hand-over of a key: a release and an acquisition in one atomic step.
+//! Hand-over: releasing a key and granting it to the next owner in one atomic step.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,10 +17,10 @@ use crate::Subject;
 use crate::handle::Handle;
 use crate::skip::SkipKind;
 
-/// After handing over for this long, a client must leave the key to others for a moment.
+/// After handing a key over for this long, a client must briefly leave it free for others.
 const LONGEST_UNBROKEN: Duration = Duration::from_secs(2);
 
-/// Clients hand over where waiters take turns, which takes a queue.
+/// Returns whether clients use hand-overs, which also requires a queue so that they can take turns.
 fn clients_hand_over(subject: &Subject) -> bool {
     !subject.lacks(Capability::HandOver) && !subject.lacks(Capability::Queue)
 }
@@ -29,8 +29,8 @@ fn pair(subject: &Subject, key: &LockKey) -> [Handle; 2] {
     [(); 2].map(|()| subject.lock(key, subject.long()))
 }
 
-/// The next owner has the key, with a larger token and its own ttl and note; the last one has
-/// nothing, and nobody else had a chance.
+/// The recipient gets a greater token and its own TTL and metadata. The previous owner keeps
+/// nothing, and the key is never free in between.
 pub async fn e1_t1_f1_i1_a_handover_gives_the_next_owner_its_whole_claim(subject: &Subject) {
     if subject.lacks(Capability::HandOver) {
         return;
@@ -38,27 +38,32 @@ pub async fn e1_t1_f1_i1_a_handover_gives_the_next_owner_its_whole_claim(subject
     let key = subject.key("k");
     let holder = subject.lock(&key, subject.long());
     let first = grant(&holder).await;
-    let note = match subject.has(Capability::Metadata) {
+    let metadata = match subject.has(Capability::Metadata) {
         true => Metadata::new("handed over").unwrap(),
         false => Metadata::default(),
     };
     let ttl = subject.units(30);
-    let next = subject.bind(subject.claim(&key, ttl).with_metadata(note.clone()));
+    let next = subject.bind(subject.claim(&key, ttl).with_metadata(metadata.clone()));
     let (second, others) = hand_over(&holder, &next).await;
-    assert!(!others, "law M3: nobody waits for the key, but the hand-over reports others");
+    assert!(!others, "guarantee M3: the hand-over reported other waiters, but there are none");
     assert_grows(first, second);
     expect_held(&subject.lock(&key, subject.long())).await;
     expect_lost(&holder).await;
     if subject.has(Capability::Inspect) {
         let holder = expect_holder(&next).await;
         assert!(
-            holder.metadata() == &note && holder.fencing() == second,
-            "law I1: the next owner should have its own {note:?} and the token {second:?}: {holder:?}"
+            holder.metadata() == &metadata && holder.fencing() == second,
+            "guarantee I1: the recipient should have its own {metadata:?} and the token \
+             {second:?}, but got {holder:?}"
         );
         let left = holder.remaining();
         let is_long = left.is_none_or(|left| left > ttl / 2);
-        assert!(is_long, "law T1: a hand-over for {ttl:?} should not leave {left:?}");
-        subject.assert_left(left, ttl);
+        assert!(
+            is_long,
+            "guarantee T1: a hand-over should grant the full TTL of {ttl:?}, but only {left:?} is \
+             left"
+        );
+        subject.assert_remaining(left, ttl);
     }
     expect_same(&next, second).await;
     release(&next).await;
@@ -66,8 +71,8 @@ pub async fn e1_t1_f1_i1_a_handover_gives_the_next_owner_its_whole_claim(subject
     assert_grows(second, third);
 }
 
-/// Only the holder can hand a key on. Another owner that tries it changes nothing, and is undone
-/// (law U1).
+/// Only the holder can hand a key over. Any other owner that tries changes nothing and is undone
+/// (guarantee U1).
 pub async fn e3_u1_a_stranger_can_hand_nothing_over(subject: &Subject) {
     if subject.lacks(Capability::HandOver) {
         return;
@@ -75,16 +80,16 @@ pub async fn e3_u1_a_stranger_can_hand_nothing_over(subject: &Subject) {
     let key = subject.key("k");
     let holder = subject.lock(&key, subject.long());
     let fencing = grant(&holder).await;
-    let [stranger, friend] = pair(subject, &key);
-    expect_not_handed(&stranger, &friend).await;
-    expect_held(&friend).await;
+    let [stranger, recipient] = pair(subject, &key);
+    expect_not_handed(&stranger, &recipient).await;
+    expect_held(&recipient).await;
     expect_same(&holder, fencing).await;
     release(&holder).await;
     expect_undone(&stranger).await;
-    grant(&friend).await;
+    grant(&recipient).await;
 }
 
-/// A lease that has ended cannot be passed on, not even to an owner that could have the key.
+/// An expired lease cannot be handed over, even to an owner that could acquire the key.
 pub async fn t1_e3_an_ended_lease_is_not_handed_over(subject: &Subject) {
     if subject.lacks(Capability::HandOver) {
         return;
@@ -100,7 +105,7 @@ pub async fn t1_e3_an_ended_lease_is_not_handed_over(subject: &Subject) {
     expect_held(&next).await;
 }
 
-/// A key that was released meanwhile stays with its successor.
+/// A hand-over that arrives after a release does not affect the next holder.
 pub async fn e3_e4_a_late_handover_touches_no_successor(subject: &Subject) {
     if subject.lacks(Capability::HandOver) {
         return;
@@ -116,7 +121,7 @@ pub async fn e3_e4_a_late_handover_touches_no_successor(subject: &Subject) {
     expect_held(&next).await;
 }
 
-/// An owner that was undone gets nothing, but the key is given back.
+/// A hand-over to an undone owner grants nothing, but still releases the key.
 pub async fn u1_a_key_is_not_handed_over_to_an_undone_owner(subject: &Subject) {
     if subject.lacks(Capability::HandOver) {
         return;
@@ -131,7 +136,7 @@ pub async fn u1_a_key_is_not_handed_over_to_an_undone_owner(subject: &Subject) {
     grant(&subject.lock(&key, subject.long())).await;
 }
 
-/// Sent again, it is answered again, and mints nothing.
+/// A repeated hand-over returns the same grant without issuing a new token.
 pub async fn e2_f1_a_repeated_handover_is_one_grant(subject: &Subject) {
     if subject.lacks(Capability::HandOver) {
         return;
@@ -144,7 +149,7 @@ pub async fn e2_f1_a_repeated_handover_is_one_grant(subject: &Subject) {
     let assert_same = |again| {
         assert!(
             again == first,
-            "law E2: copies of a hand-over are one grant: {first:?}, {again:?}"
+            "guarantee E2: every copy of a hand-over should return {first:?}, but got {again:?}"
         );
     };
     assert_same(hand_over(&holder, &next).await);
@@ -160,8 +165,7 @@ pub async fn e2_f1_a_repeated_handover_is_one_grant(subject: &Subject) {
     expect_same(&next, first.0).await;
 }
 
-/// A copy of a hand-over that arrives after the new holder has renewed its lease cuts nothing
-/// short.
+/// A duplicate hand-over that arrives after the recipient has renewed does not shorten its lease.
 pub async fn e2_a_late_handover_cuts_no_lease_short(subject: &Subject) {
     if subject.lacks(Capability::HandOver) {
         return;
@@ -174,12 +178,15 @@ pub async fn e2_a_late_handover_cuts_no_lease_short(subject: &Subject) {
     let longer = Ttl::new(subject.long()).unwrap();
     renew_for(&next, longer).await;
     let again = hand_over(&holder, &next).await;
-    assert!(again == first, "law E2: a repeated hand-over is the same grant: {first:?}, {again:?}");
+    assert!(
+        again == first,
+        "guarantee E2: a repeated hand-over should return {first:?}, but got {again:?}"
+    );
     subject.pass(subject.units(3)).await;
     expect_held(&subject.lock(&key, subject.long())).await;
 }
 
-/// While a key is handed from owner to owner, every other attempt is refused.
+/// While a key is handed from owner to owner, every other attempt is rejected.
 pub async fn e1_a_key_is_never_free_during_a_handover(subject: &Subject) {
     if subject.lacks(Capability::HandOver) {
         return;
@@ -212,7 +219,7 @@ pub async fn e1_a_key_is_never_free_during_a_handover(subject: &Subject) {
     }
 }
 
-/// Waiters in the queue of the store are passed over, and the answer reports them. The next owner
+/// A hand-over bypasses the store's queue and reports whether others are waiting. The recipient
 /// leaves the queue.
 pub async fn m3_a_handover_passes_over_the_queue_and_reports_others(subject: &Subject) {
     if subject.lacks(Capability::HandOver) || subject.lacks(Capability::Queue) {
@@ -222,23 +229,26 @@ pub async fn m3_a_handover_passes_over_the_queue_and_reports_others(subject: &Su
     let holder = subject.lock(&key, subject.long());
     grant(&holder).await;
     let other = subject.lock(&key, subject.long());
-    let next = holder.beside(subject.claim(&key, subject.long()));
+    let next = holder.on_same_provider(subject.claim(&key, subject.long()));
     let _next_waits = next.subscribe().await.unwrap();
     enqueue(&next).await;
     let (_, others) = hand_over(&holder, &next).await;
-    assert!(!others, "law M3: no waiter should be reported, because only {next} was waiting");
+    assert!(
+        !others,
+        "guarantee M3: only {next} was waiting, but the hand-over reported other waiters"
+    );
     let _other_waits = other.subscribe().await.unwrap();
     enqueue(&other).await;
     let last = subject.lock(&key, subject.long());
     let (_, others) = hand_over(&next, &last).await;
-    assert!(others, "law M3: the hand-over should report that {other} waits");
+    assert!(others, "guarantee M3: the hand-over should report that {other} is waiting");
     release(&last).await;
     renew(&other).await; // the queue has granted it the key
     release(&other).await;
     grant(&subject.lock(&key, subject.long())).await;
 }
 
-/// A waiter that has been refused, and stands in line.
+/// Spawns a waiter and returns once it has joined the queue.
 async fn waiting(
     subject: &Subject,
     client: &LockClient,
@@ -250,21 +260,22 @@ async fn waiting(
     // It joins the queue with the attempt that follows its subscription.
     let queues = || {
         let calls = faults.calls();
-        let mut answered = calls.iter().filter(|call| call.answer.is_some());
-        answered.any(|call| call.verb == Verb::Subscribe)
-            && answered.any(|call| call.verb == Verb::TryAcquire)
+        let mut completed = calls.iter().filter(|call| call.answer.is_some());
+        completed.any(|call| call.verb == Verb::Subscribe)
+            && completed.any(|call| call.verb == Verb::TryAcquire)
     };
-    subject.until("it has joined the queue", queues).await;
+    subject.until("the waiter has joined the queue", queues).await;
     waiter
 }
 
-/// A release in a client with a waiter is the waiter's acquisition as well: one request for both.
+/// When the same client has a waiter, a single request both releases the key and acquires it for
+/// that waiter.
 pub async fn w2_a_release_serves_the_next_waiter_in_one_request(subject: &Subject) {
     if !clients_hand_over(subject) {
         return;
     }
     let (builder, faults) = subject.faulty_builder();
-    // An attempt of its own at the same moment would be a second way to the key.
+    // Use a long backoff, so that the waiter cannot get the key by retrying at the same moment.
     let client = builder.retry(Backoff::fixed(subject.units(40))).build().unwrap();
     for round in 0..5 {
         let key = subject.key(&format!("k{round}"));
@@ -274,21 +285,24 @@ pub async fn w2_a_release_serves_the_next_waiter_in_one_request(subject: &Subjec
         faults.forget_calls();
         guard.release().await.unwrap();
         if elapsed(subject.clock(), acquired) > LONGEST_UNBROKEN {
-            return subject
-                .skip(SkipKind::Slow, "the store is too slow for a waiter to queue up in time");
+            return subject.skip(
+                SkipKind::Slow,
+                "the store is too slow for a waiter to join the queue in time",
+            );
         }
         let guard = waiter.await.unwrap().unwrap();
         let calls = faults.calls();
         let sent = |verb| calls.iter().filter(|call| call.verb == verb).count();
         assert!(
             sent(Verb::HandOver) == 1 && sent(Verb::Release) + sent(Verb::Subscribe) == 0,
-            "law W2: a release with a waiter should be one hand-over and no other request: {calls:?}"
+            "guarantee W2: releasing to a local waiter should take one hand-over and no other \
+             request, but got {calls:?}"
         );
         guard.release().await.unwrap();
     }
 }
 
-/// A hand-over whose answer is lost, or that never arrives, costs neither side more than a retry.
+/// If a hand-over or its response is lost, neither side needs more than a retry.
 pub async fn u1_g4_a_handover_that_goes_wrong_serves_the_waiter(subject: &Subject) {
     if !clients_hand_over(subject) {
         return;
@@ -300,15 +314,16 @@ pub async fn u1_g4_a_handover_that_goes_wrong_serves_the_waiter(subject: &Subjec
         let guard = client.lock(&key).acquire().await.unwrap();
         let waiter = waiting(subject, &client, &faults, &key).await;
         faults.next(Verb::HandOver, 1, fault);
-        drop(guard.release().await); // a failed one goes on in the background
+        drop(guard.release().await); // a failed release is retried in the background
         let guard = waiter.await.unwrap().unwrap();
-        assert!(guard.is_held(), "law U1: the waiter should hold the key: {guard:?}");
+        assert!(guard.is_held(), "guarantee U1: the waiter should hold the key, but got {guard:?}");
         guard.release().await.unwrap();
         subject.until_free(&key, subject.units(10)).await;
     }
 }
 
-/// A client whose user may not hand over releases, and its waiter is served all the same.
+/// A client without permission to hand over falls back to a plain release, and its waiter still
+/// gets the key.
 pub async fn w3_a_release_that_may_not_hand_over_is_a_plain_one(subject: &Subject) {
     if !clients_hand_over(subject) {
         return;
@@ -317,15 +332,18 @@ pub async fn w3_a_release_that_may_not_hand_over_is_a_plain_one(subject: &Subjec
     let key = subject.key("k");
     let guard = client.lock(&key).acquire().await.unwrap();
     let waiter = waiting(subject, &client, &faults, &key).await;
-    let denied = Error::new(ErrorKind::Denied, "injected: no right to hand over");
+    let denied = Error::new(ErrorKind::Denied, "injected: no permission to hand over");
     faults.always(Verb::HandOver, Fault::Fail(denied));
     guard.release().await.unwrap();
     waiter.await.unwrap().unwrap().release().await.unwrap();
     let times = faults.count(Verb::HandOver);
-    assert!(times == 1, "law W2: a denied hand-over should not be tried {times} times");
+    assert!(
+        times == 1,
+        "guarantee W2: a denied hand-over should be tried once, but was tried {times} times"
+    );
 }
 
-/// A waiter that is cancelled while it is handed the key leaves it to others.
+/// A waiter that is cancelled during a hand-over frees the key for others.
 pub async fn u1_g5_a_waiter_cancelled_in_a_handover_frees_the_key(subject: &Subject) {
     if !clients_hand_over(subject) {
         return;
@@ -339,9 +357,9 @@ pub async fn u1_g5_a_waiter_cancelled_in_a_handover_frees_the_key(subject: &Subj
         let waiter = waiting(subject, &client, &faults, &key).await;
         faults.next(Verb::HandOver, 1, fault);
         let release = tokio::spawn(guard.release());
-        subject.until("it is under way", || faults.count(Verb::HandOver) == 1).await;
+        subject.until("the hand-over is in flight", || faults.count(Verb::HandOver) == 1).await;
         waiter.abort();
-        // Unless it has found out by itself.
+        // The waiter may have acquired the key before it was aborted.
         drop(waiter.await.ok().map(Result::unwrap));
         drop(release.await.unwrap());
         subject.until_free(&key, subject.units(10)).await;

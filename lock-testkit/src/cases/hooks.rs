@@ -1,29 +1,29 @@
-//! What the other cases rely on: the hooks and providers of the subject do what they should.
+//! Checks that the subject's hooks and extra providers work, since the other cases rely on them.
 //!
-//! A hook that does nothing would make a correct backend fail in many places.
+//! A hook that does nothing would make a correct backend fail many cases.
 
 use lock_core::backend::Attempt;
 
-use super::connections::insist;
+use super::connections::retry_while_unavailable;
 use super::grant;
 use crate::Subject;
 
-/// The second provider has the same keys as the first one.
+/// The second provider shares its keys with the first.
 pub async fn another_has_the_same_keys(subject: &Subject) {
-    let Some(another) = subject.the_other() else { return };
+    let Some(another) = subject.require_another() else { return };
     let key = subject.key("k");
     let claim = || subject.claim(&key, subject.long());
     let holder = subject.bind_at(subject.provider(), claim());
     grant(&holder).await;
-    let answer = subject.bind_at(another, claim()).try_acquire().await.unwrap();
+    let response = subject.bind_at(another, claim()).try_acquire().await.unwrap();
     assert!(
-        matches!(answer, Attempt::Held(_)),
-        "`another` should be a provider on the same store, with the same prefix: {holder} holds its \
-         key, but an attempt at the other provider got {answer:?}"
+        matches!(response, Attempt::Held(_)),
+        "`another` should use the same store and prefix as the first provider: {holder} holds its \
+         key, but an attempt through `another` got {response:?}"
     );
 }
 
-/// `expire_with` ends a lease before it returns.
+/// `expire_with` expires the lease before it returns.
 pub async fn expire_with_ends_a_lease(subject: &Subject) {
     if !subject.can_expire() {
         return subject.unsupported("it needs `Subject::expire_with`");
@@ -31,10 +31,10 @@ pub async fn expire_with_ends_a_lease(subject: &Subject) {
     let key = subject.key("k");
     grant(&subject.lock(&key, subject.long())).await;
     subject.expire(&key, subject.long()).await;
-    let answer = subject.lock(&key, subject.long()).try_acquire().await.unwrap();
+    let response = subject.lock(&key, subject.long()).try_acquire().await.unwrap();
     assert!(
-        matches!(answer, Attempt::Granted(_)),
-        "`expire_with` should end the lease on `{key}`, but the next attempt got {answer:?}"
+        matches!(response, Attempt::Granted(_)),
+        "`expire_with` should expire the lease on `{key}`, but the next attempt got {response:?}"
     );
 }
 
@@ -45,10 +45,10 @@ pub async fn lose_data_with_frees_all_keys(subject: &Subject) {
     grant(&subject.lock(&key, subject.long())).await;
     lose_data.call(()).await;
     let next = subject.lock(&key, subject.long());
-    let answer = insist(subject, "an attempt", || next.try_acquire()).await;
+    let response = retry_while_unavailable(subject, "an attempt", || next.try_acquire()).await;
     assert!(
-        matches!(answer, Attempt::Granted(_)),
-        "`lose_data_with` should make the store forget who holds `{key}`, but the next attempt got \
-         {answer:?}"
+        matches!(response, Attempt::Granted(_)),
+        "`lose_data_with` should make the store forget who holds `{key}`, but the next attempt \
+         got {response:?}"
     );
 }

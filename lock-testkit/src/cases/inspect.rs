@@ -1,4 +1,4 @@
-//! I1 inspect, and capabilities that are declared absent.
+//! Inspection (I1), and the behaviour of a provider that lacks a capability.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -11,7 +11,7 @@ use super::{elapsed, enqueue, expect_holder, expect_not_held, expect_same, grant
 use crate::Subject;
 use crate::skip::SkipKind;
 
-/// A key that nobody holds has no holder.
+/// Inspecting a free key reports no holder.
 pub async fn i1_a_free_key_has_no_holder(subject: &Subject) {
     if subject.lacks(Capability::Inspect) {
         return;
@@ -19,12 +19,15 @@ pub async fn i1_a_free_key_has_no_holder(subject: &Subject) {
     let (client, key) = (subject.client(), subject.key("k"));
     for _ in 0..2 {
         let found = client.inspect(&key).await.unwrap();
-        assert!(found.is_free(), "law I1: nobody holds `{key}`, but an inspection found {found:?}");
+        assert!(
+            found.is_free(),
+            "guarantee I1: `{key}` should be free, but inspection found {found:?}"
+        );
         client.lock(&key).acquire().await.unwrap().release().await.unwrap();
     }
 }
 
-/// Inspecting shows owner, time and token of the holder, any number of times, and changes nothing.
+/// Inspection reports the holder's identity, remaining time and token, and has no side effects.
 pub async fn i1_inspecting_reports_the_holder_and_changes_nothing(subject: &Subject) {
     if subject.lacks(Capability::Inspect) {
         return;
@@ -34,20 +37,21 @@ pub async fn i1_inspecting_reports_the_holder_and_changes_nothing(subject: &Subj
     let token = grant(&lock).await;
     for _ in 0..5 {
         let occupancy = subject.client().inspect(&key).await.unwrap();
-        let holder = occupancy.holder().expect("law I1: a held key should have a holder");
+        let holder = occupancy.holder().expect("guarantee I1: a held key should have a holder");
         assert!(
             (occupancy.live(), occupancy.holders().len()) == (1, 1)
                 && holder.owner() == lock.claim().owner_token().fingerprint()
                 && holder.fencing() == token,
-            "law I1: an inspection should report one holder, {lock} with {token:?}: {occupancy:?}"
+            "guarantee I1: inspection should report {lock} with {token:?} as the only holder, but \
+             got {occupancy:?}"
         );
-        subject.assert_left(holder.remaining(), subject.long());
+        subject.assert_remaining(holder.remaining(), subject.long());
     }
     expect_same(&lock, token).await;
     release(&lock).await;
 }
 
-/// Every provider reports the current holder, whichever provider has granted or freed the key.
+/// Every provider reports the current holder, whichever of them granted or released the key.
 pub async fn i1_every_provider_reports_the_current_holder(subject: &Subject) {
     if subject.lacks(Capability::Inspect) {
         return;
@@ -60,45 +64,54 @@ pub async fn i1_every_provider_reports_the_current_holder(subject: &Subject) {
         for seen_from in &providers {
             let holder = seen_from.inspect().await.unwrap().map(|holder| holder.owner());
             let owner = lock.claim().owner_token().fingerprint();
-            assert_eq!(holder, Some(owner), "law I1: {lock} should be reported as the holder");
+            assert_eq!(
+                holder,
+                Some(owner),
+                "guarantee I1: {lock} should be reported as the holder"
+            );
         }
         release(&lock).await;
         for seen_from in &providers {
             let holder = seen_from.inspect().await.unwrap();
-            assert_eq!(holder, None, "law I1: {lock} should not be reported after its release");
+            assert_eq!(
+                holder, None,
+                "guarantee I1: {lock} should not be reported after its release"
+            );
         }
     }
 }
 
-/// However often a lease is looked at, it ends, and then has no holder.
+/// A lease expires however often it is inspected.
 pub async fn i1_inspecting_does_not_keep_a_lease_alive(subject: &Subject) {
     if subject.lacks(Capability::Inspect) {
         return;
     }
     let key = subject.key("k");
     grant(&subject.lock(&key, subject.units(1))).await;
-    let onlooker = subject.lock(&key, subject.units(1));
-    let give_up = subject.clock().now().after(subject.units(20) + subject.lateness());
-    while let Some(holder) = onlooker.inspect().await.unwrap() {
+    let observer = subject.lock(&key, subject.units(1));
+    let deadline = subject.clock().now().after(subject.units(20) + subject.lateness());
+    while let Some(holder) = observer.inspect().await.unwrap() {
         assert!(
-            subject.clock().now() < give_up,
-            "law I1: a lease that nobody renews should end, however often it is inspected: {holder:?}"
+            subject.clock().now() < deadline,
+            "guarantee I1: a lease that is not renewed should expire however often it is \
+             inspected, but still found {holder:?}"
         );
         subject.pass(subject.units(1) / 20).await;
     }
     grant(&subject.lock(&key, subject.long())).await;
 }
 
-/// Owner, note and token of one answer belong to one holder, even while holders change fast.
+/// The owner, metadata and token in one response belong to the same holder, even when holders
+/// change rapidly.
 ///
-/// The token of an owner whose acquisition is in flight may still increase. It is larger than that
-/// of every earlier holder. Once the acquisition is answered, the token no longer changes.
+/// While an acquisition is in flight its token may still increase, but it is already greater than
+/// every earlier holder's. Once the acquisition returns, the token is fixed.
 pub async fn i1_what_is_reported_together_is_of_one_holder(subject: &Subject) {
     if subject.lacks(Capability::Inspect) {
         return;
     }
     let key = subject.key("k");
-    let claims: Vec<_> = (0..1_000).map(|_| noted_with_its_owner(subject, &key)).collect();
+    let claims: Vec<_> = (0..1_000).map(|_| claim_labelled_with_owner(subject, &key)).collect();
     let turns: Vec<_> = claims.iter().map(|claim| subject.bind(claim.clone())).collect();
     let granted = Arc::new(AtomicUsize::new(0));
     let (grants, clock, time) =
@@ -108,7 +121,7 @@ pub async fn i1_what_is_reported_together_is_of_one_holder(subject: &Subject) {
         let began = clock.now();
         for lock in turns {
             if tokens.len() >= 100 && elapsed(&*clock, began) > time {
-                break; // on a slow store
+                break; // the store is slow
             }
             tokens.push(grant(&lock).await);
             grants.fetch_add(1, Ordering::SeqCst);
@@ -117,32 +130,35 @@ pub async fn i1_what_is_reported_together_is_of_one_holder(subject: &Subject) {
         }
         tokens
     });
-    let (onlooker, mut told) = (subject.lock(&key, subject.long()), Vec::new());
+    let (observer, mut reported) = (subject.lock(&key, subject.long()), Vec::new());
     while !holders.is_finished() {
         let granted = granted.load(Ordering::SeqCst);
-        told.extend(onlooker.inspect().await.unwrap().map(|holder| (holder, granted)));
+        reported.extend(observer.inspect().await.unwrap().map(|holder| (holder, granted)));
         tokio::task::yield_now().await;
     }
     let tokens = holders.await.unwrap();
-    for (holder, granted) in told {
+    for (holder, granted) in reported {
         let is_owner = |claim: &Claim| claim.owner_token().fingerprint() == holder.owner();
-        let which = claims.iter().position(is_owner).expect("law I1: only owners of the key");
+        let which = claims
+            .iter()
+            .position(is_owner)
+            .expect("guarantee I1: inspection reported an owner that never acquired the key");
         assert!(
             holder.metadata() == claims[which].metadata(),
-            "law I1: an inspection mixed the metadata of two holders: {holder:?}"
+            "guarantee I1: inspection reported one holder with another's metadata: {holder:?}"
         );
-        let (fencing, final_one) = (holder.fencing(), tokens[which]);
+        let (fencing, final_token) = (holder.fencing(), tokens[which]);
         let earlier = which.checked_sub(1).and_then(|before| tokens[before]);
-        let under_way = which >= granted && earlier < fencing && fencing <= final_one;
+        let in_flight = which >= granted && earlier < fencing && fencing <= final_token;
         assert!(
-            under_way || fencing == final_one,
-            "law I1: holder {which} of `{key}` had the token {final_one:?}, but {fencing:?} was \
-             reported"
+            in_flight || fencing == final_token,
+            "guarantee I1: holder {which} of `{key}` had the token {final_token:?}, but \
+             inspection reported {fencing:?}"
         );
     }
 }
 
-/// A store that reports how many claims wait counts those in its queue, and none that has left it.
+/// If a store reports the number of waiters, it counts exactly those still in the queue.
 pub async fn i1_inspecting_counts_the_claims_that_wait(subject: &Subject) {
     if subject.lacks(Capability::Inspect) || subject.lacks(Capability::Queue) {
         return;
@@ -152,13 +168,14 @@ pub async fn i1_inspecting_counts_the_claims_that_wait(subject: &Subject) {
     let holder = subject.lock(&key, subject.long());
     grant(&holder).await;
     if waiting().await.is_none() {
-        return subject.unsupported("the store does not report how many claims wait");
+        return subject.unsupported("the store does not report the number of waiters");
     }
     let expect = async |count: usize| {
-        let told = waiting().await;
+        let reported = waiting().await;
         assert!(
-            told == Some(count),
-            "law I1: {count} claims wait for `{key}`, but {told:?} is told"
+            reported == Some(count),
+            "guarantee I1: inspection should report {count} waiters for `{key}`, but got \
+             {reported:?}"
         );
     };
     expect(0).await;
@@ -173,16 +190,17 @@ pub async fn i1_inspecting_counts_the_claims_that_wait(subject: &Subject) {
     expect(2).await;
 }
 
-fn noted_with_its_owner(subject: &Subject, key: &LockKey) -> Claim {
+fn claim_labelled_with_owner(subject: &Subject, key: &LockKey) -> Claim {
     let claim = subject.claim(key, subject.long());
     if !subject.has(Capability::Metadata) {
         return claim;
     }
-    let note = Metadata::new(claim.owner_token().to_string()).unwrap();
-    claim.with_metadata(note)
+    let payload = Metadata::new(claim.owner_token().to_string()).unwrap();
+    claim.with_metadata(payload)
 }
 
-/// Metadata comes back as it was given: empty, text, every byte, up to the limit, and empty again.
+/// Metadata round-trips unchanged, whether it is empty, text, arbitrary bytes or of the maximum
+/// length.
 pub async fn i1_bl5_metadata_comes_back_byte_for_byte(subject: &Subject) {
     if subject.lacks(Capability::Metadata) || subject.lacks(Capability::Inspect) {
         return;
@@ -190,24 +208,25 @@ pub async fn i1_bl5_metadata_comes_back_byte_for_byte(subject: &Subject) {
     let every_byte: Vec<u8> = (0..=255).collect();
     let like_a_token = "AAAAAAAAAAAAAAAAAAAAAA";
     let longest = vec![b'x'; Metadata::MAX_LEN];
-    let notes = [b"", "wörker-7".as_bytes(), like_a_token.as_bytes(), &every_byte, &longest, b""];
-    for note in notes {
+    let payloads =
+        [b"", "wörker-7".as_bytes(), like_a_token.as_bytes(), &every_byte, &longest, b""];
+    for payload in payloads {
         let key = subject.key("k");
-        let metadata = Metadata::new(note).unwrap();
+        let metadata = Metadata::new(payload).unwrap();
         let claim = subject.claim(&key, subject.long()).with_metadata(metadata.clone());
         let lock = subject.bind(claim);
         grant(&lock).await;
         let holder = expect_holder(&lock).await;
         assert!(
             holder.metadata() == &metadata,
-            "law I1: the metadata of {lock} should come back as {metadata:?}, not as {:?}",
+            "guarantee I1: the metadata of {lock} should be {metadata:?}, but got {:?}",
             holder.metadata()
         );
         release(&lock).await;
     }
 }
 
-/// Nothing that is shown of a provider, a lock, a guard or a holder contains the owner token.
+/// The formatted output of a provider, lock, guard or holder never contains the owner token.
 pub async fn i1_the_owner_token_is_never_shown(subject: &Subject) {
     let (client, key) = (subject.client(), subject.key("k"));
     let guard = client.lock(&key).acquire().await.unwrap();
@@ -223,21 +242,24 @@ pub async fn i1_the_owner_token_is_never_shown(subject: &Subject) {
     let again = client.lock(&key).owner_token(*guard.owner_token());
     shown += &format!("{again:?}");
     shown += &format!("{:?}", client.lock(&key).try_acquire().await.unwrap_err());
-    assert!(!shown.contains(&secret), "law I1: no output should show an owner token: {shown}");
+    assert!(
+        !shown.contains(&secret),
+        "guarantee I1: output must not contain an owner token, but got: {shown}"
+    );
 }
 
-/// A provider without inspect refuses it, rather than pretending that the key is free.
+/// A provider that cannot inspect returns an error rather than claiming that the key is free.
 pub async fn w3_bl38_inspect_is_refused_where_it_is_missing(subject: &Subject) {
     let (client, key) = (subject.client(), subject.key("k"));
     if subject.has(Capability::Inspect) {
         return client.inspect(&key).await.map(drop).unwrap();
     }
     let error = client.inspect(&key).await.unwrap_err();
-    assert_names_what_is_missing(&error, "inspect");
+    assert_unsupported(&error, "inspect");
 }
 
-/// A mode that the provider does not declare is refused, by the client and by the provider itself.
-/// Nothing is granted then.
+/// Both the client and the provider reject a mode that the provider does not declare, and nothing
+/// is granted.
 pub async fn w3_bl38_modes_are_refused_where_they_are_missing(subject: &Subject) {
     let permit = Mode::Permit { of: Limit::new(2).unwrap() };
     let missing = [(Capability::SharedLocks, Mode::Shared), (Capability::Semaphores, permit)];
@@ -251,15 +273,15 @@ pub async fn w3_bl38_modes_are_refused_where_they_are_missing(subject: &Subject)
             Mode::Shared => client.lock(&key).shared(),
             _ => client.semaphore(&key, 2),
         };
-        let refused = acquire.acquire().await.unwrap_err();
-        assert_names_what_is_missing(&refused, &capability.to_string());
+        let rejected = acquire.acquire().await.unwrap_err();
+        assert_unsupported(&rejected, &capability.to_string());
         let lock = subject.bind(subject.claim(&key, subject.long()).with_mode(mode));
-        let answer = lock.try_acquire().await;
-        let refused = answer.as_ref().is_err_and(|error| error.is_unsupported());
+        let response = lock.try_acquire().await;
+        let rejected = response.as_ref().is_err_and(|error| error.is_unsupported());
         assert!(
-            refused,
-            "law W3: the provider does not declare {capability}, so `try_acquire` of a claim that \
-             is {mode} should fail as unsupported: {answer:?}"
+            rejected,
+            "guarantee W3: the provider does not declare {capability}, so `try_acquire` for a \
+             claim that is {mode} should fail with `Unsupported`, but got {response:?}"
         );
     }
     let exclusive = subject.lock(&key, subject.long());
@@ -267,32 +289,34 @@ pub async fn w3_bl38_modes_are_refused_where_they_are_missing(subject: &Subject)
     release(&exclusive).await;
 }
 
-/// A provider without metadata refuses it, rather than dropping it.
+/// A provider that cannot store metadata rejects it rather than silently dropping it.
 pub async fn w3_bl38_metadata_is_refused_where_it_is_missing(subject: &Subject) {
     let (client, faults) = subject.faulty_client();
-    let noted = client.lock(subject.key("k")).metadata("note").try_acquire().await;
+    let result = client.lock(subject.key("k")).metadata("note").try_acquire().await;
     if subject.has(Capability::Metadata) {
-        drop(noted.unwrap());
+        drop(result.unwrap());
     } else {
-        let error = noted.unwrap_err();
-        assert_names_what_is_missing(&error, "metadata");
+        let error = result.unwrap_err();
+        assert_unsupported(&error, "metadata");
         let sent = faults.count(Verb::TryAcquire);
         assert!(
             sent == 0,
-            "law W3: metadata should be refused before any request: {sent} were sent"
+            "guarantee W3: unsupported metadata should be rejected before any request, but {sent} \
+             were sent"
         );
     }
 }
 
-fn assert_names_what_is_missing(error: &Error, missing: &str) {
+fn assert_unsupported(error: &Error, missing: &str) {
     assert!(
         error.is_unsupported() && error.to_string().contains(missing),
-        "law W3: the provider does not declare {missing}, so the error should be `Unsupported` and \
-         name it: {error:?}"
+        "guarantee W3: the provider does not declare {missing}, so expected an `Unsupported` \
+         error that names it, but got {error:?}"
     );
 }
 
-/// What an application requires is checked when it starts, by name of provider and capability.
+/// Required capabilities are checked at startup, and the error names the provider and the
+/// capability.
 pub async fn w3_bl38_a_missing_capability_is_named_at_start_up(subject: &Subject) {
     for capability in Capability::KNOWN.iter().copied() {
         let built = subject.client_builder().require([capability]).build();
@@ -304,27 +328,30 @@ pub async fn w3_bl38_a_missing_capability_is_named_at_start_up(subject: &Subject
         let name = subject.provider().info().name();
         assert!(
             message.contains(name) && message.contains(&format!("`{capability}`")),
-            "law W3: the error should name the provider {name} and `{capability}`, which it lacks: \
-             {message}"
+            "guarantee W3: the error should name the provider {name} and the missing \
+             `{capability}`, but got: {message}"
         );
     }
 }
 
-/// What a provider can do is what its author expects, no less and no more: an optional trait that
-/// is forgotten would never be tested.
+/// The provider has exactly the capabilities that its author declared, since a forgotten optional
+/// trait would otherwise go untested.
 pub async fn bl38_capabilities_are_the_expected_ones(subject: &Subject) {
     if let Some(expected) = subject.expected() {
-        // A suite that was written before these two must not fail because a new version adds them.
+        // Suites written before these two capabilities existed must keep passing.
         let is_new = |one: Capability| matches!(one, Capability::List | Capability::Revoke);
         let shown = |one: &Capability| {
             *one != Capability::CrossProcess && (expected.has(*one) || !is_new(*one))
         };
         let has: Capabilities = subject.capabilities().iter().filter(shown).collect();
-        assert!(has == expected, "bug B-L38: `Subject::expects` says {expected:?}, not {has:?}");
+        assert!(
+            has == expected,
+            "bug B-L38: `Subject::expects` declares {expected:?}, but the provider has {has:?}"
+        );
     }
 }
 
-/// What a provider can do is the same for every claim, and does not change while it is used.
+/// A provider's capabilities are the same for every claim and do not change with use.
 pub async fn bl38_capabilities_never_change(subject: &Subject) {
     let before = subject.capabilities();
     let key = subject.key("k");
@@ -339,8 +366,8 @@ pub async fn bl38_capabilities_never_change(subject: &Subject) {
         ] {
             assert!(
                 has == before.has(capability),
-                "bug B-L38: every lock of a provider should have the same optional traits, but \
-                 {capability} is {has} for {lock} only"
+                "bug B-L38: every lock should have the same optional traits as its provider, but \
+                 {lock} differs for {capability} (present: {has})"
             );
         }
     }
@@ -351,12 +378,12 @@ pub async fn bl38_capabilities_never_change(subject: &Subject) {
         [(Capability::FencingFloor, Capability::Fencing), (Capability::Queue, Capability::Hints)]
     {
         let fits = !before.has(one) || before.has(needs);
-        assert!(fits, "bug B-L38: a provider with {one} should have {needs} as well");
+        assert!(fits, "bug B-L38: a provider with {one} should also have {needs}");
     }
 }
 
-/// Inspecting a key whose lease has ended does not grant it to a waiter. Only an attempt does, or
-/// the store on its own.
+/// Inspecting an expired lease does not grant the key to a waiter. Only an attempt or the store
+/// itself may do that.
 pub async fn i1_m3_inspecting_an_ended_lease_grants_nothing(subject: &Subject) {
     if subject.lacks(Capability::Inspect) || subject.lacks(Capability::Queue) {
         return;
@@ -369,8 +396,7 @@ pub async fn i1_m3_inspecting_an_ended_lease_grants_nothing(subject: &Subject) {
         let waiter = subject.lock(&key, subject.long());
         let subscription = waiter.subscribe().await.unwrap();
         if let Attempt::Granted(_) = waiter.enqueue().await.unwrap() {
-            return subject
-                .skip(SkipKind::Slow, "the machine stalled for longer than a lease lasts");
+            return subject.skip(SkipKind::Slow, "the machine stalled for longer than the TTL");
         }
         waiting.push((waiter, subscription));
     }
@@ -381,7 +407,8 @@ pub async fn i1_m3_inspecting_an_ended_lease_grants_nothing(subject: &Subject) {
             holder.is_none_or(|holder| {
                 holder.owner() == waiting[0].0.claim().owner_token().fingerprint()
             }),
-            "law I1: the lease before that of {} should have ended",
+            "guarantee I1: the lease that {} is waiting for should have expired, but is still \
+             reported",
             waiting[0].0
         );
     }
@@ -394,7 +421,8 @@ pub async fn i1_m3_inspecting_an_ended_lease_grants_nothing(subject: &Subject) {
     }
     assert!(
         signals[0].is_none() || signals[1].is_some(),
-        "law I1: `inspect` should not make the queue grant its key to {}",
+        "guarantee I1: `inspect` should have no side effects, but it made the queue grant the key \
+         to {}",
         waiting[0].0
     );
 }

@@ -1,4 +1,4 @@
-//! K1 keys.
+//! Key comparison, validation and prefixes (K1).
 
 use lock_core::backend::Signal;
 use lock_core::{Capability, Error, LockKey};
@@ -50,19 +50,19 @@ const AWKWARD: &[&str] = &[
     "..",
     "../",
     "./a",
-    // What a store may call the rows of its own bookkeeping.
+    // Names that a store might use for its internal records.
     "a:lock",
     "a:fence",
     "a:token",
     "a:owner",
 ];
 
-/// Keys that differ by a byte are different locks, whatever the store makes of their characters, at
-/// the end of a key and at its beginning. Releasing one leaves the others alone.
+/// Keys that differ by a single byte, at the start or the end, are separate locks even if the store
+/// treats those characters specially. Releasing one does not affect the others.
 pub async fn k1_bl30_awkward_keys_are_all_different(subject: &Subject) {
-    let (behind, salt) = (|name: &&str| subject.key(name), subject.key(""));
-    let in_front = |name: &&str| LockKey::new(format!("{name}{salt}")).unwrap();
-    let keys: Vec<_> = AWKWARD.iter().map(behind).chain(AWKWARD.iter().map(in_front)).collect();
+    let (as_suffix, salt) = (|name: &&str| subject.key(name), subject.key(""));
+    let as_prefix = |name: &&str| LockKey::new(format!("{name}{salt}")).unwrap();
+    let keys: Vec<_> = AWKWARD.iter().map(as_suffix).chain(AWKWARD.iter().map(as_prefix)).collect();
     for backwards in [false, true] {
         let fresh = || keys.iter().map(|key| subject.lock(key, subject.long()));
         let mut locks: Vec<_> = fresh().collect();
@@ -75,12 +75,12 @@ pub async fn k1_bl30_awkward_keys_are_all_different(subject: &Subject) {
     }
 }
 
-/// A key of the greatest length works, and differs from one that is a byte shorter.
+/// A key of the maximum length works, and is distinct from one that is a byte shorter.
 pub async fn k1_the_longest_key_works(subject: &Subject) {
     let salt = subject.key("").as_str().len();
-    let most = subject.provider().info().max_key_len();
-    let longest = subject.key(&"k".repeat(most - salt));
-    let shorter = subject.key(&"k".repeat(most - salt - 1));
+    let max = subject.provider().info().max_key_len();
+    let longest = subject.key(&"k".repeat(max - salt));
+    let shorter = subject.key(&"k".repeat(max - salt - 1));
     let lock = subject.lock(&longest, subject.long());
     grant(&lock).await;
     grant(&subject.lock(&shorter, subject.long())).await;
@@ -88,35 +88,39 @@ pub async fn k1_the_longest_key_works(subject: &Subject) {
     release(&lock).await;
 }
 
-/// Empty, over-long and control-character keys are refused by core, the same for every backend.
+/// `lock-core` rejects keys that are empty, too long or contain control characters, in the same way
+/// for every backend.
 pub async fn k1_bl30_bad_keys_are_refused_before_any_request(subject: &Subject) {
     let (client, faults) = subject.faulty_client();
     let too_long = "k".repeat(LockKey::MAX_LEN + 1);
     for bad in ["", "a\nb", "a\0", "\u{7f}", &too_long] {
         let error = client.lock(bad).try_acquire().await.unwrap_err();
-        assert_refused_key(&error);
+        assert_invalid_key(&error);
     }
-    let most = client.info().max_key_len();
-    if most < LockKey::MAX_LEN {
-        let error = client.lock("k".repeat(most + 1)).try_acquire().await.unwrap_err();
-        assert_refused_key(&error);
+    let max = client.info().max_key_len();
+    if max < LockKey::MAX_LEN {
+        let error = client.lock("k".repeat(max + 1)).try_acquire().await.unwrap_err();
+        assert_invalid_key(&error);
     }
     let sent = faults.count(Verb::TryAcquire);
-    assert!(sent == 0, "law K1: such a key should be refused before any request: {sent} were sent");
-}
-
-fn assert_refused_key(error: &Error) {
     assert!(
-        error.is_invalid() && error.to_string().contains("the lock key "),
-        "law K1: the key should be refused as invalid, with an error that names it: {error:?}"
+        sent == 0,
+        "guarantee K1: an invalid key should be rejected before any request, but {sent} were sent"
     );
 }
 
-/// Two providers on one store with different prefixes share no lock, no token, no tombstone.
+fn assert_invalid_key(error: &Error) {
+    assert!(
+        error.is_invalid() && error.to_string().contains("the lock key "),
+        "guarantee K1: expected an `Invalid` error that mentions the lock key, but got {error:?}"
+    );
+}
+
+/// Two providers on one store with different prefixes share no locks, tokens or tombstones.
 ///
-/// Runs where the subject has a neighbour.
+/// Needs a subject with a neighbour.
 pub async fn k1_bl31_two_prefixes_share_nothing(subject: &Subject) {
-    let Some(neighbour) = subject.the_neighbour() else { return };
+    let Some(neighbour) = subject.require_neighbour() else { return };
     let key = subject.key("k");
     let here = subject.lock(&key, subject.long());
     let there = subject.bind_at(neighbour, here.claim().clone());
@@ -125,10 +129,14 @@ pub async fn k1_bl31_two_prefixes_share_nothing(subject: &Subject) {
     expect_not_held(&there).await;
     if subject.has(Capability::Inspect) {
         let found = there.inspect().await.unwrap();
-        assert!(found.is_none(), "law K1: {here} has another prefix, but was found: {found:?}");
+        assert!(
+            found.is_none(),
+            "guarantee K1: {here} should not be visible under another prefix, but inspection \
+             found {found:?}"
+        );
     }
-    // Not by an attempt: a tombstone may be about the owner alone, whose undo was under that
-    // prefix.
+    // Check by renewing, not by acquiring: the undo under the other prefix may have left a
+    // tombstone that applies to the owner everywhere.
     renew_with(&here, token).await;
     let other = subject.bind_at(neighbour, subject.claim(&key, subject.long()));
     let first = grant(&other).await;
@@ -149,7 +157,7 @@ pub async fn k1_m3_two_prefixes_share_no_queue(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
     }
-    let Some(neighbour) = subject.the_neighbour() else { return };
+    let Some(neighbour) = subject.require_neighbour() else { return };
     let key = subject.key("k");
     let there = || subject.bind_at(neighbour, subject.claim(&key, subject.long()));
     let (here, holder, waiter) = (subject.lock(&key, subject.long()), there(), there());
@@ -159,16 +167,16 @@ pub async fn k1_m3_two_prefixes_share_no_queue(subject: &Subject) {
     enqueue(&waiter).await;
     release(&here).await;
     let next = subject.lock(&key, subject.long());
-    grant(&next).await; // the queue of this prefix is empty
+    grant(&next).await; // the queue under this prefix is empty
     tokio::select! {
         signal = subscription.next() => assert_ne!(
             signal,
             Some(Signal::Granted),
-            "law K1: {waiter} has another prefix, but was granted the key that was released here"
+            "guarantee K1: {waiter} was granted its key after a release under another prefix"
         ),
         () = subject.pass(subject.units(1) / 4) => {}
     }
     release(&next).await;
     release(&holder).await;
-    expect_served(subject.limit(), &waiter, &mut subscription).await;
+    expect_served(subject.signal_timeout(), &waiter, &mut subscription).await;
 }

@@ -1,6 +1,6 @@
 //! The list of all cases, one block per file.
 
-/// The only list of cases. Everything that runs all of them reads it.
+/// The single list of cases, used by everything that runs the whole suite.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __cases {

@@ -1,4 +1,4 @@
-//! G2 loss, G3 unknown is not lost.
+//! Reporting the loss of a lock (G2), and surviving failed renewals (G3).
 
 use std::time::Duration;
 
@@ -11,7 +11,8 @@ use super::check::{assert_grows, assert_kind};
 use super::{elapsed, expect_same, grant, release};
 use crate::Subject;
 
-/// Without renewal the loss is reported before the deadline, and the deadline comes before the ttl.
+/// Without renewal, the loss is reported before the deadline, which in turn comes before the TTL
+/// runs out.
 pub async fn g2_a_lease_that_is_not_renewed_is_reported_lost_in_time(subject: &Subject) {
     let (client, key) = (subject.client(), subject.key("k"));
     let ttl = subject.units(2);
@@ -19,25 +20,36 @@ pub async fn g2_a_lease_that_is_not_renewed_is_reported_lost_in_time(subject: &S
     let guard = client.lock(&key).ttl(ttl).acquire().await.unwrap();
     let (deadline, granted) = (guard.held_until().unwrap(), subject.clock().now());
     let counts = deadline < granted.after(ttl);
-    assert!(counts, "law G1: a lease counts from before its request, but lasts until {deadline:?}");
+    assert!(
+        counts,
+        "guarantee G1: a lease should count from before its request, but the guard relies on it \
+         until {deadline:?}"
+    );
     let loss = guard.lost().await;
-    let is_it = matches!(loss, Some(Loss::Expired { cause: None, .. }));
-    assert!(is_it, "law G2: a lease that nobody renews should end as `Expired`, not as {loss:?}");
+    let is_match = matches!(loss, Some(Loss::Expired { cause: None, .. }));
+    assert!(
+        is_match,
+        "guarantee G2: a lease that is not renewed should be lost with `Expired`, but got {loss:?}"
+    );
     if subject.is_exact() {
-        let told = subject.clock().now();
-        let in_time = deadline.since(told) >= ttl / 20;
+        let reported = subject.clock().now();
+        let in_time = deadline.since(reported) >= ttl / 20;
         let not_early = elapsed(subject.clock(), before) >= ttl * 4 / 5;
         assert!(
             in_time && not_early,
-            "law G2: the loss should be reported shortly before {deadline:?}, not at {told:?}"
+            "guarantee G2: the loss should be reported shortly before {deadline:?}, but was \
+             reported at {reported:?}"
         );
     }
-    assert!(!guard.is_held(), "law G2: a lost lock should not be held: {guard:?}");
+    assert!(
+        !guard.is_held(),
+        "guarantee G2: a lost lock should not be reported as held, but got {guard:?}"
+    );
     let error = guard.check(Duration::ZERO).unwrap_err();
     assert_kind(&error, ErrorKind::Lost, "the loss was reported");
 }
 
-/// After the loss, every call reports it at once.
+/// Once a lock is lost, every later call reports it immediately.
 pub async fn g2_bw9_a_late_subscriber_learns_of_the_loss(subject: &Subject) {
     let client = subject.client();
     let guard = client.lock(subject.key("k")).ttl(subject.units(1)).acquire().await.unwrap();
@@ -45,19 +57,26 @@ pub async fn g2_bw9_a_late_subscriber_learns_of_the_loss(subject: &Subject) {
     for _ in 0..3 {
         let now = subject.clock().now();
         let (loss, took) = (guard.lost().await, elapsed(subject.clock(), now));
-        let at_once = loss.is_some() && (!subject.is_exact() || took.is_zero());
+        let is_immediate = loss.is_some() && (!subject.is_exact() || took.is_zero());
         assert!(
-            at_once,
-            "law G2: a loss should be reported to late callers at once: {loss:?}, {took:?}"
+            is_immediate,
+            "guarantee G2: a late caller should be told of the loss immediately, but got {loss:?} \
+             after {took:?}"
         );
     }
     let is_cancelled = guard.cancellation_token().is_cancelled();
-    assert!(is_cancelled, "law G2: the cancellation token of a lost lock should be cancelled");
+    assert!(
+        is_cancelled,
+        "guarantee G2: the cancellation token of a lost lock should be cancelled"
+    );
     let risk = guard.lease().at_risk().await;
-    assert!(risk.is_none(), "law G2: a lost lock is no longer at risk: {risk:?}");
+    assert!(
+        risk.is_none(),
+        "guarantee G2: a lost lock should no longer be reported as at risk, but got {risk:?}"
+    );
 }
 
-/// A release is no loss: none is reported, and the tasks that wait for one end.
+/// A release is not reported as a loss, and it wakes the tasks that are waiting for one.
 pub async fn g2_bw7_a_release_is_no_loss(subject: &Subject) {
     let (client, key) = (subject.client(), subject.key("k"));
     let guard = client.lock(&key).auto_renew().acquire().await.unwrap();
@@ -68,14 +87,23 @@ pub async fn g2_bw7_a_release_is_no_loss(subject: &Subject) {
     };
     tokio::task::yield_now().await;
     guard.release().await.unwrap();
-    let told = [waiting.await.unwrap(), lease.lost().await];
-    assert!(told.iter().all(Option::is_none), "law G2: a release is no loss, but {told:?}");
-    assert!(!lease.is_held(), "law G4: a released lock should not be held: {lease:?}");
+    let reported = [waiting.await.unwrap(), lease.lost().await];
+    assert!(
+        reported.iter().all(Option::is_none),
+        "guarantee G2: a release should not be reported as a loss, but got {reported:?}"
+    );
+    assert!(
+        !lease.is_held(),
+        "guarantee G4: a released lock should not be reported as held, but got {lease:?}"
+    );
     subject.pass(subject.units(1)).await;
-    assert!(!token.is_cancelled(), "law G2: a release should not cancel the token for losses");
+    assert!(
+        !token.is_cancelled(),
+        "guarantee G2: a release should not trigger the cancellation token"
+    );
 }
 
-/// When the backend says that the lock is another's, that is the loss, once and for all.
+/// Once the backend reports that another owner has the lock, it is lost permanently.
 pub async fn g2_bw8_a_stolen_lock_is_lost_at_the_next_renewal(subject: &Subject) {
     let (client, key, ttl) = (subject.client(), subject.key("k"), subject.units(6));
     let guard = client.lock(&key).ttl(ttl).auto_renew().acquire().await.unwrap();
@@ -87,16 +115,16 @@ pub async fn g2_bw8_a_stolen_lock_is_lost_at_the_next_renewal(subject: &Subject)
     let late = grant(&thief).await;
     assert_grows(early, late);
     let loss = guard.lost().await;
-    let is_it = matches!(loss, Some(Loss::NotYours)) || loss.is_some() && !subject.is_exact();
-    assert!(is_it, "law G2: the loss should be reported as `NotYours`, not as {loss:?}");
+    let is_match = matches!(loss, Some(Loss::NotYours)) || loss.is_some() && !subject.is_exact();
+    assert!(is_match, "guarantee G2: the loss should be reported as `NotYours`, but got {loss:?}");
     let error = guard.renew_to(subject.long()).await.unwrap_err();
     assert_kind(&error, ErrorKind::Lost, "a lost lock stays lost");
     drop(guard);
     expect_same(&thief, late).await;
 }
 
-/// A lock that ended and was acquired again is another lock, even under the same owner token. The
-/// first holder has lost it.
+/// A lock that was released and reacquired is a different lock, even under the same owner token, so
+/// the original guard has lost it.
 pub async fn g2_bw6_a_lock_that_was_taken_again_in_between_is_lost(subject: &Subject) {
     if subject.lacks(Capability::Fencing) {
         return;
@@ -113,20 +141,23 @@ pub async fn g2_bw6_a_lock_that_was_taken_again_in_between_is_lost(subject: &Sub
         return subject.unsupported("the store remembers every owner that has released");
     }
     let loss = guard.lost().await;
-    let is_it = matches!(loss, Some(Loss::NotYours)) || loss.is_some() && !subject.is_exact();
-    assert!(is_it, "law G2: the loss should be reported as `NotYours`, not as {loss:?}");
+    let is_match = matches!(loss, Some(Loss::NotYours)) || loss.is_some() && !subject.is_exact();
+    assert!(is_match, "guarantee G2: the loss should be reported as `NotYours`, but got {loss:?}");
 }
 
-/// The cancellation token is cancelled by a loss, for early and late subscribers.
+/// A loss triggers the cancellation token, for both early and late subscribers.
 pub async fn g2_the_cancellation_token_fires_on_loss_alone(subject: &Subject) {
     let client = subject.client();
     let guard = client.lock(subject.key("k")).ttl(subject.units(1)).acquire().await.unwrap();
     let token = guard.cancellation_token();
     let early = token.is_cancelled() && subject.is_exact();
-    assert!(!early, "law G2: the token should be cancelled by a loss alone, not from the start");
+    assert!(!early, "guarantee G2: the cancellation token was cancelled before the lock was lost");
     token.cancelled().await;
     let loss = guard.lost().await;
-    assert!(loss.is_some(), "law G2: the token was cancelled, but no loss is reported");
+    assert!(
+        loss.is_some(),
+        "guarantee G2: the cancellation token was cancelled, but no loss was reported"
+    );
 }
 
 async fn renewed_guard(subject: &Subject, client: &lock_core::LockClient) -> LockGuard {
@@ -134,74 +165,101 @@ async fn renewed_guard(subject: &Subject, client: &lock_core::LockClient) -> Loc
     client.lock(subject.key("k")).ttl(ttl).auto_renew().acquire().await.unwrap()
 }
 
-/// Renewals that fail for a while put the lock at risk, which is reported, and the lock survives.
+/// Temporary renewal failures are reported as a risk, and the lock survives them.
 pub async fn g3_bw1_renewals_that_fail_for_a_while_are_survived(subject: &Subject) {
     let (client, faults) = subject.faulty_client();
     let guard = renewed_guard(subject, &client).await;
     faults.next(Verb::Renew, 2, Fault::unavailable());
-    let risk = guard.at_risk().await.expect("law G3: failed renewals should be reported as a risk");
-    let names_it = risk.failures >= 1 && risk.cause.is_unavailable();
-    assert!(names_it, "law G3: the risk should name the failure, which was unavailable: {risk:?}");
-    assert!(guard.is_held(), "law G3: a lock at risk should still be held: {guard:?}");
-    subject.until("it was renewed again", || faults.count(Verb::Renew) >= 4).await;
-    guard.check(subject.units(1)).expect("law G3: the lock was renewed again");
+    let risk =
+        guard.at_risk().await.expect("guarantee G3: failed renewals should be reported as a risk");
+    let is_mentioned = risk.failures >= 1 && risk.cause.is_unavailable();
+    assert!(
+        is_mentioned,
+        "guarantee G3: the risk should report an `Unavailable` failure, but got {risk:?}"
+    );
+    assert!(
+        guard.is_held(),
+        "guarantee G3: a lock at risk should still be held, but got {guard:?}"
+    );
+    subject.until("renewals have resumed", || faults.count(Verb::Renew) >= 4).await;
+    guard
+        .check(subject.units(1))
+        .expect("guarantee G3: the lock should be valid after renewals resume");
     guard.release().await.unwrap();
 }
 
-/// A backend that stays out of reach is a loss at the margin: not before the lease was in danger,
-/// and before its deadline.
+/// If the backend stays unreachable, the lock is reported lost at the safety margin: after it was
+/// at risk and before its deadline.
 pub async fn g2_bw2_an_unreachable_backend_is_a_loss_at_the_margin(subject: &Subject) {
     let (client, faults) = subject.faulty_client();
     let guard = renewed_guard(subject, &client).await;
     faults.next(Verb::Renew, 100_000, Fault::unavailable());
     let deadline = guard.held_until().unwrap();
-    guard.at_risk().await.expect("law G2: a risk should be reported before the loss");
+    guard.at_risk().await.expect("guarantee G2: a risk should be reported before the loss");
     let loss = guard.lost().await;
-    let is_it =
+    let is_match =
         matches!(&loss, Some(Loss::Expired { cause: Some(cause), .. }) if cause.is_unavailable());
-    assert!(is_it, "law G2: the loss should be `Expired`, with the failure as its cause: {loss:?}");
+    assert!(
+        is_match,
+        "guarantee G2: the loss should be `Expired` with the renewal failure as its cause, but \
+         got {loss:?}"
+    );
     if subject.is_exact() {
-        let told = subject.clock().now();
-        let in_time = told < deadline && told > deadline.before(subject.units(3));
+        let reported = subject.clock().now();
+        let in_time = reported < deadline && reported > deadline.before(subject.units(3));
         assert!(
             in_time,
-            "law G2: the loss should be reported shortly before {deadline:?}: {told:?}"
+            "guarantee G2: the loss should be reported shortly before {deadline:?}, but was \
+             reported at {reported:?}"
         );
     }
     let tries = faults.count(Verb::Renew);
-    assert!(tries >= 3, "law G3: a renewal that fails should be tried again, not {tries} times");
+    assert!(
+        tries >= 3,
+        "guarantee G3: a failing renewal should be retried, but was tried only {tries} times"
+    );
     let error = guard.check(Duration::ZERO).unwrap_err();
     assert_kind(&error, ErrorKind::Lost, "the loss was reported");
     let has_cause = std::error::Error::source(&error).is_some();
-    assert!(has_cause, "law W3: the error should keep its cause: {error:?}");
+    assert!(has_cause, "guarantee W3: the error should have a source, but has none: {error:?}");
 }
 
-/// One lost answer is no loss of the lock.
+/// A single lost response does not lose the lock.
 pub async fn g3_bw3_one_lost_answer_is_no_loss(subject: &Subject) {
     let (client, faults) = subject.faulty_client();
     let guard = renewed_guard(subject, &client).await;
     faults.next(Verb::Renew, 1, Fault::LoseAnswer);
-    subject.until("it was renewed again", || faults.count(Verb::Renew) >= 3).await;
-    assert!(guard.is_held(), "law G3: one failed renewal should not end the lock: {guard:?}");
+    subject.until("renewals have resumed", || faults.count(Verb::Renew) >= 3).await;
+    assert!(
+        guard.is_held(),
+        "guarantee G3: the lock should survive one failed renewal, but got {guard:?}"
+    );
     guard.release().await.unwrap();
 }
 
-/// A renewal that panics is a renewal that failed: the next one follows, the process lives.
+/// A renewal that panics counts as failed. The process survives, and the next renewal still runs.
 pub async fn g3_bw4_a_panicking_renewal_is_a_failure_not_the_end(subject: &Subject) {
     let (client, faults) = subject.faulty_client();
     // The lease is long, because a panic that prints a backtrace can take many seconds.
     let acquire = client.lock(subject.key("k")).ttl(subject.long()).renew_every(subject.units(4));
     let guard = acquire.acquire().await.unwrap();
     faults.next(Verb::Renew, 1, Fault::Panic);
-    let risk = guard.at_risk().await.expect("law G3: a panic should be reported as a risk");
-    let names_it = risk.cause.to_string().contains("panicked");
-    assert!(names_it, "law G3: the risk should name the panic: {}", risk.cause);
-    subject.until("it was renewed again", || faults.count(Verb::Renew) >= 3).await;
-    assert!(guard.is_held(), "law G3: one failed renewal should not end the lock: {guard:?}");
+    let risk = guard.at_risk().await.expect("guarantee G3: a panic should be reported as a risk");
+    let is_mentioned = risk.cause.to_string().contains("panicked");
+    assert!(
+        is_mentioned,
+        "guarantee G3: the risk should mention the panic, but got: {}",
+        risk.cause
+    );
+    subject.until("renewals have resumed", || faults.count(Verb::Renew) >= 3).await;
+    assert!(
+        guard.is_held(),
+        "guarantee G3: the lock should survive one failed renewal, but got {guard:?}"
+    );
     guard.release().await.unwrap();
 }
 
-/// Renewing by hand does not start a second renewal task.
+/// Renewing manually does not start a second renewal task.
 pub async fn bw16_a_lock_has_one_renewal_task(subject: &Subject) {
     let (client, faults) = subject.faulty_client();
     let ttl = subject.units(12);
@@ -218,8 +276,8 @@ pub async fn bw16_a_lock_has_one_renewal_task(subject: &Subject) {
     let renewals = (faults.count(Verb::Renew) - by_hand) as f64;
     assert!(
         (1.0..=intervals / 0.9 + 1.0).contains(&renewals),
-        "law W2: one task should renew a lock, about once in an interval: {renewals} renewals in \
-         {intervals} intervals"
+        "guarantee W2: a lock should be renewed about once per interval, but got {renewals} \
+         renewals in {intervals} intervals"
     );
     guard.release().await.unwrap();
 }

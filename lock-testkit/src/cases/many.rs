@@ -1,4 +1,4 @@
-//! Large numbers of leases, tombstones, renewals, waiters in a queue and subscribers.
+//! Large numbers of leases, tombstones, renewals, queued waiters and subscribers.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -14,8 +14,8 @@ use super::{
 use crate::Subject;
 use crate::handle::Handle;
 
-/// Returns this count, or as many requests as a slow store answers within a minute, but at least a
-/// tenth.
+/// Scales `count` down to the number of requests that a slow store can handle in a minute, but not
+/// below a tenth.
 fn many(subject: &Subject, count: usize) -> usize {
     let fits = Duration::from_secs(60).as_nanos() / subject.latency().as_nanos().max(1);
     usize::try_from(fits).unwrap_or(count).clamp(count / 10, count)
@@ -31,8 +31,8 @@ fn on_keys(subject: &Subject, count: usize) -> Vec<Handle> {
     (0..count).map(|number| subject.lock(&key(number), subject.long())).collect()
 }
 
-/// Two thousand keys are held at the same time, each until its owner releases it. On a slow store,
-/// there are fewer.
+/// Two thousand keys (fewer on a slow store) can be held concurrently, each until its owner
+/// releases it.
 pub async fn e1_2000_leases_at_once_are_all_kept(subject: &Subject) {
     let count = many(subject, 2_000);
     let hour = Duration::from_secs(60 * 60).min(subject.ttls()[1]);
@@ -42,17 +42,17 @@ pub async fn e1_2000_leases_at_once_are_all_kept(subject: &Subject) {
     each(on_keys(subject, count), |lock| async move { expect_held(&lock).await }).await;
     each(locks.into_iter().zip(tokens), |(lock, token)| async move {
         let now = renew(&lock).await;
-        assert_eq!(now, token, "law F1: {lock} should keep its token when it is renewed");
+        assert_eq!(now, token, "guarantee F1: {lock} should keep its token across renewals");
         release(&lock).await;
     })
     .await;
     each(on_keys(subject, 200), |lock| async move { grant(&lock).await }).await;
 }
 
-/// Five hundred owners that were undone on one key are all refused. On a slow store, there are
-/// fewer.
+/// Five hundred undone owners of one key (fewer on a slow store) are all rejected.
 pub async fn u1_500_undone_owners_of_one_key_are_all_remembered(subject: &Subject) {
-    // Both checks below take as long again, and must end before the first tombstone expires.
+    // Each of the two checks below takes as long again, and both must finish before the first
+    // tombstone expires.
     let (began, mut undone) = (subject.clock().now(), Vec::new());
     let has_time = || elapsed(subject.clock(), began) < Release::TOMBSTONE / 8;
     while undone.is_empty() || undone.len() < 500 && has_time() {
@@ -67,8 +67,7 @@ pub async fn u1_500_undone_owners_of_one_key_are_all_remembered(subject: &Subjec
     release(&holder).await;
 }
 
-/// On each of two hundred keys, an owner that was undone is refused, and another one is granted the
-/// key.
+/// On each of two hundred keys, an undone owner is rejected and another owner is granted the key.
 pub async fn u1_an_undone_owner_of_each_of_200_keys_is_remembered(subject: &Subject) {
     if subject.is_too_slow_for_tombstones() {
         return;
@@ -79,25 +78,25 @@ pub async fn u1_an_undone_owner_of_each_of_200_keys_is_remembered(subject: &Subj
     each(undone, |lock| async move { expect_undone(&lock).await }).await;
 }
 
-/// A lease that is renewed two hundred times keeps its token, and has the ttl of the last renewal.
+/// After two hundred renewals, a lease has its original token and the TTL of the last renewal.
 pub async fn t2_bl8_200_renewals_leave_one_ttl_and_one_token(subject: &Subject) {
     let lock = subject.lock(&subject.key("k"), subject.long());
     let token = grant(&lock).await;
     let ttl = lock.claim().ttl();
     for number in 1..=many(subject, 200) {
         let now = renew_for(&lock, ttl).await;
-        assert_eq!(now, token, "law F1: renewal {number} of {lock} should keep its token");
+        assert_eq!(now, token, "guarantee F1: renewal {number} of {lock} should keep its token");
     }
     let left = expect_held(&subject.lock(&subject.key("k"), subject.long())).await;
-    let most = subject.most_left(ttl.as_duration());
+    let max = subject.max_remaining(ttl.as_duration());
     assert!(
-        left.is_none_or(|left| left <= most),
-        "law T2: {lock} was renewed for {ttl}, but {left:?} are reported as left"
+        left.is_none_or(|left| left <= max),
+        "guarantee T2: {lock} was renewed for {ttl}, but the store reported {left:?} left"
     );
     release(&lock).await;
 }
 
-/// Puts all locks into the queue, and returns each with its subscription.
+/// Enqueues all the locks and returns each with its subscription.
 async fn all_queue(locks: Vec<Handle>) -> Vec<(Handle, Subscription)> {
     each(locks, |lock| async move {
         let subscription = lock.subscribe().await.unwrap();
@@ -107,8 +106,7 @@ async fn all_queue(locks: Vec<Handle>) -> Vec<(Handle, Subscription)> {
     .await
 }
 
-/// A hundred waiters are all served in the order of arrival. A waiter that tries again keeps its
-/// place.
+/// A hundred waiters are served in arrival order, and retrying does not change a waiter's position.
 pub async fn m3_100_waiters_are_served_in_the_order_of_arrival(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
@@ -134,12 +132,13 @@ pub async fn m3_100_waiters_are_served_in_the_order_of_arrival(subject: &Subject
     for (number, (lock, mut subscription)) in waiters.into_iter().enumerate() {
         // Each waiter ahead of this one needs a few round trips for its turn.
         let ahead = subject.latency() * 4 * u32::try_from(number).unwrap();
-        let (order, limit) = (Arc::clone(&order), subject.clock().sleep(subject.units(30) + ahead));
+        let (order, timeout) =
+            (Arc::clone(&order), subject.clock().sleep(subject.units(30) + ahead));
         turns.push(tokio::spawn(async move {
-            let turn = its_turn(&lock, &mut subscription);
+            let turn = await_turn(&lock, &mut subscription);
             tokio::select! {
                 () = turn => order.lock().unwrap().push(number),
-                () = limit => lock.failure().of("a grant by the queue", "no signal"),
+                () = timeout => lock.failure().of("a grant by the queue", "no signal"),
             }
             release(&lock).await;
         }));
@@ -151,29 +150,31 @@ pub async fn m3_100_waiters_are_served_in_the_order_of_arrival(subject: &Subject
     let order = Arc::into_inner(order).unwrap().into_inner().unwrap();
     assert!(
         order.is_sorted(),
-        "law M3: the waiters for `{}` should be served in the order of arrival, not {order:?}",
+        "guarantee M3: the waiters for `{}` should be served in arrival order, but the order was \
+         {order:?}",
         subject.key("k")
     );
     grant(&subject.lock(&subject.key("k"), subject.long())).await;
 }
 
 /// Waits until the queue has granted the key, and confirms the grant.
-async fn its_turn(lock: &Handle, subscription: &mut Subscription) {
+async fn await_turn(lock: &Handle, subscription: &mut Subscription) {
     loop {
-        let answer = match subscription.next().await {
+        let response = match subscription.next().await {
             Some(Signal::Granted) => lock.try_acquire().await.unwrap(),
             Some(_) => lock.enqueue().await.unwrap(),
-            None => lock.failure().of("a grant by the queue", "the end of the subscription"),
+            None => lock.failure().of("a grant by the queue", "a closed subscription"),
         };
-        match answer {
+        match response {
             Attempt::Granted(_) => return,
             Attempt::Held(_) => {}
-            Attempt::Undone => lock.failure().of("a grant, or a place in the queue", answer),
+            Attempt::Undone => lock.failure().of("a grant or a position in the queue", response),
         }
     }
 }
 
-/// A hundred waiters that were undone leave nothing in the queue: a released key is free at once.
+/// A hundred undone waiters leave nothing in the queue, so the key is free as soon as it is
+/// released.
 pub async fn u1_bp5_100_waiters_that_leave_are_in_nobodys_way(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
@@ -185,25 +186,26 @@ pub async fn u1_bp5_100_waiters_that_leave_are_in_nobodys_way(subject: &Subject)
         true => subject.client().inspect(&subject.key("k")).await.unwrap().waiting(),
         false => None,
     };
-    let told = waiting().await;
+    let reported = waiting().await;
     assert!(
-        told.is_none_or(|told| told == 100),
-        "law I1: 100 owners wait for the key of {holder}, but {told:?} are reported"
+        reported.is_none_or(|reported| reported == 100),
+        "guarantee I1: inspection should report 100 waiters behind {holder}, but got {reported:?}"
     );
     let locks = waiters.iter().map(|(lock, _)| lock.clone());
     each(locks.clone(), |lock| async move { expect_not_held(&lock).await }).await;
-    let told = waiting().await;
+    let reported = waiting().await;
     assert!(
-        told.is_none_or(|told| told == 0),
-        "law I1: no owner waits for the key of {holder} any more, but {told:?} are reported"
+        reported.is_none_or(|reported| reported == 0),
+        "guarantee I1: inspection should report no waiters left behind {holder}, but got \
+         {reported:?}"
     );
     release(&holder).await;
     grant(&subject.lock(&subject.key("k"), subject.long())).await;
     each(locks, |lock| async move { expect_undone(&lock).await }).await;
 }
 
-/// If a hundred owners subscribe for one key, its release is reported, and the first one notified
-/// can acquire the key.
+/// With a hundred subscribers on one key, its release is signalled and the first to be notified can
+/// acquire it.
 pub async fn n1_bp4_100_that_listen_for_one_key_hear_of_its_release(subject: &Subject) {
     if subject.lacks(Capability::Hints) {
         return;
@@ -216,21 +218,21 @@ pub async fn n1_bp4_100_that_listen_for_one_key_hear_of_its_release(subject: &Su
         (lock, subscription)
     })
     .await;
-    let (hears, mut heard) = mpsc::unbounded_channel();
+    let (sender, mut heard) = mpsc::unbounded_channel();
     let mut listeners = Vec::new();
     for (lock, mut subscription) in waiters {
-        let hears = hears.clone();
+        let sender = sender.clone();
         listeners.push(tokio::spawn(async move {
             if subscription.next().await.is_some() {
-                let _ = hears.send(lock.clone());
+                let _ = sender.send(lock.clone());
             }
             std::future::pending::<()>().await; // keeps the subscription open
         }));
     }
     release(&holder).await;
     let first = tokio::select! {
-        first = heard.recv() => first.expect("a listener"),
-        () = subject.limit() => holder.failure().of("a signal of its release", "no signal"),
+        first = heard.recv() => first.expect("the channel should stay open"),
+        () = subject.signal_timeout() => holder.failure().of("a release signal", "no signal"),
     };
     grant(&first).await;
     release(&first).await;

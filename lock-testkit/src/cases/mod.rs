@@ -1,6 +1,8 @@
-//! The cases, one file per law family. Each is a public async function over a [`Subject`], named
-//! after the law (`e1`, `g2` …) and the known bug (`bl21`, `bw5` …) that it shows; the project's
-//! `LAWS.md` lists them.
+//! The conformance cases, with one file per group of guarantees.
+//!
+//! Each case is a public async function that takes a [`Subject`]. Its name starts with the codes of
+//! what it covers: guarantees (`e1`, `g2`, …), listed in `docs/guarantees.md`, and bug patterns and
+//! faults (`bl21`, `r14`, …), listed in `lock-testkit/CATALOGUE.md`.
 
 pub mod batches;
 mod check;
@@ -55,15 +57,15 @@ use expect::{
 use until::{elapsed, succeed};
 
 use crate::Subject;
-use crate::at_once::{each, polled, together};
 use crate::case::Case;
+use crate::concurrent::{each, poll_and_drop, together};
 
 /// Returns every case of the suite.
 pub fn all() -> Vec<Case> {
     crate::__cases! { __list }
 }
 
-/// Finds a case by its name. Tests use this, because a direct call would compile the case again.
+/// Finds a case by name. Tests use this because calling a case directly would compile it again.
 #[doc(hidden)]
 pub fn named(name: &str) -> Case {
     let found = all().into_iter().find(|case| case.name == name);

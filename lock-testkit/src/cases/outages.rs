@@ -1,18 +1,18 @@
-//! W3 and the faults R-10 and R-30: the promises that hold when a store is silent, down, denies its
-//! user, or blocks one key.
+//! Behaviour when a store is unresponsive or down, denies access, or blocks one key (W3, R-10,
+//! R-30).
 
 use lock_core::backend::{Attempt, Renewal};
 
-use super::connections::{granted_at_last, insist};
+use super::connections::{grant_eventually, retry_while_unavailable};
 use super::{elapsed, grant, release, try_renew};
 use crate::Subject;
 
-/// A request to a store that does not answer ends as unavailable within the time limit of the
-/// client. Any effect that it had is undone when the store answers again.
+/// A request to an unresponsive store fails with `Unavailable` within the client's timeout, and any
+/// effect it had is undone when the store recovers.
 pub async fn w3_r10_a_request_to_a_silent_store_ends_in_time(subject: &Subject) {
     let Some(mute) = subject.mute() else { return };
-    let limit = subject.units(2);
-    let client = subject.client_builder().request_timeout(limit).build().unwrap();
+    let timeout = subject.units(2);
+    let client = subject.client_builder().request_timeout(timeout).build().unwrap();
     let key = subject.key("k");
     client.lock(&key).acquire().await.unwrap().release().await.unwrap();
     mute.call(true).await;
@@ -20,18 +20,29 @@ pub async fn w3_r10_a_request_to_a_silent_store_ends_in_time(subject: &Subject) 
     let error = client.lock(&key).try_acquire().await.unwrap_err();
     let waited = elapsed(subject.clock(), began);
     mute.call(false).await;
-    assert!(error.is_unavailable(), "law W3: a silent store should be unavailable: {error:?}");
-    assert!(waited < limit * 4, "law W1: the attempt took {waited:?}; its limit is {limit:?}");
-    let guard = client.lock(&key).acquire().await.expect("fault R-10: the store answers again");
+    assert!(
+        error.is_unavailable(),
+        "guarantee W3: a request to an unresponsive store should fail with `Unavailable`, but got \
+         {error:?}"
+    );
+    assert!(
+        waited < timeout * 4,
+        "guarantee W1: the attempt should time out after {timeout:?}, but took {waited:?}"
+    );
+    let guard = client
+        .lock(&key)
+        .acquire()
+        .await
+        .expect("fault R-10: acquiring should work once the store responds again");
     guard.release().await.unwrap();
 }
 
-/// A lock is still held after its store was silent for a part of the ttl, and waiters are served
+/// A lock survives the store being unresponsive for part of its TTL, and waiters get the key
 /// afterwards.
 pub async fn g3_r10_a_lock_survives_a_short_silence(subject: &Subject) {
     let Some(mute) = subject.mute() else { return };
-    let limit = subject.units(1);
-    let client = subject.client_builder().request_timeout(limit).build().unwrap();
+    let timeout = subject.units(1);
+    let client = subject.client_builder().request_timeout(timeout).build().unwrap();
     let key = subject.key("k");
     let acquire = client.lock(&key).ttl(subject.units(24)).renew_every(subject.units(2));
     let guard = acquire.acquire().await.unwrap();
@@ -39,17 +50,20 @@ pub async fn g3_r10_a_lock_survives_a_short_silence(subject: &Subject) {
     subject.pass(subject.units(6)).await;
     mute.call(false).await;
     subject.pass(subject.units(6)).await;
-    assert!(guard.is_held(), "law G3: failed renewals alone should not end the lock on `{key}`");
+    assert!(
+        guard.is_held(),
+        "guarantee G3: the lock on `{key}` should survive a short outage, but was lost"
+    );
     let waiting =
         tokio::spawn(subject.client().lock(&key).wait_at_most(subject.units(20)).acquire());
     subject.pass(subject.units(1)).await;
     guard.release().await.expect("fault R-10: the lock should still be held");
-    let next = waiting.await.unwrap().expect("law W1: the waiter should get the key");
+    let next = waiting.await.unwrap().expect("guarantee W1: the waiter should get the key");
     next.release().await.unwrap();
 }
 
-/// While a store refuses connections, every verb reports it as unavailable, in bounded time. Its
-/// data is still valid when it is back.
+/// While a store is down, every operation fails with `Unavailable` in bounded time. Its locks are
+/// still valid when it comes back.
 pub async fn w3_bl40_a_store_that_is_down_is_unavailable(subject: &Subject) {
     let Some(refuse) = subject.refuse() else { return };
     let client = subject.client_builder().unavailable_after(subject.units(2)).build().unwrap();
@@ -68,18 +82,24 @@ pub async fn w3_bl40_a_store_that_is_down_is_unavailable(subject: &Subject) {
     for error in [&error, &renewal, failed.error()] {
         assert!(
             error.is_unavailable(),
-            "law W3: a store that is down should be unavailable: {error:?}"
+            "guarantee W3: a request to a store that is down should fail with `Unavailable`, but \
+             got {error:?}"
         );
     }
-    assert!(waited < subject.units(40), "law W3: the errors took {waited:?}");
+    assert!(
+        waited < subject.units(40),
+        "guarantee W3: requests to a store that is down should fail promptly, but took {waited:?}"
+    );
     let ttl = held.claim().ttl();
-    let renewed = insist(subject, "a renewal", || held.renew(ttl)).await;
+    let renewed = retry_while_unavailable(subject, "a renewal", || held.renew(ttl)).await;
     assert!(matches!(renewed, Renewal::Renewed(_)), "fault R-4: {held} should still hold its key");
-    let guard = failed.into_guard().expect("law G4: a failed release returns its guard");
-    guard.release().await.expect("law G4: a failed release can be repeated");
+    let guard =
+        failed.into_guard().expect("guarantee G4: a failed release should return its guard");
+    guard.release().await.expect("guarantee G4: retrying a failed release should succeed");
 }
 
-/// A user without permissions is denied at once. Requests work again when the permissions are back.
+/// A user without permissions is denied immediately, and requests work again once the permissions
+/// are restored.
 pub async fn w3_bl19_r30_a_user_without_permissions_is_denied(subject: &Subject) {
     let Some(deny) = subject.deny() else { return };
     let (client, key) = (subject.client(), subject.key("k"));
@@ -91,15 +111,19 @@ pub async fn w3_bl19_r30_a_user_without_permissions_is_denied(subject: &Subject)
     deny.call(false).await;
     assert!(
         error.is_denied(),
-        "law W3: a missing permission should be `ErrorKind::Denied`: {error:?}"
+        "guarantee W3: a missing permission should fail with `ErrorKind::Denied`, but got \
+         {error:?}"
     );
-    assert!(waited < subject.units(20), "law W3: the error took {waited:?}");
+    assert!(
+        waited < subject.units(20),
+        "guarantee W3: a denied request should fail promptly, but took {waited:?}"
+    );
     let lock = subject.lock(&subject.key("again"), subject.long());
-    granted_at_last(subject, &lock).await;
+    grant_eventually(subject, &lock).await;
     release(&lock).await;
 }
 
-/// While requests for one key hang in the store, other keys are served.
+/// Requests that are blocked on one key do not hold up other keys.
 pub async fn w2_other_keys_are_served_while_one_hangs(subject: &Subject) {
     let Some(stall) = subject.stall() else { return };
     let stalled = subject.key("stalled");
@@ -112,22 +136,29 @@ pub async fn w2_other_keys_are_served_while_one_hangs(subject: &Subject) {
         .collect();
     subject.pass(subject.units(1) / 4).await;
     let lock = subject.lock(&subject.key("other"), subject.long());
-    let limit = subject.clock().sleep(subject.units(6));
+    let timeout = subject.clock().sleep(subject.units(6));
     let served = async {
         grant(&lock).await;
-        assert!(try_renew(&lock).await, "law T2: {lock} should hold its key");
+        assert!(try_renew(&lock).await, "guarantee T2: {lock} should hold its key");
         release(&lock).await;
     };
     let in_time = tokio::select! {
         () = served => true,
-        () = limit => false,
+        () = timeout => false,
     };
     stall.call((stalled.clone(), false)).await;
-    assert!(in_time, "law W2: {lock} was blocked by requests that hang on another key");
+    assert!(
+        in_time,
+        "guarantee W2: {lock} should not have to wait for requests that are blocked on another \
+         key, but timed out"
+    );
     let mut grants = 0;
     for request in hanging {
-        // A store may abort requests that have hung for a long time.
+        // A store may abort requests that have been blocked for a long time.
         grants += usize::from(matches!(request.await.unwrap(), Ok(Attempt::Granted(_))));
     }
-    assert!(grants <= 1, "law E1: {grants} of 20 owners were granted `{stalled}`");
+    assert!(
+        grants <= 1,
+        "guarantee E1: at most one of 20 owners should be granted `{stalled}`, but {grants} were"
+    );
 }

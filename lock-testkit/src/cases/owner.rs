@@ -1,4 +1,4 @@
-//! E3 owner only, E4 fresh identity.
+//! Only the owner can change a lock (E3), and every acquisition has a fresh identity (E4).
 
 use std::collections::HashSet;
 
@@ -13,7 +13,8 @@ use super::{
 use crate::Subject;
 use crate::skip::SkipKind;
 
-/// A renewal and a release by a stranger change nothing, not even the ttl, and report that.
+/// A non-owner's renewal or release changes nothing, not even the TTL, and reports that the key was
+/// not held.
 pub async fn e3_bl2_a_stranger_can_neither_renew_nor_release(subject: &Subject) {
     let key = subject.key("k");
     let holder = subject.lock(&key, subject.units(10));
@@ -23,16 +24,16 @@ pub async fn e3_bl2_a_stranger_can_neither_renew_nor_release(subject: &Subject) 
     expect_not_held(&stranger).await;
     if subject.has(Capability::Inspect) {
         let found = expect_holder(&holder).await;
-        subject.assert_left(found.remaining(), subject.units(10));
+        subject.assert_remaining(found.remaining(), subject.units(10));
     }
     let left = expect_held(&subject.lock(&key, subject.long())).await;
-    subject.assert_left(left, subject.units(10));
+    subject.assert_remaining(left, subject.units(10));
     renew(&holder).await;
     release(&holder).await;
 }
 
-/// Owners whose tokens differ in one character, or only in upper and lower case, or by what some
-/// store takes for a wildcard, are as different as any two.
+/// Owner tokens are distinct even if they differ only in one character, in case, or in a character
+/// that some stores treat as a wildcard.
 pub async fn e3_bl4_owners_that_look_alike_are_strangers(subject: &Subject) {
     let key = subject.key("k");
     let lock = |token: &str| {
@@ -57,9 +58,9 @@ pub async fn e3_bl4_owners_that_look_alike_are_strangers(subject: &Subject) {
     release(&holder).await;
 }
 
-/// Pairs of owner tokens with one checksum each: CRC-32, FNV-1a, polynomials of 33 and 31, and the
-/// exclusive or of both halves.
-const ONE_CHECKSUM: [[&str; 2]; 5] = [
+/// Pairs of owner tokens that collide under CRC-32, FNV-1a, base-33 and base-31 polynomial hashes,
+/// and the XOR of their halves.
+const CHECKSUM_COLLISIONS: [[&str; 2]; 5] = [
     ["eKhK_exsA85p-cVzgK-s8g", "_y_a4eXquYLd6N-sl4stjA"],
     ["R0KX5IO1b5_CKXUhcUQUMA", "oNnYj7eJ8My3SIzkG01Evg"],
     ["VqLwe36RMTaN7S_z9kHj2w", "ITvRc7zuyQZbHYVXVz2bng"],
@@ -67,9 +68,9 @@ const ONE_CHECKSUM: [[&str; 2]; 5] = [
     ["AQEBAQEBAQECAgICAgICAg", "AgICAgICAgIBAQEBAQEBAQ"],
 ];
 
-/// Owners whose tokens have the same checksum are as different as any two.
+/// Owner tokens with the same checksum are still distinct.
 pub async fn e3_bl4_owners_with_one_checksum_are_strangers(subject: &Subject) {
-    for (number, pair) in ONE_CHECKSUM.iter().enumerate() {
+    for (number, pair) in CHECKSUM_COLLISIONS.iter().enumerate() {
         let key = subject.key(&format!("k{number}"));
         let [holder, stranger] = pair.map(|token| {
             let ttl = Ttl::new(subject.long()).unwrap();
@@ -78,7 +79,7 @@ pub async fn e3_bl4_owners_with_one_checksum_are_strangers(subject: &Subject) {
         if holder.try_acquire().await.unwrap() == Attempt::Undone {
             return subject.skip(
                 SkipKind::Inconclusive,
-                "the store remembers such an owner from an earlier run",
+                "the store remembers this owner from an earlier run",
             );
         }
         expect_lost(&stranger).await;
@@ -88,20 +89,21 @@ pub async fn e3_bl4_owners_with_one_checksum_are_strangers(subject: &Subject) {
     }
 }
 
-/// A claim can be bound to its store on a thread without a runtime, because that takes no I/O.
+/// Binding a claim does no I/O, so it works on a thread without a runtime.
 pub async fn e2_a_lock_can_be_bound_on_any_thread(subject: &Subject) {
     let (provider, claim) = (subject.provider(), subject.claim(&subject.key("k"), subject.long()));
     let lock = std::thread::scope(|scope| scope.spawn(|| provider.lock(claim)).join());
-    let lock = lock.expect("law E2: `LockProvider::lock` should not need a runtime");
-    let answer = lock.try_acquire().await;
+    let lock = lock.expect("guarantee E2: `LockProvider::lock` should not need a runtime");
+    let response = lock.try_acquire().await;
     assert!(
-        matches!(answer, Ok(Attempt::Granted(_))),
-        "law E2: a lock that was bound on another thread should get a free key: {answer:?}"
+        matches!(response, Ok(Attempt::Granted(_))),
+        "guarantee E2: a lock bound on another thread should be granted a free key, but got \
+         {response:?}"
     );
     let _ = lock.release().await.unwrap();
 }
 
-/// Of many copies of a release, one frees the key, and none takes it from the next holder.
+/// Exactly one of many copies of a release frees the key, and none takes it from the next holder.
 pub async fn e3_bl14_copies_of_a_release_free_the_key_once(subject: &Subject) {
     for round in subject.rounds(20) {
         let key = subject.key(&format!("k{round}"));
@@ -120,13 +122,14 @@ pub async fn e3_bl14_copies_of_a_release_free_the_key_once(subject: &Subject) {
         }
         assert!(
             frees == 1,
-            "law E3: one of 8 copies of a release should free `{key}`: {frees} did"
+            "guarantee E3: exactly one of 8 copies of a release should free `{key}`, but {frees} \
+             did"
         );
         release(&next).await;
     }
 }
 
-/// After its lease has ended, an owner cannot renew or release what the next owner holds.
+/// An owner whose lease has expired cannot renew or release its successor's.
 pub async fn e4_bl3_a_stale_owner_cannot_touch_its_successor(subject: &Subject) {
     let key = subject.key("k");
     let stale = subject.lock(&key, subject.units(1));
@@ -141,19 +144,19 @@ pub async fn e4_bl3_a_stale_owner_cannot_touch_its_successor(subject: &Subject) 
     expect_undone(&stale).await;
 }
 
-/// Releasing an expired lease is no error, says that nothing was held, and is an undo.
+/// Releasing an expired lease returns `NotHeld` rather than an error, and acts as an undo.
 pub async fn e3_bl12_a_release_after_expiry_says_not_held(subject: &Subject) {
     let key = subject.key("k");
     let lock = subject.lock(&key, subject.units(1));
     grant(&lock).await;
-    // The lease ends by itself: the store may not have noticed yet.
+    // Let the lease expire naturally, so that the store may not have cleaned it up yet.
     subject.outlast(subject.units(1)).await;
     expect_not_held(&lock).await;
     expect_undone(&lock).await;
     grant(&subject.lock(&key, subject.long())).await;
 }
 
-/// A second release says that nothing was held and leaves the next holder alone.
+/// A second release returns `NotHeld` and does not affect the next holder.
 pub async fn e3_bl13_a_second_release_touches_nobody(subject: &Subject) {
     let key = subject.key("k");
     let first = subject.lock(&key, subject.long());
@@ -165,7 +168,7 @@ pub async fn e3_bl13_a_second_release_touches_nobody(subject: &Subject) {
     expect_held(&subject.lock(&key, subject.long())).await;
 }
 
-/// Releasing a free key says that nothing was held.
+/// Releasing a free key returns `NotHeld`.
 pub async fn e3_bl39_releasing_what_was_never_acquired_says_not_held(subject: &Subject) {
     let key = subject.key("k");
     let lock = subject.lock(&key, subject.long());
@@ -174,19 +177,20 @@ pub async fn e3_bl39_releasing_what_was_never_acquired_says_not_held(subject: &S
     grant(&subject.lock(&key, subject.long())).await;
 }
 
-/// A client mints a token for every acquisition, of the same key as well.
+/// A client generates a new owner token for every acquisition, even of the same key.
 pub async fn e4_every_acquisition_of_a_client_has_its_own_owner_token(subject: &Subject) {
     let (client, key) = (subject.client(), subject.key("k"));
     let mut seen = HashSet::new();
     for _ in 0..20 {
         let guard = client.lock(&key).acquire().await.unwrap();
         let is_fresh = seen.insert(*guard.owner_token());
-        assert!(is_fresh, "law E4: two acquisitions of `{key}` had the same owner token");
+        assert!(is_fresh, "guarantee E4: two acquisitions of `{key}` had the same owner token");
         guard.release().await.unwrap();
     }
 }
 
-/// Two locks of one claim are one owner. One can renew, repeat and undo what the other has done.
+/// Two locks for the same claim act as one owner: either can renew, repeat or undo what the other
+/// did.
 pub async fn e2_locks_of_one_claim_are_interchangeable(subject: &Subject) {
     let key = subject.key("k");
     let lock = subject.lock(&key, subject.long());

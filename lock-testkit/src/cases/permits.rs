@@ -1,4 +1,4 @@
-//! P1 count, P2 limits, P3 seats, P4 kinds: what a store promises about permits.
+//! Semaphore permits: count (P1), limits (P2), seats (P3) and interaction with other modes (P4).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -26,7 +26,7 @@ async fn fill(subject: &Subject, key: &LockKey, of: u32, ttl: Duration) -> Vec<H
     all
 }
 
-/// As many permits are granted as the limit allows, and each released permit can be granted again.
+/// Permits are granted up to the limit, and each released permit can be granted again.
 pub async fn p1_no_more_permits_are_granted_than_the_limit(subject: &Subject) {
     if subject.lacks(Capability::Semaphores) {
         return;
@@ -43,22 +43,21 @@ pub async fn p1_no_more_permits_are_granted_than_the_limit(subject: &Subject) {
     }
 }
 
-/// When 32 owners ask for five permits at the same time, five of them get one, each with its own
-/// seat.
+/// When 32 owners race for five permits, exactly five get one, each with a different seat.
 pub async fn p1_p3_five_of_32_racing_owners_are_granted(subject: &Subject) {
     if subject.lacks(Capability::Semaphores) {
         return;
     }
     for round in 0..5 {
         let key = subject.key(&format!("k{round}"));
-        let answers = each(0..32, |_| {
+        let responses = each(0..32, |_| {
             let permit = subject.permit(&key, 5, subject.long());
             async move { permit.try_acquire().await.unwrap() }
         })
         .await;
-        let mut seats: Vec<_> = answers
+        let mut seats: Vec<_> = responses
             .iter()
-            .filter_map(|answer| match answer {
+            .filter_map(|response| match response {
                 Attempt::Granted(grant) => Some(grant.seat),
                 _ => None,
             })
@@ -66,12 +65,13 @@ pub async fn p1_p3_five_of_32_racing_owners_are_granted(subject: &Subject) {
         seats.sort_unstable();
         assert!(
             seats == [0, 1, 2, 3, 4].map(Some),
-            "laws P1, P3: of 32 racing owners, 5 should get a permit, with the seats 0 to 4: {seats:?}"
+            "guarantees P1, P3: 5 of 32 racing owners should get a permit, with seats 0 to 4, but \
+             got {seats:?}"
         );
     }
 }
 
-/// Ten releases of one owner give back one permit.
+/// Releasing the same permit ten times frees only one.
 pub async fn p1_bm5_releasing_often_gives_back_one_permit(subject: &Subject) {
     if subject.lacks(Capability::Semaphores) {
         return;
@@ -88,8 +88,8 @@ pub async fn p1_bm5_releasing_often_gives_back_one_permit(subject: &Subject) {
     renew(&permits[2]).await;
 }
 
-/// The permit of a crashed holder is free after its ttl. A late release answers that nothing was
-/// held, and releases nobody else's permit.
+/// A crashed holder's permit is free after its TTL. A late release returns `NotHeld` and does not
+/// free another owner's permit.
 pub async fn p1_bm6_bm7_bm9_a_permit_ends_with_its_ttl(subject: &Subject) {
     if subject.lacks(Capability::Semaphores) {
         return;
@@ -118,7 +118,7 @@ pub async fn p1_bm6_bm7_bm9_a_permit_ends_with_its_ttl(subject: &Subject) {
     }
 }
 
-/// The renewal of one permit keeps no other alive.
+/// Renewing one permit does not keep any other alive.
 pub async fn m2_bm1_renewing_one_permit_keeps_no_other(subject: &Subject) {
     if subject.lacks(Capability::Semaphores) {
         return;
@@ -148,9 +148,9 @@ pub async fn p1_e2_an_owner_that_asks_again_has_the_same_permit(subject: &Subjec
     let first = subject.permit(&key, 3, subject.long());
     grant(&first).await;
     let permit = subject.permit(&key, 3, subject.long());
-    let (answer, failure) = (permit.try_acquire().await, permit.failure());
-    let Ok(Attempt::Granted(grant)) = answer else {
-        failure.of("a grant, because two of three permits are free", answer)
+    let (response, failure) = (permit.try_acquire().await, permit.failure());
+    let Ok(Attempt::Granted(grant)) = response else {
+        failure.of("a grant, because two of three permits are free", response)
     };
     release(&first).await; // a lower seat is free now
     for _ in 0..5 {
@@ -158,9 +158,9 @@ pub async fn p1_e2_an_owner_that_asks_again_has_the_same_permit(subject: &Subjec
         let renewal = permit.renew(permit.claim().ttl()).await;
         let same = Attempt::Granted(grant);
         assert!(
-            again.iter().all(|answer| answer.as_ref().ok() == Some(&same))
+            again.iter().all(|response| response.as_ref().ok() == Some(&same))
                 && renewal.as_ref().ok() == Some(&Renewal::Renewed(grant)),
-            "law E2: {permit} should keep {grant:?}, but has {again:?} and {renewal:?}"
+            "guarantee E2: {permit} should keep {grant:?}, but got {again:?} and {renewal:?}"
         );
     }
     expect_seat(&subject.permit(&key, 3, subject.long()), 0).await;
@@ -168,8 +168,8 @@ pub async fn p1_e2_an_owner_that_asks_again_has_the_same_permit(subject: &Subjec
     expect_held(&subject.permit(&key, 3, subject.long())).await;
 }
 
-/// Each claim is judged by its own limit, which may change from 5 to 3 and back while permits are
-/// held.
+/// Each claim is checked against its own limit, so the limit can change from 5 to 3 and back while
+/// permits are held.
 pub async fn p2_each_claim_is_judged_by_its_own_limit(subject: &Subject) {
     if subject.lacks(Capability::Semaphores) {
         return;
@@ -190,14 +190,17 @@ pub async fn p2_each_claim_is_judged_by_its_own_limit(subject: &Subject) {
     if subject.has(Capability::Inspect) {
         let limits = third.occupancy().await.unwrap().limits();
         let expected = BTreeSet::from([3, 5].map(|limit| Limit::new(limit).unwrap()));
-        assert!(limits == expected, "law P2: the limits in use are {expected:?}, not {limits:?}");
+        assert!(
+            limits == expected,
+            "guarantee P2: inspection should report the limits {expected:?}, but got {limits:?}"
+        );
     }
     for permit in [&permits[0], &permits[2], &third] {
         renew(permit).await;
     }
 }
 
-/// A seat is assigned again after its permit was released or has expired, and never before.
+/// A seat is reused once its permit is released or expires, and never sooner.
 pub async fn p3_the_lowest_free_seat_is_given(subject: &Subject) {
     if subject.lacks(Capability::Semaphores) {
         return;
@@ -223,7 +226,7 @@ pub async fn p3_the_lowest_free_seat_is_given(subject: &Subject) {
     expect_seat(&subject.permit(brief.claim().key(), 2, subject.long()), 0).await;
 }
 
-/// Fencing tokens of one seat grow, so one gate per seat refuses earlier holders.
+/// Fencing tokens increase per seat, so one fencing gate per seat rejects stale holders.
 pub async fn p3_f1_the_tokens_of_a_seat_grow(subject: &Subject) {
     if subject.lacks(Capability::Semaphores) || subject.lacks(Capability::Fencing) {
         return;
@@ -234,10 +237,10 @@ pub async fn p3_f1_the_tokens_of_a_seat_grow(subject: &Subject) {
         let mut live = Vec::new();
         for _ in 0..3 {
             let permit = subject.permit(&key, 3, subject.long());
-            let (answer, failure) = (permit.try_acquire().await, permit.failure());
-            let Ok(Attempt::Granted(Grant { fencing, seat: Some(seat @ 0..3), .. })) = answer
+            let (response, failure) = (permit.try_acquire().await, permit.failure());
+            let Ok(Attempt::Granted(Grant { fencing, seat: Some(seat @ 0..3), .. })) = response
             else {
-                failure.of("a permit with a seat below 3, because one is free", answer)
+                failure.of("a permit with a seat below 3, because one is free", response)
             };
             let before = &mut last[seat as usize];
             assert_grows(*before, fencing);
@@ -267,7 +270,7 @@ pub async fn p4_an_exclusive_claim_waits_for_all_permits(subject: &Subject) {
     release(&all).await;
     fill(subject, &key, 3, subject.long()).await;
 
-    // An expired permit keeps nobody out.
+    // An expired permit does not block an exclusive claim.
     let key = subject.key("expired");
     grant(&subject.permit(&key, 3, subject.units(1))).await;
     subject.outlast(subject.units(1)).await;
@@ -291,7 +294,7 @@ pub async fn p4_readers_and_permits_wait_for_each_other(subject: &Subject) {
     grant(&subject.reader(&key, subject.long())).await;
 }
 
-/// An owner that has a permit does not get the whole key, nor the other way round.
+/// An owner that holds a permit cannot also acquire the key exclusively, and vice versa.
 pub async fn m4_an_owner_with_a_permit_does_not_get_the_key(subject: &Subject) {
     if subject.lacks(Capability::Semaphores) {
         return;
@@ -309,20 +312,20 @@ pub async fn m4_an_owner_with_a_permit_does_not_get_the_key(subject: &Subject) {
     }
 }
 
-/// The next owner of a permit gets the seat that the hand-over frees. If that owner already has a
-/// permit, the one that is handed over is released.
+/// The recipient of a permit gets the seat that the hand-over frees. If it already has a permit,
+/// the one handed over is released.
 pub async fn p1_e2_a_permit_is_handed_over_as_one_permit(subject: &Subject) {
     if subject.lacks(Capability::Semaphores) || subject.lacks(Capability::HandOver) {
         return;
     }
     let key = subject.key("k");
     let permits = fill(subject, &key, 2, subject.long()).await;
-    let next = permits[0].beside(subject.permit(&key, 2, subject.long()).claim().clone());
+    let next = permits[0].on_same_provider(subject.permit(&key, 2, subject.long()).claim().clone());
     hand_over(&permits[0], &next).await;
     expect_lost(&permits[0]).await;
     expect_seat(&next, 0).await;
     expect_held(&subject.permit(&key, 2, subject.long())).await;
-    let other = next.beside(permits[1].claim().clone());
+    let other = next.on_same_provider(permits[1].claim().clone());
     hand_over(&next, &other).await;
     expect_lost(&next).await;
     expect_seat(&other, 1).await;
@@ -330,7 +333,7 @@ pub async fn p1_e2_a_permit_is_handed_over_as_one_permit(subject: &Subject) {
     expect_held(&subject.permit(&key, 2, subject.long())).await;
 }
 
-/// A permit is not handed over to a claim of another kind or with a limit that is too low.
+/// A permit is not handed over to a claim in another mode, or to one whose limit is too low.
 pub async fn p2_a_permit_is_not_handed_over_beyond_the_next_limit(subject: &Subject) {
     if subject.lacks(Capability::Semaphores) || subject.lacks(Capability::HandOver) {
         return;
@@ -338,15 +341,16 @@ pub async fn p2_a_permit_is_not_handed_over_beyond_the_next_limit(subject: &Subj
     let key = subject.key("k");
     let permits = fill(subject, &key, 3, subject.long()).await;
     let next = subject.permit(&key, 2, subject.long());
-    expect_refused(&permits[0], &next, "two permits are live, and its limit is two").await;
+    expect_refused(&permits[0], &next, "two permits are live and the recipient's limit is two")
+        .await;
     expect_lost(&permits[0]).await;
     for mode in [Mode::Exclusive, Mode::Shared] {
         let claim = subject.claim(&key, subject.long()).with_mode(mode);
-        let answer = permits[1].hand_to(&claim).await;
+        let response = permits[1].hand_to(&claim).await;
         assert!(
-            answer.as_ref().is_err_and(lock_core::Error::is_unsupported),
-            "law W3: a permit cannot be handed over to a claim that is {mode}, so this should fail as \
-             unsupported: {answer:?}"
+            response.as_ref().is_err_and(lock_core::Error::is_unsupported),
+            "guarantee W3: handing a permit to a claim that is {mode} should fail with \
+             `Unsupported`, but got {response:?}"
         );
         renew(&permits[1]).await;
     }
@@ -354,16 +358,16 @@ pub async fn p2_a_permit_is_not_handed_over_beyond_the_next_limit(subject: &Subj
     if !subject.can_queue() {
         return;
     }
-    // The permit that is free then goes to the queue.
+    // The permit freed by a rejected hand-over goes to the queue.
     let key = subject.key("queue");
     let permits = fill(subject, &key, 2, subject.long()).await;
-    let mut waiter = Queued::up(subject.permit(&key, 2, subject.long())).await;
+    let mut waiter = Queued::join(subject.permit(&key, 2, subject.long())).await;
     let next = subject.permit(&key, 1, subject.long());
-    expect_refused(&permits[0], &next, "one permit is live, and its limit is one").await;
+    expect_refused(&permits[0], &next, "one permit is live and the recipient's limit is one").await;
     waiter.await_grant(subject).await;
 }
 
-/// An owner that was undone gets no permit, and takes none from the others.
+/// An undone owner gets no permit and does not use one up.
 pub async fn u1_p1_an_undone_owner_gets_no_permit(subject: &Subject) {
     if subject.lacks(Capability::Semaphores) {
         return;
@@ -376,31 +380,34 @@ pub async fn u1_p1_an_undone_owner_gets_no_permit(subject: &Subject) {
     expect_undone(&undone).await;
 }
 
-/// Each permit of the largest semaphore has its own seat. The largest has 1,024 permits, or as many
-/// as the provider keeps. An inspection lists some of them, and counts all.
+/// Every permit of the largest semaphore (1,024 permits, or the provider's maximum) has a different
+/// seat. Inspection counts them all and lists some.
 pub async fn p1_i1_the_largest_semaphore_works(subject: &Subject) {
     if subject.lacks(Capability::Semaphores) {
         return;
     }
-    let most = subject.provider().info().max_holders();
-    let (key, of) = (subject.key("k"), most.unwrap_or(Limit::MAX).get());
-    // A store may answer requests about one key one after the other.
+    let max = subject.provider().info().max_holders();
+    let (key, of) = (subject.key("k"), max.unwrap_or(Limit::MAX).get());
+    // A store may process requests for one key sequentially.
     let ttl = (subject.long() + subject.latency() * 2 * of).min(subject.ttls()[1]);
-    let answers = each(0..of, |_| {
+    let responses = each(0..of, |_| {
         let permit = subject.permit(&key, of, ttl);
         async move { permit.try_acquire().await.unwrap() }
     })
     .await;
-    let seats: BTreeSet<_> = answers
+    let seats: BTreeSet<_> = responses
         .iter()
-        .map(|answer| match answer {
+        .map(|response| match response {
             Attempt::Granted(grant) => grant.seat,
-            other => panic!("law P1: a permit of `{key}` is free, but an attempt got {other:?}"),
+            other => {
+                panic!("guarantee P1: a permit of `{key}` is free, but an attempt got {other:?}")
+            }
         })
         .collect();
     assert!(
         (seats.len(), seats.last()) == (of as usize, Some(&Some(of - 1))),
-        "law P3: {of} permits should have the seats 0 to {}, but they have {} seats up to {:?}",
+        "guarantee P3: {of} permits should have seats 0 to {}, but got {} distinct seats up to \
+         {:?}",
         of - 1,
         seats.len(),
         seats.last()
@@ -412,8 +419,8 @@ pub async fn p1_i1_the_largest_semaphore_works(subject: &Subject) {
         let (live, listed) = (found.live(), found.holders().len());
         assert!(
             live == of as usize && (1..=Occupancy::MOST_LISTED).contains(&listed),
-            "law I1: an inspection should count all {of} permits, and list between 1 and {} of \
-             them; it counted {live} and listed {listed}",
+            "guarantee I1: inspection should count all {of} permits and list between 1 and {} of \
+             them, but counted {live} and listed {listed}",
             Occupancy::MOST_LISTED
         );
     }

@@ -1,5 +1,5 @@
-//! M3 order: the store's queue grants in the order of arrival, and a dead waiter does not block it
-//! for long (bug B-P5).
+//! The store's queue grants in arrival order (M3), and a dead waiter does not block it for long
+//! (bug B-P5).
 
 use std::time::Duration;
 
@@ -22,36 +22,38 @@ pub(super) struct Queued {
 }
 
 async fn queue_up(subject: &Subject, key: &LockKey) -> Queued {
-    Queued::up(subject.lock(key, subject.long())).await
+    Queued::join(subject.lock(key, subject.long())).await
 }
 
 impl Queued {
-    /// Subscribes, and takes a place in the queue.
-    pub(super) async fn up(lock: Handle) -> Self {
+    /// Subscribes and joins the queue.
+    pub(super) async fn join(lock: Handle) -> Self {
         let subscription = lock.subscribe().await.unwrap();
         enqueue(&lock).await;
         Self { lock, subscription }
     }
 
-    /// Waits for the signal of the grant, and confirms it.
+    /// Waits for the grant signal and confirms the grant.
     pub(super) async fn await_grant(&mut self, subject: &Subject) {
-        expect_served(subject.limit(), &self.lock, &mut self.subscription).await;
+        expect_served(subject.signal_timeout(), &self.lock, &mut self.subscription).await;
     }
 }
 
-/// Returns whether a grant of the queue may have lapsed before a case can tell that the lease
-/// before it has ended. A store may serve its queue at the very end of a lease.
+/// Skips the case and returns `true` if a grant by the queue could lapse before the case knows that
+/// the previous lease has expired. A store may serve its queue the moment a lease expires.
 pub(super) fn may_lapse(subject: &Subject, ttl: Duration) -> bool {
     let late = if subject.can_expire() { Duration::ZERO } else { ttl / 100 + subject.lateness() };
-    let may = late + subject.latency() * 5 > Signal::CONFIRM_WINDOW / 2;
-    if may {
-        subject
-            .skip(SkipKind::Slow, "a grant of the queue may lapse before the case can ask for it");
+    let is_too_slow = late + subject.latency() * 5 > Signal::CONFIRM_WINDOW / 2;
+    if is_too_slow {
+        subject.skip(
+            SkipKind::Slow,
+            "a grant by the queue could lapse before the case can confirm it",
+        );
     }
-    may
+    is_too_slow
 }
 
-/// A released key goes to the head of its queue, not to the owner that asks first.
+/// A released key goes to the head of the queue, not to whichever owner tries first.
 pub async fn e1_f1_m3_a_release_grants_the_head_of_the_queue(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
@@ -69,8 +71,8 @@ pub async fn e1_f1_m3_a_release_grants_the_head_of_the_queue(subject: &Subject) 
     grant(&subject.lock(&key, subject.long())).await;
 }
 
-/// Waiters in the queue are granted the key in the order of arrival, with growing tokens. A
-/// repeated attempt keeps its place.
+/// Queued waiters are granted the key in arrival order, with increasing tokens. Retrying does not
+/// change a waiter's position.
 pub async fn f1_m3_the_queue_is_served_in_the_order_of_arrival(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
@@ -98,14 +100,13 @@ pub async fn f1_m3_the_queue_is_served_in_the_order_of_arrival(subject: &Subject
     grant(&subject.lock(&key, subject.long())).await;
 }
 
-/// After the end of a lease the key goes to the head as well, not to the owner that notices it
-/// first.
+/// An expired key also goes to the head of the queue, not to whichever owner notices first.
 pub async fn t1_m3_an_expiry_grants_the_head_of_the_queue(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
     }
     let key = subject.key("k");
-    let ttl = subject.until_expire();
+    let ttl = subject.ttl_until_expire();
     if may_lapse(subject, ttl) {
         return;
     }
@@ -117,13 +118,14 @@ pub async fn t1_m3_an_expiry_grants_the_head_of_the_queue(subject: &Subject) {
     renew(&waiter.lock).await;
 }
 
-/// A head that asks for itself after an expiry has the key at once and whole.
+/// If the head of the queue retries after an expiry, it gets the key immediately and for its full
+/// TTL.
 pub async fn t1_m3_the_head_of_the_queue_can_take_an_expired_key(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
     }
     let key = subject.key("k");
-    let ttl = subject.until_expire();
+    let ttl = subject.ttl_until_expire();
     if may_lapse(subject, ttl) {
         return;
     }
@@ -149,23 +151,23 @@ pub async fn m3_bp5_a_dead_waiter_costs_one_confirmation_window_at_most(subject:
     let dead = queue_up(subject, &key).await;
     let next = queue_up(subject, &key).await;
     release(&holder).await;
-    let freed = subject.clock().now(); // the window began before the answer arrived
+    let freed = subject.clock().now(); // the window started before the response arrived
     let left = expect_held(&next.lock).await;
-    let most = subject.most_left(Signal::CONFIRM_WINDOW);
+    let max = subject.max_remaining(Signal::CONFIRM_WINDOW);
     assert!(
-        left.is_none_or(|left| left <= most),
-        "law M3: a grant of the queue lasts for {most:?} until it is confirmed, but {left:?} are \
-         reported as left"
+        left.is_none_or(|left| left <= max),
+        "guarantee M3: an unconfirmed grant by the queue should last at most {max:?}, but the \
+         store reported {left:?} left"
     );
     let window = Signal::CONFIRM_WINDOW.saturating_sub(elapsed(subject.clock(), freed));
     subject.outlast(window + Duration::from_millis(20)).await;
     grant(&next.lock).await;
-    // It is out of the queue, and what it asks for now is a new place at its end.
+    // The dead waiter has left the queue, so its attempt is treated like any newcomer's.
     expect_held(&dead.lock).await;
     release(&next.lock).await;
 }
 
-/// A claim shorter than the window is granted for its own ttl, not for the window.
+/// A claim whose TTL is shorter than the confirmation window is granted only for that TTL.
 pub async fn t1_a_queue_grants_a_short_claim_for_no_longer_than_its_ttl(subject: &Subject) {
     if subject.lacks(Capability::Queue) || subject.lacks(Capability::Inspect) {
         return;
@@ -175,21 +177,22 @@ pub async fn t1_a_queue_grants_a_short_claim_for_no_longer_than_its_ttl(subject:
     grant(&holder).await;
     let ttl = Signal::CONFIRM_WINDOW / 4;
     if subject.ttls()[0] > ttl {
-        return subject.unsupported("the provider keeps no ttl that is shorter than the window");
+        return subject.unsupported("the provider's minimum TTL is longer than the TTL under test");
     }
     let short = subject.lock(&key, ttl);
     let _subscription = short.subscribe().await.unwrap();
     enqueue(&short).await;
     release(&holder).await;
     let left = short.inspect().await.unwrap().and_then(|holder| holder.remaining());
-    let most = subject.most_left(ttl);
+    let max = subject.max_remaining(ttl);
     assert!(
-        left.is_none_or(|left| left <= most),
-        "law T1: a grant of the queue for {ttl:?} should not last longer, but {left:?} are left"
+        left.is_none_or(|left| left <= max),
+        "guarantee T1: a grant by the queue should not outlast its TTL of {ttl:?}, but has \
+         {left:?} left"
     );
 }
 
-/// A confirmed grant is as long, and has the same note, as any other.
+/// Once confirmed, a grant by the queue has its full TTL and its metadata.
 pub async fn t1_e2_a_confirmed_grant_has_its_whole_ttl_and_its_metadata(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
@@ -197,11 +200,11 @@ pub async fn t1_e2_a_confirmed_grant_has_its_whole_ttl_and_its_metadata(subject:
     let key = subject.key("k");
     let holder = subject.lock(&key, subject.long());
     grant(&holder).await;
-    let note = match subject.has(Capability::Metadata) {
+    let metadata = match subject.has(Capability::Metadata) {
         true => Metadata::new("queued").unwrap(),
         false => Metadata::default(),
     };
-    let claim = subject.claim(&key, subject.long()).with_metadata(note.clone());
+    let claim = subject.claim(&key, subject.long()).with_metadata(metadata.clone());
     let lock = subject.bind(claim);
     let subscription = lock.subscribe().await.unwrap();
     enqueue(&lock).await;
@@ -212,13 +215,16 @@ pub async fn t1_e2_a_confirmed_grant_has_its_whole_ttl_and_its_metadata(subject:
     expect_held(&subject.lock(&key, subject.long())).await;
     if subject.has(Capability::Inspect) {
         let holder = expect_holder(&waiter.lock).await;
-        let has_note = holder.metadata() == &note;
-        assert!(has_note, "law I1: a confirmed grant should have {note:?}: {holder:?}");
+        let has_metadata = holder.metadata() == &metadata;
+        assert!(
+            has_metadata,
+            "guarantee I1: a confirmed grant should have {metadata:?}, but got {holder:?}"
+        );
     }
     renew(&waiter.lock).await;
 }
 
-/// A waiter that was undone delays no other, and is never granted the key.
+/// An undone waiter does not delay others and is never granted the key.
 pub async fn u1_m3_bp5_an_undone_waiter_has_left_the_queue(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
@@ -234,7 +240,7 @@ pub async fn u1_m3_bp5_an_undone_waiter_has_left_the_queue(subject: &Subject) {
     expect_undone(&gone.lock).await;
 }
 
-/// A waiter that is undone between its grant and its claim passes the key on.
+/// If a waiter is undone before it confirms its grant, the key goes to the next in the queue.
 pub async fn u1_m3_bp5_an_undone_grant_goes_to_the_next_in_the_queue(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
@@ -250,7 +256,7 @@ pub async fn u1_m3_bp5_an_undone_grant_goes_to_the_next_in_the_queue(subject: &S
     expect_not_held(&gone.lock).await;
 }
 
-/// An attempt without waiting takes no place.
+/// An attempt that does not wait does not join the queue.
 pub async fn m3_bp5_only_an_attempt_that_queues_and_listens_takes_a_place(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
@@ -260,7 +266,7 @@ pub async fn m3_bp5_only_an_attempt_that_queues_and_listens_takes_a_place(subjec
     grant(&holder).await;
     let passer_by = subject.lock(&key, subject.long());
     expect_held(&passer_by).await;
-    // Nor does an owner that no longer waits.
+    // Nor does an owner that has dropped its subscription.
     let impatient = subject.lock(&key, subject.long());
     drop(impatient.subscribe().await.unwrap());
     enqueue(&impatient).await;
@@ -272,7 +278,7 @@ pub async fn m3_bp5_only_an_attempt_that_queues_and_listens_takes_a_place(subjec
     grant(&subject.lock(&key, subject.long())).await;
 }
 
-/// A place in the queue outlasts the ttl of its claim, which begins with the grant.
+/// A queue entry outlasts its claim's TTL, which only starts with the grant.
 pub async fn t1_m3_a_waiter_keeps_its_place_for_longer_than_its_ttl(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
@@ -280,14 +286,14 @@ pub async fn t1_m3_a_waiter_keeps_its_place_for_longer_than_its_ttl(subject: &Su
     let key = subject.key("k");
     let (holder, ttl) = (subject.lock(&key, subject.long()), subject.units(2));
     grant(&holder).await;
-    let mut waiter = Queued::up(subject.lock(&key, ttl)).await;
+    let mut waiter = Queued::join(subject.lock(&key, ttl)).await;
     subject.outlast(ttl).await;
     release(&holder).await;
     expect_held(&subject.lock(&key, subject.long())).await;
     waiter.await_grant(subject).await;
 }
 
-/// Queues of different keys have nothing to do with each other.
+/// Each key has an independent queue.
 pub async fn m3_every_key_has_its_own_queue(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
@@ -305,7 +311,8 @@ pub async fn m3_every_key_has_its_own_queue(subject: &Subject) {
     waiter.await_grant(subject).await;
 }
 
-/// A place belongs to its owner: another lock of the same claim gives it up, or takes the grant.
+/// A queue entry belongs to the owner, so another lock for the same claim can cancel it or confirm
+/// its grant.
 pub async fn e2_a_place_in_the_queue_belongs_to_the_owner(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;

@@ -1,4 +1,4 @@
-//! M3 order, among claims of several modes: who waits behind whom, and who enters together.
+//! Queue order across lock modes: which claims wait for which, and which are granted together (M3).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,17 +12,17 @@ use super::{expect_held, grant, release, renew};
 use crate::Subject;
 use crate::skip::SkipKind;
 
-/// Returns whether grants of the queue may lapse while a case confirms this many, one after the
-/// other.
+/// Skips the case and returns `true` if grants by the queue could lapse while the case confirms
+/// this many in sequence.
 pub(super) fn is_too_slow(subject: &Subject, grants: u32) -> bool {
-    let is = subject.latency() * (grants + 1) > Signal::CONFIRM_WINDOW / 2;
-    if is {
+    let is_too_slow = subject.latency() * (grants + 1) > Signal::CONFIRM_WINDOW / 2;
+    if is_too_slow {
         subject.skip(
             SkipKind::Slow,
-            "grants of the queue may lapse before the case has confirmed them all",
+            "grants by the queue could lapse before the case confirms them all",
         );
     }
-    is
+    is_too_slow
 }
 
 fn lacks_readers_that_queue(subject: &Subject) -> bool {
@@ -33,7 +33,7 @@ fn lacks_permits_that_queue(subject: &Subject) -> bool {
     subject.lacks(Capability::Semaphores) || subject.lacks(Capability::Queue)
 }
 
-/// A reader waits behind a writer that queued earlier, although only readers hold the key.
+/// A reader waits behind a writer that queued earlier, even though only readers hold the key.
 pub async fn m3_a_reader_goes_behind_a_waiting_writer(subject: &Subject) {
     if lacks_readers_that_queue(subject) {
         return;
@@ -41,8 +41,8 @@ pub async fn m3_a_reader_goes_behind_a_waiting_writer(subject: &Subject) {
     let key = subject.key("k");
     let early = subject.reader(&key, subject.long());
     grant(&early).await;
-    let mut writer = Queued::up(subject.lock(&key, subject.long())).await;
-    let mut late = Queued::up(subject.reader(&key, subject.long())).await;
+    let mut writer = Queued::join(subject.lock(&key, subject.long())).await;
+    let mut late = Queued::join(subject.reader(&key, subject.long())).await;
     expect_held(&subject.reader(&key, subject.long())).await;
     renew(&early).await;
     release(&early).await;
@@ -52,8 +52,7 @@ pub async fn m3_a_reader_goes_behind_a_waiting_writer(subject: &Subject) {
     late.await_grant(subject).await;
 }
 
-/// After one release, all readers at the head of the queue are granted the key, and nobody behind
-/// the next writer.
+/// One release grants the key to all readers at the head of the queue, up to the next writer.
 pub async fn m3_bm3_readers_at_the_head_enter_together(subject: &Subject) {
     if lacks_readers_that_queue(subject) || is_too_slow(subject, 4) {
         return;
@@ -63,10 +62,10 @@ pub async fn m3_bm3_readers_at_the_head_enter_together(subject: &Subject) {
     grant(&first).await;
     let mut readers = Vec::new();
     for _ in 0..4 {
-        readers.push(Queued::up(subject.reader(&key, subject.long())).await);
+        readers.push(Queued::join(subject.reader(&key, subject.long())).await);
     }
-    let mut writer = Queued::up(subject.lock(&key, subject.long())).await;
-    let mut last = Queued::up(subject.reader(&key, subject.long())).await;
+    let mut writer = Queued::join(subject.lock(&key, subject.long())).await;
+    let mut last = Queued::join(subject.reader(&key, subject.long())).await;
     release(&first).await;
     for reader in &mut readers {
         reader.await_grant(subject).await;
@@ -82,7 +81,7 @@ pub async fn m3_bm3_readers_at_the_head_enter_together(subject: &Subject) {
     last.await_grant(subject).await;
 }
 
-/// When a waiting writer gives up, the readers behind it join those that hold the key.
+/// When a waiting writer gives up, the readers behind it join the current readers.
 pub async fn m3_bp5_readers_enter_when_the_writer_before_them_gives_up(subject: &Subject) {
     if lacks_readers_that_queue(subject) || is_too_slow(subject, 2) {
         return;
@@ -90,10 +89,10 @@ pub async fn m3_bp5_readers_enter_when_the_writer_before_them_gives_up(subject: 
     let key = subject.key("k");
     let early = subject.reader(&key, subject.long());
     grant(&early).await;
-    let writer = Queued::up(subject.lock(&key, subject.long())).await;
+    let writer = Queued::join(subject.lock(&key, subject.long())).await;
     let mut late = [(); 2].map(|()| None);
     for reader in &mut late {
-        *reader = Some(Queued::up(subject.reader(&key, subject.long())).await);
+        *reader = Some(Queued::join(subject.reader(&key, subject.long())).await);
     }
     let _ = writer.lock.release().await.unwrap();
     for reader in late.iter_mut().flatten() {
@@ -111,8 +110,8 @@ pub async fn m3_bp5_a_dead_writer_keeps_readers_waiting_for_one_window(subject: 
     let key = subject.key("k");
     let early = subject.reader(&key, subject.long());
     grant(&early).await;
-    let _dead = Queued::up(subject.lock(&key, subject.long())).await;
-    let late = Queued::up(subject.reader(&key, subject.long())).await;
+    let _dead = Queued::join(subject.lock(&key, subject.long())).await;
+    let late = Queued::join(subject.reader(&key, subject.long())).await;
     release(&early).await;
     subject.outlast(Signal::CONFIRM_WINDOW).await;
     grant(&late.lock).await;
@@ -127,9 +126,9 @@ pub async fn m2_bp5_a_dead_reader_holds_a_writer_up_for_one_window(subject: &Sub
     let key = subject.key("k");
     let first = subject.lock(&key, subject.long());
     grant(&first).await;
-    let _dead = Queued::up(subject.reader(&key, subject.long())).await;
-    let mut alive = Queued::up(subject.reader(&key, subject.long())).await;
-    let writer = Queued::up(subject.lock(&key, subject.long())).await;
+    let _dead = Queued::join(subject.reader(&key, subject.long())).await;
+    let mut alive = Queued::join(subject.reader(&key, subject.long())).await;
+    let writer = Queued::join(subject.lock(&key, subject.long())).await;
     release(&first).await;
     alive.await_grant(subject).await;
     subject.outlast(Signal::CONFIRM_WINDOW).await;
@@ -139,8 +138,8 @@ pub async fn m2_bp5_a_dead_reader_holds_a_writer_up_for_one_window(subject: &Sub
     grant(&writer.lock).await;
 }
 
-/// Permits are granted in the order of arrival: as many as fit after an exclusive holder, and then
-/// one for each that is released.
+/// Permits are granted in arrival order: up to the limit when an exclusive holder releases, and
+/// then one per released permit.
 pub async fn m3_p1_permits_are_granted_in_the_order_of_arrival(subject: &Subject) {
     if lacks_permits_that_queue(subject) || is_too_slow(subject, 2) {
         return;
@@ -150,7 +149,7 @@ pub async fn m3_p1_permits_are_granted_in_the_order_of_arrival(subject: &Subject
     grant(&all).await;
     let mut waiters = Vec::new();
     for _ in 0..4 {
-        waiters.push(Queued::up(subject.permit(&key, 2, subject.long())).await);
+        waiters.push(Queued::join(subject.permit(&key, 2, subject.long())).await);
     }
     release(&all).await;
     waiters[0].await_grant(subject).await;
@@ -164,8 +163,7 @@ pub async fn m3_p1_permits_are_granted_in_the_order_of_arrival(subject: &Subject
     waiters[3].await_grant(subject).await;
 }
 
-/// Claims of permits do not overtake an exclusive claim that came earlier, so it is granted even
-/// under load.
+/// Permit claims do not overtake an earlier exclusive claim, so it cannot be starved.
 pub async fn m3_p4_a_permit_goes_behind_a_waiting_exclusive_claim(subject: &Subject) {
     if lacks_permits_that_queue(subject) {
         return;
@@ -173,8 +171,8 @@ pub async fn m3_p4_a_permit_goes_behind_a_waiting_exclusive_claim(subject: &Subj
     let key = subject.key("k");
     let permit = subject.permit(&key, 3, subject.long());
     grant(&permit).await;
-    let mut all = Queued::up(subject.lock(&key, subject.long())).await;
-    let mut late = Queued::up(subject.permit(&key, 3, subject.long())).await;
+    let mut all = Queued::join(subject.lock(&key, subject.long())).await;
+    let mut late = Queued::join(subject.permit(&key, 3, subject.long())).await;
     expect_held(&subject.permit(&key, 3, subject.long())).await;
     release(&permit).await;
     all.await_grant(subject).await;
@@ -183,7 +181,7 @@ pub async fn m3_p4_a_permit_goes_behind_a_waiting_exclusive_claim(subject: &Subj
     late.await_grant(subject).await;
 }
 
-/// After a permit has expired, the next attempt of any owner grants it to the head of the queue.
+/// Once a permit expires, the next attempt by any owner grants it to the head of the queue.
 pub async fn m3_p1_an_expired_permit_goes_to_the_head_of_the_queue(subject: &Subject) {
     if lacks_permits_that_queue(subject) {
         return;
@@ -194,7 +192,7 @@ pub async fn m3_p1_an_expired_permit_goes_to_the_head_of_the_queue(subject: &Sub
     }
     grant(&subject.permit(&key, 2, subject.long())).await;
     grant(&subject.permit(&key, 2, ttl)).await;
-    let mut first = Queued::up(subject.permit(&key, 2, subject.long())).await;
+    let mut first = Queued::join(subject.permit(&key, 2, subject.long())).await;
     subject.outlast(ttl).await;
     expect_held(&subject.permit(&key, 2, subject.long())).await;
     first.await_grant(subject).await;
@@ -212,22 +210,22 @@ pub async fn m3_bm4_a_writer_gets_in_under_a_stream_of_readers(subject: &Subject
 
 async fn stream(subject: &Subject, key: &LockKey, fairness: Fairness) {
     let done = Arc::new(AtomicBool::new(false));
-    let holds = subject.units(1) / 10;
+    let hold_time = subject.units(1) / 10;
     let readers: Vec<_> = (0..6)
         .map(|number| {
             let (client, key, done) = (subject.client(), key.clone(), Arc::clone(&done));
             tokio::spawn(async move {
-                client.clock().sleep(holds * number / 6).await;
+                client.clock().sleep(hold_time * number / 6).await;
                 while !done.load(Ordering::Relaxed) {
                     let acquire = client.lock(&key).shared().fairness(fairness).wait_forever();
                     let guard = acquire.acquire().await.unwrap();
-                    client.clock().sleep(holds).await;
+                    client.clock().sleep(hold_time).await;
                     guard.release().await.unwrap();
                 }
             })
         })
         .collect();
-    subject.pass(holds * 2).await;
+    subject.pass(hold_time * 2).await;
     let writer = subject.client();
     for _ in 0..3 {
         let acquire = writer.lock(key).fairness(fairness).wait_at_most(subject.units(20));
@@ -241,7 +239,7 @@ async fn stream(subject: &Subject, key: &LockKey, fairness: Fairness) {
     }
 }
 
-/// The readers of one client that wait for a writer enter together.
+/// Readers in one client that are waiting for a writer are granted the key together.
 pub async fn m3_bm3_the_readers_of_one_client_enter_together(subject: &Subject) {
     if subject.lacks(Capability::SharedLocks) {
         return;
@@ -254,7 +252,7 @@ pub async fn m3_bm3_the_readers_of_one_client_enter_together(subject: &Subject) 
             let (acquire, reading) = (client.lock(&key).shared(), Arc::clone(&reading));
             tokio::spawn(async move {
                 let guard = acquire.acquire().await.unwrap();
-                reading.wait().await; // each holds the key until all do
+                reading.wait().await; // each holds the key until all of them do
                 guard.release().await.unwrap();
             })
         })

@@ -1,5 +1,4 @@
-//! Extreme values of ttls, metadata, owner tokens, floors and raises, for every way to be granted a
-//! key.
+//! Extreme TTLs, metadata, owner tokens, floors and raises, for every way to obtain a grant.
 
 use std::time::Duration;
 
@@ -16,9 +15,9 @@ use crate::Subject;
 use crate::handle::Handle;
 use crate::skip::SkipKind;
 
-/// A way to get a lease with a given ttl.
+/// A way to obtain a lease with a given TTL.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Way {
+enum GrantPath {
     Attempt,
     RepeatedAttempt,
     AttemptAbove,
@@ -27,113 +26,114 @@ enum Way {
     Queue,
 }
 
-/// Returns the ways that the provider supports.
-fn ways(subject: &Subject) -> Vec<Way> {
-    let mut ways = vec![Way::Attempt, Way::RepeatedAttempt, Way::Renewal];
-    for (way, needs) in [
-        (Way::AttemptAbove, Capability::FencingFloor),
-        (Way::HandOver, Capability::HandOver),
-        (Way::Queue, Capability::Queue),
+/// Returns the paths that the provider supports.
+fn paths(subject: &Subject) -> Vec<GrantPath> {
+    let mut paths = vec![GrantPath::Attempt, GrantPath::RepeatedAttempt, GrantPath::Renewal];
+    for (path, needs) in [
+        (GrantPath::AttemptAbove, Capability::FencingFloor),
+        (GrantPath::HandOver, Capability::HandOver),
+        (GrantPath::Queue, Capability::Queue),
     ] {
         if subject.has(needs) {
-            ways.push(way);
+            paths.push(path);
         }
     }
-    ways
+    paths
 }
 
-/// Acquires a key in the given way, after an earlier holder with metadata. Returns the lock, and a
-/// moment before its lease began.
-async fn granted_by(way: Way, subject: &Subject, claim: Claim) -> (Handle, Moment) {
+/// Acquires a key through the given path, after an earlier holder that had metadata. Returns the
+/// lock and a time before its lease started.
+async fn granted_by(path: GrantPath, subject: &Subject, claim: Claim) -> (Handle, Moment) {
     let key = claim.key().clone();
-    let noted = |claim: Claim| match subject.has(Capability::Metadata) {
+    let labelled = |claim: Claim| match subject.has(Capability::Metadata) {
         true => claim.with_metadata(Metadata::new("of an earlier holder").unwrap()),
         false => claim,
     };
-    let earlier = subject.bind(noted(subject.claim(&key, subject.long())));
+    let earlier = subject.bind(labelled(subject.claim(&key, subject.long())));
     grant(&earlier).await;
     let lock = subject.bind(claim);
     let mut subscription = None;
-    match way {
-        Way::HandOver => {}
-        Way::Queue => {
+    match path {
+        GrantPath::HandOver => {}
+        GrantPath::Queue => {
             subscription = Some(lock.subscribe().await.unwrap());
             enqueue(&lock).await;
         }
         _ => release(&earlier).await,
     }
-    if way == Way::Renewal {
-        let (owner, note) = (*lock.claim().owner_token(), lock.claim().metadata().clone());
+    if path == GrantPath::Renewal {
+        let (owner, metadata) = (*lock.claim().owner_token(), lock.claim().metadata().clone());
         let long = Claim::new(key, owner, Ttl::new(subject.long()).unwrap());
-        grant(&subject.bind(long.with_metadata(note))).await;
+        grant(&subject.bind(long.with_metadata(metadata))).await;
     }
-    if way == Way::RepeatedAttempt {
+    if path == GrantPath::RepeatedAttempt {
         grant(&lock).await;
     }
     let before = subject.clock().now();
-    match (way, &mut subscription) {
-        (Way::Attempt | Way::RepeatedAttempt, _) => _ = grant(&lock).await,
-        (Way::AttemptAbove, _) => {
+    match (path, &mut subscription) {
+        (GrantPath::Attempt | GrantPath::RepeatedAttempt, _) => _ = grant(&lock).await,
+        (GrantPath::AttemptAbove, _) => {
             grant_above(&lock, FencingToken::new(1).unwrap()).await;
         }
-        (Way::Renewal, _) => _ = renew(&lock).await,
-        (Way::HandOver, _) => _ = hand_over(&earlier, &lock).await,
-        (Way::Queue, Some(subscription)) => {
+        (GrantPath::Renewal, _) => _ = renew(&lock).await,
+        (GrantPath::HandOver, _) => _ = hand_over(&earlier, &lock).await,
+        (GrantPath::Queue, Some(subscription)) => {
             release(&earlier).await;
-            expect_served(subject.limit(), &lock, subscription).await;
+            expect_served(subject.signal_timeout(), &lock, subscription).await;
         }
-        (Way::Queue, None) => {}
+        (GrantPath::Queue, None) => {}
     }
     (lock, before)
 }
 
-fn key_of(way: Way, subject: &Subject) -> LockKey {
-    subject.key(&format!("{way:?}"))
+fn key_for(path: GrantPath, subject: &Subject) -> LockKey {
+    subject.key(&format!("{path:?}"))
 }
 
-/// A lease with the shortest ttl is granted, and ends soon.
+/// A lease with the minimum TTL is granted and expires promptly.
 pub async fn t1_bl10_the_shortest_ttl_ends_whatever_granted_it(subject: &Subject) {
     let shortest = subject.provider().info().ttls().start().as_duration();
     if shortest > subject.units(2) {
-        return subject
-            .skip(SkipKind::Inconclusive, "the shortest ttl of the provider is too long");
+        return subject.skip(SkipKind::Inconclusive, "the provider's minimum TTL is too long");
     }
     if subject.is_too_slow_for(shortest) {
         return;
     }
-    // With a ttl of a millisecond, a lease may end on some nodes of a quorum between two attempts.
-    let ways = ways(subject).into_iter().filter(|way| *way != Way::RepeatedAttempt);
-    together(ways.map(async |way| {
-        let key = key_of(way, subject);
-        granted_by(way, subject, subject.claim(&key, shortest)).await;
+    // With a one-millisecond TTL, a lease may expire on some nodes of a quorum between two
+    // attempts.
+    let paths = paths(subject).into_iter().filter(|path| *path != GrantPath::RepeatedAttempt);
+    together(paths.map(async |path| {
+        let key = key_for(path, subject);
+        granted_by(path, subject, subject.claim(&key, shortest)).await;
         subject.until_free(&key, subject.units(20)).await;
     }))
     .await;
 }
 
-/// A lease with the longest ttl lasts that long, according to refusals and to inspections.
+/// A lease with the maximum TTL lasts that long, as reported by rejected attempts and by
+/// inspection.
 pub async fn t1_the_longest_ttl_is_kept_whatever_granted_it(subject: &Subject) {
     let longest = subject.provider().info().ttls().end().as_duration();
-    together(ways(subject).into_iter().map(async |way| {
-        let key = key_of(way, subject);
-        let (lock, before) = granted_by(way, subject, subject.claim(&key, longest)).await;
-        let give_up = subject.clock().now().after(subject.units(2));
+    together(paths(subject).into_iter().map(async |path| {
+        let key = key_for(path, subject);
+        let (lock, before) = granted_by(path, subject, subject.claim(&key, longest)).await;
+        let deadline = subject.clock().now().after(subject.units(2));
         loop {
-            let mut told = vec![expect_held(&subject.lock(&key, subject.long())).await];
+            let mut reported = vec![expect_held(&subject.lock(&key, subject.long())).await];
             if subject.has(Capability::Inspect) {
-                told.push(expect_holder(&lock).await.remaining());
+                reported.push(expect_holder(&lock).await.remaining());
             }
             let now = subject.clock().now();
-            let least = subject.least_left(longest, now.since(before));
-            let most = subject.most_left(longest);
-            if told.iter().flatten().all(|left| least <= *left && *left <= most) {
+            let min = subject.min_remaining(longest, now.since(before));
+            let max = subject.max_remaining(longest);
+            if reported.iter().flatten().all(|left| min <= *left && *left <= max) {
                 break;
             }
             // The slowest node of a quorum may not have received a renewal yet.
             assert!(
-                now < give_up,
-                "law T1: {lock} was granted {longest:?} by {way:?}, but {told:?} are reported as \
-                 left"
+                now < deadline,
+                "guarantee T1: {lock} was granted {longest:?} via {path:?}, but the store \
+                 reported {reported:?} left"
             );
             subject.pass(Duration::from_millis(10)).await;
         }
@@ -142,29 +142,31 @@ pub async fn t1_the_longest_ttl_is_kept_whatever_granted_it(subject: &Subject) {
     .await;
 }
 
-/// A ttl that is not a multiple of a second or of a tenth of a second is not rounded down.
+/// A TTL is not rounded down to whole seconds or tenths of a second.
 pub async fn t1_bl11_no_part_of_a_ttl_is_lost_whatever_granted_it(subject: &Subject) {
     let ttl = subject.units(3) / 2 + Duration::from_millis(399);
-    together(ways(subject).into_iter().map(async |way| {
-        let key = key_of(way, subject);
-        let (lock, before) = granted_by(way, subject, subject.claim(&key, ttl)).await;
+    together(paths(subject).into_iter().map(async |path| {
+        let key = key_for(path, subject);
+        let (lock, before) = granted_by(path, subject, subject.claim(&key, ttl)).await;
         let free = subject.until_free(&key, subject.units(20)).await.since(before);
         // A store's clock may run up to one percent fast.
-        let least = ttl - ttl / 100;
+        let min = ttl - ttl / 100;
         assert!(
-            free >= least,
-            "law T1: {lock} has {ttl:?} by {way:?}, but was free after {free:?}"
+            free >= min,
+            "guarantee T1: {lock} was granted {ttl:?} via {path:?}, but the key was free after \
+             {free:?}"
         );
-        let most = ttl + subject.lateness() + Duration::from_millis(10);
+        let max = ttl + subject.lateness() + Duration::from_millis(10);
         assert!(
-            !subject.is_exact() || free <= most,
-            "law T1: {lock} has {ttl:?} by {way:?}, but was free only after {free:?}"
+            !subject.is_exact() || free <= max,
+            "guarantee T1: {lock} was granted {ttl:?} via {path:?}, but the key stayed held for \
+             {free:?}"
         );
     }))
     .await;
 }
 
-/// A renewal replaces the longest ttl by a short one, and a short one by the longest.
+/// A renewal can switch between the maximum TTL and a short one, in both directions.
 pub async fn t2_bl6_renewing_replaces_the_longest_ttl_by_a_short_one(subject: &Subject) {
     let longest = *subject.provider().info().ttls().end();
     let short = Ttl::new(subject.units(1)).unwrap();
@@ -173,42 +175,46 @@ pub async fn t2_bl6_renewing_replaces_the_longest_ttl_by_a_short_one(subject: &S
     let token = grant(&lock).await;
     for ttl in [longest, short, longest, longest] {
         let now = renew_for(&lock, ttl).await;
-        assert_eq!(now, token, "law F1: {lock} should keep its token when it is renewed for {ttl}");
+        assert_eq!(now, token, "guarantee F1: {lock} should keep its token when renewed for {ttl}");
     }
     let renewed_at = subject.clock().now();
     subject.pass(subject.units(3) / 2).await;
     let left = expect_held(&subject.lock(&key, subject.long())).await;
-    let least = subject.least_left(longest.as_duration(), elapsed(subject.clock(), renewed_at));
+    let min = subject.min_remaining(longest.as_duration(), elapsed(subject.clock(), renewed_at));
     assert!(
-        left.is_none_or(|left| left >= least),
-        "law T2: {lock} was renewed for {longest}, but {left:?} are reported as left"
+        left.is_none_or(|left| left >= min),
+        "guarantee T2: {lock} was renewed for {longest}, but the store reported only {left:?} left"
     );
     let before = subject.clock().now();
     renew_for(&lock, short).await;
     let free = subject.until_free(&key, subject.units(20)).await.since(before);
-    let least = short.as_duration() - short.as_duration() / 100;
-    assert!(free >= least, "law T1: {lock} was renewed for {short}, but was free after {free:?}");
+    let min = short.as_duration() - short.as_duration() / 100;
+    assert!(
+        free >= min,
+        "guarantee T1: {lock} was renewed for {short}, but the key was free after {free:?}"
+    );
     expect_lost(&lock).await;
 }
 
-/// Empty metadata, metadata of one byte and metadata of the maximum length are all reported
-/// unchanged. The metadata of an earlier holder is replaced.
+/// Empty, one-byte and maximum-length metadata all round-trip unchanged, replacing the previous
+/// holder's.
 pub async fn i1_bl5_a_note_of_any_length_comes_back_whatever_granted_it(subject: &Subject) {
     if subject.lacks(Capability::Metadata) || subject.lacks(Capability::Inspect) {
         return;
     }
     let lengths = [0, 1, Metadata::MAX_LEN - 1, Metadata::MAX_LEN];
-    let ways = ways(subject).into_iter().flat_map(|way| lengths.map(|length| (way, length)));
-    together(ways.map(async |(way, length)| {
-        let key = subject.key(&format!("{way:?} {length}"));
-        let note = Metadata::new("x".repeat(length)).unwrap();
-        let claim = subject.claim(&key, subject.long()).with_metadata(note);
-        let (lock, _) = granted_by(way, subject, claim).await;
-        let (holder, note) = (expect_holder(&lock).await, lock.claim().metadata());
+    let paths = paths(subject).into_iter().flat_map(|path| lengths.map(|length| (path, length)));
+    together(paths.map(async |(path, length)| {
+        let key = subject.key(&format!("{path:?} {length}"));
+        let metadata = Metadata::new("x".repeat(length)).unwrap();
+        let claim = subject.claim(&key, subject.long()).with_metadata(metadata);
+        let (lock, _) = granted_by(path, subject, claim).await;
+        let (holder, metadata) = (expect_holder(&lock).await, lock.claim().metadata());
         let found = holder.metadata();
         assert!(
-            found == note,
-            "law I1: {lock} has metadata of {length} bytes by {way:?}, but {} bytes are reported",
+            found == metadata,
+            "guarantee I1: inspection should report the {length} bytes of metadata that {lock} \
+             set via {path:?}, but got a different value of {} bytes",
             found.as_bytes().len()
         );
         release(&lock).await;
@@ -216,7 +222,7 @@ pub async fn i1_bl5_a_note_of_any_length_comes_back_whatever_granted_it(subject:
     .await;
 }
 
-/// Owner tokens of all zeros and of all ones work like any other, with every verb.
+/// All-zero and all-one owner tokens work like any other, for every operation.
 pub async fn e3_owners_of_equal_bits_are_owners_like_others(subject: &Subject) {
     let keys = ["attempt", "hand-over", "queue"].map(|name| subject.key(name));
     for bits in [[0; 16], [u8::MAX; 16]] {
@@ -232,22 +238,22 @@ pub async fn e3_owners_of_equal_bits_are_owners_like_others(subject: &Subject) {
             Attempt::Undone => {
                 return subject.skip(
                     SkipKind::Inconclusive,
-                    "the store remembers such an owner from an earlier run",
+                    "the store remembers this owner from an earlier run",
                 );
             }
-            other => failure.of("a grant of a free key", other),
+            other => failure.of("a grant, because the key is free", other),
         }
-        holds_like_others(subject, &lock).await;
+        assert_only_holder(subject, &lock).await;
         if subject.has(Capability::HandOver) {
             let holder = subject.lock(&keys[1], subject.long());
             grant(&holder).await;
             hand_over(&holder, &next).await;
-            holds_like_others(subject, &next).await;
+            assert_only_holder(subject, &next).await;
             let stranger = subject.lock(&keys[1], subject.long());
             let further = subject.claim(&keys[1], subject.long());
-            let (answer, failure) = (stranger.hand_to(&further).await, stranger.failure());
-            if answer.as_ref().ok() != Some(&Transfer::NotHeld) {
-                failure.of("`NotHeld`, because another owner holds the key", answer);
+            let (response, failure) = (stranger.hand_to(&further).await, stranger.failure());
+            if response.as_ref().ok() != Some(&Transfer::NotHeld) {
+                failure.of("`NotHeld`, because another owner holds the key", response);
             }
         }
         if subject.has(Capability::Queue) {
@@ -256,23 +262,23 @@ pub async fn e3_owners_of_equal_bits_are_owners_like_others(subject: &Subject) {
             let mut subscription = waiter.subscribe().await.unwrap();
             enqueue(&waiter).await;
             release(&holder).await;
-            expect_served(subject.limit(), &waiter, &mut subscription).await;
-            holds_like_others(subject, &waiter).await;
+            expect_served(subject.signal_timeout(), &waiter, &mut subscription).await;
+            assert_only_holder(subject, &waiter).await;
         }
-        let held_by_it = [
+        let holders = [
             (true, &lock),
             (subject.has(Capability::HandOver), &next),
             (subject.has(Capability::Queue), &waiter),
         ];
-        for (_, lock) in held_by_it.into_iter().filter(|(is_held, _)| *is_held) {
+        for (_, lock) in holders.into_iter().filter(|(is_held, _)| *is_held) {
             release(lock).await;
             expect_lost(lock).await;
         }
     }
 }
 
-/// Checks that the owner holds its key, and that another owner does not.
-async fn holds_like_others(subject: &Subject, lock: &Handle) {
+/// Asserts that this owner holds its key and that another owner does not.
+async fn assert_only_holder(subject: &Subject, lock: &Handle) {
     let stranger = subject.lock(lock.claim().key(), subject.long());
     expect_held(&stranger).await;
     expect_lost(&stranger).await;
@@ -281,15 +287,14 @@ async fn holds_like_others(subject: &Subject, lock: &Handle) {
     assert_eq!(
         grant(lock).await,
         token,
-        "law E2: a repeated attempt of {lock} should keep its token"
+        "guarantee E2: {lock} should keep its token when it repeats its attempt"
     );
     if subject.has(Capability::Inspect) {
         expect_holder(lock).await;
     }
 }
 
-/// A floor at or below the last token of the key has no effect: the next token is larger than the
-/// last one anyway.
+/// A floor at or below the key's last token has no effect, since the next token is greater anyway.
 pub async fn f1_q1_a_floor_that_is_reached_already_changes_nothing(subject: &Subject) {
     if subject.lacks(Capability::FencingFloor) {
         return;
@@ -308,11 +313,14 @@ pub async fn f1_q1_a_floor_that_is_reached_already_changes_nothing(subject: &Sub
         let token = grant_above(&lock, floor).await;
         assert!(
             token > last,
-            "law F1: {lock} should have a larger token than {last:?}, but has {token:?} with the \
-             floor {floor:?}"
+            "guarantee F1: with the floor {floor:?}, {lock} should have a greater token than \
+             {last:?}, but got {token:?}"
         );
         let again = grant_above(&lock, floor).await;
-        assert_eq!(again, token, "law E2: a repeated attempt of {lock} should keep its token");
+        assert_eq!(
+            again, token,
+            "guarantee E2: {lock} should keep its token when it repeats its attempt"
+        );
         release(&lock).await;
         last = token;
     }
@@ -320,11 +328,11 @@ pub async fn f1_q1_a_floor_that_is_reached_already_changes_nothing(subject: &Sub
     let token = grant(&next).await;
     assert!(
         token > last,
-        "law F1: {next} should have a larger token than {last:?}, but has {token:?}"
+        "guarantee F1: {next} should have a greater token than {last:?}, but got {token:?}"
     );
 }
 
-/// The store may use or ignore a floor far ahead. In either case, later tokens keep growing.
+/// The store may honour or ignore a floor that is far ahead, but later tokens must keep increasing.
 pub async fn f1_q1_a_floor_far_ahead_uses_no_numbers_up(subject: &Subject) {
     if subject.lacks(Capability::FencingFloor) {
         return;
@@ -338,12 +346,15 @@ pub async fn f1_q1_a_floor_far_ahead_uses_no_numbers_up(subject: &Subject) {
     let token = grant_above(&lock, floor).await;
     assert!(
         token > last,
-        "law F1: {lock} should have a larger token than {last:?}, but has {token:?}"
+        "guarantee F1: {lock} should have a greater token than {last:?}, but got {token:?}"
     );
     let now = renew(&lock).await;
-    assert_eq!(now, token, "law F1: {lock} should keep its token when it is renewed");
+    assert_eq!(now, token, "guarantee F1: {lock} should keep its token across renewals");
     let again = grant_above(&lock, floor).await;
-    assert_eq!(again, token, "law E2: a repeated attempt of {lock} should keep its token");
+    assert_eq!(
+        again, token,
+        "guarantee E2: {lock} should keep its token when it repeats its attempt"
+    );
     let higher = above(token, 5_000);
     raise(&lock, higher).await;
     release(&lock).await;
@@ -351,20 +362,20 @@ pub async fn f1_q1_a_floor_far_ahead_uses_no_numbers_up(subject: &Subject) {
     let token = grant(&next).await;
     assert!(
         token > Some(higher),
-        "law F1: {next} should have a larger token than {higher:?}, but has {token:?}"
+        "guarantee F1: {next} should have a greater token than {higher:?}, but got {token:?}"
     );
 }
 
-/// A token can be raised to the largest allowed number, and the next grant still has a larger one.
-/// A store may have no number left for later grants, but it never repeats an old one.
+/// A token can be raised to the maximum, and the next grant still gets a greater one. The store may
+/// run out of tokens after that, but never reuses one.
 pub async fn f1_q1_a_raise_to_the_largest_leaves_a_number(subject: &Subject) {
     if subject.lacks(Capability::FencingFloor) {
         return;
     }
-    // If the store has one counter for all keys, this case would leave no numbers for other keys.
-    if !subject.is_virtual() && counts_all_keys_together(subject).await {
+    // With a single counter for all keys, this case would exhaust the tokens for every other key.
+    if !subject.is_virtual() && has_global_counter(subject).await {
         return subject
-            .unsupported("the store has one counter for all keys, which would be used up");
+            .unsupported("the store has one counter for all keys, which the case would exhaust");
     }
     let (key, largest) = (subject.key("k"), FencingToken::MAX_RAISE);
     let lock = subject.lock(&key, subject.long());
@@ -372,16 +383,16 @@ pub async fn f1_q1_a_raise_to_the_largest_leaves_a_number(subject: &Subject) {
     raise(&lock, largest).await;
     raise(&lock, largest).await;
     let now = renew(&lock).await;
-    assert_eq!(now, Some(largest), "law Q1: {lock} should have raised its token");
+    assert_eq!(now, Some(largest), "guarantee Q1: renewing {lock} should report the raised token");
     release(&lock).await;
     let next = subject.lock(&key, subject.long());
     let token = grant(&next).await;
     assert!(
         token > Some(largest),
-        "law F1: {next} should have a larger token than {largest:?}, but has {token:?}"
+        "guarantee F1: {next} should have a greater token than {largest:?}, but got {token:?}"
     );
     let now = renew(&next).await;
-    assert_eq!(now, token, "law F1: {next} should keep its token when it is renewed");
+    assert_eq!(now, token, "guarantee F1: {next} should keep its token across renewals");
     release(&next).await;
     let mut before = token;
     for _ in 0..3 {
@@ -390,15 +401,15 @@ pub async fn f1_q1_a_raise_to_the_largest_leaves_a_number(subject: &Subject) {
         let after = grant.fencing;
         assert!(
             after > before,
-            "law F1: {last} should have a larger token than {before:?}, but has {after:?}"
+            "guarantee F1: {last} should have a greater token than {before:?}, but got {after:?}"
         );
         before = after;
         release(&last).await;
     }
 }
 
-/// Returns whether a raise on one key visibly changes the next token of another key.
-async fn counts_all_keys_together(subject: &Subject) -> bool {
+/// Returns whether raising one key's token affects the next token of another key.
+async fn has_global_counter(subject: &Subject) -> bool {
     let [one, other] =
         ["one", "other"].map(|name| subject.lock(&subject.key(name), subject.long()));
     let raised_to = above(grant(&one).await, 400_000);

@@ -1,10 +1,10 @@
-//! Random schedules against the model.
+//! Random schedules, checked against the model.
 
 use crate::Subject;
 use crate::schedules::play_random_schedules;
 
-/// Random schedules of every verb, mode and hook, by several owners on several keys, answer as the
-/// reference model does.
+/// The store responds as the reference model allows, under random schedules of every operation,
+/// mode and hook by several owners on several keys.
 pub async fn random_schedules_match_the_model(subject: &Subject) {
     play_random_schedules(subject).await;
 }

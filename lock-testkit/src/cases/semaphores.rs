@@ -1,4 +1,4 @@
-//! P1 count, P3 seats: clients that share a semaphore.
+//! Clients that share a semaphore (P1, P3).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,11 +6,11 @@ use std::time::Duration;
 use lock_core::backend::{Limit, Mode};
 use lock_core::{Capability, LockClient, LockKey};
 
-use super::polled;
+use super::poll_and_drop;
 use crate::{History, Subject};
 
-/// Twelve workers of four clients share three permits. At most three work at a time, each on
-/// its own seat.
+/// Twelve workers on four clients share three permits. At most three run concurrently, each with a
+/// different seat.
 pub async fn p1_p3_bm10_holds_of_a_semaphore_never_exceed_its_limit(subject: &Subject) {
     if subject.lacks(Capability::Semaphores) {
         return;
@@ -43,10 +43,14 @@ pub async fn p1_p3_bm10_holds_of_a_semaphore_never_exceed_its_limit(subject: &Su
     }
     subject.assert_consistent(&history);
     subject.assert_consistent(&seats);
-    assert_eq!(history.len(), 12 * 6, "law W2: every worker should get its turns");
+    assert_eq!(
+        history.len(),
+        12 * 6,
+        "guarantee W2: every worker should complete all of its acquisitions"
+    );
 }
 
-/// An acquisition that is dropped at any point leaves every permit free.
+/// Wherever an acquisition is cancelled, every permit stays available.
 pub async fn p1_g5_bm11_a_dropped_acquisition_takes_no_permit(subject: &Subject) {
     if subject.lacks(Capability::Semaphores) {
         return;
@@ -54,7 +58,7 @@ pub async fn p1_g5_bm11_a_dropped_acquisition_takes_no_permit(subject: &Subject)
     let (key, client) = (subject.key("k"), subject.client());
     for polls in 1..12 {
         let acquire = client.semaphore(&key, 2).acquire();
-        polled(polls, acquire).await;
+        poll_and_drop(polls, acquire).await;
         client.drain().await;
         let first = client.semaphore(&key, 2).try_acquire().await.unwrap();
         let second = client.semaphore(&key, 2).try_acquire().await.unwrap();
@@ -63,8 +67,8 @@ pub async fn p1_g5_bm11_a_dropped_acquisition_takes_no_permit(subject: &Subject)
     }
 }
 
-/// A permit that another client gives back is used at once, also by a client that was handed one a
-/// moment ago.
+/// A permit released by another client is granted immediately, even to a client that has just
+/// received one through a hand-over.
 pub async fn p1_m3_a_permit_given_back_elsewhere_is_used_at_once(subject: &Subject) {
     if subject.lacks(Capability::Semaphores) || subject.lacks(Capability::Queue) {
         return;
@@ -84,7 +88,10 @@ pub async fn p1_m3_a_permit_given_back_elsewhere_is_used_at_once(subject: &Subje
         guards.push(waiter.await.unwrap().unwrap());
     }
     let took = subject.clock().now().since(freed);
-    let most = Duration::from_secs(1) + subject.latency() * 20;
-    assert!(took < most, "law M3: a waiter should get a free permit within {most:?}, not {took:?}");
+    let max = Duration::from_secs(1) + subject.latency() * 20;
+    assert!(
+        took < max,
+        "guarantee M3: a waiter should get a free permit within {max:?}, but took {took:?}"
+    );
     drop(guards);
 }

@@ -1,5 +1,4 @@
-//! M1 modes, M2 own lease, M4 no strengthening: readers that hold a key together, and writers that
-//! wait for them.
+//! Shared locks: compatibility with writers (M1), independent leases (M2), and no upgrades (M4).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,31 +34,32 @@ pub async fn m1_readers_hold_a_key_together_and_a_writer_waits_for_all(subject: 
     grant(&subject.reader(&key, subject.long())).await;
 }
 
-/// Of readers and writers that ask at the same time, either one writer gets in, or every reader.
+/// When readers and writers race, either exactly one writer or every reader is granted the key.
 pub async fn m1_bm3_racing_readers_and_writers_never_get_in_together(subject: &Subject) {
     if subject.lacks(Capability::SharedLocks) {
         return;
     }
     for round in 0..10 {
         let key = subject.key(&format!("k{round}"));
-        let answers = each(0..16, |number| {
+        let responses = each(0..16, |number| {
             let reads = number % 4 != 0;
             let ttl = subject.long();
             let lock = if reads { subject.reader(&key, ttl) } else { subject.lock(&key, ttl) };
             async move { (reads, matches!(lock.try_acquire().await.unwrap(), Attempt::Granted(_))) }
         })
         .await;
-        let granted = |kind| answers.iter().filter(|answer| **answer == (kind, true)).count();
+        let granted = |kind| responses.iter().filter(|response| **response == (kind, true)).count();
         let (readers, writers) = (granted(true), granted(false));
         assert!(
             matches!((readers, writers), (0, 1) | (12, 0)),
-            "{readers} of 12 readers and {writers} of 4 writers got in together"
+            "guarantee M1: either one writer or all readers should be granted the key, but \
+             {readers} of 12 readers and {writers} of 4 writers were"
         );
     }
 }
 
-/// Eight readers and four writers take turns. No writer overlaps with another holder, and fencing
-/// tokens grow between holders that exclude each other.
+/// Eight readers and four writers compete for a key. No writer overlaps with another holder, and
+/// fencing tokens increase between mutually exclusive holders.
 pub async fn m1_f1_holds_of_readers_and_writers_never_conflict(subject: &Subject) {
     if subject.lacks(Capability::SharedLocks) {
         return;
@@ -87,10 +87,14 @@ pub async fn m1_f1_holds_of_readers_and_writers_never_conflict(subject: &Subject
         worker.await.unwrap();
     }
     subject.assert_consistent(&history);
-    assert_eq!(history.len(), 12 * 8, "law W2: every worker should get its turns");
+    assert_eq!(
+        history.len(),
+        12 * 8,
+        "guarantee W2: every worker should complete all of its acquisitions"
+    );
 }
 
-/// A reader that died is gone after its own ttl, although another reader renews its own lease.
+/// A dead reader expires after its own TTL, even while another reader keeps renewing.
 pub async fn m2_bm1_a_dead_reader_is_gone_although_another_renews(subject: &Subject) {
     if subject.lacks(Capability::SharedLocks) {
         return;
@@ -111,7 +115,7 @@ pub async fn m2_bm1_a_dead_reader_is_gone_although_another_renews(subject: &Subj
     grant(&subject.lock(&key, subject.long())).await;
 }
 
-/// A reader with a short ttl shortens no other reader's lease, even when it expires.
+/// A reader with a short TTL does not shorten another reader's lease, even when it expires.
 pub async fn m2_bm2_a_short_reader_cuts_no_long_one_short(subject: &Subject) {
     if subject.lacks(Capability::SharedLocks) {
         return;
@@ -133,7 +137,7 @@ pub async fn m2_bm2_a_short_reader_cuts_no_long_one_short(subject: &Subject) {
     }
 }
 
-/// Renewing one reader, even for a shorter time, changes no other reader's lease.
+/// Renewing one reader, even for a shorter time, does not change another reader's lease.
 pub async fn m2_t2_renewing_one_reader_changes_no_other(subject: &Subject) {
     if subject.lacks(Capability::SharedLocks) {
         return;
@@ -150,7 +154,7 @@ pub async fn m2_t2_renewing_one_reader_changes_no_other(subject: &Subject) {
     expect_held(&subject.lock(&key, subject.long())).await;
 }
 
-/// Ten releases by one reader end only that reader: the others still hold the key.
+/// Releasing the same reader ten times does not affect the other readers.
 pub async fn m2_e3_bm5_releasing_often_ends_one_reader(subject: &Subject) {
     if subject.lacks(Capability::SharedLocks) {
         return;
@@ -174,7 +178,7 @@ pub async fn m2_e3_bm5_releasing_often_ends_one_reader(subject: &Subject) {
     grant(&subject.lock(&key, subject.long())).await;
 }
 
-/// A renewal does not bring back an expired reader, whoever holds the key by then.
+/// A renewal does not revive an expired reader, whether or not the key has a new holder.
 pub async fn m2_t2_bl9_renewing_brings_back_no_reader(subject: &Subject) {
     if subject.lacks(Capability::SharedLocks) {
         return;
@@ -192,7 +196,7 @@ pub async fn m2_t2_bl9_renewing_brings_back_no_reader(subject: &Subject) {
     expect_lost(&ended).await;
 }
 
-/// The lease of a reader ends neither early nor late.
+/// A reader's lease expires neither early nor late.
 pub async fn m2_t1_a_reader_holds_the_key_for_its_ttl(subject: &Subject) {
     if subject.lacks(Capability::SharedLocks) {
         return;
@@ -203,26 +207,31 @@ pub async fn m2_t1_a_reader_holds_the_key_for_its_ttl(subject: &Subject) {
     grant(&reader).await;
     loop {
         let writer = subject.lock(&key, subject.long());
-        let answer = writer.try_acquire().await.unwrap();
+        let response = writer.try_acquire().await.unwrap();
         let held_for = subject.clock().now().since(before);
-        if matches!(answer, Attempt::Granted(_)) {
+        if matches!(response, Attempt::Granted(_)) {
             // A store's clock may run up to one percent fast.
             let is_late = held_for + ttl / 100 >= ttl;
-            assert!(is_late, "law T1: {writer} got in {held_for:?} after a reader for {ttl:?}");
+            assert!(
+                is_late,
+                "guarantee T1: a reader should hold the key for its TTL of {ttl:?}, but {writer} \
+                 was granted it after {held_for:?}"
+            );
             break;
         }
-        let most = ttl * 3 + subject.lateness();
+        let max = ttl * 3 + subject.lateness();
         assert!(
-            held_for < most,
-            "law T1: a reader for {ttl:?} still holds `{key}` {held_for:?} later"
+            held_for < max,
+            "guarantee T1: a reader should expire after its TTL of {ttl:?}, but still held \
+             `{key}` after {held_for:?}"
         );
         subject.pass(subject.units(1) / 5).await;
     }
     expect_lost(&reader).await;
 }
 
-/// An owner that holds the key as a reader does not get it as a writer, or the other way round. Its
-/// grant stays as it is.
+/// A reader cannot also acquire the key as a writer, or vice versa, and trying leaves its grant
+/// unchanged.
 pub async fn m4_an_owner_gets_a_key_in_one_mode_only(subject: &Subject) {
     if subject.lacks(Capability::SharedLocks) {
         return;
@@ -236,15 +245,15 @@ pub async fn m4_an_owner_gets_a_key_in_one_mode_only(subject: &Subject) {
         expect_held(&other).await;
         expect_lost(&other).await;
         renew_with(&holds, token).await;
-        let beside = subject.reader(&key, subject.long());
+        let new_reader = subject.reader(&key, subject.long());
         match has {
-            Mode::Shared => drop(grant(&beside).await),
-            _ => drop(expect_held(&beside).await),
+            Mode::Shared => drop(grant(&new_reader).await),
+            _ => drop(expect_held(&new_reader).await),
         }
     }
 }
 
-/// A reader that repeats its request keeps its token and its one grant.
+/// A reader that repeats its attempt gets the same grant and token.
 pub async fn e2_f1_a_reader_that_asks_again_has_the_same_grant(subject: &Subject) {
     if subject.lacks(Capability::SharedLocks) {
         return;
@@ -262,8 +271,8 @@ pub async fn e2_f1_a_reader_that_asks_again_has_the_same_grant(subject: &Subject
     grant(&subject.lock(&key, subject.long())).await;
 }
 
-/// A writer has a larger token than every reader before it, and a reader a larger one than every
-/// writer before it.
+/// A writer's token is greater than every earlier reader's, and a reader's is greater than every
+/// earlier writer's.
 pub async fn f1_tokens_grow_between_readers_and_writers(subject: &Subject) {
     if subject.lacks(Capability::SharedLocks) || subject.lacks(Capability::Fencing) {
         return;
@@ -279,7 +288,8 @@ pub async fn f1_tokens_grow_between_readers_and_writers(subject: &Subject) {
         let grow = tokens.iter().all(|token| *token > last);
         assert!(
             grow,
-            "law F1: readers should have larger tokens than the writer {last:?}: {tokens:?}"
+            "guarantee F1: readers should have greater tokens than the previous writer's \
+             {last:?}, but got {tokens:?}"
         );
         for reader in &readers {
             release(reader).await;
@@ -289,13 +299,14 @@ pub async fn f1_tokens_grow_between_readers_and_writers(subject: &Subject) {
         let grows = tokens.iter().all(|token| *token < last);
         assert!(
             grows,
-            "law F1: a writer should have a larger token than the readers {tokens:?}: {last:?}"
+            "guarantee F1: a writer should have a greater token than the previous readers' \
+             {tokens:?}, but got {last:?}"
         );
         release(&writer).await;
     }
 }
 
-/// A reader whose acquisition was undone never gets in, however many others read.
+/// An undone reader is never granted the key, even while other readers hold it.
 pub async fn u1_an_undone_reader_can_never_get_in(subject: &Subject) {
     if subject.lacks(Capability::SharedLocks) {
         return;
@@ -311,7 +322,7 @@ pub async fn u1_an_undone_reader_can_never_get_in(subject: &Subject) {
     grant(&subject.lock(&key, subject.long())).await;
 }
 
-/// An inspection lists the readers with their modes, and counts them.
+/// Inspection counts the readers and lists them with their modes.
 pub async fn i1_inspecting_lists_the_readers(subject: &Subject) {
     if subject.lacks(Capability::SharedLocks) || subject.lacks(Capability::Inspect) {
         return;
@@ -327,7 +338,11 @@ pub async fn i1_inspecting_lists_the_readers(subject: &Subject) {
     grant(&brief).await;
     subject.outlast(subject.units(1)).await;
     let found = readers[0].occupancy().await.unwrap();
-    assert!(found.live() == 3, "law I1: 3 readers are left, and one has expired: {found:?}");
+    assert!(
+        found.live() == 3,
+        "guarantee I1: inspection should count the 3 live readers and not the expired one, but \
+         got {found:?}"
+    );
     let mut listed: Vec<_> = found
         .holders()
         .iter()
@@ -337,14 +352,17 @@ pub async fn i1_inspecting_lists_the_readers(subject: &Subject) {
     expected.sort_by_key(|holder| holder.0);
     assert!(
         listed == expected,
-        "law I1: an inspection should list owner, mode and token of each reader: {expected:?}, not \
-         {listed:?}"
+        "guarantee I1: inspection should list each reader's owner, mode and token as \
+         {expected:?}, but got {listed:?}"
     );
     for reader in &readers {
         release(reader).await;
     }
     let found = readers[0].occupancy().await.unwrap();
-    assert!(found.is_free(), "law I1: all readers have released `{key}`: {found:?}");
+    assert!(
+        found.is_free(),
+        "guarantee I1: `{key}` should be free once all readers have released it, but got {found:?}"
+    );
 }
 
 /// A reader that loses its lock does not affect the other readers.
@@ -356,10 +374,13 @@ pub async fn g2_m2_one_lost_reader_leaves_the_others_alone(subject: &Subject) {
     let read = |ttl| client.lock(&key).shared().ttl(ttl);
     let brief = read(subject.units(2)).acquire().await.unwrap();
     let renewed = read(subject.units(4)).auto_renew().acquire().await.unwrap();
-    brief.lost().await.expect("law G2: a reader that is not renewed is lost");
+    brief
+        .lost()
+        .await
+        .expect("guarantee G2: a reader that is not renewed should be reported as lost");
     drop(brief);
     subject.pass(subject.units(5)).await;
-    assert!(renewed.is_held(), "law M2: the loss of one reader should not affect another");
+    assert!(renewed.is_held(), "guarantee M2: the loss of one reader should not affect another");
     renewed.release().await.unwrap();
     client.lock(&key).acquire().await.unwrap().release().await.unwrap();
 }

@@ -1,5 +1,5 @@
-//! M3 order among clients: who is served when the waiters of several clients stand in the queue,
-//! and what happens to a client that does not react or may not queue.
+//! Fairness between clients (M3): the order in which their waiters are served, and what happens to
+//! a client that is unresponsive or not allowed to queue.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -11,7 +11,8 @@ use lock_memory::{Fault, Verb};
 use super::elapsed;
 use crate::Subject;
 
-/// Lets the waiters of three clients line up one by one, and returns who was served in what order.
+/// Queues waiters from three clients one at a time, and returns the order in which they were
+/// served.
 async fn order_of_service(subject: &Subject, fairness: Fairness) -> Vec<usize> {
     let key = subject.key("k");
     let clients = [(); 3].map(|()| subject.faulty_client());
@@ -29,7 +30,8 @@ async fn order_of_service(subject: &Subject, fairness: Fairness) -> Vec<usize> {
             guard.release().await.unwrap();
         }));
         subject.pass(subject.units(1) / 4).await;
-        // It has a place in the store once it was refused while it listened.
+        // A waiter is in the store's queue once an attempt after its subscription has been
+        // rejected.
         let listening = if fairness == Fairness::Fifo { number / clients.len() + 1 } else { 1 };
         let queues = || {
             let calls = faults.calls();
@@ -39,7 +41,7 @@ async fn order_of_service(subject: &Subject, fairness: Fairness) -> Vec<usize> {
                 .is_some_and(|call| call.verb == Verb::TryAcquire && call.answer.is_some());
             subscriptions >= listening && last
         };
-        subject.until("it stands in line", queues).await;
+        subject.until("the waiter has joined the queue", queues).await;
     }
     holder.release().await.unwrap();
     for waiter in waiters {
@@ -48,19 +50,22 @@ async fn order_of_service(subject: &Subject, fairness: Fairness) -> Vec<usize> {
     Arc::into_inner(served).unwrap().into_inner().unwrap()
 }
 
-/// Under [`Fairness::Fifo`] the waiters of several clients are served in the order of their
-/// arrival.
+/// Under [`Fairness::Fifo`], waiters from several clients are served in arrival order.
 pub async fn m3_fifo_serves_all_clients_in_the_order_of_arrival(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
     }
     let served = order_of_service(subject, Fairness::Fifo).await;
     let in_order = served.len() == 12 && served.is_sorted();
-    assert!(in_order, "law M3: `Fifo` should serve 12 waiters in the order of arrival: {served:?}");
+    assert!(
+        in_order,
+        "guarantee M3: `Fifo` should serve all 12 waiters in arrival order, but the order was \
+         {served:?}"
+    );
 }
 
-/// Under [`Fairness::Turns`] each client serves its own in the order of their arrival, and nobody
-/// is left out.
+/// Under [`Fairness::Turns`], each client serves its own waiters in arrival order, and none is
+/// starved.
 pub async fn m3_turns_serve_each_client_in_the_order_of_arrival(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
@@ -70,13 +75,13 @@ pub async fn m3_turns_serve_each_client_in_the_order_of_arrival(subject: &Subjec
         let own: Vec<_> = served.iter().filter(|number| *number % 3 == client).collect();
         assert!(
             own.len() == 4 && own.is_sorted(),
-            "law M3: a client should serve its waiters in the order of arrival, but those of client \
-             {client} came as {own:?}"
+            "guarantee M3: client {client} should serve its waiters in arrival order, but the \
+             order was {own:?}"
         );
     }
 }
 
-/// A client whose waiters never pause does not keep another out for more than a turn.
+/// A client that always has waiters does not keep another client out for more than a turn.
 pub async fn m3_a_busy_client_lets_others_have_their_turn(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
@@ -98,34 +103,34 @@ pub async fn m3_a_busy_client_lets_others_have_their_turn(subject: &Subject) {
         })
         .collect();
     let count = || served.load(std::sync::atomic::Ordering::SeqCst);
-    subject.until("the busy client is busy", || count() > 20).await;
-    // The first wait of a client may open the connection on which it hears of releases.
+    subject.until("the busy client has made progress", || count() > 20).await;
+    // A client's first wait may have to open the connection for release notifications.
     other.lock(&key).acquire().await.unwrap().release().await.unwrap();
     for _ in 0..5 {
         faults.forget_calls();
         let waiting = tokio::spawn(other.lock(&key).acquire());
-        // Until it stands in the queue, the busy client may go on. On a slow machine, that takes
-        // many holds.
+        // The busy client may continue until the other has joined the queue, which can take many
+        // holds on a slow machine.
         let queues = || {
             let calls = faults.calls();
             let mut listens = calls.iter().skip_while(|call| call.verb != Verb::Subscribe).skip(1);
             let asked = listens.any(|call| call.verb == Verb::TryAcquire && call.answer.is_some());
             asked || waiting.is_finished()
         };
-        subject.until("it stands in the queue", queues).await;
+        subject.until("the waiter has joined the queue", queues).await;
         let (before, began) = (count(), subject.clock().now());
         let guard = waiting.await.unwrap().unwrap();
         let (between, waited) = (count() - before, elapsed(subject.clock(), began));
         guard.release().await.unwrap();
-        // A turn may have begun just before, and one more hold may be in progress. On a slow
-        // machine, the client may confirm a grant too late, and is then passed over for a turn.
+        // A turn may have just started, and one more hold may be in progress. On a slow machine,
+        // the client may also confirm a grant too late and miss a turn.
         let late = waited.as_millis() / Signal::CONFIRM_WINDOW.as_millis();
         let turns = 2 + u32::try_from(late).unwrap_or(u32::MAX);
-        let most = turns.saturating_mul(u32::from(Fairness::TURN) + 1);
+        let max = turns.saturating_mul(u32::from(Fairness::TURN) + 1);
         assert!(
-            between <= most,
-            "law M3: a client that waits for `{key}` in the queue should be served after {most} \
-             holds of a busy client at most, but {between} came first, in {waited:?}"
+            between <= max,
+            "guarantee M3: a client queued for `{key}` should wait for at most {max} holds by a \
+             busy client, but waited for {between}, over {waited:?}"
         );
     }
     for worker in workers {
@@ -133,7 +138,7 @@ pub async fn m3_a_busy_client_lets_others_have_their_turn(subject: &Subject) {
     }
 }
 
-/// A waiter that is cancelled at the head of the queue is passed over at once.
+/// A waiter that is cancelled at the head of the queue is skipped immediately.
 pub async fn g5_bp5_a_cancelled_waiter_at_the_head_is_passed_over(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
@@ -145,17 +150,19 @@ pub async fn g5_bp5_a_cancelled_waiter_at_the_head_is_passed_over(subject: &Subj
     for (client, faults) in &clients {
         let acquire = client.lock(&key).retry(Backoff::fixed(subject.units(15)));
         waiters.push(tokio::spawn(acquire.acquire()));
-        // Once more after it has begun to listen.
+        // The third request is the attempt that follows the subscription.
         let queues = || {
             let calls = faults.calls();
             calls.len() >= 3 && calls.iter().all(|call| call.answer.is_some())
         };
-        subject.until("it queues", queues).await;
+        subject.until("the waiter has joined the queue", queues).await;
     }
     let (next, head) = (waiters.pop().unwrap(), waiters.pop().unwrap());
     head.abort();
     drop(head.await);
-    subject.until("it has left", || clients[0].1.count(Verb::Release) >= 1).await;
+    subject
+        .until("the cancelled waiter has left the queue", || clients[0].1.count(Verb::Release) >= 1)
+        .await;
     subject.pass(subject.units(1) / 10).await;
     let freed = subject.clock().now();
     holder.release().await.unwrap();
@@ -163,12 +170,12 @@ pub async fn g5_bp5_a_cancelled_waiter_at_the_head_is_passed_over(subject: &Subj
     let waited = elapsed(subject.clock(), freed);
     assert!(
         waited < subject.units(5),
-        "law G5: a cancelled waiter should delay nobody, but the next one waited {waited:?}"
+        "guarantee G5: a cancelled waiter should not delay the next one, which waited {waited:?}"
     );
 }
 
-/// Of two clients the one whose messages are all lost is passed over within one window, and
-/// served in the end.
+/// A client that misses all its notifications is skipped within one confirmation window, and still
+/// gets the key eventually.
 pub async fn n1_bp5_a_client_that_hears_nothing_is_served_later(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
@@ -179,51 +186,58 @@ pub async fn n1_bp5_a_client_that_hears_nothing_is_served_later(subject: &Subjec
     let other = subject.client();
     let key = subject.key("k");
     let holder = subject.client().lock(&key).acquire().await.unwrap();
-    // It may ask just while the queue grants it the key, and then it is in nobody's way for long.
+    // It may retry just as the queue grants it the key, so it releases immediately to stay out of
+    // the way.
     let acquire = deaf.lock(&key).acquire();
     let first = tokio::spawn(async move { acquire.await?.release().await });
-    subject.until("it waits", || faults.count(Verb::TryAcquire) >= 2).await;
+    subject.until("the waiter has retried", || faults.count(Verb::TryAcquire) >= 2).await;
     let second = tokio::spawn(other.lock(&key).acquire());
     subject.pass(subject.units(1) / 4).await;
     let freed = subject.clock().now();
     holder.release().await.unwrap();
     second.await.unwrap().unwrap().release().await.unwrap();
     let waited = elapsed(subject.clock(), freed);
-    let most = Signal::CONFIRM_WINDOW + subject.units(5);
+    let max = Signal::CONFIRM_WINDOW + subject.units(5);
     assert!(
-        waited < most,
-        "law M3: a waiter that does not react should be passed over within {most:?}, not {waited:?}"
+        waited < max,
+        "guarantee M3: an unresponsive waiter should be skipped within {max:?}, but the next one \
+         waited {waited:?}"
     );
     first.await.unwrap().unwrap();
 }
 
-/// A waiter whose user may not queue is served all the same: it polls.
+/// A waiter without permission to queue falls back to polling.
 pub async fn w3_a_waiter_that_may_not_queue_polls(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
     }
     let short = subject.units(1) / 5;
-    // The subscription has to be open before the delay ends, because the attempt after it queues.
+    // The subscription must open before the delay elapses, so that the next attempt tries to queue.
     let long = subject.units(2);
     for (verb, delay) in [(Verb::Subscribe, short), (Verb::TryAcquire, long)] {
         let (builder, faults) = subject.faulty_builder();
         let client = builder.retry(Backoff::fixed(delay)).build().unwrap();
         let key = subject.key(&format!("{verb:?}"));
         let holder = subject.client().lock(&key).acquire().await.unwrap();
-        let denied = Fault::Fail(Error::new(ErrorKind::Denied, "injected: no right to queue"));
+        let denied = Fault::Fail(Error::new(ErrorKind::Denied, "injected: no permission to queue"));
         match verb {
             Verb::Subscribe => faults.always(verb, denied),
-            // The first attempt is a plain one. The second one queues, and a plain one replaces it.
+            // The first attempt is a plain one. The second tries to queue and is replaced by a
+            // plain one.
             _ => {
                 faults.next(verb, 1, Fault::DelayAnswer(Duration::ZERO));
                 faults.next(verb, 1, denied);
             }
         }
         let waiter = tokio::spawn(client.lock(&key).acquire());
-        subject.until("it polls", || faults.count(Verb::TryAcquire) >= 4).await;
+        subject.until("the waiter is polling", || faults.count(Verb::TryAcquire) >= 4).await;
         holder.release().await.unwrap();
         waiter.await.unwrap().unwrap().release().await.unwrap();
         let times = faults.count(Verb::Subscribe);
-        assert!(times <= 2, "law W2: a denied subscription should not be tried {times} times");
+        assert!(
+            times <= 2,
+            "guarantee W2: a denied subscription should be tried at most twice, but was tried \
+             {times} times"
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! U1 undo.
+//! Undo (U1): releasing an owner whose acquisition has an unknown outcome, so that it cannot take
+//! effect later.
 
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use lock_core::backend::{Attempt, Release};
 use super::{elapsed, expect_held, expect_not_held, expect_same, expect_undone, grant, release};
 use crate::Subject;
 
-/// A request that arrives after its own undo is refused for the lifetime of a tombstone, even if
+/// A request that arrives after its own undo is rejected for the lifetime of the tombstone, even if
 /// others have held the key since.
 pub async fn u1_an_undone_owner_can_never_acquire(subject: &Subject) {
     let key = subject.key("k");
@@ -22,7 +23,7 @@ pub async fn u1_an_undone_owner_can_never_acquire(subject: &Subject) {
     expect_undone(&lock).await;
 }
 
-/// A tombstone lasts for at least a minute, however short the ttl of its claim is.
+/// A tombstone lasts for at least a minute, however short the claim's TTL.
 pub async fn u1_a_tombstone_lasts_for_a_minute(subject: &Subject) {
     let locks = [subject.long(), subject.units(1)]
         .map(|ttl| subject.lock(&subject.key(&format!("{ttl:?}")), ttl));
@@ -30,7 +31,7 @@ pub async fn u1_a_tombstone_lasts_for_a_minute(subject: &Subject) {
     for lock in &locks {
         expect_not_held(lock).await;
     }
-    // By now the ttl has ended, and the store may have deleted the tombstone with it.
+    // Wait out the TTL, in case the store expires the tombstone along with it.
     subject.outlast(subject.units(1)).await;
     for lock in &locks {
         expect_undone(lock).await;
@@ -41,17 +42,17 @@ pub async fn u1_a_tombstone_lasts_for_a_minute(subject: &Subject) {
     let passed = elapsed(subject.clock(), before);
     subject.pass(Release::TOMBSTONE.saturating_sub(passed + Duration::from_secs(1))).await;
     for lock in &locks {
-        let answer = lock.try_acquire().await.unwrap();
+        let response = lock.try_acquire().await.unwrap();
         let waited = elapsed(subject.clock(), before);
         assert!(
-            answer == Attempt::Undone || waited > Release::TOMBSTONE,
-            "law U1: {lock} should be refused for a minute after its undo, but \
-             the answer after {waited:?} was {answer:?}"
+            response == Attempt::Undone || waited > Release::TOMBSTONE,
+            "guarantee U1: {lock} should be rejected for a minute after its undo, but got \
+             {response:?} after {waited:?}"
         );
     }
 }
 
-/// An acquisition that took effect is undone by its owner token alone.
+/// The owner token is all that is needed to undo an acquisition that took effect.
 pub async fn u1_undoing_a_grant_frees_the_key(subject: &Subject) {
     let key = subject.key("k");
     let lock = subject.lock(&key, subject.long());
@@ -63,13 +64,13 @@ pub async fn u1_undoing_a_grant_frees_the_key(subject: &Subject) {
     grant(&subject.lock(&key, subject.long())).await;
 }
 
-/// An acquisition and its undo that are in flight together leave nothing, in either order.
+/// An acquisition that races with its undo leaves the key free, whichever arrives first.
 pub async fn u1_bl18_an_undo_that_races_its_acquisition_frees_the_key(subject: &Subject) {
     for round in subject.rounds(50) {
         let key = subject.key(&format!("k{round}"));
         let lock = subject.lock(&key, subject.long());
         let undoing = lock.clone();
-        // In virtual time, the two meet differently in each round.
+        // Vary the interleaving from round to round, which virtual time would not do by itself.
         let later = |polls| async move {
             for _ in 0..polls {
                 tokio::task::yield_now().await;
@@ -87,16 +88,16 @@ pub async fn u1_bl18_an_undo_that_races_its_acquisition_frees_the_key(subject: &
         match (acquiring.await.unwrap(), undone.await.unwrap()) {
             (Attempt::Granted(_), Release::Released) => {}
             (Attempt::Undone, Release::NotHeld) => {}
-            answers => panic!(
-                "law U1: an attempt and its undo should end as granted and released, or as undone \
-                 and not held, but the answers are {answers:?}"
+            responses => panic!(
+                "guarantee U1: an attempt and its undo should return either `Granted` and \
+                 `Released` or `Undone` and `NotHeld`, but got {responses:?}"
             ),
         }
         grant(&subject.lock(&key, subject.long())).await;
     }
 }
 
-/// An undo of one owner stops no other from acquiring, and takes nothing from a holder.
+/// Undoing one owner neither blocks other owners nor affects the holder.
 pub async fn u1_an_undo_touches_no_other_owner(subject: &Subject) {
     let key = subject.key("k");
     let holder = subject.lock(&key, subject.long());
@@ -113,7 +114,7 @@ pub async fn u1_an_undo_touches_no_other_owner(subject: &Subject) {
     grant(&subject.lock(&key, subject.long())).await;
 }
 
-/// A release that is repeated after its answer was lost does not touch the next holder.
+/// A release that is retried after a lost response does not affect the next holder.
 pub async fn u1_bl14_a_release_that_is_repeated_spares_the_next_holder(subject: &Subject) {
     let key = subject.key("k");
     let first = subject.lock(&key, subject.long());

@@ -1,4 +1,4 @@
-//! Waits for an event, and fails if it does not come within a limit.
+//! Helpers that wait for an event and panic on a timeout.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,8 +12,8 @@ use super::release;
 use crate::Subject;
 use crate::handle::Handle;
 
-/// Acquires the key for a fresh owner while tasks run that free it. Fails if it is refused after
-/// one of the tasks is done.
+/// Acquires the key for a fresh owner while other tasks release it. Panics if an attempt is
+/// rejected after one of those tasks has finished.
 pub(super) async fn succeed<T>(
     subject: &Subject,
     key: &LockKey,
@@ -24,8 +24,12 @@ pub(super) async fn succeed<T>(
         let free = frees.iter().any(JoinHandle::is_finished);
         match lock.try_acquire().await.unwrap() {
             Attempt::Granted(_) => return lock,
-            answer => {
-                assert!(!free, "law E3: `{key}` was released, but the next attempt got {answer:?}");
+            response => {
+                assert!(
+                    !free,
+                    "guarantee E3: `{key}` should be free after its release, but the next attempt \
+                     got {response:?}"
+                );
             }
         }
         tokio::task::yield_now().await;
@@ -33,51 +37,51 @@ pub(super) async fn succeed<T>(
 }
 
 impl Subject {
-    /// Counts the rounds of a case. On a slow store there are fewer, but at least a tenth.
-    pub(super) fn rounds(&self, most: usize) -> impl Iterator<Item = usize> + use<> {
+    /// Iterates over up to `max` rounds. A slow store gets fewer, but at least a tenth.
+    pub(super) fn rounds(&self, max: usize) -> impl Iterator<Item = usize> + use<> {
         let (clock, is_exact) = (Arc::clone(self.clock()), self.is_exact());
         let (began, time) = (clock.now(), self.units(4).max(Duration::from_secs(10)));
-        let goes_on = move |round: &usize| {
-            is_exact || *round < most.div_ceil(10) || elapsed(&*clock, began) < time
+        let should_continue = move |round: &usize| {
+            is_exact || *round < max.div_ceil(10) || elapsed(&*clock, began) < time
         };
-        (0..most).take_while(goes_on)
+        (0..max).take_while(should_continue)
     }
 
-    /// Waits until a fresh owner is granted the key, and returns the moment of the answer.
-    pub(super) async fn until_free(&self, key: &LockKey, limit: Duration) -> Moment {
+    /// Waits until a fresh owner is granted the key, and returns the time of that response.
+    pub(super) async fn until_free(&self, key: &LockKey, timeout: Duration) -> Moment {
         let clock = self.clock();
-        let limit = limit + self.lateness();
-        let give_up = clock.now().after(limit);
+        let timeout = timeout + self.lateness();
+        let deadline = clock.now().after(timeout);
         loop {
             let probe = self.lock(key, self.long());
-            let answer = probe.try_acquire().await.unwrap();
+            let response = probe.try_acquire().await.unwrap();
             let now = clock.now();
-            if let Attempt::Granted(_) = answer {
+            if let Attempt::Granted(_) = response {
                 release(&probe).await;
                 return now;
             }
             assert!(
-                now < give_up,
-                "law T1: `{key}` should be free by now, but after {limit:?} an attempt still got \
-                 {answer:?}"
+                now < deadline,
+                "guarantee T1: `{key}` should be free within {timeout:?}, but an attempt still \
+                 got {response:?}"
             );
             self.pass(Duration::from_millis(5)).await;
         }
     }
 
-    /// Ends when the time limit for a signal is over.
-    pub(super) fn limit(&self) -> Sleep {
+    /// Returns the timeout to use when waiting for a signal.
+    pub(super) fn signal_timeout(&self) -> Sleep {
         self.clock().sleep(self.units(10))
     }
 
-    /// Waits until a condition holds; fails when it takes too long.
+    /// Waits until a condition holds, and panics on a timeout.
     pub(super) async fn until(&self, what: &str, mut condition: impl FnMut() -> bool) {
         let clock = self.clock();
-        let give_up = clock.now().after(self.units(20));
+        let deadline = clock.now().after(self.units(20));
         while !condition() {
             assert!(
-                clock.now() < give_up,
-                "expected within {:?}, but it is still not so: {what}",
+                clock.now() < deadline,
+                "timed out after {:?} waiting until {what}",
                 self.units(20)
             );
             self.pass(Duration::from_millis(5)).await;
@@ -85,7 +89,7 @@ impl Subject {
     }
 }
 
-/// How far `now` is past `since`.
+/// Returns the time elapsed since `since`.
 pub(super) fn elapsed(clock: &dyn Clock, since: Moment) -> Duration {
     clock.now().since(since)
 }

@@ -1,4 +1,4 @@
-//! `Case`: one named case for factories.
+//! A named case of the factory suite.
 
 use std::fmt;
 use std::future::Future;
@@ -8,17 +8,11 @@ use super::subject::FactorySubject;
 
 type Body = for<'a> fn(&'a FactorySubject) -> Pin<Box<dyn Future<Output = ()> + 'a>>;
 
-/// One named case for factories.
-///
-/// # Examples
-///
-/// ```
-/// let cases = lock_testkit::factory::cases::all();
-/// assert!(cases.iter().any(|case| case.name == "w3_a_malformed_url_is_refused"));
-/// ```
+/// A named case of the factory suite.
 #[derive(Clone, Copy)]
 pub struct Case {
-    /// The name: the law or known bug, and the promise.
+    /// The codes of the guarantees or bug patterns that the case covers, followed by the behaviour
+    /// it checks.
     pub name: &'static str,
     body: Body,
 }

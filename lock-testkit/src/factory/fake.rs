@@ -12,22 +12,22 @@ use tokio::task::JoinHandle;
 
 /// What the server does with each connection.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Conduct {
-    /// It reads, but never answers.
+pub(super) enum Behaviour {
+    /// Reads, but never responds.
     Silent,
-    /// It closes the connection at once.
+    /// Closes the connection immediately.
     Closes,
-    /// It sends these bytes and then stays silent.
+    /// Sends these bytes and then stays silent.
     Sends(&'static [u8]),
-    /// It sends these bytes repeatedly, forever.
+    /// Sends these bytes repeatedly, forever.
     Repeats(&'static [u8]),
 }
 
-/// The pause of a server between two repeated steps. It keeps a client that collects all answers
-/// from running out of memory within its time limit.
+/// The delay between repeated writes, which keeps a client that buffers everything from running out
+/// of memory before it times out.
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// A misbehaving server. It stops when it is dropped.
+/// A misbehaving server, which stops when dropped.
 #[derive(Debug)]
 pub(super) struct FakeServer {
     address: SocketAddr,
@@ -37,21 +37,23 @@ pub(super) struct FakeServer {
 }
 
 impl FakeServer {
-    pub(super) async fn start(conduct: Conduct) -> Self {
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a free port");
-        let address = listener.local_addr().expect("the address of a listener");
+    pub(super) async fn start(behaviour: Behaviour) -> Self {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))
+            .await
+            .expect("failed to bind a loopback port");
+        let address = listener.local_addr().expect("failed to get the listener's address");
         let (accepted, open) = <(Arc<AtomicUsize>, Arc<AtomicUsize>)>::default();
         let (accepting, opening) = (Arc::clone(&accepted), Arc::clone(&open));
         let task = tokio::spawn(async move {
             loop {
                 let Ok((stream, _)) = listener.accept().await else {
-                    // The error concerns a single connection, or the machine is short of resources
-                    // for the moment.
+                    // The error affects a single connection, or is a temporary shortage of
+                    // resources.
                     tokio::time::sleep(PAUSE).await;
                     continue;
                 };
                 accepting.fetch_add(1, Ordering::SeqCst);
-                tokio::spawn(serve(stream, conduct, Open::begin(&opening)));
+                tokio::spawn(serve(stream, behaviour, OpenGuard::begin(&opening)));
             }
         });
         Self { address, accepted, open, task }
@@ -79,48 +81,48 @@ impl Drop for FakeServer {
     }
 }
 
-/// Counts a connection as open until it ends.
-struct Open(Arc<AtomicUsize>);
+/// Counts a connection as open until dropped.
+struct OpenGuard(Arc<AtomicUsize>);
 
-impl Open {
+impl OpenGuard {
     fn begin(count: &Arc<AtomicUsize>) -> Self {
         count.fetch_add(1, Ordering::SeqCst);
         Self(Arc::clone(count))
     }
 }
 
-impl Drop for Open {
+impl Drop for OpenGuard {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::SeqCst);
     }
 }
 
 /// Serves a connection until the client closes it.
-async fn serve(stream: TcpStream, conduct: Conduct, _open: Open) {
+async fn serve(stream: TcpStream, behaviour: Behaviour, _open: OpenGuard) {
     let (mut reading, mut writing) = stream.into_split();
-    let bytes = match conduct {
-        Conduct::Closes => return,
-        Conduct::Silent => &[][..],
-        Conduct::Sends(bytes) | Conduct::Repeats(bytes) => bytes,
+    let bytes = match behaviour {
+        Behaviour::Closes => return,
+        Behaviour::Silent => &[][..],
+        Behaviour::Sends(bytes) | Behaviour::Repeats(bytes) => bytes,
     };
     let ends = async {
         let mut buffer = [0; 1024];
         while reading.read(&mut buffer).await.is_ok_and(|read| read > 0) {}
     };
-    let answers = async {
-        while writing.write_all(bytes).await.is_ok() && matches!(conduct, Conduct::Repeats(_)) {
+    let responses = async {
+        while writing.write_all(bytes).await.is_ok() && matches!(behaviour, Behaviour::Repeats(_)) {
             tokio::time::sleep(PAUSE).await;
         }
         std::future::pending::<()>().await;
     };
     tokio::select! {
         () = ends => {}
-        () = answers => {}
+        () = responses => {}
     }
 }
 
-/// A port that is bound but has no listener, so connections to it are refused. No other process can
-/// use the port while this value exists.
+/// A port that is bound but not listening, so that connections to it fail. No other process can use
+/// the port while this value exists.
 #[derive(Debug)]
 pub(super) struct ClosedPort {
     _socket: TcpSocket,
@@ -129,9 +131,9 @@ pub(super) struct ClosedPort {
 
 impl ClosedPort {
     pub(super) fn reserve() -> Self {
-        let socket = TcpSocket::new_v4().expect("a socket");
-        socket.bind((Ipv4Addr::LOCALHOST, 0).into()).expect("a free port");
-        let address = socket.local_addr().expect("the address of a socket");
+        let socket = TcpSocket::new_v4().expect("failed to create a socket");
+        socket.bind((Ipv4Addr::LOCALHOST, 0).into()).expect("failed to bind a loopback port");
+        let address = socket.local_addr().expect("failed to get the socket's address");
         Self { _socket: socket, address }
     }
 
@@ -141,10 +143,10 @@ impl ClosedPort {
     }
 }
 
-impl fmt::Display for Conduct {
+impl fmt::Display for Behaviour {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Silent => f.write_str("which never answers"),
+            Self::Silent => f.write_str("which never responds"),
             Self::Closes => f.write_str("which closes every connection"),
             Self::Sends(bytes) => write!(f, "which sends \"{}\" once", bytes.escape_ascii()),
             Self::Repeats(bytes) => write!(f, "which sends \"{}\" forever", bytes.escape_ascii()),

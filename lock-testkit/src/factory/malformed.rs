@@ -3,19 +3,19 @@
 use super::subject::FactorySubject;
 use super::text::Parts;
 
-/// A URL, and what is wrong with it or unusual about it.
+/// A URL, with a description of what is wrong or unusual about it.
 #[derive(Debug)]
-pub(super) struct Odd {
+pub(super) struct OddUrl {
     pub(super) what: String,
     pub(super) url: String,
 }
 
-fn odd(what: &str, url: impl Into<String>) -> Odd {
-    Odd { what: what.to_owned(), url: url.into() }
+fn odd(what: &str, url: impl Into<String>) -> OddUrl {
+    OddUrl { what: what.to_owned(), url: url.into() }
 }
 
 /// Returns URLs that cannot work with any store.
-pub(super) fn broken(working: &str) -> Vec<Odd> {
+pub(super) fn broken(working: &str) -> Vec<OddUrl> {
     let parts = Parts::of(working);
     let at = |hosts: &str| Parts { hosts: hosts.to_owned(), ..parts.clone() }.url();
     vec![
@@ -30,7 +30,7 @@ pub(super) fn broken(working: &str) -> Vec<Odd> {
 }
 
 /// Returns URLs that only some stores support.
-pub(super) fn unusual(working: &str) -> Vec<Odd> {
+pub(super) fn unusual(working: &str) -> Vec<OddUrl> {
     let parts = Parts::of(working);
     let at = |hosts: &str| Parts { hosts: hosts.to_owned(), ..parts.clone() }.url();
     let user = |user: &str| Parts { user: user.to_owned(), ..parts.clone() }.url();
@@ -39,7 +39,7 @@ pub(super) fn unusual(working: &str) -> Vec<Odd> {
         odd("nothing after its scheme", format!("{}://", parts.scheme)),
         odd("no host", at("")),
         odd("an empty host in a list", at(&format!("{},", parts.hosts))),
-        odd("the port 0", at("127.0.0.1:0")),
+        odd("port 0", at("127.0.0.1:0")),
         odd("no port after a colon", at("127.0.0.1:")),
         odd("a bad percent-escape in its user name", user("%zz:%f@")),
         odd("a percent-escape that is not UTF-8 in its password", user("app:%ff%fe@")),
@@ -51,9 +51,9 @@ pub(super) fn unusual(working: &str) -> Vec<Odd> {
     ]
 }
 
-/// Returns the working URL with unusual values for each option that the factory knows.
-pub(super) fn unusual_values(subject: &FactorySubject) -> Vec<Odd> {
-    // Numbers and durations that are out of range, or that overflow when they are added to the
+/// Returns variants of the working URL with unusual values for each known option.
+pub(super) fn unusual_values(subject: &FactorySubject) -> Vec<OddUrl> {
+    // Includes numbers and durations that are out of range, or that overflow when added to the
     // current time.
     let values = [
         "",
@@ -72,7 +72,7 @@ pub(super) fn unusual_values(subject: &FactorySubject) -> Vec<Odd> {
     let names = subject.options().iter().map(|(name, _)| name);
     let all = names.flat_map(|name| {
         values.map(|value| {
-            let what = format!("the value `{value}` of the option `{name}`");
+            let what = format!("the value `{value}` for the option `{name}`");
             odd(&what, Parts::of(subject.url()).option(name, &[value]).url())
         })
     });

@@ -1,4 +1,4 @@
-//! The conformance suite for factories: the subject, the cases, and their helpers.
+//! The conformance suite for provider factories.
 
 mod case;
 pub mod cases;
@@ -14,10 +14,10 @@ pub use case::Case;
 pub use runner::{check, run};
 pub use subject::FactorySubject;
 
-/// Generates a `#[test]` for every case for factories, in a module of the given name.
+/// Generates a module with one `#[test]` for each case of the factory suite.
 ///
-/// The closure returns a fresh [`FactorySubject`](crate::FactorySubject) for each case. A case
-/// whose hook is missing is skipped: it passes, and the summary of the suite names the hook.
+/// The closure returns a fresh [`FactorySubject`](crate::FactorySubject) for each case. A case that
+/// needs a missing hook is skipped: its test passes, and the suite's summary names the hook.
 ///
 /// # Examples
 ///
@@ -40,7 +40,7 @@ macro_rules! factory_conformance {
     };
 }
 
-/// The only list of cases for factories. All code that runs every case uses it.
+/// The single list of factory cases, used by everything that runs the whole suite.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __factory_cases {

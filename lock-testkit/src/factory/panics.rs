@@ -1,4 +1,4 @@
-//! Records panics of tasks that nobody awaits. Such panics would otherwise go unnoticed.
+//! Records panics in detached tasks, which would otherwise go unnoticed.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -6,24 +6,24 @@ use std::panic::{set_hook, take_hook};
 use std::sync::{Mutex, MutexGuard, Once, PoisonError};
 
 thread_local! {
-    /// The number of the case to whose runtime this thread belongs.
+    /// The number of the case whose runtime owns this thread.
     static CASE: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
-/// The first panic on the threads of each case.
+/// The first panic on each case's threads.
 static PANICS: Mutex<BTreeMap<u64, String>> = Mutex::new(BTreeMap::new());
 
 fn panics() -> MutexGuard<'static, BTreeMap<u64, String>> {
     PANICS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Records the panics of this thread for this case from now on.
-pub(super) fn note_those_of(case: u64) {
+/// Attributes this thread's future panics to the given case.
+pub(super) fn record_for_case(case: u64) {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
         let before = take_hook();
         set_hook(Box::new(move |panic| {
-            // The number is no longer available while the thread is ending.
+            // The thread-local is unavailable while the thread is exiting.
             if let Some(case) = CASE.try_with(Cell::get).ok().flatten() {
                 panics().entry(case).or_insert_with(|| panic.to_string());
             }
@@ -33,7 +33,7 @@ pub(super) fn note_those_of(case: u64) {
     CASE.set(Some(case));
 }
 
-/// Returns the first panic that was recorded for a case.
-pub(super) fn first_of(case: u64) -> Option<String> {
+/// Removes and returns the first panic recorded for a case.
+pub(super) fn take_first(case: u64) -> Option<String> {
     panics().remove(&case)
 }

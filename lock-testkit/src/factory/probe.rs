@@ -1,4 +1,4 @@
-//! Connection attempts with a time limit, and the assertions on their results.
+//! Connection attempts with a timeout, and assertions on their results.
 
 use std::error::Error as _;
 use std::fmt;
@@ -11,7 +11,7 @@ use lock_core::{Error, ErrorKind, LockClient};
 
 use super::subject::FactorySubject;
 
-/// A connection attempt that has ended.
+/// A finished connection attempt.
 #[derive(Debug)]
 pub(super) struct Attempt<'a> {
     subject: &'a FactorySubject,
@@ -23,28 +23,28 @@ pub(super) struct Attempt<'a> {
 }
 
 impl FactorySubject {
-    /// Connects through the registry. Fails if the connect panics or exceeds the time limit.
+    /// Connects through the registry, and fails the case if that panics or times out.
     pub(super) async fn attempt(&self, what: &str, url: &str) -> Attempt<'_> {
         let (registry, owned) = (self.registry().clone(), url.to_owned());
         let started = Instant::now();
-        // The connect runs in its own task, so that a factory that blocks its thread is detected
-        // too.
+        // Connect in a separate task, so that the timeout also catches a factory that blocks its
+        // thread.
         let mut connecting = tokio::spawn(async move { registry.connect(&owned).await });
-        let joined = tokio::time::timeout(self.limit(), &mut connecting).await;
+        let joined = tokio::time::timeout(self.timeout(), &mut connecting).await;
         let shown = self.redacted(url);
         let Ok(joined) = joined else {
             connecting.abort();
             panic!(
-                "connecting to {what} should end within {:?} (contract of `ProviderFactory`), but \
-                 with `{shown}` it has not ended",
-                self.limit()
+                "connecting to {what} should finish within {:?} (contract of `ProviderFactory`), \
+                 but with `{shown}` it did not",
+                self.timeout()
             );
         };
         let outcome = joined.unwrap_or_else(|panic| {
             let panic = self.redacted(&panic.to_string());
             panic!(
-                "connecting to {what} should end with a provider or an error (law W3), but with \
-                 `{shown}` it panicked: {panic}"
+                "connecting to {what} should return a provider or an error (guarantee W3), but \
+                 with `{shown}` it panicked: {panic}"
             )
         });
         let (what, url, took) = (what.to_owned(), url.to_owned(), started.elapsed());
@@ -54,31 +54,31 @@ impl FactorySubject {
     /// Connects, and fails the case on an error.
     pub(super) async fn connected(&self, what: &str, url: &str) -> LockClient {
         let attempt = self.attempt(what, url).await;
-        let said = attempt.to_string();
+        let message = attempt.to_string();
         attempt.outcome.unwrap_or_else(|_| {
             panic!(
-                "connecting to {what} should succeed (contract of `ProviderFactory`), but {said}"
+                "connecting to {what} should succeed (contract of `ProviderFactory`), but \
+                 {message}"
             )
         })
     }
 
-    /// Awaits a request of a client, and fails the case on an error or when the time limit is over.
-    pub(super) async fn granted<T>(
+    /// Awaits a client request, and fails the case on an error or a timeout.
+    pub(super) async fn expect_ok<T>(
         &self,
         what: &str,
         request: impl Future<Output = Result<T, Error>>,
     ) -> T {
         let url = self.redacted(self.url());
-        match tokio::time::timeout(self.limit(), request).await {
+        match tokio::time::timeout(self.timeout(), request).await {
             Ok(Ok(value)) => value,
             Ok(Err(error)) => {
                 let error = self.redacted(&format!("{error:#}"));
-                panic!("{what} should succeed at the store of `{url}`, but it failed: {error}")
+                panic!("{what} should succeed on `{url}`, but it failed: {error}")
             }
             Err(_) => panic!(
-                "{what} should end within {:?} at the store of `{url}` (law W1), but it has not \
-                 ended",
-                self.limit()
+                "{what} should finish within {:?} on `{url}` (guarantee W1), but it did not",
+                self.timeout()
             ),
         }
     }
@@ -93,58 +93,59 @@ impl FactorySubject {
                     other => other.map(|()| None),
                 }
             };
-            match self.granted("acquiring and releasing a free lock", cycle).await {
+            match self.expect_ok("acquiring and releasing a free lock", cycle).await {
                 Some(timeout) => self.record_rerun(&timeout.to_string()),
                 None => return,
             }
         }
-        let guard = self.granted("acquiring a free lock", client.lock(self.key()).acquire()).await;
-        self.granted("releasing a lock", guard.release()).await;
+        let guard =
+            self.expect_ok("acquiring a free lock", client.lock(self.key()).acquire()).await;
+        self.expect_ok("releasing a lock", guard.release()).await;
     }
 }
 
 impl Attempt<'_> {
     /// Asserts that the attempt failed with one of these kinds, and returns the error.
-    pub(super) fn fails_with(&self, kinds: &[ErrorKind]) -> &Error {
-        let error = self.fails();
+    pub(super) fn assert_fails_with(&self, kinds: &[ErrorKind]) -> &Error {
+        let error = self.assert_fails();
         assert!(
             kinds.contains(&error.kind()),
-            "connecting to {} should fail with one of the kinds {kinds:?} (law W3), but {self}",
+            "connecting to {} should fail with one of {kinds:?} (guarantee W3), but {self}",
             self.what
         );
         error
     }
 
     /// Asserts that the attempt failed with any error, and returns the error.
-    pub(super) fn fails(&self) -> &Error {
+    pub(super) fn assert_fails(&self) -> &Error {
         match &self.outcome {
             Err(error) => error,
-            Ok(_) => panic!("connecting to {} should fail (law W3), but {self}", self.what),
+            Ok(_) => panic!("connecting to {} should fail (guarantee W3), but {self}", self.what),
         }
     }
 
-    /// Asserts that the URL is refused as one that can never work, and returns the error.
-    pub(super) fn is_refused(&self) -> &Error {
-        self.fails_with(&[ErrorKind::Misconfigured, ErrorKind::Invalid])
+    /// Asserts that the URL is rejected as one that can never work, and returns the error.
+    pub(super) fn assert_rejected(&self) -> &Error {
+        self.assert_fails_with(&[ErrorKind::Misconfigured, ErrorKind::Invalid])
     }
 
     /// Asserts that the error message contains one of these words.
-    pub(super) fn says(&self, words: &[&str]) {
-        let message = self.fails().to_string().to_lowercase();
+    pub(super) fn assert_mentions(&self, words: &[&str]) {
+        let message = self.assert_fails().to_string().to_lowercase();
         assert!(
             words.iter().any(|word| message.contains(&word.to_lowercase())),
-            "the refusal of {} should contain one of the words {words:?} (law W3), but {self}",
+            "the error for {} should mention one of {words:?} (guarantee W3), but {self}",
             self.what
         );
     }
 
-    /// Asserts that the error shows no secret, in any format and with all its causes.
-    pub(super) fn shows_no_secret(&self) {
+    /// Asserts that neither the error nor its sources reveal a secret in any format.
+    pub(super) fn assert_no_secret(&self) {
         let Err(error) = &self.outcome else { return };
-        for (form, text) in forms_of(error) {
+        for (form, text) in renderings(error) {
             assert!(
-                !self.subject.shows_a_secret(&text),
-                "no error should show a secret (contract of `ProviderFactory`), but after \
+                !self.subject.contains_secret(&text),
+                "errors should not reveal a secret (contract of `ProviderFactory`), but after \
                  connecting to {}, {form} does: {self}",
                 self.what
             );
@@ -159,15 +160,15 @@ impl fmt::Display for Attempt<'_> {
         match &self.outcome {
             Ok(_) => write!(f, "with `{url}` it succeeded after {took:?}"),
             Err(error) => {
-                let said = self.subject.redacted(&format!("{error:#}"));
-                write!(f, "with `{url}` it was {} after {took:?}: {said}", error.kind())
+                let message = self.subject.redacted(&format!("{error:#}"));
+                write!(f, "with `{url}` it failed as {} after {took:?}: {message}", error.kind())
             }
         }
     }
 }
 
-/// Returns the error in every format in which it may be shown, with the name of the format.
-fn forms_of(error: &Error) -> Vec<(&'static str, String)> {
+/// Formats the error in every way that a user might, each with a description of the format.
+fn renderings(error: &Error) -> Vec<(&'static str, String)> {
     let mut forms = vec![
         ("its `Display`", error.to_string()),
         ("its `Display` with causes", format!("{error:#}")),
@@ -182,9 +183,9 @@ fn forms_of(error: &Error) -> Vec<(&'static str, String)> {
     forms
 }
 
-/// Polls a future up to `times` times, each time after it was woken, and then drops it. Returns
-/// whether it was ready before that.
-pub(super) async fn polled<T>(times: usize, future: impl Future<Output = T>) -> bool {
+/// Polls a future up to `times` times, waiting for a wake-up between polls, and then drops it.
+/// Returns whether it completed.
+pub(super) async fn poll_and_drop<T>(times: usize, future: impl Future<Output = T>) -> bool {
     let mut future = pin!(future);
     let mut left = times;
     poll_fn(|context| {

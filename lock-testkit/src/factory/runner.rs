@@ -1,4 +1,4 @@
-//! Runs one case for factories on a fresh subject, in its own runtime and with a time limit.
+//! Runs one factory case on a fresh subject and runtime, with a timeout.
 
 use std::future::Future;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -13,20 +13,20 @@ use super::panics;
 use super::subject::FactorySubject;
 use crate::running::{CaseReport, Outcome, report};
 
-/// The time limit of a case. Each connection attempt also has its own, shorter limit.
-const WATCHDOG: Duration = Duration::from_secs(300);
+/// The timeout for a whole case. Each connection attempt also has a shorter one.
+const CASE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Runs one case of a suite on a fresh subject, with a watchdog, and records the outcome.
 ///
 /// The [`factory_conformance!`](crate::factory_conformance) macro calls this in every test.
 ///
-/// The first call installs a panic hook for the process, which also calls the previous hook. It
-/// detects panics of tasks that nobody awaits.
+/// The first call installs a process-wide panic hook to detect panics in detached tasks. It also
+/// calls the previous hook.
 ///
 /// # Panics
 ///
-/// Panics if the case fails, if a task that it has spawned panics, or if it does not end within
-/// five minutes.
+/// Panics if the case fails, if a task that it spawned panics, or if it takes more than five
+/// minutes.
 ///
 /// # Examples
 ///
@@ -48,11 +48,11 @@ where
     report::record(suite, case.name, report, started.elapsed(), total);
 }
 
-/// Runs one case, and returns its outcome or its panic. It is meant for the tests of a test suite.
+/// Runs one case and returns its outcome instead of panicking. Use it to test the suite itself.
 ///
 /// # Errors
 ///
-/// The payload of the panic of the case, of a task that it has spawned, or of the watchdog.
+/// Returns the panic payload of the case, a task that it spawned, or the watchdog.
 ///
 /// # Examples
 ///
@@ -80,22 +80,23 @@ where
     let (done, result) = channel();
     let thread = std::thread::Builder::new().name(case.name.into());
     let spawned = thread.spawn(move || {
-        let _ = done.send(in_a_runtime(case, subject));
+        let _ = done.send(run_in_new_runtime(case, subject));
     });
-    let thread = spawned.expect("a thread for the case");
-    let finished = match result.recv_timeout(WATCHDOG) {
+    let thread = spawned.expect("failed to spawn a thread for the case");
+    let finished = match result.recv_timeout(CASE_TIMEOUT) {
         Ok(outcome) => outcome,
         Err(RecvTimeoutError::Timeout) => {
-            Err(report::failure(format!("`{}` has not ended within {WATCHDOG:?}", case.name)))
+            Err(report::failure(format!("`{}` did not finish within {CASE_TIMEOUT:?}", case.name)))
         }
-        Err(RecvTimeoutError::Disconnected) => {
-            Err(thread.join().err().unwrap_or_else(|| Box::new("no outcome")))
-        }
+        Err(RecvTimeoutError::Disconnected) => Err(thread
+            .join()
+            .err()
+            .unwrap_or_else(|| Box::new("the case's thread exited without an outcome"))),
     };
     finished.unwrap_or_else(|panic| CaseReport::new(Err(panic)))
 }
 
-fn in_a_runtime<F, S>(case: Case, subject: F) -> std::thread::Result<CaseReport>
+fn run_in_new_runtime<F, S>(case: Case, subject: F) -> std::thread::Result<CaseReport>
 where
     F: FnOnce() -> S,
     S: Future<Output = FactorySubject>,
@@ -104,8 +105,8 @@ where
     let number = CASES.fetch_add(1, Ordering::Relaxed);
     let mut builder = Builder::new_multi_thread();
     builder.worker_threads(2).enable_all();
-    let runtime = builder.on_thread_start(move || panics::note_those_of(number)).build();
-    let runtime = runtime.expect("a tokio runtime");
+    let runtime = builder.on_thread_start(move || panics::record_for_case(number)).build();
+    let runtime = runtime.expect("failed to build a tokio runtime");
     let outcome = catch_unwind(AssertUnwindSafe(|| {
         runtime.block_on(async {
             let subject = subject().await;
@@ -115,12 +116,12 @@ where
         })
     }));
     runtime.shutdown_timeout(Duration::from_secs(1));
-    let panicked = panics::first_of(number);
-    // The failure of the case itself is more informative.
+    let panicked = panics::take_first(number);
+    // Prefer the case's own failure, which is more informative.
     let outcome = outcome?;
     panicked.map_or(Ok(outcome), |panic| {
         Err(report::failure(format!(
-            "no task that the factory has spawned should panic (law G5), but one did during \
+            "tasks spawned by the factory should not panic (guarantee G5), but one did during \
              `{}`: {panic}",
             case.name
         )))

@@ -1,4 +1,4 @@
-//! `FactorySubject`: a factory under test, and what the suite needs to know about it.
+//! A factory under test, with what the suite needs to know about it.
 
 use std::any::Any;
 use std::fmt;
@@ -13,22 +13,22 @@ use crate::running::CaseReport;
 use crate::skip::{Pins, SkipKind, SkipSlot};
 
 /// Builds the URL for another address.
-type At = Box<dyn Fn(&str) -> String + Send + Sync>;
+type UrlBuilder = Box<dyn Fn(&str) -> String + Send + Sync>;
 
-/// The default time limit of a connection attempt.
-const TIME_LIMIT: Duration = Duration::from_secs(10);
+/// The default timeout for a connection attempt.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The subject of a case for factories: a factory, a working URL, and what the suite needs to know.
+/// The factory that a case tests, with a working URL and optional hooks.
 ///
-/// The hooks are optional. A case whose hook is missing is reported as skipped.
+/// A case that needs a missing hook is reported as skipped.
 ///
 /// | hook | what the cases check with it |
 /// |---|---|
-/// | [`at`](Self::at) | a server that is down, never answers, closes connections or sends garbage |
+/// | [`at`](Self::at) | a server that is down or silent, closes connections or sends garbage |
 /// | [`secret`](Self::secret) | secrets appear neither in errors nor in `Debug` output |
 /// | [`wrong_password`](Self::wrong_password) | a wrong password is denied |
-/// | [`several_hosts`](Self::several_hosts) | several hosts work, or are refused with a reason |
-/// | [`option`](Self::option) | a duplicate option is refused, and unusual values do no harm |
+/// | [`several_hosts`](Self::several_hosts) | several hosts work, or are rejected with a reason |
+/// | [`option`](Self::option) | duplicates are rejected, and unusual values work or fail cleanly |
 ///
 /// # Examples
 ///
@@ -50,7 +50,7 @@ const TIME_LIMIT: Duration = Duration::from_secs(10);
 pub struct FactorySubject {
     registry: ProviderRegistry,
     url: String,
-    at: Option<At>,
+    at: Option<UrlBuilder>,
     secrets: Vec<String>,
     wrong_password: Option<String>,
     several_hosts: Option<String>,
@@ -59,8 +59,7 @@ pub struct FactorySubject {
     skip: SkipSlot,
     pins: Pins,
     reruns: Mutex<Vec<String>>,
-    /// A part of every key of this case, so that no other case on the same server uses the same
-    /// keys.
+    /// Included in every key, so that cases sharing a server never collide.
     salt: u64,
     _guard: Box<dyn Any + Send + Sync>,
 }
@@ -68,11 +67,11 @@ pub struct FactorySubject {
 impl FactorySubject {
     /// Creates a subject from a factory and a working URL.
     ///
-    /// Two connections to the URL must lead to the same locks.
+    /// Two connections to the URL must see the same locks.
     ///
     /// # Panics
     ///
-    /// Panics if the factory cannot be registered, because it lists a scheme twice.
+    /// Panics if the factory lists a scheme twice and so cannot be registered.
     ///
     /// # Examples
     ///
@@ -85,14 +84,14 @@ impl FactorySubject {
     pub fn new(factory: impl ProviderFactory, url: impl Into<String>) -> Self {
         let registry = ProviderRegistry::new().register(factory);
         Self {
-            registry: registry.expect("a factory that lists each of its schemes once"),
+            registry: registry.expect("the factory should list each of its schemes only once"),
             url: url.into(),
             at: None,
             secrets: Vec::new(),
             wrong_password: None,
             several_hosts: None,
             options: Vec::new(),
-            limit: TIME_LIMIT,
+            limit: DEFAULT_TIMEOUT,
             skip: SkipSlot::default(),
             pins: Pins::default(),
             reruns: Mutex::default(),
@@ -101,20 +100,10 @@ impl FactorySubject {
         }
     }
 
-    /// Sets how to build the URL for another address, `host:port`.
+    /// Sets a hook that builds the URL for another `host:port` address.
     ///
-    /// Use the credentials of the working URL. Set time limits well below
+    /// Use the working URL's credentials, and set any timeouts well below
     /// [`time_limit`](Self::time_limit).
-    ///
-    /// # Examples
-    ///
-    /// ```
-    /// use lock_testkit::FactorySubject;
-    ///
-    /// # let factory = lock_memory::factory();
-    /// let subject = FactorySubject::new(factory, "mine://localhost:7000")
-    ///     .at(|address| format!("mine://{address}?connect_timeout=500ms"));
-    /// ```
     #[must_use]
     pub fn at(mut self, url: impl Fn(&str) -> String + Send + Sync + 'static) -> Self {
         self.at = Some(Box::new(url));
@@ -123,8 +112,8 @@ impl FactorySubject {
 
     /// Adds a string that must never appear in any output, such as a password in one of the URLs.
     ///
-    /// Choose a string that no message contains by chance. Write it as in the URL. If it has
-    /// percent-escapes, also add the decoded string.
+    /// Choose a string that no message could contain by chance, and write it as it appears in the
+    /// URL. If it has percent-escapes, add the decoded form too.
     ///
     /// # Examples
     ///
@@ -142,93 +131,43 @@ impl FactorySubject {
         self
     }
 
-    /// Adds the working URL with a wrong password.
-    ///
-    /// # Examples
-    ///
-    /// ```
-    /// use lock_testkit::FactorySubject;
-    ///
-    /// # let factory = lock_memory::factory();
-    /// let subject = FactorySubject::new(factory, "mine://app:s3cret@localhost:7000")
-    ///     .wrong_password("mine://app:hunter2@localhost:7000")
-    ///     .secret("hunter2");
-    /// ```
+    /// Sets a variant of the working URL that has a wrong password. Pass that password to
+    /// [`secret`](Self::secret) as well.
     #[must_use]
     pub fn wrong_password(mut self, url: impl Into<String>) -> Self {
         self.wrong_password = Some(url.into());
         self
     }
 
-    /// Adds a URL that names several hosts.
+    /// Sets a URL that lists several hosts.
     ///
-    /// If the store supports several hosts, use working ones. Otherwise, a case checks that the
-    /// factory refuses the URL and gives the reason.
-    ///
-    /// # Examples
-    ///
-    /// ```
-    /// use lock_testkit::FactorySubject;
-    ///
-    /// let subject = FactorySubject::new(lock_memory::factory(), "memory://shared")
-    ///     .several_hosts("memory://shared,other");
-    /// ```
+    /// If the store supports several hosts, use working ones. Otherwise a case checks that the
+    /// factory rejects the URL and says why.
     #[must_use]
     pub fn several_hosts(mut self, url: impl Into<String>) -> Self {
         self.several_hosts = Some(url.into());
         self
     }
 
-    /// Adds an option that the factory knows, with a valid value. Call this once per option.
+    /// Adds an option that the factory supports, with a valid value. Call this once per option.
     ///
     /// If the working URL already has the option, the cases replace it.
-    ///
-    /// # Examples
-    ///
-    /// ```
-    /// use lock_testkit::FactorySubject;
-    ///
-    /// let subject = FactorySubject::new(lock_memory::factory(), "memory://shared")
-    ///     .option("prefix", "app:");
-    /// ```
     #[must_use]
     pub fn option(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.options.push((name.into(), value.into()));
         self
     }
 
-    /// Keeps a value alive until the case has ended, such as a server or a folder.
-    ///
-    /// # Examples
-    ///
-    /// ```
-    /// use lock_testkit::FactorySubject;
-    ///
-    /// # struct Server;
-    /// # let server = Server;
-    /// # let factory = lock_memory::factory();
-    /// let subject = FactorySubject::new(factory, "mine://localhost:7000").guarded_by(server);
-    /// ```
+    /// Keeps a value, such as a server or temporary directory, alive until the case finishes.
     #[must_use]
     pub fn guarded_by(mut self, guard: impl Any + Send + Sync) -> Self {
         self._guard = Box::new(guard);
         self
     }
 
-    /// Sets the time limit of a connection attempt. The default is 10 seconds.
+    /// Sets the timeout for a connection attempt. The default is 10 seconds.
     ///
     /// A case fails if an attempt takes longer. Leave a margin for a loaded machine.
-    ///
-    /// # Examples
-    ///
-    /// ```
-    /// use lock_testkit::FactorySubject;
-    /// use std::time::Duration;
-    ///
-    /// # let factory = lock_memory::factory();
-    /// let subject = FactorySubject::new(factory, "mine://localhost:7000")
-    ///     .time_limit(Duration::from_secs(30));
-    /// ```
     #[must_use]
     pub fn time_limit(mut self, limit: Duration) -> Self {
         self.limit = limit;
@@ -243,7 +182,7 @@ impl FactorySubject {
         self
     }
 
-    /// Records that a step is repeated after a timeout.
+    /// Records that a step is being retried after a timeout.
     pub(super) fn record_rerun(&self, error: &str) {
         self.reruns.lock().unwrap_or_else(PoisonError::into_inner).push(self.redacted(error));
     }
@@ -266,7 +205,7 @@ impl FactorySubject {
         &self.options
     }
 
-    pub(super) fn limit(&self) -> Duration {
+    pub(super) fn timeout(&self) -> Duration {
         self.limit
     }
 
@@ -275,14 +214,14 @@ impl FactorySubject {
         format!("lock-testkit/{:016x}", self.salt)
     }
 
-    /// Returns the hook `at`, for a case that can also run without it.
-    pub(super) fn the_at(&self) -> Option<&At> {
+    /// Returns the `at` hook, for a case that can also run without it.
+    pub(super) fn at_if_given(&self) -> Option<&UrlBuilder> {
         self.at.as_ref()
     }
 
-    /// Returns the hook `at`, or records that the case needs it.
-    pub(super) fn needs_at(&self) -> Option<&At> {
-        self.needs("at", self.the_at())
+    /// Returns the `at` hook, or skips the case if it is missing.
+    pub(super) fn needs_at(&self) -> Option<&UrlBuilder> {
+        self.needs("at", self.at_if_given())
     }
 
     pub(super) fn needs_wrong_password(&self) -> Option<&str> {
@@ -301,7 +240,7 @@ impl FactorySubject {
         self.needs("secret", (!self.secrets.is_empty()).then_some(&*self.secrets))
     }
 
-    pub(super) fn the_wrong_password(&self) -> Option<&str> {
+    pub(super) fn wrong_password_if_given(&self) -> Option<&str> {
         self.wrong_password.as_deref()
     }
 
@@ -312,19 +251,19 @@ impl FactorySubject {
         given
     }
 
-    /// Returns whether a text contains a secret.
-    pub(super) fn shows_a_secret(&self, text: &str) -> bool {
-        text::shows_one(text, &self.secrets)
+    /// Returns whether `text` contains a secret.
+    pub(super) fn contains_secret(&self, text: &str) -> bool {
+        text::contains_secret(text, &self.secrets)
     }
 
-    /// Returns a text with its secrets hidden, for the message of an assertion.
+    /// Returns `text` with its secrets hidden, for use in an assertion message.
     pub(super) fn redacted(&self, text: &str) -> String {
-        text::without(text, &self.secrets)
+        text::redact(text, &self.secrets)
     }
 }
 
 impl fmt::Debug for FactorySubject {
-    /// Shows neither the secrets nor the closures.
+    /// Omits the secrets and the closures.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("FactorySubject")
             .field("registry", &self.registry)

@@ -1,15 +1,15 @@
-//! Hides secrets in texts, and splits a URL into its parts.
+//! Redacts secrets and splits URLs into their parts.
 
 /// The placeholder for a secret.
 const HIDDEN: &str = "***";
 
-/// Returns whether a text contains one of the secrets, either verbatim or as `Debug` escapes it.
-pub(super) fn shows_one(text: &str, secrets: &[String]) -> bool {
+/// Returns whether `text` contains one of the secrets, either verbatim or escaped by `Debug`.
+pub(super) fn contains_secret(text: &str, secrets: &[String]) -> bool {
     forms(secrets).any(|secret| text.contains(&secret))
 }
 
-/// Returns a text in which every secret is hidden.
-pub(super) fn without(text: &str, secrets: &[String]) -> String {
+/// Returns `text` with every secret hidden.
+pub(super) fn redact(text: &str, secrets: &[String]) -> String {
     forms(secrets).fold(text.to_owned(), |text, secret| text.replace(&secret, HIDDEN))
 }
 
@@ -18,7 +18,7 @@ fn forms(secrets: &[String]) -> impl Iterator<Item = String> {
     given.flat_map(|secret| [secret.clone(), secret.escape_debug().to_string()])
 }
 
-/// The parts of a URL as they are written.
+/// The parts of a URL, without decoding.
 #[derive(Clone, Debug)]
 pub(super) struct Parts {
     pub(super) scheme: String,
@@ -32,7 +32,7 @@ pub(super) struct Parts {
 
 impl Parts {
     pub(super) fn of(url: &str) -> Self {
-        let (scheme, rest) = url.split_once("://").expect("a URL that works has a scheme");
+        let (scheme, rest) = url.split_once("://").expect("the working URL should have a scheme");
         let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
         let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
         let at = authority.rfind('@').map_or(0, |at| at + 1);
@@ -47,7 +47,7 @@ impl Parts {
         }
     }
 
-    /// Replaces all options of this name by one option per value.
+    /// Replaces every option with this name by one occurrence per value.
     pub(super) fn option(mut self, name: &str, values: &[&str]) -> Self {
         self.options.retain(|one| one.split('=').next() != Some(name));
         self.options.extend(values.iter().map(|value| format!("{name}={value}")));
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_parts_of_a_url_make_the_same_url() {
+    fn url_parts_round_trip() {
         for url in [
             "memory://",
             "mine://h",
@@ -84,12 +84,12 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_is_found_and_hidden_as_it_is_and_as_debug_writes_it() {
+    fn redacts_verbatim_and_debug_escaped_secrets() {
         let secrets = ["s\"cret".to_owned(), String::new()];
         for text in ["a s\"cret b".to_owned(), format!("{:?}", "a s\"cret b")] {
-            assert!(shows_one(&text, &secrets), "{text}");
-            assert!(!shows_one(&without(&text, &secrets), &secrets), "{text}");
+            assert!(contains_secret(&text, &secrets), "{text}");
+            assert!(!contains_secret(&redact(&text, &secrets), &secrets), "{text}");
         }
-        assert!(!shows_one("a secret", &secrets));
+        assert!(!contains_secret("a secret", &secrets));
     }
 }

@@ -16,7 +16,7 @@ pub enum Trouble {
     Fails(ErrorKind),
     Panics,
     GroupPanics,
-    /// The batch takes effect at once, but its response is delayed.
+    /// The batch takes effect immediately, but its response is delayed.
     Takes(Duration),
     Hangs,
     AnswersAreReversed,
@@ -27,7 +27,7 @@ pub enum Trouble {
 #[derive(Debug)]
 pub struct Batching {
     pub store: MemoryProvider,
-    /// Scripts and records all other requests.
+    /// Injects faults into all other requests and records them.
     pub faults: Faults,
     info: ProviderInfo,
     faulty: Faulty<MemoryProvider>,
@@ -89,14 +89,14 @@ impl RenewBatch for Batching {
             Some(Trouble::Hangs) => std::future::pending().await,
             _ => {}
         }
-        let mut answers = self.store.renew_batch(claims).await?;
+        let mut responses = self.store.renew_batch(claims).await?;
         match trouble {
             Some(Trouble::Takes(time)) => sleep(time).await,
-            Some(Trouble::AnswersAreReversed) => answers.reverse(),
-            Some(Trouble::AnAnswerIsMissing) => drop(answers.remove(0)),
+            Some(Trouble::AnswersAreReversed) => responses.reverse(),
+            Some(Trouble::AnAnswerIsMissing) => drop(responses.remove(0)),
             _ => {}
         }
-        Ok(answers)
+        Ok(responses)
     }
 
     /// The first letter of a key is its group.
@@ -107,7 +107,7 @@ impl RenewBatch for Batching {
     }
 }
 
-/// Acquires `count` renewed locks.
+/// Acquires `count` locks with automatic renewal.
 pub async fn hold(locks: &LockClient, name: &str, count: usize, ttl: Duration) -> Vec<LockGuard> {
     let mut guards = Vec::new();
     for number in 0..count {

@@ -1,8 +1,8 @@
-//! A model of a lock store that follows the laws: the reference for random schedules.
+//! A reference model of a lock store, against which random schedules are checked.
 //!
-//! The laws leave some choices to the store. It may serve the queue when a lease ends, or at the
-//! next attempt. A request that was dropped may or may not have taken effect. Therefore the model
-//! tracks every possible state of a key, and each answer rules out some of them.
+//! The guarantees leave some choices to the store. It may serve the queue when a lease expires or
+//! at the next attempt, and a cancelled request may or may not have taken effect. The model
+//! therefore tracks every possible state of a key, and each response rules some of them out.
 
 mod request;
 mod state;
@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use lock_core::FencingToken;
 use lock_core::backend::Mode;
-pub(crate) use request::{Answer, Claimed, Owner, Request, answer};
+pub(crate) use request::{Claimed, Owner, Request, Response, response};
 use state::State;
 
 /// What an inspection reports about a key.
@@ -32,16 +32,16 @@ pub(crate) struct Listed {
     pub(crate) token: Option<FencingToken>,
 }
 
-/// What the model has to know about a store.
+/// The properties of a store that affect the model.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Habits {
-    /// Whether it has fencing tokens.
+pub(crate) struct StoreProperties {
+    /// Whether it issues fencing tokens.
     pub(crate) fenced: bool,
-    /// Whether a holder can raise its token beyond the clock of the store.
+    /// Whether a holder can raise its token beyond the store's clock.
     pub(crate) raises: bool,
-    /// How late a lease may end.
+    /// How late a lease may expire.
     pub(crate) late: Duration,
-    /// How much longer than its ttl the remaining time of a lease may be reported.
+    /// How far a reported remaining time may exceed the TTL.
     pub(crate) error: Duration,
 }
 
@@ -49,31 +49,30 @@ pub(crate) struct Habits {
 #[derive(Debug)]
 pub(crate) struct Model {
     now: Duration,
-    habits: Habits,
-    /// For each key, the states that match all answers. Empty if the laws no longer determine the
-    /// answers.
+    properties: StoreProperties,
+    /// For each key, the states consistent with every response so far. Empty once the guarantees no
+    /// longer determine the responses.
     keys: Vec<Vec<State>>,
-    /// The keys for whose release an owner listens without a place in the queue. A store may count
-    /// it as a waiter.
+    /// The keys that have a subscriber outside the queue, which a store may count as a waiter.
     listeners: HashSet<usize>,
-    /// Owners that have released or lost a key. A store may refuse them on every key.
+    /// Owners that have released or lost a key. A store may reject them on any key.
     done: HashSet<Owner>,
 }
 
-/// An answer that the laws allow.
+/// A response that the guarantees allow.
 enum Expected {
     Holds(Owner),
     Given(Owner),
     Raised(Owner, FencingToken),
     Held(Duration),
-    Plain(Answer),
+    Plain(Response),
 }
 
 impl Model {
-    pub(crate) fn new(keys: usize, habits: Habits) -> Self {
+    pub(crate) fn new(keys: usize, properties: StoreProperties) -> Self {
         let keys = vec![vec![State::default()]; keys];
         let (listeners, done) = (HashSet::new(), HashSet::new());
-        Self { now: Duration::ZERO, habits, keys, listeners, done }
+        Self { now: Duration::ZERO, properties, keys, listeners, done }
     }
 
     /// Returns whether an owner has released or lost a key.
@@ -81,12 +80,12 @@ impl Model {
         self.done.contains(&owner)
     }
 
-    /// Stops comparing the answers about a key.
-    pub(crate) fn give_up(&mut self, key: usize) {
+    /// Stops checking the responses for a key.
+    pub(crate) fn stop_checking(&mut self, key: usize) {
         self.keys[key].clear();
     }
 
-    /// Records that an owner listens for a release of a key.
+    /// Records that an owner is listening for the release of a key.
     pub(crate) fn add_listener(&mut self, key: usize) {
         self.listeners.insert(key);
     }
@@ -101,11 +100,11 @@ impl Model {
     /// Returns whether the store may not know the metadata of this holder yet.
     pub(crate) fn may_lack_metadata(&self, key: usize, owner: Owner) -> bool {
         let states = &self.keys[key];
-        let lacks = |state: &State| state.of(owner).is_none_or(|holder| !holder.noted);
+        let lacks = |state: &State| state.of(owner).is_none_or(|holder| !holder.has_metadata);
         states.is_empty() || states.iter().any(lacks)
     }
 
-    /// Returns whether only an exclusive owner can hold a key at present.
+    /// Returns whether every possible holder of a key is exclusive.
     pub(crate) fn is_exclusive(&self, key: usize) -> bool {
         let holders = self.keys[key].iter().flat_map(|state| &state.holders);
         holders.into_iter().all(|holder| holder.mode == Mode::Exclusive)
@@ -123,58 +122,64 @@ impl Model {
         state.into_iter().flat_map(|state| &state.queue).map(|waiter| waiter.owner).collect()
     }
 
-    /// Returns the largest token of a key that was reported.
+    /// Returns the largest token reported for a key.
     pub(crate) fn largest(&self, key: usize) -> Option<FencingToken> {
         self.keys[key].iter().filter_map(|state| state.largest).max()
     }
 
-    /// Checks an answer. The error describes the possible states, none of which allows this answer.
+    /// Checks a response. If no possible state allows it, the error describes those states.
     pub(crate) fn compare(
         &mut self,
         key: usize,
         request: Request,
-        answer: Answer,
+        response: Response,
     ) -> Result<(), String> {
         let allowed = self.outcomes(key, request);
         self.finish(request);
-        if let (Request::Renew { owner, .. }, Answer::NotHeld) = (request, answer) {
-            // A quorum gives up what it has lost at a majority: it undoes the rest.
+        if let (Request::Renew { owner, .. }, Response::NotHeld) = (request, response) {
+            // A quorum that has lost its majority undoes the grants on the remaining nodes.
             self.done.insert(owner);
         }
         if self.keys[key].is_empty() {
             return Ok(());
         }
         let fits = |(expected, mut state): (Expected, State)| {
-            self.allows(key, &expected, answer, &mut state).then_some(state)
+            self.allows(key, &expected, response, &mut state).then_some(state)
         };
         let states = allowed.into_iter().filter_map(fits).collect();
-        self.narrow(key, states, || format!("the answer {answer:?}"))
+        self.narrow(key, states, || format!("the response {response:?}"))
     }
 
-    fn allows(&self, key: usize, expected: &Expected, answer: Answer, state: &mut State) -> bool {
-        let fenced = self.habits.fenced;
+    fn allows(
+        &self,
+        key: usize,
+        expected: &Expected,
+        response: Response,
+        state: &mut State,
+    ) -> bool {
+        let fenced = self.properties.fenced;
         let has_seat = |state: &State, owner, seat| state.of(owner).is_some_and(|h| h.seat == seat);
-        match (expected, answer) {
-            (Expected::Holds(owner), Answer::Holds { token, seat }) => {
+        match (expected, response) {
+            (Expected::Holds(owner), Response::Holds { token, seat }) => {
                 has_seat(state, *owner, seat) && state.learn(*owner, token, fenced)
             }
-            (Expected::Given(owner), Answer::Given { token, seat, others }) => {
+            (Expected::Given(owner), Response::Given { token, seat, others }) => {
                 (others != state.queue.is_empty() || self.listeners.contains(&key))
                     && has_seat(state, *owner, seat)
                     && state.learn(*owner, token, fenced)
             }
-            (Expected::Raised(owner, to), Answer::Raised(now)) => {
+            (Expected::Raised(owner, to), Response::Raised(now)) => {
                 state.learn_raised(*owner, *to, now)
             }
-            (Expected::Held(most), Answer::Held(told)) => {
-                told.is_none_or(|told| told <= *most + self.habits.error)
+            (Expected::Held(max), Response::Held(reported)) => {
+                reported.is_none_or(|reported| reported <= *max + self.properties.error)
             }
-            (Expected::Plain(expected), answer) => *expected == answer,
+            (Expected::Plain(expected), response) => *expected == response,
             _ => false,
         }
     }
 
-    /// Records a request that was dropped and may have taken effect.
+    /// Records a cancelled request, which may or may not have taken effect.
     pub(crate) fn drop_request(&mut self, key: usize, request: Request) {
         let taken = self.outcomes(key, request).into_iter().map(|(_, state)| state);
         let mut states = self.keys[key].clone();
@@ -194,7 +199,7 @@ impl Model {
         if self.keys[key].is_empty() {
             return Ok(());
         }
-        let (now, habits) = (self.now, self.habits);
+        let (now, properties) = (self.now, self.properties);
         let states = self.keys[key].iter().flat_map(|state| state.served_or_not(now));
         let listens = self.listeners.contains(&key);
         let fits = |mut state: State| {
@@ -206,11 +211,11 @@ impl Model {
                 && seen.listed.is_empty() == (count == 0)
                 && seen.listed.iter().all(|listed| {
                     let Some(holder) = state.of(listed.owner).copied() else { return false };
-                    let most = holder.ends - now + habits.error;
+                    let max = holder.ends - now + properties.error;
                     holder.mode == listed.mode
-                        && listed.remaining.is_none_or(|told| told <= most)
+                        && listed.remaining.is_none_or(|reported| reported <= max)
                         && (listed.token.is_none()
-                            || state.learn(listed.owner, listed.token, habits.fenced))
+                            || state.learn(listed.owner, listed.token, properties.fenced))
                 });
             fits.then_some(state)
         };
@@ -218,7 +223,7 @@ impl Model {
         self.narrow(key, states, || format!("the inspection {seen:?}"))
     }
 
-    /// Keeps the states that match an answer. Fails if there are none.
+    /// Keeps the states that are consistent with a response, and fails if there are none.
     fn narrow(
         &mut self,
         key: usize,
@@ -227,10 +232,10 @@ impl Model {
     ) -> Result<(), String> {
         if states.is_empty() {
             let before: Vec<_> =
-                self.keys[key].iter().map(|state| state.described(self.now)).collect();
+                self.keys[key].iter().map(|state| state.describe(self.now)).collect();
             let before = before.join(", or ");
             return Err(format!(
-                "the laws do not allow {} for key {key}, which is {before}",
+                "the guarantees do not allow {} for key {key}, which is {before}",
                 what()
             ));
         }
@@ -238,7 +243,7 @@ impl Model {
         Ok(())
     }
 
-    /// Lets time pass for all keys.
+    /// Advances time for all keys.
     pub(crate) fn pass(&mut self, time: Duration) {
         self.now += time;
         for key in &mut self.keys {
@@ -247,7 +252,7 @@ impl Model {
         }
     }
 
-    /// Ends the lease on a key.
+    /// Expires the leases on a key.
     pub(crate) fn expire(&mut self, key: usize) {
         let now = self.now;
         for holder in self.keys[key].iter_mut().flat_map(|state| &mut state.holders) {
@@ -256,10 +261,10 @@ impl Model {
         self.pass(Duration::ZERO);
     }
 
-    /// Forgets what the store forgets when it loses its data.
+    /// Simulates the store losing its data.
     pub(crate) fn lose_data(&mut self) {
-        // The next token is larger than the clock of the store.
-        let keeps = !self.habits.raises;
+        // Tokens restart from the store's clock, which a raised token may be ahead of.
+        let keeps = !self.properties.raises;
         for state in self.keys.iter_mut().flatten() {
             let largest = state.largest.filter(|_| keeps);
             *state = State { largest, ..State::default() };
@@ -267,21 +272,21 @@ impl Model {
         self.keys.iter_mut().for_each(|key| *key = unique(std::mem::take(key)));
     }
 
-    /// Records that all subscriptions have ended.
+    /// Records that all subscriptions have closed.
     pub(crate) fn end_subscriptions(&mut self) {
         for key in &mut self.keys {
             *key = unique(key.drain(..).flat_map(State::without_subscriptions).collect());
         }
     }
 
-    /// Extends a waiting time so that no lease is about to end after it, because a store may end
-    /// leases late.
-    pub(crate) fn past_all_ends(&self, mut time: Duration) -> Duration {
+    /// Extends a wait so that it does not finish just after a lease is due to expire, when a store
+    /// that expires leases late could be in either state.
+    pub(crate) fn skip_uncertain_expiries(&self, mut time: Duration) -> Duration {
         let ends = || {
             let states = self.keys.iter().flatten();
             states.flat_map(|state| state.holders.iter().map(|holder| holder.ends))
         };
-        let late = self.habits.late;
+        let late = self.properties.late;
         let is_close = |end: &Duration, then| *end <= then && then <= *end + late;
         while let Some(end) = ends().find(|end| is_close(end, self.now + time)) {
             time = end + late + Duration::from_millis(1) - self.now;
@@ -289,7 +294,7 @@ impl Model {
         time
     }
 
-    /// Forgets the tombstones of an owner that sends no more requests.
+    /// Forgets the tombstones of an owner that will send no more requests.
     pub(crate) fn forget(&mut self, owner: Owner) {
         for key in &mut self.keys {
             key.iter_mut().for_each(|state| state.forget(owner));
@@ -299,18 +304,23 @@ impl Model {
 }
 
 impl Model {
-    /// Lists the answers that the laws allow, each with the resulting state.
+    /// Lists the responses that the guarantees allow, each with the resulting state.
     fn outcomes(&self, key: usize, request: Request) -> Vec<(Expected, State)> {
         let mut all = Vec::new();
         for state in &self.keys[key] {
             for state in state.served_or_not(self.now) {
-                self.answers(state, request, &mut all);
+                self.allowed_responses(state, request, &mut all);
             }
         }
         all
     }
 
-    fn answers(&self, mut state: State, request: Request, all: &mut Vec<(Expected, State)>) {
+    fn allowed_responses(
+        &self,
+        mut state: State,
+        request: Request,
+        all: &mut Vec<(Expected, State)>,
+    ) {
         let now = self.now;
         match request {
             Request::Attempt { claim, queues, .. } => self.attempt(state, claim, queues, all),
@@ -319,11 +329,11 @@ impl Model {
                     (holder.ends, holder.confirmed) = (now + ttl, true);
                     all.push((Expected::Holds(owner), state));
                 }
-                None => all.push((Expected::Plain(Answer::NotHeld), state)),
+                None => all.push((Expected::Plain(Response::NotHeld), state)),
             },
             Request::Raise { owner, to } => match state.of(owner) {
                 Some(_) => all.push((Expected::Raised(owner, to), state)),
-                None => all.push((Expected::Plain(Answer::NotHeld), state)),
+                None => all.push((Expected::Plain(Response::NotHeld), state)),
             },
             Request::Release { owner } => self.release(state, owner, all),
             Request::HandOver { owner, next } => self.hand_over(state, owner, next, all),
@@ -339,7 +349,7 @@ impl Model {
     ) {
         let Claimed { owner, mode, ttl } = claim;
         if self.may_be_undone(&state, owner) {
-            all.push((Expected::Plain(Answer::Refused), state.clone()));
+            all.push((Expected::Plain(Response::Rejected), state.clone()));
         }
         if state.is_undone(owner, self.now) {
             return;
@@ -347,10 +357,10 @@ impl Model {
         if let Some(holder) = state.of_mut(owner) {
             // A repeated grant never shortens the lease.
             (holder.ends, holder.confirmed) = (holder.ends.max(self.now + ttl), true);
-            holder.noted = true;
+            holder.has_metadata = true;
             return all.push((Expected::Holds(owner), state));
         }
-        // The queue is served now at the latest, whichever owner asks.
+        // Any attempt makes the store serve the queue, if it has not done so already.
         if state.next().is_some_and(|next| next.owner != owner) {
             return;
         }
@@ -370,11 +380,11 @@ impl Model {
 
     fn release(&self, mut state: State, owner: Owner, all: &mut Vec<(Expected, State)>) {
         if state.remove(owner, self.now) {
-            return all.push((Expected::Plain(Answer::Released), state));
+            return all.push((Expected::Plain(Response::Released), state));
         }
         state.undo(owner, self.now);
         let states = state.served_or_not(self.now).into_iter();
-        all.extend(states.map(|state| (Expected::Plain(Answer::NotHeld), state)));
+        all.extend(states.map(|state| (Expected::Plain(Response::NotHeld), state)));
     }
 
     fn hand_over(
@@ -391,7 +401,7 @@ impl Model {
         if holds && self.may_be_undone(&state, next.owner) {
             let mut freed = state.clone();
             freed.remove(owner, now);
-            all.push((Expected::Plain(Answer::Refused), freed));
+            all.push((Expected::Plain(Response::Rejected), freed));
         }
         if holds && state.is_undone(next.owner, now) {
             return;
@@ -404,7 +414,7 @@ impl Model {
             state.grant(next, now + next.ttl, true);
         } else {
             state.serve(now);
-            return all.push((Expected::Plain(Answer::Refused), state));
+            return all.push((Expected::Plain(Response::Rejected), state));
         }
         if holds {
             state.serve(now);
@@ -412,7 +422,7 @@ impl Model {
         all.push((Expected::Given(next.owner), state));
     }
 
-    /// Returns whether a store may refuse an owner because it has released or lost a key before.
+    /// Returns whether a store may reject an owner for having released or lost a key earlier.
     fn may_be_undone(&self, state: &State, owner: Owner) -> bool {
         state.is_undone(owner, self.now) || self.done.contains(&owner)
     }

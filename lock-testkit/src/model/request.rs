@@ -1,4 +1,4 @@
-//! The requests for a key, and the answers of all verbs in one type.
+//! The model's requests, and a single response type for all operations.
 
 use std::fmt;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use lock_core::backend::{Attempt, Grant, Mode, Release, Renewal, Transfer};
 use lock_core::{FencingToken, Result};
 
-/// The number of an owner. It is unique within a schedule.
+/// Identifies an owner within a schedule.
 pub(crate) type Owner = u64;
 
 /// What an owner claims.
@@ -20,7 +20,7 @@ pub(crate) struct Claimed {
 /// A request for one key.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Request {
-    /// An attempt, which may take a place in the queue, or ask for a token of at least a floor.
+    /// An attempt, which may join the queue or request a minimum fencing token.
     Attempt {
         claim: Claimed,
         queues: bool,
@@ -47,9 +47,9 @@ impl fmt::Display for Request {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Attempt { claim: Claimed { owner, mode, ttl }, queues, floor } => {
-                write!(f, "owner {owner} ({mode}) asks for {ttl:?}")?;
+                write!(f, "owner {owner} ({mode}) tries to acquire for {ttl:?}")?;
                 floor.map_or(Ok(()), |floor| write!(f, ", with a token of at least {floor}"))?;
-                f.write_str(if *queues { ", or queues" } else { "" })
+                f.write_str(if *queues { ", queueing if the key is held" } else { "" })
             }
             Self::Renew { owner, ttl } => write!(f, "owner {owner} renews for {ttl:?}"),
             Self::Raise { owner, to } => write!(f, "owner {owner} raises its token to {to}"),
@@ -61,48 +61,48 @@ impl fmt::Display for Request {
     }
 }
 
-/// The answer to a request, for all verbs.
+/// The response to any request.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Answer {
-    /// The owner holds the key as requested, with this fencing token and this seat.
+pub(crate) enum Response {
+    /// The owner holds the key as requested, with this fencing token and seat.
     Holds {
         token: Option<FencingToken>,
         seat: Option<u32>,
     },
-    /// The next owner holds the key. The last field tells whether others wait.
+    /// The next owner holds the key. `others` says whether any waiters remain.
     Given {
         token: Option<FencingToken>,
         seat: Option<u32>,
         others: bool,
     },
-    /// The owner holds the key, and its token was raised to this one.
+    /// The owner holds the key, and its token was raised to this value.
     Raised(FencingToken),
-    /// Another owner holds the key, for this long.
+    /// Another owner holds the key, with this much time left.
     Held(Option<Duration>),
-    /// The owner that was to get the key is undone, or its permit does not fit.
-    Refused,
+    /// The intended holder has been undone, or there is no room for its permit.
+    Rejected,
     Released,
-    /// The owner of the request does not hold the key.
+    /// The sender does not hold the key.
     NotHeld,
 }
 
-impl From<Grant> for Answer {
+impl From<Grant> for Response {
     fn from(grant: Grant) -> Self {
         Self::Holds { token: grant.fencing, seat: grant.seat }
     }
 }
 
-impl From<Attempt> for Answer {
+impl From<Attempt> for Response {
     fn from(attempt: Attempt) -> Self {
         match attempt {
             Attempt::Granted(grant) => grant.into(),
             Attempt::Held(busy) => Self::Held(busy.remaining),
-            Attempt::Undone => Self::Refused,
+            Attempt::Undone => Self::Rejected,
         }
     }
 }
 
-impl From<Renewal> for Answer {
+impl From<Renewal> for Response {
     fn from(renewal: Renewal) -> Self {
         match renewal {
             Renewal::Renewed(grant) => grant.into(),
@@ -111,7 +111,7 @@ impl From<Renewal> for Answer {
     }
 }
 
-impl From<Release> for Answer {
+impl From<Release> for Response {
     fn from(release: Release) -> Self {
         match release {
             Release::Released | Release::Contested => Self::Released,
@@ -120,25 +120,25 @@ impl From<Release> for Answer {
     }
 }
 
-impl From<Transfer> for Answer {
+impl From<Transfer> for Response {
     fn from(transfer: Transfer) -> Self {
         match transfer {
             Transfer::Granted { grant, others } => {
                 Self::Given { token: grant.fencing, seat: grant.seat, others }
             }
-            Transfer::Refused => Self::Refused,
+            Transfer::Refused => Self::Rejected,
             Transfer::NotHeld => Self::NotHeld,
         }
     }
 }
 
-impl From<Option<FencingToken>> for Answer {
+impl From<Option<FencingToken>> for Response {
     fn from(raised: Option<FencingToken>) -> Self {
         raised.map_or(Self::NotHeld, Self::Raised)
     }
 }
 
-/// Converts the answer of any verb.
-pub(crate) fn answer<T: Into<Answer>>(result: Result<T>) -> Result<Answer> {
+/// Converts the response to any operation.
+pub(crate) fn response<T: Into<Response>>(result: Result<T>) -> Result<Response> {
     result.map(Into::into)
 }

@@ -10,16 +10,16 @@ use super::request::{Claimed, Owner};
 /// One possible state of a key.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct State {
-    /// The holders in the order of their grants.
+    /// The holders, in grant order.
     pub(super) holders: Vec<Holder>,
-    /// The waiters in the order of arrival.
+    /// The waiters, in arrival order.
     pub(super) queue: Vec<Claimed>,
-    /// Whether a lease has ended since the queue was served. A store may serve it at once, or at
-    /// the next attempt.
+    /// Whether a lease has expired since the queue was last served. A store may serve it
+    /// immediately or at the next attempt.
     pub(super) unserved: bool,
-    /// The tombstones, and the earliest time at which each may end.
+    /// The tombstones, each with its earliest possible expiry.
     pub(super) undone: Vec<(Owner, Duration)>,
-    /// The largest token that was reported.
+    /// The largest token reported so far.
     pub(super) largest: Option<FencingToken>,
 }
 
@@ -33,15 +33,16 @@ pub(super) struct Holder {
     /// Whether the grant came from the queue, and whether the owner has confirmed it.
     pub(super) queued: bool,
     pub(super) confirmed: bool,
-    /// Whether the store must have its metadata. That of a waiter may come with its next attempt.
-    pub(super) noted: bool,
+    /// Whether the store must have the holder's metadata. After a grant by the queue, it may only
+    /// arrive with the next attempt.
+    pub(super) has_metadata: bool,
 }
 
 /// The fencing token of a holder.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Token {
     Reported(Option<FencingToken>),
-    /// No answer has reported it. It is larger than this one.
+    /// Not reported yet, but known to be greater than this.
     Above(Option<FencingToken>),
 }
 
@@ -63,18 +64,28 @@ impl State {
         self.queue.first().filter(|head| self.fits(head.mode))
     }
 
-    /// Adds a holder. A permit gets the lowest seat that no other one has (law P3).
+    /// Adds a holder. A permit gets the lowest free seat (guarantee P3).
     pub(super) fn grant(&mut self, claim: Claimed, ends: Duration, confirmed: bool) {
         let Claimed { owner, mode, .. } = claim;
         self.queue.retain(|waiter| waiter.owner != owner);
         let is_free = |seat: &u32| self.holders.iter().all(|holder| holder.seat != Some(*seat));
         let seat = mode.limit().and_then(|of| (0..of.get()).find(is_free));
         let (token, queued) = (Token::Above(self.largest), !confirmed);
-        let noted = confirmed;
-        self.holders.push(Holder { owner, mode, seat, ends, token, queued, confirmed, noted });
+        let has_metadata = confirmed;
+        self.holders.push(Holder {
+            owner,
+            mode,
+            seat,
+            ends,
+            token,
+            queued,
+            confirmed,
+            has_metadata,
+        });
     }
 
-    /// Grants the key to the waiters at the head of the queue that fit, for one window each.
+    /// Grants the key to the compatible waiters at the head of the queue, each for one confirmation
+    /// window.
     pub(super) fn serve(&mut self, now: Duration) {
         while let Some(head) = self.next().copied() {
             self.grant(head, now + head.ttl.min(Signal::CONFIRM_WINDOW), false);
@@ -82,8 +93,7 @@ impl State {
         self.unserved = false;
     }
 
-    /// Returns the state, and also the state after the queue was served, if the store may have
-    /// served it.
+    /// Returns this state and, if the store may have served the queue, the resulting state too.
     pub(super) fn served_or_not(&self, now: Duration) -> Vec<Self> {
         let mut all = vec![self.clone()];
         if self.unserved && self.next().is_some() {
@@ -118,7 +128,8 @@ impl State {
         self.undone.iter().any(|(undone, until)| *undone == owner && now < *until)
     }
 
-    /// Records what an answer reports of a holder. Returns whether the laws allow it.
+    /// Records the token that a response reports for a holder. Returns whether the guarantees allow
+    /// it.
     pub(super) fn learn(
         &mut self,
         owner: Owner,
@@ -130,13 +141,13 @@ impl State {
                 && holder.owner != owner
                 && holder.token == Token::Reported(token)
         };
-        // Readers that hold the key of a quorum together may have equal tokens (law F1).
+        // On a quorum, concurrent readers may have equal tokens (guarantee F1).
         let is_shared = self.of(owner).is_some_and(|holder| holder.mode == Mode::Shared)
             && self.holders.iter().any(reads);
         let Some(holder) = self.of_mut(owner) else { return false };
         let fits = match holder.token {
             Token::Reported(known) => known == token,
-            Token::Above(least) => !fenced || token > least || is_shared,
+            Token::Above(min) => !fenced || token > min || is_shared,
         };
         holder.token = Token::Reported(token);
         self.largest = self.largest.max(token);
@@ -153,16 +164,17 @@ impl State {
         let Some(holder) = self.of_mut(owner) else { return false };
         let fits = match holder.token {
             Token::Reported(before) => Some(now) == before.max(Some(to)),
-            Token::Above(least) => now == to || now > to && Some(now) > least,
+            Token::Above(min) => now == to || now > to && Some(now) > min,
         };
         holder.token = Token::Reported(Some(now));
         self.largest = self.largest.max(Some(now));
         fits
     }
 
-    /// Returns the possible states at a later time, or `None` if the laws do not determine them.
+    /// Returns the possible states at a later time, or `None` if the guarantees do not determine
+    /// them.
     ///
-    /// If a waiter did not confirm its grant, a store may also pass over other waiters of the same
+    /// If a waiter did not confirm its grant, a store may also skip other waiters from the same
     /// client.
     pub(super) fn at(mut self, now: Duration) -> Option<Vec<Self>> {
         let ended = self.holders.iter().filter(|holder| holder.ends <= now);
@@ -184,8 +196,8 @@ impl State {
         Some(all)
     }
 
-    /// Returns the possible states after the subscriptions of all waiters have ended. A store may
-    /// keep their places.
+    /// Returns the possible states after every waiter's subscription has closed. A store may or may
+    /// not keep them in the queue.
     pub(super) fn without_subscriptions(self) -> Vec<Self> {
         let mut all = vec![self.clone()];
         for waiter in &self.queue {
@@ -199,20 +211,20 @@ impl State {
         all
     }
 
-    /// Describes the state for a message.
-    pub(super) fn described(&self, now: Duration) -> String {
+    /// Describes the state for a failure message.
+    pub(super) fn describe(&self, now: Duration) -> String {
         let mut text = if self.holders.is_empty() { "free".to_owned() } else { "held by".into() };
         for (number, Holder { owner, mode, ends, confirmed, .. }) in self.holders.iter().enumerate()
         {
             let and = if number == 0 { "" } else { " and" };
-            let by = if *confirmed { "" } else { ", by a grant of the queue" };
+            let by = if *confirmed { "" } else { ", granted by the queue and not yet confirmed" };
             text += &format!("{and} owner {owner} ({mode}) for {:?}{by}", *ends - now);
         }
         if let Some(token) = self.largest {
             text += &format!("; the largest reported token is {token}");
         }
         for waiter in &self.queue {
-            text += &format!("; owner {} waits", waiter.owner);
+            text += &format!("; owner {} is waiting", waiter.owner);
         }
         for (owner, _) in self.undone.iter().filter(|(_, until)| now < *until) {
             text += &format!("; owner {owner} was undone");

@@ -8,24 +8,24 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
 use std::time::Duration;
 
-use super::watchdog::Watched;
+use super::watchdog::Watchdog;
 use super::{Pace, report, speed};
 use crate::Subject;
 use crate::case::Case;
-use crate::place::Place;
 use crate::skip::{Pins, Skip, SkipKind};
-use crate::subject::During;
+use crate::steps::StepTracker;
+use crate::subject::RunState;
 
-/// Creates a fresh subject. It is boxed so that the runner is compiled once, not once per test.
-pub(super) type Make = Box<dyn Fn() -> Pin<Box<dyn Future<Output = Subject>>> + Send>;
+/// Creates a fresh subject. Boxing it means the runner is compiled once rather than once per test.
+pub(super) type SubjectFactory = Box<dyn Fn() -> Pin<Box<dyn Future<Output = Subject>>> + Send>;
 
 /// A case of a suite, ready to be run any number of times.
 pub(super) struct Runner<'a> {
     pub(super) suite: &'static str,
     pub(super) pace: Pace,
     pub(super) case: Case,
-    pub(super) subject: Make,
-    pub(super) watched: &'a Mutex<Watched>,
+    pub(super) subject: SubjectFactory,
+    pub(super) watchdog: &'a Mutex<Watchdog>,
 }
 
 /// A run that passed or was skipped.
@@ -44,7 +44,7 @@ impl Finished {
 
 pub(super) struct Failed {
     pub(super) panic: Box<dyn Any + Send>,
-    /// For a timing failure, the unit for a rerun.
+    /// The time unit to rerun with, if this was a timing failure.
     pub(super) needs_unit: Option<Duration>,
     /// If no unit fits both the latency and the provider's TTLs, the skip to report when reruns do
     /// not help.
@@ -52,7 +52,7 @@ pub(super) struct Failed {
 }
 
 impl Failed {
-    fn for_good(panic: Box<dyn Any + Send>) -> Self {
+    fn without_rerun(panic: Box<dyn Any + Send>) -> Self {
         Self { panic, needs_unit: None, too_slow: None }
     }
 }
@@ -64,12 +64,12 @@ impl Runner<'_> {
         across: bool,
         unit: Option<Duration>,
     ) -> Result<Finished, Failed> {
-        let runtime = self.pace.runtime(self.case, self.watched().idle());
+        let runtime = self.pace.runtime(self.case, self.watchdog().idle());
         let outcome = catch_unwind(AssertUnwindSafe(|| {
-            runtime.block_on(async { self.play(self.prepare(across, unit).await).await })
+            runtime.block_on(async { self.execute(self.prepare(across, unit).await).await })
         }));
         runtime.shutdown_timeout(Duration::from_secs(1));
-        outcome.unwrap_or_else(|panic| Err(Failed::for_good(panic)))
+        outcome.unwrap_or_else(|panic| Err(Failed::without_rerun(panic)))
     }
 
     async fn prepare(&self, across: bool, needed: Option<Duration>) -> Subject {
@@ -78,24 +78,24 @@ impl Runner<'_> {
             Pace::Real => speed::latency(self.suite, &subject).await,
             Pace::Paused => speed::measured(&subject).await,
         };
-        let place = Place::of(self.case.name, across);
+        let steps = StepTracker::of(self.case.name, across);
         let min_unit = speed::min_unit(latency).max(needed.unwrap_or_default());
-        let subject = subject.during(During { pace, latency, min_unit, across, ..place.into() });
-        self.watched().begin(&subject);
+        let subject = subject.during(RunState { pace, latency, min_unit, across, ..steps.into() });
+        self.watchdog().begin(&subject);
         subject.check_clock().await;
         subject
     }
 
-    async fn play(&self, subject: Subject) -> Result<Finished, Failed> {
+    async fn execute(&self, subject: Subject) -> Result<Finished, Failed> {
         let lateness = (self.pace == Pace::Real).then(speed::Lateness::watch);
-        let outcome = caught((self.case.body)(&subject)).await;
+        let outcome = catch_panic((self.case.body)(&subject)).await;
         if outcome.is_err() || subject.violation().is_some() {
-            self.watched().record_failure();
+            self.watchdog().record_failure();
         }
         let failed = match outcome {
             Ok(()) => None,
             Err(panic) if subject.is_exact() || !subject.is_sensitive_to_delays() => {
-                Some(Failed::for_good(panic))
+                Some(Failed::without_rerun(panic))
             }
             Err(panic) => Some(self.blame_timing(&subject, lateness, panic).await),
         };
@@ -107,10 +107,10 @@ impl Runner<'_> {
                 // The panic hook has already printed the message of the case.
                 let violation = report::failure(format!("safety violation: {violation}"));
                 let Some(Failed { panic, .. }) = failed else {
-                    return Err(Failed::for_good(violation));
+                    return Err(Failed::without_rerun(violation));
                 };
                 let [first, second] = [&*panic, &*violation].map(report::message);
-                Err(Failed::for_good(Box::new(format!("{first}\n{second}"))))
+                Err(Failed::without_rerun(Box::new(format!("{first}\n{second}"))))
             }
         }
     }
@@ -133,19 +133,21 @@ impl Runner<'_> {
         });
         // Paused time has no stalls.
         let needs_unit = lateness.and_then(|lateness| {
-            speed::learn(self.suite, latency);
+            speed::record_latency(self.suite, latency);
             speed::unit_after_delays(subject, latency, lateness.worst())
         });
         Failed { panic, needs_unit, too_slow: too_slow.map(Box::new) }
     }
 
-    fn watched(&self) -> MutexGuard<'_, Watched> {
-        self.watched.lock().unwrap_or_else(PoisonError::into_inner)
+    fn watchdog(&self) -> MutexGuard<'_, Watchdog> {
+        self.watchdog.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Catches the panic of a future.
-async fn caught(mut future: Pin<Box<dyn Future<Output = ()> + '_>>) -> std::thread::Result<()> {
+/// Runs a future and catches its panic.
+async fn catch_panic(
+    mut future: Pin<Box<dyn Future<Output = ()> + '_>>,
+) -> std::thread::Result<()> {
     poll_fn(|context| match catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(context))) {
         Ok(Poll::Pending) => Poll::Pending,
         Ok(Poll::Ready(())) => Poll::Ready(Ok(())),

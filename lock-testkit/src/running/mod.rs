@@ -16,13 +16,13 @@ pub use report::{CaseReport, Outcome};
 
 use crate::Subject;
 use crate::case::Case;
-use attempt::{Failed, Finished, Make, Runner};
-use watchdog::Watched;
+use attempt::{Failed, Finished, Runner, SubjectFactory};
+use watchdog::Watchdog;
 
 /// How often the watchdog checks whether a case hangs.
 const WATCHDOG_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often a case is rerun after timing failures.
+/// The maximum number of reruns after timing failures.
 const MAX_RERUNS: usize = 3;
 
 /// Runs one case of a suite on fresh subjects, with a watchdog, and records the outcome.
@@ -31,7 +31,7 @@ const MAX_RERUNS: usize = 3;
 ///
 /// # Panics
 ///
-/// Panics if the case fails, or does not end in time.
+/// Panics if the case fails or times out.
 ///
 /// # Examples
 ///
@@ -54,11 +54,11 @@ where
     report::record(suite, case.name, report, started.elapsed(), total);
 }
 
-/// Runs one case, and returns its outcome or its panic. It is meant for the tests of a test suite.
+/// Runs one case and returns its outcome instead of panicking. Use it to test the suite itself.
 ///
 /// # Errors
 ///
-/// The payload of the panic of the case, or of the watchdog.
+/// Returns the panic payload of the case or the watchdog.
 ///
 /// # Examples
 ///
@@ -93,35 +93,41 @@ where
     supervise(suite, pace, case, Box::new(move || Box::pin(subject())))
 }
 
-/// What the thread of a case tells its supervisor.
+/// A message from a case's thread to its supervisor.
 enum Progress {
     Rerun(String),
     Done(std::thread::Result<Finished>),
 }
 
 /// Runs a case on its own thread, and abandons it if it hangs.
-fn supervise(suite: &'static str, pace: Pace, case: Case, subject: Make) -> CaseReport {
-    let watched = Arc::new(Mutex::new(Watched::new(case)));
-    let watching = Arc::clone(&watched);
+fn supervise(suite: &'static str, pace: Pace, case: Case, subject: SubjectFactory) -> CaseReport {
+    let watchdog = Arc::new(Mutex::new(Watchdog::new(case)));
+    let watching = Arc::clone(&watchdog);
     let (progress, updates) = channel();
     let spawned = std::thread::Builder::new().name(case.name.into()).spawn(move || {
-        let runner = Runner { suite, pace, case, subject, watched: &watching };
+        let runner = Runner { suite, pace, case, subject, watchdog: &watching };
         let _ = progress.send(Progress::Done(alone_and_across(&runner, &progress)));
     });
-    let (thread, mut reruns) = (spawned.expect("a thread for the case"), Vec::new());
+    let (thread, mut reruns) =
+        (spawned.expect("failed to spawn a thread for the case"), Vec::new());
     let finished = loop {
         let update = updates.recv_timeout(WATCHDOG_INTERVAL);
-        let mut watched = watched.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut watchdog = watchdog.lock().unwrap_or_else(PoisonError::into_inner);
         match update {
             Ok(Progress::Rerun(message)) => reruns.push(message),
-            Ok(Progress::Done(finished)) => break finished.map_err(|panic| watched.explain(panic)),
+            Ok(Progress::Done(finished)) => {
+                break finished.map_err(|panic| watchdog.explain(panic));
+            }
             Err(RecvTimeoutError::Timeout) => {
-                if let Some(hang) = watched.find_hang() {
+                if let Some(hang) = watchdog.find_hang() {
                     break Err(hang);
                 }
             }
             Err(RecvTimeoutError::Disconnected) => {
-                break Err(thread.join().err().unwrap_or_else(|| Box::new("no outcome")));
+                break Err(thread
+                    .join()
+                    .err()
+                    .unwrap_or_else(|| Box::new("the case's thread exited without an outcome")));
             }
         }
     };

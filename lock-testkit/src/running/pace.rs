@@ -1,4 +1,4 @@
-//! `Pace`: whether the cases run in real time or in tokio's paused time.
+//! The choice between real time and tokio's paused time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,18 +24,18 @@ pub enum Pace {
     /// Real time, on a runtime with two threads.
     #[default]
     Real,
-    /// The paused time of tokio, on one thread. When every task waits, time jumps to the next
+    /// Tokio's paused time, on one thread. Whenever all tasks are idle, time jumps to the next
     /// timer.
     ///
-    /// For stores in this process whose time is a [`TokioClock`](lock_core::clock::TokioClock). The
-    /// provider brings the same clock with
-    /// [`with_clock`](lock_core::backend::ProviderInfo::with_clock). A case of another provider
-    /// fails at once.
+    /// This requires an in-process store that runs on a
+    /// [`TokioClock`](lock_core::clock::TokioClock), and a provider that supplies the same clock
+    /// through [`with_clock`](lock_core::backend::ProviderInfo::with_clock). With any other
+    /// provider, every case fails immediately.
     Paused,
 }
 
 impl Pace {
-    /// Returns the smallest unit of ttls and waits.
+    /// Returns the default unit for TTLs and waits.
     pub(crate) const fn unit(self) -> Duration {
         match self {
             Self::Real => Duration::from_millis(500),
@@ -43,7 +43,7 @@ impl Pace {
         }
     }
 
-    /// Makes a runtime. In virtual time, it reports when its thread has nothing to do.
+    /// Builds a runtime. In virtual time, it updates `idle` whenever its thread parks or unparks.
     pub(super) fn runtime(self, case: Case, idle: &Arc<Idle>) -> Runtime {
         let (sleeps, wakes) = (Arc::clone(idle), Arc::clone(idle));
         match self {
@@ -58,6 +58,6 @@ impl Pace {
                 .on_thread_unpark(move || wakes.set(false))
                 .build(),
         }
-        .expect("a tokio runtime")
+        .expect("failed to build a tokio runtime")
     }
 }

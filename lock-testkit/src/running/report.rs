@@ -1,4 +1,4 @@
-//! The results of a suite: the summary for people, and the report file for programs.
+//! Reports the results of a suite, as a human-readable summary and a machine-readable file.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -9,8 +9,8 @@ use std::panic::resume_unwind;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use crate::place::laws;
 use crate::skip::{Pins, Skip, SkipKind};
+use crate::steps::codes;
 
 /// The outcome of a case that did not fail.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub enum Outcome {
     NotShown(String),
 }
 
-/// Everything that is known about a finished case.
+/// The full result of a finished case.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct CaseReport {
@@ -52,7 +52,7 @@ impl CaseReport {
     }
 }
 
-/// Returns the payload of a failure that is not a panic, and prints it, because no panic hook does.
+/// Creates the payload for a failure that is not a panic, and prints it, since no panic hook will.
 #[allow(clippy::print_stderr, reason = "libtest shows it for a failed test")]
 pub(crate) fn failure(text: String) -> Box<dyn Any + Send> {
     eprintln!("{text}");
@@ -130,7 +130,7 @@ impl Summary {
             let (count, names) = (cases.len(), cases.join(", "));
             let _ = match kind {
                 SkipKind::Unsupported | SkipKind::OptIn => {
-                    writeln!(text, "    {count} skipped because {reason}{}", laws_of(cases))
+                    writeln!(text, "    {count} skipped because {reason}{}", format_codes(cases))
                 }
                 SkipKind::Slow | SkipKind::Inconclusive => {
                     let kind = kind.as_str();
@@ -148,9 +148,9 @@ impl Summary {
     }
 }
 
-/// Formats the laws and known bugs that these cases test, in parentheses.
-fn laws_of(cases: &[&str]) -> String {
-    let mut all: Vec<_> = cases.iter().flat_map(|case| laws(case)).collect();
+/// Formats the guarantees, bug patterns and faults that these cases cover, in parentheses.
+fn format_codes(cases: &[&str]) -> String {
+    let mut all: Vec<_> = cases.iter().flat_map(|case| codes(case, "guarantee")).collect();
     all.sort();
     all.dedup();
     if all.is_empty() { String::new() } else { format!(" ({})", all.join(", ")) }
@@ -160,25 +160,27 @@ pub(super) fn one_line(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-/// Formats a line of the report file. The guide documents its columns.
+/// Formats a line of the report file. `docs/writing-a-backend.md` documents the columns.
 fn line(suite: &str, case: &str, report: &CaseReport, took: Duration) -> String {
     let (outcome, kind) = match &report.result {
         Ok(None) => ("shown".to_owned(), ""),
         Ok(Some(skip)) => (format!("not shown: {}", skip.reason), skip.kind.as_str()),
         Err(_) => ("failed".to_owned(), ""),
     };
-    let (laws, seconds, reruns) = (laws(case).join(", "), took.as_secs_f64(), report.reruns.len());
+    // The report format is stable, and its label for a guarantee is `law`.
+    let (codes, seconds, reruns) =
+        (codes(case, "law").join(", "), took.as_secs_f64(), report.reruns.len());
     let messages: Vec<_> = report.reruns.iter().map(|message| one_line(message)).collect();
     let messages = messages.join(" ;; ");
-    format!("{suite}\t{case}\t{laws}\t{outcome}\t{seconds:.2}\t{kind}\t{reruns}\t{messages}\n")
+    format!("{suite}\t{case}\t{codes}\t{outcome}\t{seconds:.2}\t{kind}\t{reruns}\t{messages}\n")
 }
 
 fn append_to_file(line: &str) {
     let Some(path) = std::env::var_os("LOCK_TESTKIT_REPORT") else { return };
     let file = OpenOptions::new().append(true).create(true).open(&path);
-    // A single write keeps the lines of concurrent processes apart.
+    // A single write keeps lines from concurrent processes from interleaving.
     if let Err(error) = file.and_then(|mut file| file.write_all(line.as_bytes())) {
-        panic!("cannot write the report to {}: {error}", path.display());
+        panic!("failed to write the report to {}: {error}", path.display());
     }
 }
 
@@ -208,7 +210,7 @@ mod tests {
         assert_eq!(
             lines[1..],
             [
-                "2 skipped because it needs a hook (law E1, law X1)",
+                "2 skipped because it needs a hook (guarantee E1, guarantee X1)",
                 "1 skipped in this run (slow) because it stalled: m3_order",
                 "rerun n1_hint after: no signal in step 3",
             ]

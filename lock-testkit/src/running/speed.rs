@@ -1,4 +1,4 @@
-//! Measures how fast the store and the machine are, to choose the unit of time of the cases.
+//! Measures the speed of the store and the machine, to choose the time unit for the cases.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,7 +9,7 @@ use tokio::task::AbortHandle;
 
 use crate::Subject;
 
-/// The latency of the store of each suite, measured once per process.
+/// Each suite's store latency, measured once per process.
 static LATENCIES: Mutex<BTreeMap<&'static str, Duration>> = Mutex::new(BTreeMap::new());
 
 /// Returns the shortest unit that leaves room for ten requests with this latency.
@@ -17,8 +17,8 @@ pub(super) fn min_unit(latency: Duration) -> Duration {
     latency * 10
 }
 
-/// Returns the unit for a rerun if a run was delayed, given the current latency and the longest stall
-/// of the process.
+/// Returns the unit for a rerun if the run was delayed, given the current latency and the process's
+/// longest stall.
 ///
 /// The thresholds do not grow with the unit, because clients and queues have fixed timeouts too.
 pub(super) fn unit_after_delays(
@@ -36,27 +36,27 @@ pub(super) fn unit_after_delays(
     was_delayed.then(|| longer.max(min_unit(latency.max(stall))))
 }
 
-/// Returns the latency of the store of a suite. Measures it if it is not known yet.
+/// Returns a suite's store latency, measuring it on first use.
 pub(super) async fn latency(suite: &'static str, subject: &Subject) -> Duration {
     let known = LATENCIES.lock().unwrap_or_else(PoisonError::into_inner).get(suite).copied();
     match known {
         Some(latency) => latency,
         None => {
             let measured = measured(subject).await;
-            learn(suite, measured);
+            record_latency(suite, measured);
             measured
         }
     }
 }
 
-/// Records a latency of a suite, if it is larger than the known one.
-pub(super) fn learn(suite: &'static str, latency: Duration) {
+/// Records a suite's latency if it is the highest seen so far.
+pub(super) fn record_latency(suite: &'static str, latency: Duration) {
     let mut latencies = LATENCIES.lock().unwrap_or_else(PoisonError::into_inner);
     let known = latencies.entry(suite).or_default();
     *known = latency.max(*known);
 }
 
-/// Measures the latency of a request: the median of three rounds of an attempt and a release.
+/// Measures request latency as the median of three acquire-and-release rounds.
 ///
 /// Returns zero if the store fails. The case itself then reports the failure.
 pub(super) async fn measured(subject: &Subject) -> Duration {

@@ -1,4 +1,4 @@
-//! Notices that a case hangs, and says where.
+//! Detects a hanging case and reports where it is stuck.
 
 use std::any::Any;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,25 +8,26 @@ use std::time::{Duration, Instant};
 use super::report;
 use crate::Subject;
 use crate::case::Case;
-use crate::place::Place;
+use crate::steps::StepTracker;
 
-/// A case that begins no step for this long hangs. In real time it is at least this many units, and
-/// in virtual time five times as long, because a busy machine has many such cases at once.
-const QUIET: Duration = Duration::from_secs(120);
-const QUIET_UNITS: u32 = 240;
+/// A case is considered hung if it starts no step for this long. In real time the timeout is at
+/// least `STEP_TIMEOUT_UNITS` units. In virtual time it is five times as long, because a busy
+/// machine runs many such cases concurrently.
+const STEP_TIMEOUT: Duration = Duration::from_secs(120);
+const STEP_TIMEOUT_UNITS: u32 = 240;
 
-/// In virtual time, a case also hangs if its runtime has slept this often without a step. That
-/// takes seconds up to a minute on a machine that is free, and longer on a busy one.
-const MOST_SLEEPS: u64 = 1_000_000;
+/// In virtual time, a case is also considered hung if its runtime parks this many times without a
+/// step. That takes up to a minute on an idle machine, and longer on a busy one.
+const MAX_PARKS: u64 = 1_000_000;
 
-/// The largest number of leases that a case waits out without a step in between.
-const EXPIRIES: u32 = 12;
+/// The maximum number of lease expiries that a case waits for between two steps.
+const MAX_EXPIRIES_PER_STEP: u32 = 12;
 
-/// In virtual time, a runtime with nothing to do for this long waits for something that never
-/// comes.
-const IDLE: Duration = Duration::from_secs(10);
+/// In virtual time, a runtime that is idle for this long is waiting for something that will never
+/// happen.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How often the thread of a runtime has slept, and since when it sleeps now.
+/// How many times a runtime's thread has parked, and since when it has been parked.
 #[derive(Default)]
 pub(super) struct Idle {
     since: Mutex<Option<Instant>>,
@@ -41,7 +42,7 @@ impl Idle {
 
     fn is_long(&self) -> bool {
         let since = self.since.lock().unwrap_or_else(PoisonError::into_inner);
-        since.is_some_and(|since| since.elapsed() > IDLE)
+        since.is_some_and(|since| since.elapsed() > IDLE_TIMEOUT)
     }
 
     fn times(&self) -> u64 {
@@ -49,35 +50,39 @@ impl Idle {
     }
 }
 
-/// What the watchdog knows of a case.
-pub(super) struct Watched {
+/// The watchdog's state for one case.
+pub(super) struct Watchdog {
     case: Case,
-    limit: Duration,
-    /// The number of steps that the case had begun, and when that was noticed.
+    timeout: Duration,
+    /// The last observed step count, and when it was first observed.
     seen: (u64, Instant),
-    /// How often the runtime had slept then.
+    /// The runtime's park count at that time.
     sleeps: u64,
     idle: Arc<Idle>,
-    place: Arc<Place>,
-    /// Where the case was when it failed. The runner goes on to measure the store.
+    steps: Arc<StepTracker>,
+    /// Where the case was when it failed, saved because the runner then takes more steps to measure
+    /// the store.
     failed: Option<String>,
 }
 
-impl Watched {
+impl Watchdog {
     pub(super) fn new(case: Case) -> Self {
-        let (idle, place) = (Arc::default(), Arc::default());
+        let (idle, steps) = (Arc::default(), Arc::default());
         let seen = (0, Instant::now());
-        Self { case, limit: QUIET, seen, sleeps: 0, idle, place, failed: None }
+        Self { case, timeout: STEP_TIMEOUT, seen, sleeps: 0, idle, steps, failed: None }
     }
 
-    /// Starts to watch one run of the case.
+    /// Starts watching one run of the case.
     pub(super) fn begin(&mut self, subject: &Subject) {
-        self.limit = match subject.is_virtual() {
-            true => QUIET * 5,
-            false => QUIET.max(subject.units(QUIET_UNITS)) + subject.lateness() * EXPIRIES,
+        self.timeout = match subject.is_virtual() {
+            true => STEP_TIMEOUT * 5,
+            false => {
+                STEP_TIMEOUT.max(subject.units(STEP_TIMEOUT_UNITS))
+                    + subject.lateness() * MAX_EXPIRIES_PER_STEP
+            }
         };
         (self.seen, self.sleeps) = ((0, Instant::now()), self.idle.times());
-        self.place = Arc::clone(subject.place());
+        self.steps = Arc::clone(subject.steps());
         self.failed = None;
     }
 
@@ -86,27 +91,27 @@ impl Watched {
     }
 
     pub(super) fn record_failure(&mut self) {
-        self.failed = Some(self.place.to_string());
+        self.failed = Some(self.steps.to_string());
     }
 
-    /// Ends a case that hangs, and returns its failure.
+    /// If the case is hung, stops it and returns the failure.
     pub(super) fn find_hang(&mut self) -> Option<Box<dyn Any + Send>> {
-        let begun = self.place.steps_begun();
+        let begun = self.steps.steps_begun();
         if begun != self.seen.0 {
             (self.seen, self.sleeps) = ((begun, Instant::now()), self.idle.times());
         }
         let why = if self.idle.is_long() {
-            "it waits for something that never comes".to_owned()
-        } else if self.idle.times() - self.sleeps > MOST_SLEEPS {
-            "time passes, and it begins no step".to_owned()
-        } else if self.seen.1.elapsed() > self.limit {
-            format!("it has begun no step for {:?}", self.limit)
+            "it is waiting for something that will never happen".to_owned()
+        } else if self.idle.times() - self.sleeps > MAX_PARKS {
+            "time is passing, but it starts no new step".to_owned()
+        } else if self.seen.1.elapsed() > self.timeout {
+            format!("it has started no step for {:?}", self.timeout)
         } else {
             return None;
         };
-        self.place.end();
-        let (case, place) = (self.case.name, &self.place);
-        Some(report::failure(format!("`{case}` hangs: {why}; it is {place}")))
+        self.steps.end();
+        let (case, steps) = (self.case.name, &self.steps);
+        Some(report::failure(format!("`{case}` hangs: {why}; it is {steps}")))
     }
 
     /// Adds the name of the case and its current step to the message of a failure. The panic hook
@@ -115,13 +120,13 @@ impl Watched {
     pub(super) fn explain(&self, panic: Box<dyn Any + Send>) -> Box<dyn Any + Send> {
         let text = panic.downcast_ref::<String>().map(String::as_str);
         let Some(text) = text.or(panic.downcast_ref::<&str>().copied()) else { return panic };
-        let (case, place) = (self.case.name, &self.place);
-        let laws = match &*place.laws() {
+        let (case, steps) = (self.case.name, &self.steps);
+        let codes = match &*steps.codes() {
             "" => String::new(),
-            laws => format!(" ({laws})"),
+            codes => format!(" ({codes})"),
         };
-        let place = self.failed.clone().unwrap_or_else(|| place.to_string());
-        let context = format!("`{case}` fails{laws}; it was {place}");
+        let location = self.failed.clone().unwrap_or_else(|| steps.to_string());
+        let context = format!("`{case}` failed{codes}; it was {location}");
         eprintln!("{context}");
         Box::new(format!("{text}\n{context}"))
     }

@@ -1,9 +1,9 @@
 //! The safety rules for one key, applied to the requests and responses that a case has seen.
 //!
 //! The ledger reports only what the recorded times prove. A request takes effect at some instant
-//! between being sent and being answered, or at any later time if it got no response. An owner
-//! therefore *certainly* holds the key from the response that confirms it until one TTL after the
-//! request was sent, and only while nothing that could end the lease has been sent.
+//! between being sent and its response arriving, or at any later time if there is no response. An
+//! owner therefore *certainly* holds the key from the response that confirms it until one TTL after
+//! the request was sent, and only while nothing that could end the lease has been sent.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -48,7 +48,7 @@ pub(super) struct Sent {
     at: Moment,
     /// The position of the request among the events of the key.
     event: u64,
-    /// The largest token of another owner that cannot share the key with this one.
+    /// The largest token issued to another owner that cannot share the key with this one.
     floor: Option<FencingToken>,
     /// The lease that a release gives up.
     lease: Option<Lease>,
@@ -66,13 +66,14 @@ struct Lease {
 }
 
 struct Owner {
-    /// The mode of all its claims, or `None` if they differ. Such an owner is not judged.
+    /// The mode of all its claims, or `None` if they differ, in which case the owner is not
+    /// checked.
     mode: Option<Mode>,
     /// The number of requests that may have given it the key.
     attempts: u32,
     /// Whether its lease can end at any time, for example by a release that arrives late.
     uncertain: bool,
-    /// A renewal replaces the remaining time, and may overtake other requests (law T2).
+    /// A renewal replaces the remaining time, and may overtake other requests (guarantee T2).
     shortest_renewal: Duration,
     /// A repeated hand-over may only report the first one, without extending the lease.
     first_hand_over: Option<Moment>,
@@ -131,7 +132,7 @@ impl Ledger {
     /// Records a response, and returns the rule that it breaks, if any.
     pub(super) fn receive(&mut self, sent: &Sent, reply: Reply, now: Moment) -> Result<(), String> {
         let event = self.next_event(now);
-        let owner = self.owners.get_mut(&sent.owner).expect("the owner has sent a request");
+        let owner = self.owners.get_mut(&sent.owner).expect("a response should follow a request");
         if owner.mode.is_none() {
             return Ok(());
         }
@@ -153,7 +154,8 @@ impl Ledger {
                 self.record_token(sent, token)
             }
             (_, Reply::Released) if owner.attempts == 0 => Err(format!(
-                "release by a non-owner: owner {who} released the key without ever being granted it"
+                "release by a non-owner: owner {who} released the key without ever being granted \
+                 it"
             )),
             (_, Reply::Released) => self.exclude(sent, sent.event, now).map_err(|rival| {
                 format!("release by a non-owner: owner {who} released the key while {rival}")
@@ -182,8 +184,8 @@ impl Ledger {
         self.owners.values_mut().for_each(|owner| owner.uncertain = true);
     }
 
-    /// Records that the store has lost the key. Tokens keep growing with its clock (law F1), unless
-    /// they had been raised beyond it.
+    /// Records that the store has lost the key. Tokens keep growing with its clock (guarantee F1),
+    /// unless they had been raised beyond it.
     pub(super) fn lose_data(&mut self) {
         if self.raised {
             self.forget_tokens();
@@ -224,10 +226,12 @@ impl Ledger {
         }
     }
 
-    /// Fails if the leases that have been certain since before `event` leave no room for the sender.
+    /// Fails if the leases that have been certain since before `event` leave no room for the
+    /// sender.
     fn exclude(&self, sent: &Sent, event: u64, now: Moment) -> Result<(), String> {
         let others = self.leases.iter().filter(|one| one.owner != sent.owner && one.since < event);
-        // Each permit is judged by its own limit (law P2), and any of them may have come last.
+        // Each permit is judged by its own limit (guarantee P2), and any of them may have come
+        // last.
         let modes = others.clone().map(|lease| lease.mode);
         let limit =
             sent.mode.limit().map(|own| modes.clone().filter_map(Mode::limit).fold(own, Ord::max));

@@ -2,7 +2,7 @@
 //! backwards, a release by a non-owner, or a lease that vanishes before it can have expired.
 //!
 //! A failed assertion alone does not say whether the store was wrong or the machine was slow. The
-//! monitor does, because it knows when each request was sent and answered.
+//! monitor can tell, because it knows when each request was sent and when its response arrived.
 
 mod ledger;
 mod monitored;
@@ -62,7 +62,7 @@ impl Monitor {
         self.state().violation.clone()
     }
 
-    /// Records a violation that a case has found itself, unless an expired lease can explain it.
+    /// Records a violation that the case detected itself, unless an expired lease could explain it.
     pub(crate) fn report(&self, violation: &str) {
         let mut state = self.state();
         if !self.could_have_expired(&state) {
@@ -126,12 +126,12 @@ impl Monitor {
     async fn timed<T>(&self, request: impl Future<Output = Result<T>>) -> Result<T> {
         let mut timer = self.start_timer();
         let response = request.await;
-        timer.is_answered = response.is_ok();
+        timer.has_response = response.is_ok();
         response
     }
 
     fn start_timer(&self) -> Timer<'_> {
-        Timer { monitor: self, started: self.clock.now(), is_answered: false }
+        Timer { monitor: self, started: self.clock.now(), has_response: false }
     }
 
     fn record_raise(&self, namespace: Namespace, key: &LockKey) {
@@ -152,11 +152,11 @@ impl Monitor {
     }
 }
 
-/// Records on drop how long a request took, and whether it was answered.
+/// Records on drop how long a request took and whether it got a response.
 struct Timer<'a> {
     monitor: &'a Monitor,
     started: Moment,
-    is_answered: bool,
+    has_response: bool,
 }
 
 impl Drop for Timer<'_> {
@@ -164,7 +164,7 @@ impl Drop for Timer<'_> {
         let took = self.monitor.clock.now().since(self.started);
         let mut state = self.monitor.state();
         state.slowest_request = state.slowest_request.max(took);
-        state.timeouts_involved |= !self.is_answered;
+        state.timeouts_involved |= !self.has_response;
     }
 }
 
@@ -178,7 +178,7 @@ struct InFlight<'a> {
 
 impl InFlight<'_> {
     fn finish(mut self, reply: Reply) {
-        (self.reply, self.timer.is_answered) = (reply, true);
+        (self.reply, self.timer.has_response) = (reply, true);
     }
 }
 

@@ -1,6 +1,7 @@
-//! Random schedules of several owners on several keys, run against a backend and the model.
+//! Runs random schedules of operations by several owners on several keys, and checks the backend
+//! against the model.
 
-mod players;
+mod executor;
 mod step;
 mod timing;
 mod transcript;
@@ -11,24 +12,24 @@ use fastrand::Rng;
 use lock_core::backend::Release;
 
 use crate::Subject;
-use players::Players;
-use step::{Menu, Step};
+use executor::Executor;
+use step::{Generator, Step};
 
 const OWNERS: usize = 5;
 const STEPS: usize = 60;
 
-/// After how long in real time no further schedule begins.
+/// In real time, no new schedule starts after this long.
 const BUDGET: Duration = Duration::from_secs(10);
 
-/// How often a failing schedule is played again to find a shorter one.
-const TRIES: u32 = 500;
+/// The maximum number of replays used to shrink a failing schedule.
+const MAX_SHRINK_RUNS: u32 = 500;
 
-/// Plays random schedules. If one fails, its steps are left out one by one as long as it still
-/// fails.
+/// Runs random schedules, and shrinks any that fails by removing steps for as long as it keeps
+/// failing.
 ///
-/// `LOCK_TESTKIT_SCHEDULES` sets the number of schedules. The default is 1,000. In real time, it is
-/// as many as fit into ten seconds, but at least five. `LOCK_TESTKIT_SEED` sets the seed of the
-/// first schedule (0 by default), and each further one adds 1.
+/// `LOCK_TESTKIT_SCHEDULES` sets the number of schedules. The default is 1,000, or in real time as
+/// many as fit in ten seconds, with a minimum of five. `LOCK_TESTKIT_SEED` sets the first
+/// schedule's seed (0 by default), which is incremented for each further schedule.
 pub(crate) async fn play_random_schedules(subject: &Subject) {
     let (count, is_limited) = match number_in("LOCK_TESTKIT_SCHEDULES") {
         Some(count) => (count, false),
@@ -36,15 +37,16 @@ pub(crate) async fn play_random_schedules(subject: &Subject) {
     };
     let first_seed = number_in("LOCK_TESTKIT_SEED").unwrap_or(0);
     let began = subject.clock().now();
-    let menu = Menu::of(subject, if subject.neighbour_if_given().is_some() { 3 } else { 2 });
+    let generator =
+        Generator::of(subject, if subject.neighbour_if_given().is_some() { 3 } else { 2 });
     for number in 0..count {
         if is_limited && number >= 5 && subject.clock().now().since(began) > BUDGET {
             break;
         }
         let seed = first_seed.wrapping_add(number);
-        let steps = menu.schedule(&mut Rng::with_seed(seed), STEPS);
-        if let Err(failed) = play(subject, &menu, (seed, 0), &steps).await {
-            let why = shorten(subject, &menu, seed, steps, failed).await;
+        let steps = generator.schedule(&mut Rng::with_seed(seed), STEPS);
+        if let Err(failed) = play(subject, &generator, (seed, 0), &steps).await {
+            let why = shrink(subject, &generator, seed, steps, failed).await;
             panic!("{why}\nTo replay it, set LOCK_TESTKIT_SEED={seed} LOCK_TESTKIT_SCHEDULES=1");
         }
     }
@@ -57,58 +59,58 @@ fn number_in(variable: &str) -> Option<u64> {
     Some(number.unwrap_or_else(|_| panic!("{variable} must be an unsigned integer, not {text:?}")))
 }
 
-/// A failure, and the number of steps that had been played.
+/// A failure, and the number of steps run up to it.
 struct Failed {
     steps: usize,
-    /// The law that was broken, and what had been done until then.
+    /// The violated guarantee and the transcript so far.
     why: String,
 }
 
-/// Plays the schedule of a seed, for the first time or again.
+/// Runs the schedule for a seed. `again` numbers the replays.
 async fn play(
     subject: &Subject,
-    menu: &Menu,
+    generator: &Generator,
     (seed, again): (u64, u32),
     steps: &[Step],
 ) -> Result<(), Failed> {
     subject.pass(Duration::ZERO).await;
     let name = format!("schedule {seed}.{again}");
-    let mut players = Players::new(subject, menu, name, seed % 2 == 1);
-    // Outside exact time the model's clock stands still, so nothing may expire during a schedule.
+    let mut executor = Executor::new(subject, generator, name, seed % 2 == 1);
+    // Unless time is exact, the model's clock is frozen, so nothing may expire during a schedule.
     let (began, horizon) = (subject.clock().now(), Release::TOMBSTONE.min(subject.ttls()[1]) / 2);
     for (at, step) in (1..).zip(steps) {
         if !subject.is_exact() && subject.clock().now().since(began) > horizon {
             break;
         }
-        if let Err(why) = players.step(*step).await {
-            let why = format!("{why}\nThe schedule, with each answer:{}", players.transcript);
+        if let Err(why) = executor.step(*step).await {
+            let why = format!("{why}\nThe schedule, with each response:{}", executor.transcript);
             return Err(Failed { steps: at, why });
         }
     }
     if subject.is_virtual() {
-        return Ok(()); // the leases stay, so that the store has many
+        return Ok(()); // leave the leases, so that the store accumulates many
     }
-    players.clean_up().await.map_err(|why| Failed { steps: steps.len(), why })
+    executor.clean_up().await.map_err(|why| Failed { steps: steps.len(), why })
 }
 
-/// Leaves out parts of a failing schedule, half of it at first and single steps in the end. Returns
-/// the failure of the shortest one.
-async fn shorten(
+/// Removes chunks from a failing schedule, from half of it down to single steps, and returns the
+/// failure of the shortest schedule found.
+async fn shrink(
     subject: &Subject,
-    menu: &Menu,
+    generator: &Generator,
     seed: u64,
     mut steps: Vec<Step>,
     mut failed: Failed,
 ) -> String {
     steps.truncate(failed.steps);
     let (mut size, mut tries) = (steps.len() / 2, 0);
-    while size > 0 && tries < TRIES {
+    while size > 0 && tries < MAX_SHRINK_RUNS {
         let (mut at, before) = (0, steps.len());
-        while at < steps.len() && tries < TRIES {
+        while at < steps.len() && tries < MAX_SHRINK_RUNS {
             tries += 1;
             let mut fewer = steps.clone();
             fewer.drain(at..steps.len().min(at + size));
-            match play(subject, menu, (seed, tries), &fewer).await {
+            match play(subject, generator, (seed, tries), &fewer).await {
                 Err(again) => {
                     fewer.truncate(again.steps);
                     (steps, failed) = (fewer, again);

@@ -1,12 +1,13 @@
-//! When a slow schedule reaches a time limit of the queue, which the model does not simulate.
+//! Detects when a slow schedule nears one of the queue's timeouts, which the model does not
+//! simulate.
 
 use lock_core::backend::{Signal, Transfer};
 use lock_core::clock::Moment;
 
-/// The times of one key.
+/// The timestamps for one key.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Timing {
-    /// The earliest time at which a grant of the queue that is still unconfirmed may have begun.
+    /// The earliest possible start of a grant by the queue that is still unconfirmed.
     unconfirmed: Option<Moment>,
     /// When an owner first subscribed to the key.
     awaited: Option<Moment>,
@@ -22,7 +23,7 @@ impl Timing {
         self.awaited.get_or_insert(began);
     }
 
-    /// Returns whether an unconfirmed grant may end soon.
+    /// Returns whether an unconfirmed grant may lapse soon.
     pub(super) fn grant_may_lapse(self, now: Moment) -> bool {
         self.unconfirmed.is_some_and(|since| now.since(since) > Signal::CONFIRM_WINDOW / 2)
     }
@@ -41,11 +42,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_break_is_allowed_only_long_after_the_first_waiter() {
+    fn break_is_due_only_long_after_the_first_waiter() {
         let (mut timing, first) = (Timing::default(), SystemClock.now());
         let second = first.after(Transfer::LONGEST_UNBROKEN / 2);
         let due = first.after(Transfer::LONGEST_UNBROKEN);
-        assert!(!timing.break_may_be_due(due), "nobody has waited");
+        assert!(!timing.break_may_be_due(due), "no break should be due without a waiter");
         timing.record_subscription(first);
         timing.record_subscription(second);
         assert!(!timing.break_may_be_due(second));

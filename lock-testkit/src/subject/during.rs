@@ -1,5 +1,4 @@
-//! The methods of a subject that the cases use: times in units, locks, clients, and reasons for
-//! skipping.
+//! The parts of `Subject` that cases use: time units, locks, clients and skips.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,27 +12,26 @@ use lock_core::{
 use lock_memory::{Faults, Faulty};
 
 use super::Subject;
-use super::state::During;
+use super::state::RunState;
 use crate::Pace;
 use crate::handle::Handle;
-use crate::place::{Place, What};
 use crate::skip::{Pins, Skip, SkipKind};
+use crate::steps::{Action, StepTracker};
 
-/// The longest ttl that cases use, in units. If a provider does not support it, the unit is
-/// shorter.
-const LONG: u32 = 60;
+/// The longest TTL that cases use, in units. The unit shrinks if the provider does not support it.
+const LONG_TTL_UNITS: u32 = 60;
 
-/// Every unit is a multiple of this, so that its parts are whole milliseconds, as ttls are.
-const EVEN: Duration = Duration::from_millis(100);
+/// Every unit is a multiple of this, so that fractions of a unit are whole milliseconds, like TTLs.
+const UNIT_STEP: Duration = Duration::from_millis(100);
 
 impl Subject {
-    pub(crate) fn place(&self) -> &Arc<Place> {
-        &self.during.place
+    pub(crate) fn steps(&self) -> &Arc<StepTracker> {
+        &self.during.steps
     }
 
-    /// Prepares the subject for a run. In exact time no failure is ever rerun, so the assertions of
-    /// the cases suffice and the cost of the monitor is saved.
-    pub(crate) fn during(mut self, during: During) -> Self {
+    /// Prepares the subject for a run. In exact time no failure is ever rerun, so the cases'
+    /// assertions are enough and the monitor is omitted.
+    pub(crate) fn during(mut self, during: RunState) -> Self {
         self.during = during;
         if self.is_exact() { self } else { self.monitored() }
     }
@@ -46,11 +44,11 @@ impl Subject {
         self.another.is_some()
     }
 
-    pub(crate) fn the_other(&self) -> Option<&Arc<dyn LockProvider>> {
+    pub(crate) fn require_another(&self) -> Option<&Arc<dyn LockProvider>> {
         self.given("another", self.another.as_ref())
     }
 
-    pub(crate) fn the_neighbour(&self) -> Option<&Arc<dyn LockProvider>> {
+    pub(crate) fn require_neighbour(&self) -> Option<&Arc<dyn LockProvider>> {
         self.given("neighbour", self.neighbour.as_ref())
     }
 
@@ -70,34 +68,37 @@ impl Subject {
         self.capabilities.has(capability)
     }
 
-    /// Returns whether the case cannot use a capability that it needs. If so, it is skipped.
+    /// Skips the case and returns `true` if it cannot use a capability that it needs.
     pub(crate) fn lacks(&self, capability: Capability) -> bool {
         if !self.has(capability) {
             self.unsupported(format!("the provider does not have {capability}"));
         } else if capability == Capability::Queue && !self.can_queue() {
-            self.skip(SkipKind::Slow, "a round trip is too long to confirm a grant of the queue");
+            self.skip(
+                SkipKind::Slow,
+                "a round trip takes too long to confirm a grant by the queue",
+            );
         } else {
             return false;
         }
         true
     }
 
-    /// Returns whether there is a queue, and a waiter has time to confirm its grant. That window is
-    /// fixed, so a longer unit does not help.
+    /// Returns whether the store has a queue and is fast enough for a waiter to confirm its grant.
+    /// The confirmation window is fixed, so a longer unit does not help.
     pub(crate) fn can_queue(&self) -> bool {
         self.has(Capability::Queue) && self.latency() < Signal::CONFIRM_WINDOW * 2 / 3
     }
 
     /// Returns whether to skip a case that takes minutes of real time.
     pub(crate) fn takes_minutes(&self) -> bool {
-        let left_out = !self.is_virtual() && std::env::var_os("LOCK_TESTKIT_SLOW").is_none();
-        if left_out {
+        let is_skipped = !self.is_virtual() && std::env::var_os("LOCK_TESTKIT_SLOW").is_none();
+        if is_skipped {
             self.skip(
                 SkipKind::OptIn,
                 "it takes minutes of real time; set `LOCK_TESTKIT_SLOW` to run it",
             );
         }
-        left_out
+        is_skipped
     }
 
     /// Marks the case as skipped because the subject lacks a capability or a hook.
@@ -120,77 +121,77 @@ impl Subject {
 
     /// Returns this many units of time.
     ///
-    /// The unit is rounded to whole milliseconds. Otherwise a ttl, which is rounded up, would be
-    /// longer than the time that it was made from.
+    /// The unit is rounded to whole milliseconds, because a TTL is rounded up and would otherwise
+    /// be longer than the duration it was made from.
     pub(crate) fn units(&self, count: u32) -> Duration {
         let preferred = self.unit.unwrap_or(self.during.pace.unit());
         let unit = preferred.max(self.during.min_unit);
-        rounded_up(unit, EVEN).min(self.max_unit()).max(self.ttls()[0]) * count
+        round_up(unit, UNIT_STEP).min(self.max_unit()).max(self.ttls()[0]) * count
     }
 
     /// Returns the longest unit for which the provider supports every TTL that the cases use.
     pub(crate) fn max_unit(&self) -> Duration {
-        let max = self.ttls()[1] / LONG;
+        let max = self.ttls()[1] / LONG_TTL_UNITS;
         max - Duration::from_nanos(u64::from(max.subsec_nanos() % 1_000_000))
     }
 
-    /// Returns whether a lease may end before this store has granted it. The nodes of a slow quorum
-    /// have to agree on it first. If so, the case is skipped.
+    /// Skips the case and returns `true` if a lease with this TTL could expire before it is
+    /// granted, as it can while the nodes of a slow quorum are still agreeing on it.
     pub(crate) fn is_too_slow_for(&self, ttl: Duration) -> bool {
-        let is = !self.is_exact() && self.units(1) >= ttl * 1000;
-        if is {
+        let is_too_slow = !self.is_exact() && self.units(1) >= ttl * 1000;
+        if is_too_slow {
             self.skip(
                 SkipKind::Slow,
-                "the unit of the subject is more than a thousand times the ttl",
+                "the subject's time unit is over a thousand times the TTL under test",
             );
         }
-        is
+        is_too_slow
     }
 
-    /// Returns whether a tombstone may expire during a case that takes some fifty round trips. If
-    /// so, the case is skipped.
+    /// Skips the case and returns `true` if a tombstone could expire within some fifty round trips.
     pub(crate) fn is_too_slow_for_tombstones(&self) -> bool {
-        let is = self.latency() * 80 > Release::TOMBSTONE;
-        if is {
-            self.skip(SkipKind::Slow, "a tombstone may expire before the case has checked it");
+        let is_too_slow = self.latency() * 80 > Release::TOMBSTONE;
+        if is_too_slow {
+            self.skip(SkipKind::Slow, "a tombstone could expire before the case checks it");
         }
-        is
+        is_too_slow
     }
 
-    /// Returns a ttl that is longer than any case.
+    /// Returns a TTL that outlasts any case.
     pub(crate) fn long(&self) -> Duration {
-        self.units(LONG).min(self.ttls()[1])
+        self.units(LONG_TTL_UNITS).min(self.ttls()[1])
     }
 
-    /// Returns a ttl that is over soon: a tenth of a unit, or the shortest that the provider keeps.
+    /// Returns a TTL that expires quickly: a tenth of a unit, or the provider's minimum if that is
+    /// longer.
     pub(crate) fn short(&self) -> Duration {
         (self.units(1) / 10).max(self.ttls()[0])
     }
 
-    /// Returns the shortest and the longest ttl that the provider keeps.
+    /// Returns the provider's minimum and maximum TTL.
     pub(crate) fn ttls(&self) -> [Duration; 2] {
         let ttls = self.provider.info().ttls();
         [ttls.start().as_duration(), ttls.end().as_duration()]
     }
 
-    /// Returns the longest remaining time that a store may report for a lease with this ttl.
+    /// Returns the longest remaining time that a store may report for a lease with this TTL.
     ///
-    /// A ttl is rounded up to whole milliseconds. A store that counts in steps rounds it up once
-    /// more, and the reported time as well.
-    pub(crate) fn most_left(&self, ttl: Duration) -> Duration {
-        rounded_up(ttl, Duration::from_millis(1)) + self.late + self.granularity * 2
+    /// A TTL is rounded up to whole milliseconds. A store with a coarse clock rounds it up again,
+    /// and rounds the reported time too.
+    pub(crate) fn max_remaining(&self, ttl: Duration) -> Duration {
+        round_up(ttl, Duration::from_millis(1)) + self.late + self.granularity * 2
     }
 
     /// Returns the shortest remaining time that a store may report this long after a grant.
     ///
-    /// Its clock may run up to one percent fast.
-    pub(crate) fn least_left(&self, ttl: Duration, passed: Duration) -> Duration {
+    /// The store's clock may run up to one percent fast.
+    pub(crate) fn min_remaining(&self, ttl: Duration, passed: Duration) -> Duration {
         (ttl - ttl / 100).saturating_sub(passed + self.granularity)
     }
 
-    /// Returns whether a remaining time that the store reports fits a lease with this ttl.
+    /// Returns whether a reported remaining time is possible for a lease with this TTL.
     pub(crate) fn is_at_most(&self, left: Option<Duration>, ttl: Duration) -> bool {
-        left.is_none_or(|left| left <= self.most_left(ttl))
+        left.is_none_or(|left| left <= self.max_remaining(ttl))
     }
 
     /// Returns the clock, and records that the outcome of the case may depend on timing.
@@ -204,13 +205,13 @@ impl Subject {
         self.during.pace == Pace::Paused
     }
 
-    /// Returns whether time can be measured to the millisecond: it is virtual, and the store
-    /// answers at once.
+    /// Returns whether time is exact to the millisecond, which requires virtual time and a store
+    /// with no latency.
     pub(crate) fn is_exact(&self) -> bool {
         self.is_virtual() && self.latency().is_zero()
     }
 
-    /// Returns how much later than its ttl a lease may end.
+    /// Returns how long after its TTL a lease may expire.
     pub(crate) fn lateness(&self) -> Duration {
         self.late + self.granularity
     }
@@ -226,16 +227,16 @@ impl Subject {
         let passed = self.clock.now().since(start);
         assert!(
             passed == step,
-            "the clock of the provider advanced by {passed:?} when tokio's advanced by {step:?}; \
-             `Pace::Paused` needs a store in this process, on a `TokioClock` that its provider \
-             brings with `ProviderInfo::with_clock`"
+            "the provider's clock advanced by {passed:?} when tokio's advanced by {step:?}; \
+             `Pace::Paused` needs an in-process store on a `TokioClock`, which the provider must \
+             supply through `ProviderInfo::with_clock`"
         );
     }
 
-    /// Lets time pass.
+    /// Sleeps on the provider's clock.
     #[track_caller]
     pub(crate) fn pass(&self, time: Duration) -> impl Future<Output = ()> + Send + use<> {
-        let step = self.during.place.step(What::Pass(time));
+        let step = self.during.steps.step(Action::Pass(time));
         let sleep = self.clock().sleep(time);
         async move {
             sleep.await;
@@ -243,7 +244,7 @@ impl Subject {
         }
     }
 
-    /// Waits until a lease with this ttl, which begins now at the latest, has expired.
+    /// Waits until any lease already granted with this TTL has expired.
     #[track_caller]
     pub(crate) fn outlast(&self, ttl: Duration) -> impl Future<Output = ()> + Send + use<> {
         // A store's clock may run up to one percent slow.
@@ -254,13 +255,14 @@ impl Subject {
         self.hooks.expire.is_some()
     }
 
-    /// Returns a ttl for a lease that [`expire`](Self::expire) ends. It is long enough for the
-    /// earlier steps of a case, even on a loaded machine.
-    pub(crate) fn until_expire(&self) -> Duration {
+    /// Returns a TTL for a lease that the case will end with [`expire`](Self::expire). It leaves
+    /// enough time for the preceding steps, even on a loaded machine.
+    pub(crate) fn ttl_until_expire(&self) -> Duration {
         if self.can_expire() { self.long() } else { self.units(4) }
     }
 
-    /// Ends the lease on a key: immediately if the subject can do so, or else by waiting for `ttl`.
+    /// Expires the lease on a key, immediately if the subject has the hook and otherwise by waiting
+    /// for `ttl`.
     pub(crate) async fn expire(&self, key: &LockKey, ttl: Duration) {
         match &self.hooks.expire {
             Some(expire) => expire.call(key.clone()).await,
@@ -273,7 +275,7 @@ impl Subject {
         LockKey::new(format!("{:016x}/{name}", self.salt)).unwrap()
     }
 
-    /// Returns a claim to a key, for a fresh owner.
+    /// Returns a claim on a key for a fresh owner.
     pub(crate) fn claim(&self, key: &LockKey, ttl: Duration) -> Claim {
         Claim::new(key.clone(), OwnerToken::mint().unwrap(), Ttl::new(ttl).unwrap())
     }
@@ -283,7 +285,7 @@ impl Subject {
         self.bind(self.claim(key, ttl))
     }
 
-    /// Returns the modes of claims that the provider supports.
+    /// Returns the lock modes that the provider supports.
     pub(crate) fn modes(&self) -> Vec<Mode> {
         let permit = Mode::Permit { of: Limit::new(2).unwrap() };
         let all = [
@@ -313,18 +315,18 @@ impl Subject {
     /// Returns the lock for a claim.
     pub(crate) fn bind(&self, claim: Claim) -> Handle {
         let (provider, other) = self.next_providers();
-        Handle::new([provider, other], &self.during.place, claim)
+        Handle::new([provider, other], &self.during.steps, claim)
     }
 
-    /// Returns the lock for a claim, from another provider.
+    /// Returns the lock for a claim from the given provider.
     pub(crate) fn bind_at(&self, provider: &Arc<dyn LockProvider>, claim: Claim) -> Handle {
-        Handle::new([provider, provider], &self.during.place, claim)
+        Handle::new([provider, provider], &self.during.steps, claim)
     }
 
-    /// Returns the provider for the next lock, and the other one.
+    /// Returns the provider for the next lock, followed by the other provider.
     ///
-    /// They do not simply take turns. Otherwise, a case that makes two locks per owner would use
-    /// one provider for all locks of a key.
+    /// They do not strictly alternate, because a case that creates two locks per owner would then
+    /// use the same provider for every lock on a key.
     fn next_providers(&self) -> (&Arc<dyn LockProvider>, &Arc<dyn LockProvider>) {
         let other = self.another.as_ref().filter(|_| self.during.across);
         let other = other.unwrap_or(&self.provider);
@@ -338,12 +340,12 @@ impl Subject {
         self.client_builder().build().unwrap()
     }
 
-    /// Returns a client whose time limits fit the unit.
+    /// Returns a client builder with timeouts scaled to the unit.
     pub(crate) fn client_builder(&self) -> ClientBuilder {
         self.configured(LockClient::builder(Arc::clone(self.next_providers().0)))
     }
 
-    /// Returns a client whose requests fail as the script specifies.
+    /// Returns a client and a handle for injecting faults into its requests.
     pub(crate) fn faulty_client(&self) -> (LockClient, Faults) {
         let (builder, faults) = self.faulty_builder();
         (builder.build().unwrap(), faults)
@@ -355,15 +357,15 @@ impl Subject {
         (self.configured(LockClient::builder(faulty)), faults)
     }
 
-    /// Sets time limits that fit the unit. With the shortest unit in real time, requests and
-    /// failures have the limits of an ordinary client.
+    /// Scales the timeouts to the unit. In real time with the default unit, the request and
+    /// unavailability timeouts match a default client's.
     fn configured(&self, builder: ClientBuilder) -> ClientBuilder {
         self.during.uses_time.store(true, Ordering::Relaxed);
         let builder = builder.ttl(self.long()).wait_at_most(self.units(20));
         if self.is_exact() {
             return builder;
         }
-        // A request must end long before the tombstone that may follow it.
+        // A request must time out well before the tombstone from its undo expires.
         let request = self.units(4).min(Release::TOMBSTONE / 4);
         builder
             .request_timeout(request.max(LockClient::DEFAULT_REQUEST_TIMEOUT))
@@ -371,7 +373,7 @@ impl Subject {
     }
 }
 
-fn rounded_up(time: Duration, step: Duration) -> Duration {
+fn round_up(time: Duration, step: Duration) -> Duration {
     let rest = time.as_nanos() % step.as_nanos();
     let rest = Duration::from_nanos(u64::try_from(rest).unwrap_or_default());
     if rest.is_zero() { time } else { time - rest + step }

@@ -1,4 +1,4 @@
-//! The hooks that the author of a backend provides, and the kinds of foreign data.
+//! The hooks that a backend author provides, and the kinds of foreign data.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use lock_core::LockKey;
 
-/// The kind of data that [`Subject::plant_with`](crate::Subject::plant_with) puts into the store
-/// where the lock of a key would be.
+/// The kind of data that [`Subject::plant_with`](crate::Subject::plant_with) writes to the location
+/// where a key's lock would be stored.
 ///
 /// # Examples
 ///
@@ -25,15 +25,15 @@ use lock_core::LockKey;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Foreign {
-    /// A lock of another library that never expires.
+    /// Another library's lock, with no expiry.
     Lock,
-    /// A lock of another library that expires after this time.
+    /// Another library's lock, which expires after this duration.
     LockFor(Duration),
-    /// Data that is not a lock of any library, and never expires.
+    /// Data that is not a lock at all, with no expiry.
     Data,
 }
 
-/// An action that the author of a backend implements for the suite.
+/// An action that a backend author implements for the suite.
 pub(crate) struct Hook<A, R = ()>(Box<dyn Fn(A) -> BoxFuture<R> + Send + Sync>);
 
 type BoxFuture<R> = Pin<Box<dyn Future<Output = R> + Send>>;
@@ -52,7 +52,7 @@ impl<A, R> Hook<A, R> {
     }
 }
 
-/// The hooks that the author has set.
+/// The hooks that have been set on a subject.
 #[derive(Default)]
 pub(crate) struct Hooks {
     pub(super) expire: Option<Hook<LockKey>>,

@@ -1,4 +1,4 @@
-//! The hooks of a `Subject`: actions on the store that the traits of a backend do not offer.
+//! The hooks of a `Subject`: actions on the store that the backend traits do not offer.
 
 use std::future::Future;
 
@@ -8,7 +8,8 @@ use super::Subject;
 use super::hook::{Foreign, Hook};
 
 impl Subject {
-    /// Sets how to end a lease early, so that cases and schedules need not wait until it expires.
+    /// Sets a hook that expires a lease immediately, so that cases and schedules do not have to
+    /// wait for its TTL.
     #[must_use]
     pub fn expire_with<F, E>(mut self, expire: F) -> Self
     where
@@ -19,20 +20,20 @@ impl Subject {
         self
     }
 
-    /// Sets how to put foreign data into the store where the lock of a key would be, and how to
-    /// read the data there.
+    /// Sets hooks that write foreign data to the location where a key's lock would be stored, and
+    /// read it back.
     ///
-    /// The cases of law X1 need this hook.
+    /// The cases for guarantee X1 need these hooks.
     ///
-    /// * `plant` replaces whatever the store has for the key. It returns `false` if the store
-    ///   cannot contain this kind of data, and `true` otherwise.
-    /// * `read` returns everything that the store has for the key, as text. The cases compare it
-    ///   before and after a request. The text should show whether the data expires, but not the
-    ///   remaining time.
+    /// * `plant` replaces whatever is stored for the key. It returns `true`, or `false` if the
+    ///   store cannot hold this kind of data.
+    /// * `read` returns everything stored for the key as text, which the cases compare before and
+    ///   after a request. The text should show whether the data expires, but not the remaining
+    ///   time.
     ///
     /// # Examples
     ///
-    /// This store is a map, in which a lock is a text that begins with `lock:`:
+    /// This store is a map in which a lock is a string that starts with `lock:`.
     ///
     /// ```
     /// use lock_testkit::{Foreign, Subject};
@@ -67,10 +68,10 @@ impl Subject {
         self
     }
 
-    /// Sets how to close all connections between the provider and its store.
+    /// Sets a hook that closes all connections between the provider and its store.
     ///
-    /// The provider may reconnect at once. The cases check that errors report correctly whether a
-    /// request took effect, and that waiters are notified again.
+    /// The provider may reconnect immediately. The cases check that errors correctly report whether
+    /// a request took effect, and that waiters are still notified afterwards.
     #[must_use]
     pub fn cut_with<F, E>(mut self, cut: F) -> Self
     where
@@ -81,11 +82,10 @@ impl Subject {
         self
     }
 
-    /// Sets how to make the store stop answering (`true`), and how to make it answer again
-    /// (`false`).
+    /// Sets a hook that makes the store stop responding (`true`) or resume (`false`).
     ///
-    /// While it is silent, connections stay open, but no answer arrives, as with a frozen server or
-    /// a network that drops packets.
+    /// While the store is muted, connections stay open but no response arrives, as with a frozen
+    /// server or a network that drops packets.
     #[must_use]
     pub fn mute_with<F, E>(mut self, mute: F) -> Self
     where
@@ -96,9 +96,10 @@ impl Subject {
         self
     }
 
-    /// Sets how to take the store down (`true`), and how to bring it back with its data (`false`).
+    /// Sets a hook that takes the store down (`true`) or brings it back with its data intact
+    /// (`false`).
     ///
-    /// While it is down, it refuses connections and requests.
+    /// While the store is down, it rejects connections and requests.
     #[must_use]
     pub fn refuse_with<F, E>(mut self, refuse: F) -> Self
     where
@@ -109,8 +110,8 @@ impl Subject {
         self
     }
 
-    /// Sets how to revoke the permissions of the provider's user (`true`), and how to restore them
-    /// (`false`).
+    /// Sets a hook that revokes (`true`) or restores (`false`) the permissions of the provider's
+    /// user.
     #[must_use]
     pub fn deny_with<F, E>(mut self, deny: F) -> Self
     where
@@ -121,11 +122,11 @@ impl Subject {
         self
     }
 
-    /// Sets how to block all requests for a key in the store (`true`), and how to unblock them
-    /// (`false`).
+    /// Sets a hook that blocks (`true`) or unblocks (`false`) all requests for one key, for example
+    /// by locking its row.
     ///
-    /// One way is a lock on the row of the key. Do not set this hook if the store answers its
-    /// requests in order over one connection, because every other request would wait as well.
+    /// Do not set this hook if the store processes requests in order over a single connection,
+    /// because requests for other keys would block too.
     #[must_use]
     pub fn stall_with<F, E>(mut self, stall: F) -> Self
     where
@@ -136,11 +137,11 @@ impl Subject {
         self
     }
 
-    /// Sets how to make the store lose all data of the provider, like a restart without
-    /// persistence. The clock of the store must keep running.
+    /// Sets a hook that makes the store lose all of the provider's data, like a restart without
+    /// persistence. The store's clock must keep running.
     ///
-    /// The cases check that fencing tokens keep growing (law F1), and that holders learn of their
-    /// loss (law G2).
+    /// The cases check that fencing tokens keep increasing (guarantee F1) and that holders detect
+    /// the loss (guarantee G2).
     #[must_use]
     pub fn lose_data_with<F, E>(mut self, lose_data: F) -> Self
     where
@@ -151,11 +152,11 @@ impl Subject {
         self
     }
 
-    /// Sets how to count resources that must not leak: connections in use, subscriptions, places in
-    /// queues.
+    /// Sets a hook that counts resources that must not leak, such as connections in use,
+    /// subscriptions and queue entries.
     ///
-    /// Do not count what stays for a while by design: tombstones, fencing tokens, idle connections
-    /// of a pool. The cases check that the count returns to its earlier value.
+    /// The cases check that the count returns to its earlier value, so leave out anything that
+    /// lingers by design: tombstones, fencing counters and idle pool connections.
     ///
     /// # Examples
     ///
@@ -181,7 +182,7 @@ impl Subject {
     }
 }
 
-/// Access to the hooks for the cases. If a hook is missing, the case is skipped.
+/// Hook accessors for the cases. They skip the case if the hook is missing.
 impl Subject {
     pub(crate) fn plant(&self) -> Option<&Hook<(LockKey, Foreign), bool>> {
         self.given("plant_with", self.hooks.plant.as_ref())

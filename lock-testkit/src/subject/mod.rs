@@ -1,4 +1,4 @@
-//! `Subject`: a provider under test, and what the suite needs to know about it.
+//! A provider under test, with what the suite needs to know about it.
 
 mod disguise;
 mod during;
@@ -19,9 +19,9 @@ use crate::skip::Pins;
 use disguise::{Disguise, Disguised};
 pub use hook::Foreign;
 use hook::Hooks;
-pub(crate) use state::During;
+pub(crate) use state::RunState;
 
-/// The subject of a case: a fresh provider, and what the suite needs to know about it.
+/// The provider that a conformance case tests, with its hooks and timing properties.
 ///
 /// # Examples
 ///
@@ -47,50 +47,50 @@ pub struct Subject {
     unit: Option<Duration>,
     late: Duration,
     granularity: Duration,
-    /// A part of every key of this case, so that no other case on the same server uses the same
-    /// keys.
+    /// Included in every key, so that cases sharing a server never collide.
     salt: u64,
-    during: During,
+    during: RunState,
     _guard: Box<dyn Any + Send + Sync>,
 }
 
 impl Subject {
     /// Creates a subject from a provider that no other case uses.
     ///
-    /// The cases use the clock of the provider, or else the [`SystemClock`].
+    /// The cases use the provider's clock if it has one, and [`SystemClock`] otherwise.
     pub fn new(provider: impl LockProvider) -> Self {
         let provider: Arc<dyn LockProvider> = Arc::new(provider);
-        let brought = provider.info().clock().cloned();
+        let provider_clock = provider.info().clock().cloned();
         Self {
             capabilities: Capabilities::of(&*provider),
             expected: None,
             provider,
             another: None,
             neighbour: None,
-            clock: brought.unwrap_or_else(|| Arc::new(SystemClock)),
+            clock: provider_clock.unwrap_or_else(|| Arc::new(SystemClock)),
             hooks: Hooks::default(),
             pins: Pins::default(),
             unit: None,
             late: Duration::ZERO,
             granularity: Duration::ZERO,
             salt: fastrand::u64(..),
-            during: During::default(),
+            during: RunState::default(),
             _guard: Box::new(()),
         }
     }
 
-    /// Keeps a value alive until the case has ended, such as a server, a schema or a folder.
+    /// Keeps a value, such as a server, schema or temporary directory, alive until the case
+    /// finishes.
     #[must_use]
     pub fn guarded_by(mut self, guard: impl Any + Send + Sync) -> Self {
         self._guard = Box::new(guard);
         self
     }
 
-    /// Adds a second provider for the same keys on the same store, like that of another process.
+    /// Adds a second provider for the same keys on the same store, as a second process would have.
     ///
-    /// Every case then runs twice: first on the first provider alone, then with locks and clients
-    /// from both providers in turn. The second run fails if the provider keeps tokens, expiries,
-    /// tombstones or queues in its own memory instead of the store.
+    /// Every case then runs twice: once on the first provider alone, and once with locks and
+    /// clients from both. The second run fails if the provider keeps tokens, expiries, tombstones
+    /// or queues in its own memory instead of in the store.
     ///
     /// # Examples
     ///
@@ -108,23 +108,23 @@ impl Subject {
         self
     }
 
-    /// Adds a provider on the same store with separate keys, for example with another prefix.
+    /// Adds a provider on the same store with a separate key space, such as a different prefix.
     ///
-    /// The cases about separate keys need it.
+    /// The cases that check key space isolation need it.
     #[must_use]
     pub fn neighbour(mut self, provider: impl LockProvider) -> Self {
         self.neighbour = Some(Arc::new(provider));
         self
     }
 
-    /// Declares the capabilities of the provider. A case fails if it has more or fewer.
+    /// Declares the provider's capabilities. One case fails if the actual capabilities differ.
     ///
-    /// **Without this, an optional trait that the provider forgets to return is never tested**,
+    /// **Without this, an optional trait that the provider forgets to expose is never tested**,
     /// because the cases for a missing capability are skipped.
     ///
-    /// [`Capability::CrossProcess`] is ignored, because the suite runs in one process.
-    /// A provider may have [`Capability::List`] and [`Capability::Revoke`] without declaring them,
-    /// because suites of version 0.1.0 cannot name them.
+    /// [`Capability::CrossProcess`] is ignored because the suite runs in one process. A provider
+    /// may have [`Capability::List`] and [`Capability::Revoke`] without declaring them, because
+    /// suites written for version 0.1.0 could not name them.
     ///
     /// # Examples
     ///
@@ -137,95 +137,67 @@ impl Subject {
     /// ```
     #[must_use]
     pub fn expects(mut self, capabilities: impl IntoIterator<Item = Capability>) -> Self {
-        let shown = |one: &Capability| *one != Capability::CrossProcess;
-        self.expected = Some(capabilities.into_iter().filter(shown).collect());
+        let is_testable = |one: &Capability| *one != Capability::CrossProcess;
+        self.expected = Some(capabilities.into_iter().filter(is_testable).collect());
         self
     }
 
     /// Pins the cases that are skipped for lack of a capability or hook, so that coverage cannot
     /// shrink unnoticed.
     ///
-    /// `list` holds case names separated by whitespace, and `#` starts a comment. A case fails if it
-    /// is skipped for such a reason without being listed, or if it passes although it is listed.
+    /// `list` holds case names separated by whitespace, and `#` starts a comment. A case fails if
+    /// it is skipped for such a reason without being listed, or if it passes although it is listed.
     /// Skips that vary between runs, such as those on a slow machine, are only reported.
     ///
     /// A new version of this crate may add cases, so expect to update the list when you upgrade.
-    /// The [guide](crate::guide) shows how to generate it as a file for [`include_str!`].
+    /// `docs/writing-a-backend.md` in the repository shows how to generate it as a file for
+    /// [`include_str!`].
     #[must_use]
     pub fn pin_skips(mut self, list: &str) -> Self {
         self.pins = Pins::parse(list);
         self
     }
 
-    /// Sets the unit in which the cases measure ttls and waits.
+    /// Sets the time unit in which the cases measure TTLs and waits.
     ///
     /// The default is half a second in real time, and 10 seconds in paused time. Cases send several
-    /// requests per unit, so the suite measures the store's latency and raises the unit to ten round
-    /// trips if it is shorter. The unit is rounded up to a tenth of a second, and never exceeds one
-    /// sixtieth of the longest TTL that the provider supports.
-    ///
-    /// # Examples
-    ///
-    /// ```
-    /// use lock_memory::MemoryProvider;
-    /// use lock_testkit::Subject;
-    /// use std::time::Duration;
-    ///
-    /// let subject = Subject::new(MemoryProvider::new()).unit(Duration::from_secs(2));
-    /// ```
+    /// requests per unit, so the suite measures the store's latency and raises the unit to ten
+    /// round trips if it is shorter. The unit is rounded up to a tenth of a second, and never
+    /// exceeds one sixtieth of the longest TTL that the provider supports.
     #[must_use]
     pub fn unit(mut self, unit: Duration) -> Self {
         self.unit = Some(unit);
         self
     }
 
-    /// Declares that a lease may end late by up to this duration. It may never end early (law T1).
+    /// Declares that a lease may expire up to this much late. It must never expire early (guarantee
+    /// T1).
     ///
-    /// Use this for stores that remove expired leases periodically.
-    ///
-    /// # Examples
-    ///
-    /// ```
-    /// use lock_memory::MemoryProvider;
-    /// use lock_testkit::Subject;
-    /// use std::time::Duration;
-    ///
-    /// // This store looks for expired leases every half second:
-    /// let subject = Subject::new(MemoryProvider::new()).late_by(Duration::from_millis(500));
-    /// ```
+    /// Use this for stores that remove expired leases periodically: for a sweep every half second,
+    /// pass 500 ms.
     #[must_use]
     pub fn late_by(mut self, late: Duration) -> Self {
         self.late = late;
         self
     }
 
-    /// Declares that the store counts time in steps of this duration.
+    /// Declares the resolution of the store's clock, such as one second for a store whose TTLs are
+    /// whole seconds.
     ///
-    /// The store must round ttls up to a multiple of the step. So a lease may end late by up to one
-    /// step. The remaining time that is reported may be rounded once more, up or down.
-    ///
-    /// # Examples
-    ///
-    /// ```
-    /// use lock_memory::MemoryProvider;
-    /// use lock_testkit::Subject;
-    /// use std::time::Duration;
-    ///
-    /// // The leases of this store last for whole seconds:
-    /// let subject = Subject::new(MemoryProvider::new()).granularity(Duration::from_secs(1));
-    /// ```
+    /// The store must round TTLs up to a multiple of `step`, so a lease may expire up to one step
+    /// late. The remaining time that it reports may be rounded again, in either direction.
     #[must_use]
     pub fn granularity(mut self, step: Duration) -> Self {
         self.granularity = step;
         self
     }
 
-    /// Turns every exclusive claim into a claim of a permit with limit 1.
+    /// Turns every exclusive claim into a claim for a semaphore permit with a limit of 1.
     ///
-    /// **Call this after all providers were added.**
+    /// **Call this after adding all providers.**
     ///
-    /// If the store has semaphores, run the suite once more with this. Such permits exclude each
-    /// other as exclusive locks do, so all cases about exclusive locks must pass.
+    /// If the store supports semaphores, run the suite a second time with this option. Such permits
+    /// are mutually exclusive, so every case for exclusive locks must still pass.
     ///
     /// # Examples
     ///
@@ -245,11 +217,11 @@ impl Subject {
 
     /// Turns the first owner of each key into a reader. All other claims stay exclusive.
     ///
-    /// **Call this after all providers were added.**
+    /// **Call this after adding all providers.**
     ///
-    /// If the store has shared locks, run the suite once more with this. One reader and any number
-    /// of writers exclude each other as exclusive locks do, so all cases about exclusive locks must
-    /// pass. The cases about hand-overs are left out.
+    /// If the store supports shared locks, run the suite a second time with this option. A single
+    /// reader and any number of writers are mutually exclusive, so every case for exclusive locks
+    /// must still pass. The hand-over cases are skipped.
     ///
     /// # Examples
     ///

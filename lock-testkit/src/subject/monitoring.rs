@@ -49,7 +49,7 @@ impl Subject {
     pub(crate) fn assert_consistent(&self, history: &History) {
         let Err(conflict) = history.check() else { return };
         if let Some(monitor) = &self.during.monitor {
-            monitor.report("holds conflict although no lease could have expired");
+            monitor.report("holds overlapped although no lease could have expired");
         }
         panic!("{conflict}");
     }

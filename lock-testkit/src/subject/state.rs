@@ -1,25 +1,25 @@
-//! What the runner sets before a case, and what it reads afterwards.
+//! The state that the runner shares with a running case.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
 use crate::Pace;
-use crate::place::Place;
 use crate::safety::Monitor;
 use crate::skip::SkipSlot;
+use crate::steps::StepTracker;
 
-/// What the runner sets before a case, and what it reads afterwards.
+/// The settings that the runner chooses before a case, and the results it reads afterwards.
 #[derive(Default)]
-pub(crate) struct During {
+pub(crate) struct RunState {
     pub(crate) pace: Pace,
-    /// The latency of the store. Zero in paused time.
+    /// The store's latency. Zero in paused time.
     pub(crate) latency: Duration,
     /// The shortest unit that fits this latency and the delays of earlier runs.
     pub(crate) min_unit: Duration,
-    /// Whether locks and clients come from both providers in turn.
+    /// Whether locks and clients come from both providers.
     pub(crate) across: bool,
-    pub(crate) place: Arc<Place>,
+    pub(crate) steps: Arc<StepTracker>,
     pub(crate) made: AtomicUsize,
     pub(crate) skip: SkipSlot,
     /// Whether the case has read the clock, slept, or used a client, which has timeouts.
@@ -27,8 +27,8 @@ pub(crate) struct During {
     pub(crate) monitor: Option<Arc<Monitor>>,
 }
 
-impl From<Arc<Place>> for During {
-    fn from(place: Arc<Place>) -> Self {
-        Self { place, ..Self::default() }
+impl From<Arc<StepTracker>> for RunState {
+    fn from(steps: Arc<StepTracker>) -> Self {
+        Self { steps, ..Self::default() }
     }
 }

@@ -193,7 +193,7 @@ fn one_release_by_a_non_owner_is_final() {
 
 #[test]
 fn a_failure_that_no_delay_can_explain_is_final() {
-    assert_final("e1_one_of_two_owners_is_granted", Glitch::WrongRemainingTime, "law T1");
+    assert_final("e1_one_of_two_owners_is_granted", Glitch::WrongRemainingTime, "guarantee T1");
 }
 
 /// The case expects the second owner to find the key held, but the first lease has expired.

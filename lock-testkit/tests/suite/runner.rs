@@ -29,7 +29,7 @@ fn newer_capabilities_are_expected_only_when_named() {
     };
     let message =
         check("mine", Pace::Paused, case, lists).unwrap_err().downcast::<String>().unwrap();
-    assert!(message.contains("SharedLocks, List}, not"), "{message}");
+    assert!(message.contains("SharedLocks, List}, but the provider has"), "{message}");
 }
 
 #[test]
@@ -38,12 +38,12 @@ fn failure_names_the_guarantee_owner_key_and_line() {
     let found = matrix::run_mutant(Pace::Paused, case, Bug::ReleaseByAnyone, subject);
     let (_, text) = found.expect("a failure");
     for part in [
-        "law E3, bug B-L13: expected `NotHeld`",
+        "guarantee E3, bug B-L13: expected `NotHeld`",
         "owner #",
-        "/k` is Released",
+        "/k` got Released",
         "owner.rs:",
-        "`e3_bl13_a_second_release_touches_nobody` fails",
-        "`release` of owner #",
+        "`e3_bl13_a_second_release_touches_nobody` failed",
+        "`release` by owner #",
     ] {
         assert!(text.contains(part), "no {part:?} in {text}");
     }
@@ -55,7 +55,7 @@ fn hanging_case_is_reported_promptly() {
     let start = std::time::Instant::now();
     let hang = check("mine", Pace::Paused, case("expire_with_ends_a_lease"), subject).unwrap_err();
     let message = hang.downcast::<String>().unwrap();
-    assert!(message.contains("waits for something that never comes"), "{message}");
+    assert!(message.contains("waiting for something that will never happen"), "{message}");
     assert!(start.elapsed().as_secs() < 60, "reported after {:?}", start.elapsed());
 }
 

@@ -49,7 +49,7 @@ fn assert_caught(bug: Bug, by: &'static str) {
     let timeout = Duration::from_secs(2);
     let subject = move || async move { subject(Some(bug)).await.time_limit(timeout) };
     let failure = failure(by, subject).expect("the case should fail");
-    assert!(!failure.contains("has not ended within"), "caught only by the watchdog: {failure}");
+    assert!(!failure.contains("did not finish within"), "caught only by the watchdog: {failure}");
     assert!(failure.contains("should"), "the message omits the expectation: {failure}");
     for secret in [PASSWORD, WRONG_PASSWORD] {
         assert!(!failure.contains(secret), "the message leaks a secret: {failure}");

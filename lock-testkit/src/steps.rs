@@ -8,15 +8,15 @@ use std::time::Duration;
 
 use lock_core::backend::Claim;
 
-/// A case that sends more requests than this without letting time pass is in an endless loop.
-const MOST_WITHOUT_PAUSE: u32 = 1_000_000;
+/// A case that sends this many requests without sleeping is assumed to be in an infinite loop.
+const MAX_STEPS_WITHOUT_PAUSE: u32 = 1_000_000;
 
-/// A case, and its steps that have begun but not ended.
+/// The steps that a case is currently running.
 #[derive(Default)]
-pub(crate) struct Place {
+pub(crate) struct StepTracker {
     case: &'static str,
     across: bool,
-    /// Whether the time limit of the case is over.
+    /// Whether the case has timed out.
     ended: AtomicBool,
     steps: Mutex<Steps>,
 }
@@ -24,7 +24,7 @@ pub(crate) struct Place {
 #[derive(Default)]
 struct Steps {
     begun: u64,
-    /// The number of requests since the case has let time pass.
+    /// The number of requests since the case last slept.
     without_pause: u32,
     open: Vec<Step>,
     last: Option<Step>,
@@ -32,13 +32,13 @@ struct Steps {
 
 struct Step {
     number: u64,
-    what: What,
+    what: Action,
     at: &'static Location<'static>,
 }
 
-/// What a case does. It becomes text only in a message, because a case has thousands of steps.
-pub(crate) enum What {
-    /// A request with this verb.
+/// What a step does. It is only formatted on failure, because a case has thousands of steps.
+pub(crate) enum Action {
+    /// A request, with the name of the operation.
     Request(&'static str, Arc<Claim>),
     Pass(Duration),
 }
@@ -46,80 +46,80 @@ pub(crate) enum What {
 /// Formats the owner and the key of a claim for messages.
 pub(crate) struct Owner<'a>(pub(crate) &'a Claim);
 
-/// Parses the laws and known bugs at the beginning of a case's name.
-pub(crate) fn laws(case: &str) -> Vec<String> {
+/// Parses the codes of guarantees, bug patterns and faults at the start of a case name. `label` is
+/// the word to put before the code of a guarantee.
+pub(crate) fn codes(case: &str, label: &str) -> Vec<String> {
     let id = |part: &str| {
         let letters = part.trim_end_matches(|c: char| c.is_ascii_digit());
         let number = part.strip_prefix(letters).filter(|number| !number.is_empty())?;
         match letters.strip_prefix('b') {
             Some(kind) if kind.len() == 1 => Some(format!("bug B-{}{number}", kind.to_uppercase())),
             _ if letters == "r" => Some(format!("fault R-{number}")),
-            _ if letters.len() == 1 => Some(format!("law {}{number}", letters.to_uppercase())),
+            _ if letters.len() == 1 => Some(format!("{label} {}{number}", letters.to_uppercase())),
             _ => None,
         }
     };
     case.split('_').map_while(id).collect()
 }
 
-/// Ends a step when it is dropped.
-pub(crate) struct Open {
-    place: Arc<Place>,
+/// Finishes a step when dropped.
+pub(crate) struct StepGuard {
+    tracker: Arc<StepTracker>,
     number: u64,
 }
 
-impl Place {
+impl StepTracker {
     pub(crate) fn of(case: &'static str, across: bool) -> Arc<Self> {
         Arc::new(Self { case, across, ..Self::default() })
     }
 
-    /// Returns the laws and bugs that the name of the case lists: `law E1, bug B-L35`.
-    pub(crate) fn laws(&self) -> String {
-        let mut laws = laws(self.case);
-        laws.extend(self.across.then(|| "across two providers".to_owned()));
-        laws.join(", ")
+    /// Returns the codes in the case name, such as `guarantee E1, bug B-L35`.
+    pub(crate) fn codes(&self) -> String {
+        let mut codes = codes(self.case, "guarantee");
+        codes.extend(self.across.then(|| "across two providers".to_owned()));
+        codes.join(", ")
     }
 
-    /// Makes the case fail at its next step, so that a case that hangs in a loop does not run
-    /// forever.
+    /// Makes the case panic at its next step, so that one stuck in a loop does not run forever.
     pub(crate) fn end(&self) {
         self.ended.store(true, Ordering::Relaxed);
     }
 
-    /// Returns how many steps have begun.
+    /// Returns the number of steps started so far.
     pub(crate) fn steps_begun(&self) -> u64 {
         self.steps.lock().unwrap_or_else(PoisonError::into_inner).begun
     }
 
-    /// Begins a step at the caller's line. The step ends when the returned value is dropped.
+    /// Starts a step at the caller's line. The step finishes when the guard is dropped.
     #[track_caller]
-    pub(crate) fn step(self: &Arc<Self>, what: What) -> Open {
-        assert!(!self.ended.load(Ordering::Relaxed), "the time limit of the case is over");
+    pub(crate) fn step(self: &Arc<Self>, what: Action) -> StepGuard {
+        assert!(!self.ended.load(Ordering::Relaxed), "the case timed out");
         let at = Location::caller();
         let mut steps = self.steps.lock().unwrap_or_else(PoisonError::into_inner);
         steps.begun += 1;
         steps.without_pause =
-            if matches!(what, What::Pass(_)) { 0 } else { steps.without_pause + 1 };
+            if matches!(what, Action::Pass(_)) { 0 } else { steps.without_pause + 1 };
         assert!(
-            steps.without_pause < MOST_WITHOUT_PAUSE,
-            "the case hangs: it repeats its requests without end, the last time with {what}"
+            steps.without_pause < MAX_STEPS_WITHOUT_PAUSE,
+            "the case hangs in an endless loop of requests; the latest was {what}"
         );
         let step = Step { number: steps.begun, what, at };
         steps.open.push(step);
-        Open { place: Arc::clone(self), number: steps.begun }
+        StepGuard { tracker: Arc::clone(self), number: steps.begun }
     }
 }
 
-impl Drop for Open {
+impl Drop for StepGuard {
     fn drop(&mut self) {
-        let mut steps = self.place.steps.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut steps = self.tracker.steps.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(at) = steps.open.iter().position(|step| step.number == self.number) {
             steps.last = Some(steps.open.swap_remove(at));
         }
     }
 }
 
-/// Lists the oldest steps that have not ended, or else the last one that has.
-impl fmt::Display for Place {
+/// Lists the oldest running steps or, if there are none, the last finished one.
+impl fmt::Display for StepTracker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let steps = self.steps.lock().unwrap_or_else(PoisonError::into_inner);
         let mut open: Vec<_> = steps.open.iter().collect();
@@ -146,11 +146,11 @@ impl fmt::Display for Owner<'_> {
     }
 }
 
-impl fmt::Display for What {
+impl fmt::Display for Action {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Request(verb, claim) => write!(f, "`{verb}` of {}", Owner(claim)),
-            Self::Pass(time) => write!(f, "letting {time:?} pass"),
+            Self::Request(operation, claim) => write!(f, "`{operation}` by {}", Owner(claim)),
+            Self::Pass(time) => write!(f, "sleeping for {time:?}"),
         }
     }
 }
@@ -166,26 +166,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_name_of_a_case_begins_with_its_laws() {
-        let of = |case| laws(case).join(", ");
-        assert_eq!(of("e1_bl35_one_of_64_owners"), "law E1, bug B-L35");
-        assert_eq!(of("w3_r10_a_mute_connection"), "law W3, fault R-10");
+    fn parses_codes_from_case_name() {
+        let of = |case| codes(case, "guarantee").join(", ");
+        assert_eq!(of("e1_bl35_one_of_64_owners"), "guarantee E1, bug B-L35");
+        assert_eq!(of("w3_r10_a_mute_connection"), "guarantee W3, fault R-10");
         assert_eq!(of("a_detached_lock_is_resumed_elsewhere"), "");
         assert_eq!(of("random_schedules_match_the_model"), "");
     }
 
     #[test]
-    fn a_place_names_what_is_open_and_else_what_was_last() {
-        let place = Arc::new(Place::default());
-        assert_eq!(place.to_string(), "before its first step");
-        let first = place.step(What::Pass(Duration::from_secs(1)));
-        let second = place.step(What::Pass(Duration::from_secs(2)));
-        let both = place.to_string();
-        assert!(both.starts_with("in step 1, letting 1s pass, at "), "{both}");
-        assert!(both.contains("; in step 2, letting 2s pass, at "), "{both}");
+    fn shows_running_steps_or_else_the_last_one() {
+        let tracker = Arc::new(StepTracker::default());
+        assert_eq!(tracker.to_string(), "before its first step");
+        let first = tracker.step(Action::Pass(Duration::from_secs(1)));
+        let second = tracker.step(Action::Pass(Duration::from_secs(2)));
+        let both = tracker.to_string();
+        assert!(both.starts_with("in step 1, sleeping for 1s, at "), "{both}");
+        assert!(both.contains("; in step 2, sleeping for 2s, at "), "{both}");
         drop(second);
-        assert!(!place.to_string().contains("2s"), "{place}");
+        assert!(!tracker.to_string().contains("2s"), "{tracker}");
         drop(first);
-        assert!(place.to_string().starts_with("after step 1, letting 1s pass, at "), "{place}");
+        assert!(tracker.to_string().starts_with("after step 1, sleeping for 1s, at "), "{tracker}");
     }
 }

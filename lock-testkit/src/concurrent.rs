@@ -1,4 +1,4 @@
-//! Runs futures concurrently, or drops them partway.
+//! Helpers that run futures concurrently or cancel them partway.
 
 use std::future::{Future, poll_fn};
 use std::panic::resume_unwind;
@@ -8,11 +8,11 @@ use std::task::Poll;
 
 use tokio::sync::Semaphore;
 
-/// How many requests [`each`] keeps in flight. On a busy machine, more of them would wait for a
-/// processor until a store with a short time limit gives up.
-const AT_ONCE: usize = 8;
+/// The maximum number of requests that [`each`] keeps in flight. On a busy machine, any more would
+/// wait for a CPU long enough to hit a store's timeout.
+const MAX_IN_FLIGHT: usize = 8;
 
-/// Sends one request per item, several at a time, and returns the answers in order.
+/// Sends one request per item, several at a time, and returns the responses in order.
 pub(crate) async fn each<A, T, F>(
     all: impl IntoIterator<Item = A>,
     request: impl Fn(A) -> F,
@@ -21,7 +21,7 @@ where
     F: Future<Output = T> + Send + 'static,
     T: Send + 'static,
 {
-    let free = Arc::new(Semaphore::new(AT_ONCE));
+    let free = Arc::new(Semaphore::new(MAX_IN_FLIGHT));
     let tasks: Vec<_> = all
         .into_iter()
         .map(|one| {
@@ -32,11 +32,11 @@ where
             })
         })
         .collect();
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for task in tasks {
-        answers.push(task.await.unwrap_or_else(|error| resume_unwind(error.into_panic())));
+        responses.push(task.await.unwrap_or_else(|error| resume_unwind(error.into_panic())));
     }
-    answers
+    responses
 }
 
 /// Awaits futures concurrently.
@@ -49,8 +49,8 @@ pub(crate) async fn together<F: Future<Output = ()>>(all: impl IntoIterator<Item
     .await;
 }
 
-/// Polls a future up to `times` times, each time after it was woken, and then drops it.
-pub(crate) async fn polled<T>(times: usize, future: impl Future<Output = T>) {
+/// Polls a future up to `times` times, waiting for a wake-up between polls, and then drops it.
+pub(crate) async fn poll_and_drop<T>(times: usize, future: impl Future<Output = T>) {
     let mut future = pin!(future);
     let mut left = times;
     poll_fn(|context| {
