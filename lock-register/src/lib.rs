@@ -2,12 +2,13 @@
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod batch;
-mod course;
 mod lock;
 #[cfg(test)]
 mod model;
 mod name;
+mod pending;
 mod provider;
+mod queues;
 mod record;
 mod records;
 mod register;
@@ -15,7 +16,6 @@ mod sweep;
 mod sweeper;
 mod time;
 mod transition;
-mod turns;
 
 pub use provider::{RegisterProvider, describe, describe_listing};
 pub use records::{Listed, Records};

@@ -1,4 +1,4 @@
-//! The verbs of a lock: read the record, take one step, and write it if it is unchanged.
+//! The lock operations: read the record, apply a transition, and compare-and-swap the result.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,40 +12,40 @@ use lock_core::{Error, ErrorKind, FencingToken, Lock, LockKey, Result};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
-use crate::course::{Course, Next, Swap};
 use crate::name::name;
+use crate::pending::{Next, PendingWrite, Swap};
+use crate::queues::{KeyQueues, QueueMap};
 use crate::record::Record;
 use crate::register::{Change, Found, NewRecord, Register};
 use crate::sweeper::Sweeper;
 use crate::time::Time;
 use crate::transition::Step;
-use crate::turns::{Lines, Turns};
 
-/// How long a verb lets others go first. A lock depends on renewals and releases, so acquisitions
-/// wait longer.
+/// An operation's priority under contention. Held locks depend on renewals and releases, so
+/// acquisitions back off for longer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Haste {
-    Renewing,
-    Releasing,
-    Acquiring,
+enum Priority {
+    Renew,
+    Release,
+    Acquire,
 }
 
-impl Haste {
-    /// How long a verb pauses after another process was faster, `tries` times before. A try took
-    /// `took`.
-    fn pause(self, tries: u32, took: Duration) -> Duration {
-        let factor = 2_u32.saturating_pow(tries).min(LONGEST_PAUSE);
-        let longest = took.max(Duration::from_millis(1)) * factor;
+impl Priority {
+    /// Returns the delay after a lost race, given the number of earlier losses and how long the
+    /// attempt took.
+    fn backoff(self, races: u32, elapsed: Duration) -> Duration {
+        let factor = 2_u32.saturating_pow(races).min(MAX_BACKOFF);
+        let max = elapsed.max(Duration::from_millis(1)) * factor;
         match self {
-            Self::Acquiring => longest.mul_f64(fastrand::f64()),
-            _ if tries == 0 => Duration::ZERO,
-            _ => (longest / 4).mul_f64(fastrand::f64()),
+            Self::Acquire => max.mul_f64(fastrand::f64()),
+            _ if races == 0 => Duration::ZERO,
+            _ => (max / 4).mul_f64(fastrand::f64()),
         }
     }
 }
 
-/// The longest pause between two tries, as a multiple of what one takes.
-const LONGEST_PAUSE: u32 = 32;
+/// The longest backoff, as a multiple of the time that one attempt takes.
+const MAX_BACKOFF: u32 = 32;
 
 /// How many races an acquisition loses before it locks the record. It usually finds the key held
 /// after the first, but a reader of a busy key could lose them all.
@@ -54,65 +54,66 @@ const ACQUIRE_RACES: u32 = 3;
 /// The state that all locks of one provider share.
 #[derive(Debug, Default)]
 pub(crate) struct Shared {
-    turns: Turns,
+    keys: QueueMap,
     sweeper: Sweeper,
 }
 
-/// A claim that is bound to a register.
+/// A claim bound to a register.
 pub(crate) struct RegisterLock<R> {
     register: Arc<R>,
     shared: Arc<Shared>,
     claim: Claim,
     name: String,
-    lines: Arc<Lines>,
+    queues: Arc<KeyQueues>,
 }
 
 impl<R: Register> RegisterLock<R> {
     pub(crate) fn new(register: Arc<R>, shared: &Arc<Shared>, claim: Claim) -> Self {
         let name = name(claim.key().as_str(), register.limits().name());
-        Self { lines: shared.turns.of(&name), register, shared: Arc::clone(shared), claim, name }
+        Self { queues: shared.keys.of(&name), register, shared: Arc::clone(shared), claim, name }
     }
 
-    /// Takes a step on the present record, and again while other writers are faster.
+    /// Applies a transition to the current record, and retries for as long as other writers win.
     async fn step<T: Clone + Send + 'static>(
         &self,
-        haste: Haste,
+        priority: Priority,
         step: impl Fn(&Claim, &mut Record, &Time) -> Result<Step<T>> + Clone + Send + 'static,
     ) -> Result<T> {
-        let line = match haste {
-            Haste::Renewing => &self.lines.renewing,
-            Haste::Releasing => &self.lines.releasing,
-            Haste::Acquiring => &self.lines.acquiring,
+        let queue = match priority {
+            Priority::Renew => &self.queues.renewals,
+            Priority::Release => &self.queues.releases,
+            Priority::Acquire => &self.queues.acquisitions,
         };
-        let _turn = line.wait().await;
-        // What acquires leaves room for what renews and releases.
-        let most = self.register.limits().record();
-        let most = if haste == Haste::Acquiring { most - most / 8 } else { most };
-        let mut exclusive = haste != Haste::Acquiring && self.lines.take_exclusive_write();
-        let mut course = Course::new();
-        let mut tries = 0;
+        let _turn = queue.wait().await;
+        // Acquisitions must leave room in the record for renewals and releases.
+        let max_size = self.register.limits().record();
+        let max_size =
+            if priority == Priority::Acquire { max_size - max_size / 8 } else { max_size };
+        let mut exclusive = priority != Priority::Acquire && self.queues.take_exclusive_write();
+        let mut pending = PendingWrite::new();
+        let mut races = 0;
         loop {
-            let began = Instant::now();
-            let (tell, mut told) = oneshot::channel();
-            let (claim, step, so_far) = (self.claim.clone(), step.clone(), course.clone());
+            let started = Instant::now();
+            let (sender, mut receiver) = oneshot::channel();
+            let (claim, step, earlier) = (self.claim.clone(), step.clone(), pending.clone());
             let change = Change::new(move |found| {
-                // A store can be late. Nobody needs what a caller wanted that has left.
-                if tell.is_closed() {
+                // Skip the write if the caller was cancelled during the read.
+                if sender.is_closed() {
                     return None;
                 }
-                let planned = plan(so_far, &claim, most, found, step);
-                let (plan, new) = planned.unwrap_or_else(|error| (Plan::Answer(Err(error)), None));
-                tell.send(plan).ok().and(new)
+                let planned = plan(earlier, &claim, max_size, found, step);
+                let (plan, new) = planned.unwrap_or_else(|error| (Plan::Return(Err(error)), None));
+                sender.send(plan).ok().and(new)
             });
             let updated = if exclusive {
                 self.register.update_exclusive(&self.name, change).await
             } else {
                 self.register.update(&self.name, change).await
             };
-            told.close(); // a store that is late must not write any more
-            match (told.try_recv(), updated) {
-                (Ok(Plan::Answer(answer)), _) => return answer,
-                (Ok(Plan::Write { nonce, answer, creates }), updated) => {
+            receiver.close(); // stops a store that applies the change after it has returned
+            match (receiver.try_recv(), updated) {
+                (Ok(Plan::Return(result)), _) => return result,
+                (Ok(Plan::Write { nonce, result, creates }), updated) => {
                     let swap = match updated {
                         Ok(true) => Swap::Written,
                         Ok(false) => Swap::Changed,
@@ -120,12 +121,12 @@ impl<R: Register> RegisterLock<R> {
                         Err(error) => Swap::Unknown(error.with_effect(Effect::Unknown)),
                     };
                     let is_unknown = matches!(swap, Swap::Unknown(_));
-                    course = Course::new();
-                    if let Some(answer) = course.swapped(nonce, answer, swap) {
+                    pending = PendingWrite::new();
+                    if let Some(result) = pending.swapped(nonce, result, swap) {
                         if creates {
                             self.shared.sweeper.record_created(&self.register, &self.name);
                         }
-                        return Ok(answer);
+                        return Ok(result);
                     }
                     if is_unknown {
                         continue;
@@ -136,99 +137,102 @@ impl<R: Register> RegisterLock<R> {
                 // The record could not be read.
                 (Err(_), updated) => {
                     let effect =
-                        if course.has_sent() { Effect::Unknown } else { Effect::NotApplied };
+                        if pending.has_sent() { Effect::Unknown } else { Effect::NotApplied };
                     let error = updated.err().unwrap_or_else(|| {
-                        Error::new(ErrorKind::Unavailable, "the store has not read the record")
+                        Error::new(
+                            ErrorKind::Unavailable,
+                            "the store returned without reading the record",
+                        )
                     });
                     return Err(error.with_effect(effect));
                 }
             }
-            if haste != Haste::Acquiring {
-                self.lines.mark_contended();
+            if priority != Priority::Acquire {
+                self.queues.mark_contended();
             }
-            sleep(haste.pause(tries, began.elapsed())).await;
-            tries += 1;
-            exclusive = haste != Haste::Acquiring || tries >= ACQUIRE_RACES;
+            sleep(priority.backoff(races, started.elapsed())).await;
+            races += 1;
+            exclusive = priority != Priority::Acquire || races >= ACQUIRE_RACES;
         }
     }
 
-    /// Ends the grant of the key with this fencing token, whoever has it.
+    /// Revokes the grant with this fencing token, regardless of its owner.
     pub(crate) async fn revoke(&self, fencing: FencingToken) -> Result<Release> {
-        self.step(Haste::Releasing, move |_, record, time| Ok(record.revoke(fencing, time))).await
+        self.step(Priority::Release, move |_, record, time| Ok(record.revoke(fencing, time))).await
     }
 
     async fn attempt(&self, floor: u64) -> Result<Attempt> {
-        let most = self.register.limits().holders();
-        self.step(Haste::Acquiring, move |claim, record, time| {
-            record.attempt(claim, floor, most, time)
+        let max_holders = self.register.limits().holders();
+        self.step(Priority::Acquire, move |claim, record, time| {
+            record.attempt(claim, floor, max_holders, time)
         })
         .await
     }
 }
 
-/// What a verb does with the record that was read.
+/// What an operation does after reading the record.
 enum Plan<T> {
-    Answer(Result<T>),
-    /// It writes a record with this nonce, and gives this answer if that takes effect.
+    Return(Result<T>),
+    /// Write a record with this nonce, and return `result` if that succeeds.
     Write {
         nonce: u64,
-        answer: T,
+        result: T,
         creates: bool,
     },
 }
 
-/// Takes a step on the record that was read, unless the course of the verb ends with it.
+/// Applies a transition to the record that was read, unless that record settles an earlier write.
 fn plan<V, T: Clone>(
-    mut course: Course<T, Error>,
+    mut pending: PendingWrite<T, Error>,
     claim: &Claim,
-    most: usize,
+    max_size: usize,
     found: Found<V>,
     step: impl Fn(&Claim, &mut Record, &Time) -> Result<Step<T>>,
 ) -> Result<(Plan<T>, Option<NewRecord>)> {
-    let has_sent = course.has_sent();
-    let (version, mut record, time) = match understand(claim.key(), found) {
+    let has_sent = pending.has_sent();
+    let (version, mut record, time) = match decode(claim.key(), found) {
         Err(error) if has_sent => return Err(error.with_effect(Effect::Unknown)),
-        known => known?,
+        decoded => decoded?,
     };
-    match course.read(version.as_ref().map(|_| record.nonce)) {
-        Next::Answer(answer) => return Ok((Plan::Answer(Ok(answer)), None)),
+    match pending.read(version.as_ref().map(|_| record.nonce)) {
+        Next::Done(result) => return Ok((Plan::Return(Ok(result)), None)),
         Next::Unknown(error) => return Err(error),
         Next::Step => {}
     }
-    let Step { answer, writes } = step(claim, &mut record, &time)?;
+    let Step { result, writes } = step(claim, &mut record, &time)?;
     if !writes {
-        return Ok((Plan::Answer(Ok(answer)), None));
+        return Ok((Plan::Return(Ok(result)), None));
     }
-    let new = seal(record, most, &time)?;
-    Ok((Plan::Write { nonce: new.as_write().nonce, answer, creates: version.is_none() }, Some(new)))
+    let new = seal(record, max_size, &time)?;
+    Ok((Plan::Write { nonce: new.as_write().nonce, result, creates: version.is_none() }, Some(new)))
 }
 
-/// Gives a changed record a fresh nonce, and encodes it in at most `most` bytes.
-pub(crate) fn seal(mut record: Record, most: usize, time: &Time) -> Result<NewRecord> {
+/// Gives a modified record a fresh nonce, and encodes it in at most `max_size` bytes.
+pub(crate) fn seal(mut record: Record, max_size: usize, time: &Time) -> Result<NewRecord> {
     record.nonce = getrandom::u64().map_err(|source| {
-        Error::new(ErrorKind::Unavailable, "the system has no random numbers")
+        Error::new(ErrorKind::Unavailable, "failed to get random bytes from the system")
             .with_effect(Effect::NotApplied)
             .with_source(source)
     })?;
-    Ok(NewRecord::new(record.write(most)?, record.nonce, record.keep(time)))
+    Ok(NewRecord::new(record.encode(max_size)?, record.nonce, record.keep(time)))
 }
 
-/// What is known of a key: the version of its record, the record, and the time.
-type Known<V> = (Option<V>, Record, Time);
+/// A key's record, with its version and the time of the read.
+type Decoded<V> = (Option<V>, Record, Time);
 
-/// Reads the record of a key. A key without a record gets an empty one.
+/// Reads a key's record, or returns an empty one if there is none.
 pub(crate) async fn read<R: Register>(
     register: &R,
     name: &str,
     key: &LockKey,
-) -> Result<Known<R::Version>> {
+) -> Result<Decoded<R::Version>> {
     let found = register.read(name).await.map_err(|error| error.with_effect(Effect::NotApplied))?;
-    understand(key, found)
+    decode(key, found)
 }
 
-fn understand<V>(key: &LockKey, found: Found<V>) -> Result<Known<V>> {
+fn decode<V>(key: &LockKey, found: Found<V>) -> Result<Decoded<V>> {
     Ok(match found.record {
-        Some((version, bytes)) => (Some(version), Record::read(key, &bytes)?, found.time),
+        Some((version, bytes)) => (Some(version), Record::decode(key, &bytes)?, found.time),
         None => (None, Record::new(key, &found.time), found.time),
     })
 }
@@ -240,12 +244,12 @@ impl<R: Register> Lock for RegisterLock<R> {
     }
 
     async fn renew(&self, ttl: Ttl) -> Result<Renewal> {
-        self.step(Haste::Renewing, move |claim, record, time| Ok(record.renew(claim, ttl, time)))
+        self.step(Priority::Renew, move |claim, record, time| Ok(record.renew(claim, ttl, time)))
             .await
     }
 
     async fn release(&self) -> Result<Release> {
-        self.step(Haste::Releasing, |claim, record, time| Ok(record.release(claim, time))).await
+        self.step(Priority::Release, |claim, record, time| Ok(record.release(claim, time))).await
     }
 
     fn as_fencing_floor(&self) -> Option<&dyn FencingFloor> {
@@ -261,7 +265,7 @@ impl<R: Register> FencingFloor for RegisterLock<R> {
 
     async fn raise(&self, to: FencingToken) -> Result<Option<FencingToken>> {
         check_raise(to)?;
-        self.step(Haste::Releasing, move |claim, record, time| Ok(record.raise(claim, to, time)))
+        self.step(Priority::Release, move |claim, record, time| Ok(record.raise(claim, to, time)))
             .await
     }
 }

@@ -1,8 +1,9 @@
-//! Checks the verbs in every order of events that two clients can meet on one record.
+//! Model-checks every interleaving of two clients on one record.
 //!
-//! Writes can be lost, late or repeated, and so can their answers. The transition and the course
-//! are those of the provider; only the store and the network are models. Broken variants show that
-//! the checks find mistakes.
+//! Writes and their responses can be lost, delayed or duplicated. The transitions and
+//! `PendingWrite` are the real ones, and only the store and the network are modelled. An exclusive
+//! update is a read and a write with nothing in between, which is one of these interleavings.
+//! Mutants show that the checks catch bugs.
 
 use std::time::Duration;
 
@@ -10,32 +11,32 @@ use lock_core::backend::{Attempt, Claim, Limit, Release, Ttl};
 use lock_core::{LockKey, OwnerToken};
 use stateright::{Checker, Model, Property};
 
-use crate::course::{Course, Next, Swap};
+use crate::pending::{Next, PendingWrite, Swap};
 use crate::record::Record;
 use crate::time::Time;
 use crate::transition::Step;
 
-/// A way in which the verbs could be wrong.
+/// A bug injected into the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Flaw {
-    /// A write without an answer counts as one without effect.
+enum Mutant {
+    /// An unacknowledged write is assumed to have failed.
     NothingIsReadBack,
-    /// A write without an answer counts as one without effect if the old version is read.
+    /// An unacknowledged write is assumed to have failed if the old version is read back.
     OldVersionProves,
-    /// A write without an answer counts as one with effect if another version is read.
+    /// An unacknowledged write is assumed to have succeeded if another version is read back.
     NewVersionProves,
     /// An undo writes only if the owner holds the key.
     UndoWritesOnlyToFree,
-    /// A record that is created again begins with the first version.
+    /// A recreated record restarts at the first version.
     VersionsAreReused,
 }
 
-/// What can happen, and how often.
+/// Which faults can occur, and how often.
 #[derive(Clone, Debug)]
 struct World {
-    flaw: Option<Flaw>,
-    /// How often each client stops waiting for an answer.
-    patience: [u8; 2],
+    mutant: Option<Mutant>,
+    /// How often each client can time out.
+    timeouts: [u8; 2],
     /// How many writes arrive twice.
     repeats: u8,
     /// How often an idle record is deleted.
@@ -46,25 +47,25 @@ struct World {
 struct State {
     record: Option<(u8, Record)>,
     clients: [Client; 2],
-    /// The writes on their way.
+    /// The writes in flight.
     flights: Vec<Flight>,
-    /// The number of writes that were sent, which gives each its nonce.
+    /// The number of writes sent, which supplies their nonces.
     sent: u8,
     last_version: u8,
     last_fencing: u64,
     repeats: u8,
     deletions: u8,
-    wrong: Option<&'static str>,
+    violation: Option<&'static str>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Client {
     stage: Stage,
-    course: Course<Answer, ()>,
-    /// The write whose answer it waits for.
+    pending: PendingWrite<Outcome, ()>,
+    /// The write whose response the client is waiting for.
     awaits: Option<Flight>,
-    patience: u8,
-    /// Its lease has ended before it hears of the grant.
+    timeouts: u8,
+    /// The lease expired before the client learned of the grant.
     is_late: bool,
 }
 
@@ -73,9 +74,9 @@ enum Stage {
     Acquiring,
     Holding,
     Releasing,
-    /// Releasing after an acquisition whose outcome is unknown, until the answer is *not held*.
+    /// Releasing after an acquisition with an unknown outcome, until the result is `NotHeld`.
     Undoing,
-    /// It relies on having left nothing behind.
+    /// The client assumes that it has left nothing behind.
     Gone,
 }
 
@@ -84,13 +85,13 @@ struct Flight {
     client: usize,
     expected: Option<u8>,
     record: Record,
-    answer: Answer,
+    result: Outcome,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Answer {
+enum Outcome {
     Granted(u64),
-    Refused,
+    Rejected,
     Released,
     NotHeld,
 }
@@ -99,15 +100,15 @@ enum Answer {
 enum Event {
     /// A client reads the record and sends a write, if one is needed.
     Read(usize),
-    /// A write arrives. Its client may hear the answer, and a copy of it may still be on its way.
+    /// A write arrives. Its client may get the response, and a duplicate may still be in flight.
     Arrive {
         flight: usize,
-        heard: bool,
+        acknowledged: bool,
         repeated: bool,
     },
-    /// A client stops waiting for an answer.
-    GiveUp(usize),
-    /// A holder begins to release.
+    /// A client times out.
+    TimeOut(usize),
+    /// A holder starts to release.
     Release(usize),
     Delete,
 }
@@ -119,15 +120,15 @@ fn claim(client: usize) -> Claim {
 
 impl World {
     fn new() -> Self {
-        Self { flaw: None, patience: [1, 0], repeats: 1, deletions: 0 }
+        Self { mutant: None, timeouts: [1, 0], repeats: 1, deletions: 0 }
     }
 
-    fn with(self, flaw: Flaw) -> Self {
-        Self { flaw: Some(flaw), ..self }
+    fn with(self, mutant: Mutant) -> Self {
+        Self { mutant: Some(mutant), ..self }
     }
 
-    fn has(&self, flaw: Flaw) -> bool {
-        self.flaw == Some(flaw)
+    fn has(&self, mutant: Mutant) -> bool {
+        self.mutant == Some(mutant)
     }
 
     fn read(&self, state: &mut State, number: usize) {
@@ -137,49 +138,49 @@ impl World {
             (found.as_ref().map(|(version, _)| *version), |record: &Record| record.nonce);
         let mut seen = found.as_ref().map(|(_, record)| nonce(record));
         if let Some(last) = client.awaits.take() {
-            if self.has(Flaw::NewVersionProves) && version != last.expected {
+            if self.has(Mutant::NewVersionProves) && version != last.expected {
                 seen = Some(last.record.nonce);
             }
-            if self.has(Flaw::OldVersionProves) && version == last.expected {
-                return self.refuse(state, number);
+            if self.has(Mutant::OldVersionProves) && version == last.expected {
+                return self.reject(state, number);
             }
         }
-        match client.course.read(seen) {
-            Next::Answer(answer) => return self.answer(state, number, answer),
-            Next::Unknown(()) => return self.doubt(state, number),
+        match client.pending.read(seen) {
+            Next::Done(result) => return self.complete(state, number, result),
+            Next::Unknown(()) => return self.fail_unknown(state, number),
             Next::Step => {}
         }
-        // A day has a thousand microseconds here, and no lease ends by itself.
+        // Each deletion advances the wall clock by a millisecond, and leases never expire.
         let day = Duration::from_millis(u64::from(self.deletions - state.deletions));
         let time = Time::of_day(day).with_lease_clock(Duration::ZERO, "");
         let claim = claim(number);
         let mut record =
             found.map_or_else(|| Record::new(claim.key(), &time), |(_, record)| record);
         let is_acquiring = client.stage == Stage::Acquiring;
-        let Step { answer, writes } = if is_acquiring {
-            let Step { answer, writes } = record.attempt(&claim, 0, Limit::MAX, &time).unwrap();
-            let answer = match answer {
-                Attempt::Granted(grant) => Answer::Granted(grant.fencing.unwrap().as_u64()),
-                Attempt::Held(_) | Attempt::Undone => Answer::Refused,
+        let Step { result, writes } = if is_acquiring {
+            let Step { result, writes } = record.attempt(&claim, 0, Limit::MAX, &time).unwrap();
+            let result = match result {
+                Attempt::Granted(grant) => Outcome::Granted(grant.fencing.unwrap().as_u64()),
+                Attempt::Held(_) | Attempt::Undone => Outcome::Rejected,
             };
-            Step { answer, writes }
+            Step { result, writes }
         } else {
-            let Step { answer, writes } = record.release(&claim, &time);
-            let is_held = answer == Release::Released;
-            let answer = if is_held { Answer::Released } else { Answer::NotHeld };
-            Step { answer, writes: writes && (is_held || !self.has(Flaw::UndoWritesOnlyToFree)) }
+            let Step { result, writes } = record.release(&claim, &time);
+            let is_held = result == Release::Released;
+            let result = if is_held { Outcome::Released } else { Outcome::NotHeld };
+            Step { result, writes: writes && (is_held || !self.has(Mutant::UndoWritesOnlyToFree)) }
         };
         if !writes {
-            return self.answer(state, number, answer);
+            return self.complete(state, number, result);
         }
         state.sent += 1;
         record.nonce = u64::from(state.sent);
-        let flight = Flight { client: number, expected: version, record, answer };
+        let flight = Flight { client: number, expected: version, record, result };
         state.clients[number].awaits = Some(flight.clone());
         state.flights.push(flight);
     }
 
-    fn arrive(&self, state: &mut State, flight: usize, heard: bool, repeated: bool) {
+    fn arrive(&self, state: &mut State, flight: usize, acknowledged: bool, repeated: bool) {
         let flight = if repeated {
             state.repeats -= 1;
             state.flights[flight].clone()
@@ -195,74 +196,74 @@ impl World {
                 let owner = claim.owner_token().expose();
                 let holds = flight.record.holders.iter().any(|lease| lease.owner == owner);
                 match client.stage {
-                    Stage::Gone if holds => state.wrong = Some(LEFT_BEHIND),
-                    Stage::Holding if !holds => state.wrong = Some(TAKEN_AWAY),
+                    Stage::Gone if holds => state.violation = Some(LEFT_BEHIND),
+                    Stage::Holding if !holds => state.violation = Some(TAKEN_AWAY),
                     _ => {}
                 }
             }
         }
-        if heard {
+        if acknowledged {
             let swap = if is_unchanged { Swap::Written } else { Swap::Changed };
             let client = &mut state.clients[flight.client];
             client.awaits = None;
             let nonce = flight.record.nonce;
-            if let Some(answer) = client.course.swapped(nonce, flight.answer, swap) {
-                self.answer(state, flight.client, answer);
+            if let Some(result) = client.pending.swapped(nonce, flight.result, swap) {
+                self.complete(state, flight.client, result);
             }
         }
     }
 
-    fn give_up(&self, state: &mut State, number: usize) {
+    fn time_out(&self, state: &mut State, number: usize) {
         let client = &mut state.clients[number];
-        client.patience -= 1;
-        if self.has(Flaw::NothingIsReadBack) {
-            return self.refuse(state, number);
+        client.timeouts -= 1;
+        if self.has(Mutant::NothingIsReadBack) {
+            return self.reject(state, number);
         }
         let Some(last) = &client.awaits else { return };
-        let unanswered = client.course.swapped(last.record.nonce, last.answer, Swap::Unknown(()));
+        let unanswered = client.pending.swapped(last.record.nonce, last.result, Swap::Unknown(()));
         assert_eq!(unanswered, None);
     }
 
-    /// Ends a verb that has answered.
-    fn answer(&self, state: &mut State, number: usize, answer: Answer) {
+    /// Completes an operation with a result.
+    fn complete(&self, state: &mut State, number: usize, result: Outcome) {
         let others = state.clients[1 - number].stage;
         let client = &mut state.clients[number];
-        (client.course, client.awaits) = (Course::new(), None);
-        client.stage = match (client.stage, answer) {
-            (Stage::Acquiring, Answer::Granted(_)) if client.is_late => Stage::Undoing,
-            (Stage::Acquiring, Answer::Granted(fencing)) => {
+        (client.pending, client.awaits) = (PendingWrite::new(), None);
+        client.stage = match (client.stage, result) {
+            (Stage::Acquiring, Outcome::Granted(_)) if client.is_late => Stage::Undoing,
+            (Stage::Acquiring, Outcome::Granted(fencing)) => {
                 if others == Stage::Holding {
-                    state.wrong = Some(TWO_HOLDERS);
+                    state.violation = Some(TWO_HOLDERS);
                 } else if fencing <= state.last_fencing {
-                    state.wrong = Some(OLD_TOKEN);
+                    state.violation = Some(OLD_TOKEN);
                 }
                 state.last_fencing = fencing;
                 Stage::Holding
             }
-            (Stage::Undoing, Answer::Released) => Stage::Undoing,
+            (Stage::Undoing, Outcome::Released) => Stage::Undoing,
             _ => Stage::Gone,
         };
     }
 
-    /// Ends a verb whose outcome is unknown, as core does.
-    fn doubt(&self, state: &mut State, number: usize) {
+    /// Completes an operation with an unknown outcome, as `lock-core` does.
+    fn fail_unknown(&self, state: &mut State, number: usize) {
         let client = &mut state.clients[number];
-        (client.course, client.awaits) = (Course::new(), None);
+        (client.pending, client.awaits) = (PendingWrite::new(), None);
         if client.stage == Stage::Acquiring {
             client.stage = Stage::Undoing;
         }
     }
 
-    /// Ends a verb that reports that it had no effect. An acquisition then needs no undo.
-    fn refuse(&self, state: &mut State, number: usize) {
+    /// Completes an operation that reports no effect, so an acquisition is not undone.
+    fn reject(&self, state: &mut State, number: usize) {
         match state.clients[number].stage {
-            Stage::Acquiring => self.answer(state, number, Answer::Refused),
-            _ => self.doubt(state, number),
+            Stage::Acquiring => self.complete(state, number, Outcome::Rejected),
+            _ => self.fail_unknown(state, number),
         }
     }
 }
 
-const TWO_HOLDERS: &str = "two clients hold the lock at once";
+const TWO_HOLDERS: &str = "two clients hold the lock concurrently";
 const OLD_TOKEN: &str = "a fencing token is not larger than the last one";
 const TAKEN_AWAY: &str = "a holder has no lease";
 const LEFT_BEHIND: &str = "an owner holds the key after its release or undo";
@@ -272,52 +273,52 @@ impl Model for World {
     type Action = Event;
 
     fn init_states(&self) -> Vec<State> {
-        let client = |patience| Client {
+        let client = |timeouts| Client {
             stage: Stage::Acquiring,
-            course: Course::new(),
+            pending: PendingWrite::new(),
             awaits: None,
-            patience,
+            timeouts,
             is_late: false,
         };
         vec![State {
             record: None,
-            clients: self.patience.map(client),
+            clients: self.timeouts.map(client),
             flights: Vec::new(),
             sent: 0,
             last_version: 0,
             last_fencing: 0,
             repeats: self.repeats,
             deletions: self.deletions,
-            wrong: None,
+            violation: None,
         }]
     }
 
     fn actions(&self, state: &State, events: &mut Vec<Event>) {
-        if state.wrong.is_some() {
+        if state.violation.is_some() {
             return;
         }
         for (number, client) in state.clients.iter().enumerate() {
-            let doubts = client.course.has_sent();
+            let is_unsure = client.pending.has_sent();
             match client.stage {
                 Stage::Gone => {}
                 Stage::Holding => events.push(Event::Release(number)),
-                _ if client.awaits.is_none() || doubts => events.push(Event::Read(number)),
-                _ if client.patience > 0 => events.push(Event::GiveUp(number)),
+                _ if client.awaits.is_none() || is_unsure => events.push(Event::Read(number)),
+                _ if client.timeouts > 0 => events.push(Event::TimeOut(number)),
                 _ => {}
             }
         }
         for (flight, sent) in state.flights.iter().enumerate() {
             let client = &state.clients[sent.client];
-            let waits = client.awaits.as_ref() == Some(sent) && !client.course.has_sent();
+            let waits = client.awaits.as_ref() == Some(sent) && !client.pending.has_sent();
             for repeated in [false, true] {
-                for heard in [false, true] {
-                    if (waits || !heard) && (!repeated || state.repeats > 0) {
-                        events.push(Event::Arrive { flight, heard, repeated });
+                for acknowledged in [false, true] {
+                    if (waits || !acknowledged) && (!repeated || state.repeats > 0) {
+                        events.push(Event::Arrive { flight, acknowledged, repeated });
                     }
                 }
             }
         }
-        // The store keeps a record for longer than any write that was given up is on its way.
+        // The store keeps a record for longer than an abandoned write can be in flight.
         let is_idle = |record: &Record| record.holders.is_empty();
         let strays = state
             .flights
@@ -335,17 +336,17 @@ impl Model for World {
         let mut state = last.clone();
         match event {
             Event::Read(number) => self.read(&mut state, number),
-            Event::Arrive { flight, heard, repeated } => {
-                self.arrive(&mut state, flight, heard, repeated);
+            Event::Arrive { flight, acknowledged, repeated } => {
+                self.arrive(&mut state, flight, acknowledged, repeated);
             }
-            Event::GiveUp(number) => self.give_up(&mut state, number),
+            Event::TimeOut(number) => self.time_out(&mut state, number),
             Event::Release(number) => state.clients[number].stage = Stage::Releasing,
             Event::Delete => {
                 (state.record, state.deletions) = (None, state.deletions - 1);
                 for client in &mut state.clients {
                     client.is_late = client.awaits.is_some();
                 }
-                if self.has(Flaw::VersionsAreReused) {
+                if self.has(Mutant::VersionsAreReused) {
                     state.last_version = 0;
                 }
             }
@@ -354,16 +355,16 @@ impl Model for World {
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
-        vec![Property::always("nothing goes wrong", |_, state: &State| state.wrong.is_none())]
+        vec![Property::always("no violation", |_, state: &State| state.violation.is_none())]
     }
 }
 
-/// Looks at every state, and returns how many there are.
-#[allow(clippy::print_stdout, reason = "figures are for people")]
+/// Explores every state, and returns how many there are.
+#[allow(clippy::print_stdout, reason = "reports the size of the state space")]
 fn holds(world: World) -> usize {
     let what = format!("{world:?}");
     let checker = world.checker().threads(2).spawn_bfs().join();
-    if let Some(path) = checker.discovery("nothing goes wrong") {
+    if let Some(path) = checker.discovery("no violation") {
         panic!(
             "{}",
             path.into_actions().iter().map(|event| format!("{event:?}\n")).collect::<String>()
@@ -373,51 +374,59 @@ fn holds(world: World) -> usize {
     checker.unique_state_count()
 }
 
-/// Looks for a state in which something is wrong, and returns what that is.
+/// Searches for a violation, and returns its description.
 fn fails(world: World) -> &'static str {
     let checker = world.checker().threads(1).spawn_dfs().join();
-    let path = checker.discovery("nothing goes wrong").expect("the flaw is found");
-    path.last_state().wrong.expect("something is wrong")
+    let path = checker.discovery("no violation").expect("the mutant is found");
+    path.last_state().violation.expect("the last state has a violation")
 }
 
+/// Covers E1, F1, U1.
 #[test]
-fn e1_f1_u1_lost_late_and_repeated_writes_do_no_harm() {
+fn lost_late_and_repeated_writes_are_harmless() {
     assert!(holds(World::new()) > 1_000);
 }
 
+/// Covers E1, F1, U1.
 #[test]
 #[ignore = "needs optimized code; `cargo xtask test model` runs it"]
-fn e1_f1_u1_both_clients_can_give_up_and_records_can_be_deleted() {
-    assert!(holds(World { patience: [1, 1], deletions: 1, ..World::new() }) > 100_000);
+fn both_clients_can_time_out_while_records_are_deleted() {
+    assert!(holds(World { timeouts: [1, 1], deletions: 1, ..World::new() }) > 100_000);
 }
 
+/// Covers E1, U1.
 #[test]
-fn e1_u1_an_idle_record_can_be_deleted() {
+fn deleting_an_idle_record_is_harmless() {
     assert!(holds(World { repeats: 0, deletions: 1, ..World::new() }) > 1_000);
 }
 
+/// Covers U1.
 #[test]
-fn u1_a_write_without_an_answer_that_is_not_read_back_is_found() {
-    assert_eq!(fails(World::new().with(Flaw::NothingIsReadBack)), LEFT_BEHIND);
+fn catches_a_write_that_is_not_read_back() {
+    assert_eq!(fails(World::new().with(Mutant::NothingIsReadBack)), LEFT_BEHIND);
 }
 
+/// Covers U1.
 #[test]
-fn u1_an_old_version_that_counts_as_proof_is_found() {
-    assert_eq!(fails(World::new().with(Flaw::OldVersionProves)), LEFT_BEHIND);
+fn catches_trusting_the_old_version() {
+    assert_eq!(fails(World::new().with(Mutant::OldVersionProves)), LEFT_BEHIND);
 }
 
+/// Covers E1.
 #[test]
-fn e1_a_new_version_that_counts_as_proof_is_found() {
-    assert_eq!(fails(World::new().with(Flaw::NewVersionProves)), OLD_TOKEN);
+fn catches_trusting_a_new_version() {
+    assert_eq!(fails(World::new().with(Mutant::NewVersionProves)), OLD_TOKEN);
 }
 
+/// Covers U1.
 #[test]
-fn u1_an_undo_that_writes_nothing_is_found() {
-    assert_eq!(fails(World::new().with(Flaw::UndoWritesOnlyToFree)), LEFT_BEHIND);
+fn catches_an_undo_that_writes_nothing() {
+    assert_eq!(fails(World::new().with(Mutant::UndoWritesOnlyToFree)), LEFT_BEHIND);
 }
 
+/// Covers E1.
 #[test]
-fn e1_a_version_that_is_used_again_is_found() {
+fn catches_a_reused_version() {
     let world = World { deletions: 1, ..World::new() };
-    assert_eq!(fails(world.with(Flaw::VersionsAreReused)), TAKEN_AWAY);
+    assert_eq!(fails(world.with(Mutant::VersionsAreReused)), TAKEN_AWAY);
 }

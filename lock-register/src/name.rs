@@ -1,20 +1,19 @@
-//! The name of the record of a key.
+//! The mapping from keys to record names.
 
 use std::fmt::Write as _;
 
 use sha2::{Digest as _, Sha256};
 
-/// The length of a hash at the end of a name, with the sign in front of it.
-const HASH: usize = 2 + 32;
+/// The length of the hash that ends a shortened name, including its separator.
+const HASH_LEN: usize = 2 + 32;
 
-/// Returns the name of the record of a key, with at most `longest` bytes.
+/// Returns the name of a key's record, at most `max_len` bytes long.
 ///
-/// Every byte is escaped by itself, so keys with a common beginning have names with a common
-/// beginning. The name of a long key is a readable beginning and a hash. `==` stands between them,
-/// which no escaped key contains.
-pub(crate) fn name(key: &str, longest: usize) -> String {
-    let (mut name, cut) = escape(key, longest);
-    if name.len() > longest {
+/// Bytes are escaped individually, so keys with a common prefix get names with a common prefix. A
+/// long key is truncated and followed by `==`, which no escaped key contains, and a hash.
+pub(crate) fn name(key: &str, max_len: usize) -> String {
+    let (mut name, cut) = escape(key, max_len);
+    if name.len() > max_len {
         name.truncate(cut);
         name.push_str("==");
         for byte in &Sha256::digest(key)[..16] {
@@ -24,16 +23,16 @@ pub(crate) fn name(key: &str, longest: usize) -> String {
     name
 }
 
-/// Returns how the names of all keys begin that begin with `prefix`. Names of other keys may begin
-/// so, too.
-pub(crate) fn beginning(prefix: &str, longest: usize) -> String {
-    let (mut name, cut) = escape(prefix, longest);
+/// Returns a prefix shared by the names of all keys that start with `prefix`. The names of other
+/// keys may start with it too.
+pub(crate) fn name_prefix(prefix: &str, max_len: usize) -> String {
+    let (mut name, cut) = escape(prefix, max_len);
     name.truncate(cut);
     name
 }
 
-/// Escapes a key. Also returns where to cut it, to leave room for a hash.
-fn escape(key: &str, longest: usize) -> (String, usize) {
+/// Escapes a key, and returns where to truncate it to leave room for a hash.
+fn escape(key: &str, max_len: usize) -> (String, usize) {
     let (mut name, mut cut) = (String::with_capacity(key.len()), 0);
     for byte in key.bytes() {
         match byte {
@@ -42,7 +41,7 @@ fn escape(key: &str, longest: usize) -> (String, usize) {
                 let _ = write!(name, "={byte:02x}"); // writing to a string never fails
             }
         }
-        if name.len() + HASH <= longest {
+        if name.len() + HASH_LEN <= max_len {
             cut = name.len();
         }
     }
@@ -69,19 +68,21 @@ mod tests {
     }
 
     proptest! {
+        /// Covers K1.
         #[test]
-        fn k1_different_keys_have_different_names(keys: HashSet<String>, longest in 34_usize..80) {
-            let names: HashSet<_> = keys.iter().map(|key| name(key, longest)).collect();
+        fn different_keys_have_different_names(keys: HashSet<String>, max_len in 34_usize..80) {
+            let names: HashSet<_> = keys.iter().map(|key| name(key, max_len)).collect();
             prop_assert_eq!(names.len(), keys.len());
-            prop_assert!(names.iter().all(|name| name.len() <= longest));
+            prop_assert!(names.iter().all(|name| name.len() <= max_len));
         }
 
+        /// Covers I2.
         #[test]
-        fn i2_names_begin_as_those_of_their_prefix(
-            prefix in ".{0,60}", rest in ".{0,60}", longest in 34_usize..80,
+        fn names_start_with_the_escaped_prefix(
+            prefix in ".{0,60}", rest in ".{0,60}", max_len in 34_usize..80,
         ) {
-            let name = name(&format!("{prefix}{rest}"), longest);
-            prop_assert!(name.starts_with(&beginning(&prefix, longest)));
+            let name = name(&format!("{prefix}{rest}"), max_len);
+            prop_assert!(name.starts_with(&name_prefix(&prefix, max_len)));
         }
     }
 }

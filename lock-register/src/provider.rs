@@ -1,4 +1,4 @@
-//! The provider over a register.
+//! The lock provider built on a register.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,13 +14,48 @@ use lock_core::{
 
 use crate::batch;
 use crate::lock::{RegisterLock, Shared, read};
-use crate::name::{beginning, name};
+use crate::name::{name, name_prefix};
 use crate::record::Record;
 use crate::register::{Limits, Register};
 
-/// Keeps locks in a [`Register`], one record per key.
+/// A lock provider that keeps one record per key in a [`Register`].
 ///
 /// Clones share the register.
+///
+/// # Cost
+///
+/// * An uncontended acquisition, renewal or release takes one read and one conditional write, and
+///   an attempt on a held key only reads. With [`Batches`](crate::Batches), up to 64 renewals share
+///   the two requests.
+/// * Waiters poll. There is no queue, so the fastest one gets the key.
+/// * Every operation reads and writes the entries of all the key's holders, so their number is
+///   [limited](Limits), to 200 by default.
+///
+/// # Stored format
+///
+/// Records are JSON, with times in microseconds. They contain owner tokens, so **anyone who can
+/// read them can release the locks.**
+///
+/// ```json
+/// {"format":1,"key":"invoice/42","nonce":7312,"fencing":1766180000000000,"era":"",
+///  "holders":[{"owner":"…","mode":"exclusive","fencing":1766180000000000,
+///              "ttl":30000000,"ends":1766180030000000}]}
+/// ```
+///
+/// | Field | Meaning |
+/// |---|---|
+/// | `nonce` | A random number chosen by the last write, so that a writer can recognize its own. |
+/// | `fencing` | The key's last fencing token. |
+/// | `era` | The epoch of the lease clock, such as a host's boot ID. |
+/// | `holders` | Each holder's owner token, mode, permit seat, fencing token, TTL, expiry time (`ends`) and base64 metadata (`note`). |
+/// | `undone` | The owners that may no longer acquire the key, and when each entry expires. |
+///
+/// Unknown fields are written back unchanged, so later versions can add some. A record with a
+/// different `format` is rejected and never overwritten.
+///
+/// A record's name is its key, with every byte other than lower-case letters, digits, `-` and `_`
+/// escaped as `=` and two hexadecimal digits: `invoice/42` becomes `invoice=2f42`. This preserves
+/// prefixes. A name that would be too long is truncated, and ends with `==` and a hash.
 #[derive(Debug)]
 pub struct RegisterProvider<R> {
     register: Arc<R>,
@@ -39,10 +74,10 @@ impl<R> Clone for RegisterProvider<R> {
 }
 
 impl<R: Register> RegisterProvider<R> {
-    /// Makes a provider with the name and the limits in `info`. The capabilities are added to it.
+    /// Creates a provider with the name and limits in `info`, and adds the register's capabilities.
     ///
-    /// A quorum rejects two clones of the provider. To have it reject separate providers on one
-    /// store too, give `info` a [store id](ProviderInfo::with_store_id).
+    /// A quorum rejects two clones of one provider. To make it reject separate providers on the
+    /// same store too, give `info` a [store id](ProviderInfo::with_store_id).
     pub fn new(register: R, info: ProviderInfo) -> Self {
         static CREATED: AtomicU64 = AtomicU64::new(0);
         let info = info.with_store_alias(("register", CREATED.fetch_add(1, Ordering::Relaxed)));
@@ -51,11 +86,11 @@ impl<R: Register> RegisterProvider<R> {
     }
 }
 
-/// Describes a provider over a register with these limits, for
+/// Describes a provider on a register with these limits, for
 /// [`ProviderFactory::describe`](lock_core::backend::ProviderFactory::describe).
 ///
-/// It is without [`Capability::List`]. For a register that has [`Records`](crate::Records), call
-/// [`describe_listing`].
+/// The result lacks [`Capability::List`]. Use [`describe_listing`] if the register implements
+/// [`Records`](crate::Records).
 pub fn describe(info: ProviderInfo, limits: Limits) -> (ProviderInfo, Capabilities) {
     let info = info
         .with_fencing(true)
@@ -68,7 +103,7 @@ pub fn describe(info: ProviderInfo, limits: Limits) -> (ProviderInfo, Capabiliti
     (info, traits.into_iter().collect())
 }
 
-/// Describes a provider over a register that has [`Records`](crate::Records). See [`describe`].
+/// Like [`describe`], for a register that implements [`Records`](crate::Records).
 pub fn describe_listing(info: ProviderInfo, limits: Limits) -> (ProviderInfo, Capabilities) {
     let (info, capabilities) = describe(info, limits);
     (info, capabilities.iter().chain([Capability::List]).collect())
@@ -107,16 +142,17 @@ impl<R: Register> LockProvider for RegisterProvider<R> {
 #[async_trait]
 impl<R: Register> List for RegisterProvider<R> {
     async fn list(&self, prefix: &str, page: Option<&str>) -> Result<Page> {
-        let lacks = || Error::new(ErrorKind::Unsupported, "the store cannot list its records");
-        let records = self.register.as_records().ok_or_else(lacks)?;
-        let names = beginning(prefix, self.register.limits().name());
+        let unsupported =
+            || Error::new(ErrorKind::Unsupported, "the store cannot list its records");
+        let records = self.register.as_records().ok_or_else(unsupported)?;
+        let names = name_prefix(prefix, self.register.limits().name());
         let listed = records.records(&names, page.unwrap_or_default()).await?;
         let mut held = Vec::new();
         for (name, bytes) in &listed.records {
-            let record = match Record::read_any(bytes) {
+            let record = match Record::decode_any(bytes) {
                 Ok(record) if record.key().starts_with(prefix) => record,
                 Err(error) if error.kind() != ErrorKind::Foreign => {
-                    let message = format!("the record `{name}` cannot be read");
+                    let message = format!("failed to decode the record `{name}`");
                     return Err(Error::new(error.kind(), message).with_source(error));
                 }
                 _ => continue,
@@ -134,7 +170,7 @@ impl<R: Register> List for RegisterProvider<R> {
 #[async_trait]
 impl<R: Register> Revoke for RegisterProvider<R> {
     async fn revoke(&self, key: &LockKey, fencing: FencingToken) -> Result<Release> {
-        // Nothing but the key of this claim is looked at.
+        // Only the claim's key is used.
         let claim = Claim::new(key.clone(), OwnerToken::from_bits([0; 16]), Ttl::MIN);
         RegisterLock::new(Arc::clone(&self.register), &self.shared, claim).revoke(fencing).await
     }

@@ -1,4 +1,4 @@
-//! The record of a key, and how it is stored.
+//! A key's record and its JSON encoding.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,35 +15,34 @@ use crate::time::Time;
 /// The format that this version writes.
 const FORMAT: u32 = 1;
 
-/// A larger fencing token is damaged. Counting on from it could begin again at zero.
-const MOST_FENCING: u64 = 1 << 62;
+/// Any larger fencing token is corrupt, and incrementing it could wrap around to zero.
+const MAX_FENCING: u64 = 1 << 62;
 
-/// How long a record is kept after the last lease and tombstone have ended. With it, the last
-/// fencing token is remembered, should the time of day be set back.
-const IDLE: Duration = Duration::from_secs(24 * 60 * 60);
+/// How long a record is kept after its last lease and tombstone expire. Until then it protects the
+/// last fencing token against a wall clock that is set back.
+const RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Everything that a store keeps about a key, as JSON. Times are µs.
+/// Everything that is stored about a key. Times are in microseconds.
 ///
-/// Fields that this version does not know are written back as they were.
+/// Unknown fields are written back unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Record {
     format: u32,
-    /// The key, because the name of the record may have a hash instead.
+    /// The full key, since the record's name may be truncated.
     key: String,
-    /// A random number of the last write, by which a writer finds its own.
+    /// A random number chosen by the last write, so that a writer can recognize its own.
     pub(crate) nonce: u64,
     /// The last fencing token.
     pub(crate) fencing: u64,
-    /// The era of the clock that leases end by.
+    /// The epoch of the lease clock that `ends` and `undone` refer to.
     pub(crate) era: String,
     #[serde(default)]
     pub(crate) holders: Vec<Lease>,
-    /// The tombstones: owners that can never acquire the key again, and until when that is
-    /// remembered.
+    /// Tombstones: the owners that may no longer acquire the key, and when each entry expires.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) undone: BTreeMap<String, u64>,
     #[serde(flatten)]
-    others: Map<String, Value>,
+    unknown_fields: Map<String, Value>,
 }
 
 /// One holder of a key.
@@ -54,13 +53,13 @@ pub(crate) struct Lease {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) seat: Option<u32>,
     pub(crate) fencing: u64,
-    /// The ttl of the last grant or renewal, for a clock that begins a new era.
+    /// The TTL of the last grant or renewal, for restarting the lease in a new era.
     pub(crate) ttl: u64,
     pub(crate) ends: u64,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     note: String,
     #[serde(flatten)]
-    others: Map<String, Value>,
+    unknown_fields: Map<String, Value>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -71,7 +70,7 @@ enum Kind {
     Permit(u32),
 }
 
-/// Explains why a record cannot be read.
+/// Classifies a record that cannot be decoded.
 fn unreadable(bytes: &[u8], source: Option<serde_json::Error>) -> Error {
     #[derive(Deserialize)]
     struct Format {
@@ -79,24 +78,24 @@ fn unreadable(bytes: &[u8], source: Option<serde_json::Error>) -> Error {
     }
     match (serde_json::from_slice(bytes), source) {
         (Err(_), _) => {
-            let message = "the record of the key is none of a lock; something else has written it";
+            let message = "not a lock record; another application wrote this key";
             Error::new(ErrorKind::Foreign, message)
         }
         (Ok(Format { format: FORMAT }), Some(source)) => {
-            Error::new(ErrorKind::Corrupt, "the record of the key is damaged").with_source(source)
+            Error::new(ErrorKind::Corrupt, "the key's record is corrupt").with_source(source)
         }
         (Ok(Format { format }), _) => Error::new(
             ErrorKind::Misconfigured,
             format!(
-                "the record of the key has the format {format}, and this program knows only {FORMAT}; \
-                 update the program"
+                "the key's record has format {format}, but this program only supports format \
+                 {FORMAT}; update the program"
             ),
         ),
     }
 }
 
 impl Record {
-    /// Makes the record of a key that has none.
+    /// Creates an empty record.
     pub(crate) fn new(key: &LockKey, time: &Time) -> Self {
         Self {
             format: FORMAT,
@@ -106,49 +105,48 @@ impl Record {
             era: time.era().to_owned(),
             holders: Vec::new(),
             undone: BTreeMap::new(),
-            others: Map::new(),
+            unknown_fields: Map::new(),
         }
     }
 
-    /// Reads the record of a key. A record that this version does not understand is an error, so
-    /// that it is never overwritten.
-    pub(crate) fn read(key: &LockKey, bytes: &[u8]) -> Result<Self> {
-        let record = Self::read_any(bytes)?;
+    /// Decodes a key's record. Anything that this version cannot interpret is an error, so that it
+    /// is never overwritten.
+    pub(crate) fn decode(key: &LockKey, bytes: &[u8]) -> Result<Self> {
+        let record = Self::decode_any(bytes)?;
         if record.key != key.as_str() {
-            let message = "the record of the key belongs to another key";
+            let message = "the key's record belongs to a different key";
             return Err(Error::new(ErrorKind::Corrupt, message));
         }
         Ok(record)
     }
 
-    /// Reads a record, whatever key it is of.
-    pub(crate) fn read_any(bytes: &[u8]) -> Result<Self> {
+    /// Decodes a record without checking which key it belongs to.
+    pub(crate) fn decode_any(bytes: &[u8]) -> Result<Self> {
         let record = match serde_json::from_slice::<Self>(bytes) {
             Ok(record) if record.format == FORMAT => record,
             read => return Err(unreadable(bytes, read.err())),
         };
         let tokens = record.holders.iter().map(|lease| lease.fencing).chain([record.fencing]);
-        if tokens.max().is_some_and(|largest| largest > MOST_FENCING) {
-            let message = "the record of the key has a fencing token that no lock has written";
+        if tokens.max().is_some_and(|largest| largest > MAX_FENCING) {
+            let message = "the key's record has an out-of-range fencing token";
             return Err(Error::new(ErrorKind::Corrupt, message));
         }
         Ok(record)
     }
 
-    /// Returns the key, because the name of the record may have a hash instead.
     pub(crate) fn key(&self) -> &str {
         &self.key
     }
 
-    /// Returns the bytes to store, unless there are more than `most`.
-    pub(crate) fn write(&self, most: usize) -> Result<Vec<u8>> {
+    /// Encodes the record, unless it would exceed `max_size` bytes.
+    pub(crate) fn encode(&self, max_size: usize) -> Result<Vec<u8>> {
         let bytes = serde_json::to_vec(self).map_err(|source| {
-            Error::new(ErrorKind::Corrupt, "the record cannot be written").with_source(source)
+            Error::new(ErrorKind::Corrupt, "failed to encode the record").with_source(source)
         })?;
-        if bytes.len() > most {
+        if bytes.len() > max_size {
             let message = format!(
-                "the record of the key would have {} bytes, and the limit of this store is {most}; use fewer \
-                 holders or shorter notes",
+                "the key's record would grow to {} bytes, but this store's limit is {max_size}; use \
+                 fewer holders or less metadata",
                 bytes.len()
             );
             return Err(Error::new(ErrorKind::Unsupported, message));
@@ -165,14 +163,14 @@ impl Record {
         let ends = leases.chain(self.undone.values().copied()).max();
         let in_use = Duration::from_micros(ends.unwrap_or(0)).saturating_sub(time.lease());
         let token_lead = Duration::from_micros(self.fencing).saturating_sub(time.day());
-        in_use.max(token_lead) + IDLE
+        in_use.max(token_lead) + RETENTION
     }
 
     /// Returns whether a record that the store reports as idle can be deleted.
     pub(crate) fn is_obsolete(&self, time: &Time) -> bool {
         self.era == time.era()
-            && self.keep(time) == IDLE
-            && Duration::from_micros(self.fencing) + IDLE <= time.day()
+            && self.keep(time) == RETENTION
+            && Duration::from_micros(self.fencing) + RETENTION <= time.day()
     }
 }
 
@@ -183,7 +181,7 @@ impl Lease {
             Mode::Shared => Kind::Shared,
             Mode::Permit { of } => Kind::Permit(of.get()),
             other => {
-                let message = format!("this store does not know a claim that is {other}");
+                let message = format!("this store does not support the lock mode `{other}`");
                 return Err(Error::new(ErrorKind::Unsupported, message));
             }
         };
@@ -195,7 +193,7 @@ impl Lease {
             ttl: 0,
             ends: 0,
             note: STANDARD_NO_PAD.encode(metadata.as_bytes()),
-            others: Map::new(),
+            unknown_fields: Map::new(),
         })
     }
 
@@ -216,7 +214,7 @@ impl Lease {
     }
 }
 
-/// Converts to whole µs, the unit of all times in a record.
+/// Converts to microseconds, the unit of all times in a record.
 pub(crate) fn micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
@@ -225,7 +223,7 @@ pub(crate) fn micros(duration: Duration) -> u64 {
 mod tests {
     use super::*;
 
-    /// What the first version has stored. It never changes.
+    /// A record as the first version stored it. Never change it.
     const STORED: &str = r#"{"format":1,"key":"invoice/42","nonce":18446744073709551615,
         "fencing":1766180000000001,"era":"c0ffee","from":"a later version","holders":[
         {"owner":"AQEBAQEBAQEBAQEBAQEBAQ","mode":{"permit":3},"seat":1,"fencing":1766180000000000,
@@ -238,8 +236,8 @@ mod tests {
     }
 
     #[test]
-    fn a_stored_record_is_read_and_what_it_has_more_is_kept() {
-        let record = Record::read(&key(), STORED.as_bytes()).unwrap();
+    fn stored_record_round_trips_with_unknown_fields() {
+        let record = Record::decode(&key(), STORED.as_bytes()).unwrap();
         assert_eq!(
             (record.nonce, record.fencing, &*record.era),
             (u64::MAX, 1_766_180_000_000_001, "c0ffee")
@@ -251,35 +249,35 @@ mod tests {
         );
         assert_eq!((second.seat, second.mode().limit().unwrap().get()), (Some(0), 3));
         assert_eq!(record.undone["AwMDAwMDAwMDAwMDAwMDAw"], 43_000_000);
-        let written: Value = serde_json::from_slice(&record.write(usize::MAX).unwrap()).unwrap();
+        let written: Value = serde_json::from_slice(&record.encode(usize::MAX).unwrap()).unwrap();
         assert_eq!(written, serde_json::from_str::<Value>(STORED).unwrap());
     }
 
+    /// Covers X1.
     #[test]
-    fn x1_a_record_that_is_not_understood_is_refused() {
-        let refused = |text: &str| Record::read(&key(), text.as_bytes()).unwrap_err();
-        let newer = refused(&STORED.replacen("\"format\":1", "\"format\":2", 1));
+    fn unreadable_records_are_rejected() {
+        let reject = |text: &str| Record::decode(&key(), text.as_bytes()).unwrap_err();
+        let newer = reject(&STORED.replacen("\"format\":1", "\"format\":2", 1));
         assert!(newer.is_misconfigured() && newer.to_string().contains("update"), "{newer}");
-        let foreign = refused(r#"{"name":"of an application"}"#);
+        let foreign = reject(r#"{"name":"application data"}"#);
         assert_eq!(foreign.kind(), ErrorKind::Foreign);
-        assert_eq!(refused("").kind(), ErrorKind::Foreign);
-        let damaged =
-            refused(&STORED.replacen("\"fencing\":1766180000000001", "\"fencing\":-1", 1));
-        assert_eq!(damaged.kind(), ErrorKind::Corrupt);
-        let endless = refused(&STORED.replacen(
+        assert_eq!(reject("").kind(), ErrorKind::Foreign);
+        let corrupt = reject(&STORED.replacen("\"fencing\":1766180000000001", "\"fencing\":-1", 1));
+        assert_eq!(corrupt.kind(), ErrorKind::Corrupt);
+        let too_large = reject(&STORED.replacen(
             "\"fencing\":1766180000000001",
             "\"fencing\":18446744073709551615",
             1,
         ));
-        assert_eq!(endless.kind(), ErrorKind::Corrupt);
-        let other = refused(&STORED.replacen("invoice/42", "invoice/43", 1));
+        assert_eq!(too_large.kind(), ErrorKind::Corrupt);
+        let other = reject(&STORED.replacen("invoice/42", "invoice/43", 1));
         assert_eq!(other.kind(), ErrorKind::Corrupt);
     }
 
     #[test]
-    fn a_record_that_is_too_large_is_refused_with_the_limit() {
-        let record = Record::read(&key(), STORED.as_bytes()).unwrap();
-        let error = record.write(300).unwrap_err();
-        assert!(error.to_string().contains("the limit of this store is 300"), "{error}");
+    fn oversized_record_is_rejected_with_the_limit() {
+        let record = Record::decode(&key(), STORED.as_bytes()).unwrap();
+        let error = record.encode(300).unwrap_err();
+        assert!(error.to_string().contains("this store's limit is 300"), "{error}");
     }
 }

@@ -1,5 +1,4 @@
-//! What a store has to offer: reading a record with its version, and writing it if the version is
-//! unchanged.
+//! The compare-and-swap contract that a store implements.
 
 use std::fmt::{self, Debug};
 use std::sync::Arc;
@@ -13,46 +12,47 @@ use crate::records::Records;
 use crate::sweep::Sweep;
 use crate::time::Time;
 
-/// A store of records, each under a name, that are replaced only if they are unchanged.
+/// A store of named records that supports compare-and-swap.
 ///
-/// Two methods make a store a backend: [`RegisterProvider`](crate::RegisterProvider) keeps the laws
-/// of a lock on top of them.
+/// Implement [`read`](Self::read) and [`swap`](Self::swap), and
+/// [`RegisterProvider`](crate::RegisterProvider) builds a complete lock backend on top of them. The
+/// other methods are optional.
 #[async_trait]
 pub trait Register: Debug + Send + Sync + 'static {
-    /// The version of a record, such as a number or an ETag.
+    /// A record's version, such as a number or an ETag.
     type Version: Clone + Debug + Send + Sync + 'static;
 
-    /// Reads a record, and the clocks of the store.
+    /// Reads a record and the store's clocks.
     ///
     /// # For implementors
     ///
-    /// * Read where [`swap`](Self::swap) writes, not from a replica that may be behind.
-    /// * Read the clocks also if there is no record. Over HTTP, every answer has the header `Date`.
+    /// * Read from the server that [`swap`](Self::swap) writes to, never from a replica that may
+    ///   lag.
+    /// * Read the clocks even if the record does not exist. Over HTTP, use the `Date` header.
     ///
     /// # Errors
     ///
-    /// Any. A read changes nothing.
+    /// Returns any error from the store.
     async fn read(&self, name: &str) -> Result<Found<Self::Version>>;
 
-    /// Writes a record if the present one has the version `expected`, or if there is none and
-    /// `expected` is `None`. Returns whether it did.
+    /// Writes a record if its current version is `expected`, where `None` means that it must not
+    /// exist. Returns whether it was written.
     ///
     /// # For implementors
     ///
-    /// * It is one atomic step.
-    /// * **No two records of a name may have the same version, not even if one of them was deleted before.** A
-    ///   counter that begins again at 1 is wrong. [`Write::nonce`] is a version that is always new. A hash of the content
-    ///   is one too, because each record contains its nonce.
-    /// * Turn off the retries of the driver. If that is impossible, declare them with
+    /// * The comparison and the write must be atomic.
+    /// * **A name must never reuse a version, even after its record was deleted.** A counter that
+    ///   restarts at 1 is therefore wrong. [`Write::nonce`] is always new, and so is a hash of the
+    ///   content, which includes the nonce.
+    /// * Disable the driver's retries. If you cannot, declare them with
     ///   [`ProviderInfo::with_resending`](lock_core::backend::ProviderInfo::with_resending).
-    /// * A request that takes effect late does no harm, because its version is gone by then. It only must not
-    ///   outlast the record, if the store deletes idle ones. They are kept for a day at least.
+    /// * A delayed request is harmless because its expected version is gone by then, as long as it
+    ///   does not outlive the record. Idle records are kept for at least a day.
     ///
     /// # Errors
     ///
-    /// An error whose [`Effect`](lock_core::backend::Effect) is `Unknown` if the record was
-    /// written, may have been, or may still be. An error with the effect `NotApplied` only if none
-    /// of these is possible.
+    /// Set the error's [`Effect`](lock_core::backend::Effect) to `NotApplied` only if the record
+    /// was not written and never will be. Otherwise it must be `Unknown`.
     async fn swap(
         &self,
         name: &str,
@@ -60,15 +60,15 @@ pub trait Register: Debug + Send + Sync + 'static {
         new: Write<'_>,
     ) -> Result<bool>;
 
-    /// Reads a record, and writes what `change` makes of it, if it is unchanged until then. Returns
-    /// `false` if it was not.
+    /// Reads a record, applies `change`, and writes the result unless the record has changed in the
+    /// meantime. Returns `false` if it has.
     ///
-    /// The default calls [`read`](Self::read) and [`swap`](Self::swap). A store whose requests
-    /// block a thread saves time by doing both in one go.
+    /// The default calls [`read`](Self::read) and [`swap`](Self::swap). A store with a blocking
+    /// driver can override it to do both in one blocking task.
     ///
     /// # Errors
     ///
-    /// Those of the two methods.
+    /// The same as for those two methods.
     async fn update(&self, name: &str, change: Change<Self::Version>) -> Result<bool> {
         let (version, new) = change.apply(self.read(name).await?);
         match &new {
@@ -107,17 +107,17 @@ pub trait Register: Debug + Send + Sync + 'static {
         self.update(name, change).await
     }
 
-    /// Returns what the store can keep.
+    /// Returns the store's size limits.
     fn limits(&self) -> Limits {
         Limits::default()
     }
 
-    /// Returns the trait that lists records, if the store has it.
+    /// Returns the store's [`Records`] implementation, if it can list its records.
     fn as_records(&self) -> Option<&dyn Records> {
         None
     }
 
-    /// Returns the trait that reads and writes many records at once, if the store has it.
+    /// Returns the store's [`Batches`] implementation, if it has bulk reads and writes.
     fn as_batches(&self) -> Option<&dyn Batches<Self::Version>> {
         None
     }
@@ -133,46 +133,46 @@ pub trait Register: Debug + Send + Sync + 'static {
     }
 }
 
-/// Reads and writes many records at once. With it, a provider has
+/// Reads and writes many records in one request, which gives a provider
 /// [`RenewBatch`](lock_core::backend::RenewBatch).
 ///
-/// A call has 1 to [`MAX_BATCH`](lock_core::backend::MAX_BATCH) different names.
+/// Each call has 1 to [`MAX_BATCH`](lock_core::backend::MAX_BATCH) distinct names.
 #[async_trait]
 pub trait Batches<V>: Send + Sync {
-    /// Does what [`Register::read`] does, for each name in its order.
+    /// Performs [`Register::read`] for each name, and returns the results in the same order.
     ///
-    /// Report a record as absent if its write would have to wait. Its leases are then renewed
-    /// alone.
+    /// Report a record as absent if writing it would block. Its leases are then renewed
+    /// individually.
     ///
     /// # Errors
     ///
-    /// Any. Reading changes nothing.
+    /// Returns any error from the store.
     async fn read_all(&self, names: &[&str]) -> Result<Vec<Found<V>>>;
 
-    /// Does what [`Register::swap`] does, for each record. Returns whether **all** were written.
+    /// Performs [`Register::swap`] for each record, and returns whether **all** were written.
     ///
-    /// Otherwise, any of those that were unchanged may have been written.
+    /// After `false`, any of the unchanged records may have been written.
     ///
     /// # Errors
     ///
-    /// Any. The effect is taken as unknown.
+    /// Returns any error from the store. Its effect is treated as unknown.
     async fn swap_all(&self, replacements: Vec<Replacement<V>>) -> Result<bool>;
 }
 
-/// One write of [`Batches::swap_all`].
+/// One write in a call to [`Batches::swap_all`].
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Replacement<V> {
-    /// The name of a record that exists.
+    /// The name of an existing record.
     pub name: String,
-    /// The version that it must still have.
+    /// The version that the record must still have.
     pub expected: V,
-    /// What replaces it.
+    /// The new record.
     pub new: NewRecord,
 }
 
 impl<V> Replacement<V> {
-    /// Describes a write, for tests of a register.
+    /// Creates a replacement, for testing a register.
     pub fn new(name: impl Into<String>, expected: V, new: NewRecord) -> Self {
         Self { name: name.into(), expected, new }
     }
@@ -225,46 +225,46 @@ impl<R: Register + ?Sized> Register for Arc<R> {
     }
 }
 
-/// What [`Register::read`] has found.
+/// The result of [`Register::read`].
 #[derive(Clone)]
 pub struct Found<V> {
-    /// The record and its version, if there is one.
+    /// The record's version and content, if it exists.
     pub record: Option<(V, Vec<u8>)>,
-    /// What the clocks of the store show.
+    /// The store's clocks.
     pub time: Time,
 }
 
 impl<V: Debug> Debug for Found<V> {
-    /// Leaves the record out, because it has owner tokens.
+    /// Omits the record, which contains owner tokens.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let version = self.record.as_ref().map(|(version, _)| version);
         f.debug_struct("Found").field("version", &version).field("time", &self.time).finish()
     }
 }
 
-/// What [`Register::swap`] writes.
+/// A record for [`Register::swap`] to write.
 #[derive(Clone, Copy)]
 #[non_exhaustive]
 pub struct Write<'a> {
-    /// The bytes of the record. They are JSON, so they are also valid text.
+    /// The record's content. It is JSON, and therefore valid UTF-8.
     pub record: &'a [u8],
-    /// A random number that no other write has. A store without versions of its own can use it as
-    /// the version.
+    /// A random number unique to this write. A store without native versions can use it as the
+    /// version.
     pub nonce: u64,
-    /// How long the store has to keep the record, by the clock that leases end by. After that time
-    /// without another write, the store can delete it. It can also keep it for ever.
+    /// How long the store must keep the record, measured by the lease clock. If that time passes
+    /// without another write, the store may delete it.
     pub keep: Duration,
 }
 
 impl<'a> Write<'a> {
-    /// Describes a write, for a test of a register.
+    /// Creates a write, for testing a register.
     pub fn new(record: &'a [u8], nonce: u64, keep: Duration) -> Self {
         Self { record, nonce, keep }
     }
 }
 
 impl Debug for Write<'_> {
-    /// Leaves the record out, because it has owner tokens.
+    /// Omits the record, which contains owner tokens.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { record, nonce, keep } = self;
         let size = record.len();
@@ -276,20 +276,18 @@ impl Debug for Write<'_> {
     }
 }
 
-/// What [`Register::update`] makes of a record.
+/// The modification that [`Register::update`] applies to a record.
 pub struct Change<V>(Box<dyn FnOnce(Found<V>) -> Option<NewRecord> + Send>);
 
 impl<V> Change<V> {
-    /// Describes a change by a function. It returns the new record, or `None` if nothing is to be
-    /// written.
+    /// Creates a change from a function that returns the new record, or `None` to write nothing.
     pub fn new(change: impl FnOnce(Found<V>) -> Option<NewRecord> + Send + 'static) -> Self {
         Self(Box::new(change))
     }
 }
 
 impl<V: Clone> Change<V> {
-    /// Returns the version of the record that was found, and the new record, if one is to be
-    /// written.
+    /// Applies the change. Returns the version that was found, and the record to write, if any.
     pub fn apply(self, found: Found<V>) -> (Option<V>, Option<NewRecord>) {
         let version = found.record.as_ref().map(|(version, _)| version.clone());
         (version, self.0(found))
@@ -311,25 +309,25 @@ pub struct NewRecord {
 }
 
 impl NewRecord {
-    /// Describes a write. The arguments are the fields of [`Write`].
+    /// Creates a record from the fields of a [`Write`].
     pub fn new(record: Vec<u8>, nonce: u64, keep: Duration) -> Self {
         Self { record, nonce, keep }
     }
 
-    /// Returns what [`Register::swap`] takes.
+    /// Borrows the record for [`Register::swap`].
     pub fn as_write(&self) -> Write<'_> {
         Write::new(&self.record, self.nonce, self.keep)
     }
 }
 
 impl Debug for NewRecord {
-    /// Leaves the record out, because it has owner tokens.
+    /// Omits the record, which contains owner tokens.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.as_write().fmt(f)
     }
 }
 
-/// What a store can keep.
+/// A store's size limits.
 ///
 /// # Examples
 ///
@@ -347,33 +345,33 @@ pub struct Limits {
 }
 
 impl Default for Limits {
-    /// Records of 1 MiB, 200 holders per key, and names of 250 bytes. Each request of a holder
-    /// writes the records of all.
+    /// Allows records of 1 MiB, names of 250 bytes and 200 holders per key. Holders are limited
+    /// because every operation rewrites the entries of all of them.
     fn default() -> Self {
         Self { record: 1 << 20, holders: Limit::new(200).unwrap_or(Limit::MAX), name: 250 }
     }
 }
 
 impl Limits {
-    /// The shortest limit for names that is accepted.
+    /// The smallest supported limit on the length of names.
     pub const SHORTEST_NAME: usize = 64;
 
-    /// Sets the size of the largest record, in bytes.
+    /// Sets the maximum size of a record, in bytes.
     #[must_use]
     pub fn with_record(mut self, bytes: usize) -> Self {
         self.record = bytes;
         self
     }
 
-    /// Sets how many readers or permits can hold a key at the same time.
+    /// Sets the maximum number of concurrent readers or permits per key.
     #[must_use]
-    pub fn with_holders(mut self, most: Limit) -> Self {
-        self.holders = most;
+    pub fn with_holders(mut self, max: Limit) -> Self {
+        self.holders = max;
         self
     }
 
-    /// Sets the length of the longest name, in bytes. It is at least
-    /// [`SHORTEST_NAME`](Self::SHORTEST_NAME).
+    /// Sets the maximum length of a name in bytes, raising it to
+    /// [`SHORTEST_NAME`](Self::SHORTEST_NAME) if necessary.
     ///
     /// Names consist of lower-case letters, digits, `-`, `_` and `=`.
     #[must_use]
@@ -382,17 +380,17 @@ impl Limits {
         self
     }
 
-    /// Returns the size of the largest record, in bytes.
+    /// Returns the maximum size of a record, in bytes.
     pub fn record(&self) -> usize {
         self.record
     }
 
-    /// Returns how many readers or permits can hold a key at the same time.
+    /// Returns the maximum number of concurrent readers or permits per key.
     pub fn holders(&self) -> Limit {
         self.holders
     }
 
-    /// Returns the length of the longest name, in bytes.
+    /// Returns the maximum length of a name, in bytes.
     pub fn name(&self) -> usize {
         self.name
     }

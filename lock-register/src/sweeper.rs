@@ -78,7 +78,7 @@ async fn sweep_once<R: Register>(register: &R, after: &str) -> Result<Option<Str
     let mut obsolete = Vec::new();
     for (name, version, bytes) in scanned.idle {
         // The store's verdict is not enough: older versions ignored the fencing token in `keep`.
-        if Record::read_any(&bytes).is_ok_and(|record| record.is_obsolete(&scanned.time)) {
+        if Record::decode_any(&bytes).is_ok_and(|record| record.is_obsolete(&scanned.time)) {
             obsolete.push((name, version));
         }
     }

@@ -1,9 +1,9 @@
-//! What the clocks of a store show.
+//! Readings of a store's clocks.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What the clocks of a store show.
+/// A reading of a store's clocks: the wall clock, and the clock that leases expire by.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Time {
     lease: Duration,
@@ -13,46 +13,47 @@ pub struct Time {
 }
 
 impl Time {
-    /// Describes a store whose only clock shows the time of day, as the time since 1970.
+    /// Creates a reading for a store that only has a wall clock, given as the time since the Unix
+    /// epoch.
     pub fn of_day(day: Duration) -> Self {
         Self { lease: day, era: Arc::from(""), day, error: Duration::ZERO }
     }
 
-    /// Adds a second clock, by which leases end. It never steps, but may start again.
+    /// Adds a separate clock for lease expiry, which never steps but may restart.
     ///
-    /// `era` names the present run of that clock, such as the boot of a host. Times of different
-    /// eras cannot be compared. So the first verb that finds a lease of another era gives it its
-    /// whole ttl again.
+    /// `era` identifies the current epoch of that clock, such as a host's boot ID. Readings from
+    /// different eras are not comparable, so the first operation that finds a lease from another
+    /// era restarts its full TTL.
     #[must_use]
     pub fn with_lease_clock(mut self, now: Duration, era: impl Into<Arc<str>>) -> Self {
         (self.lease, self.era) = (now, era.into());
         self
     }
 
-    /// Sets how far two readings of the clock can be wrong against each other, for example a second
-    /// for a clock that shows whole seconds. Leases end later by as much.
+    /// Sets the maximum error between two readings, such as one second for a clock with
+    /// whole-second resolution. Leases are extended by this amount.
     #[must_use]
     pub fn with_error(mut self, error: Duration) -> Self {
         self.error = error;
         self
     }
 
-    /// Returns the clock that leases end by.
+    /// Returns the reading of the clock that leases expire by.
     pub fn lease(&self) -> Duration {
         self.lease
     }
 
-    /// Returns the name of the present run of that clock.
+    /// Returns the current epoch of the lease clock.
     pub fn era(&self) -> &str {
         &self.era
     }
 
-    /// Returns the time of day, since 1970.
+    /// Returns the wall-clock time since the Unix epoch.
     pub fn day(&self) -> Duration {
         self.day
     }
 
-    /// Returns how far two readings can be wrong against each other.
+    /// Returns the maximum error between two readings.
     pub fn error(&self) -> Duration {
         self.error
     }

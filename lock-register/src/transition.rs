@@ -1,4 +1,4 @@
-//! Every verb as a pure function of the record, the claim and the time.
+//! Every lock operation as a pure function of the record, the claim and the time.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -9,31 +9,33 @@ use lock_core::{Error, ErrorKind, FencingToken, Holder, Occupancy, OwnerFingerpr
 use crate::record::{Lease, Record, micros};
 use crate::time::Time;
 
-/// How far ahead of the clock a floor may be, in µs. A floor beyond that is ignored.
-const FURTHEST_FLOOR: u64 = 1_000_000;
+/// How far a fencing floor may be ahead of the wall clock, in microseconds. Larger floors are
+/// ignored.
+const MAX_FLOOR_LEAD: u64 = 1_000_000;
 
-/// Returns when a lease or tombstone that begins now ends, in µs.
-fn end(time: &Time, lasts: u64) -> u64 {
-    micros(time.lease() + time.error()).saturating_add(lasts)
+/// Returns when a lease or tombstone that starts now expires, in microseconds.
+fn expiry(time: &Time, duration: u64) -> u64 {
+    micros(time.lease() + time.error()).saturating_add(duration)
 }
 
-/// The answer of a verb, and whether it takes effect only once the record is written.
+/// An operation's result, and whether the record must be written for it to hold.
 #[derive(Debug)]
 pub(crate) struct Step<T> {
-    pub(crate) answer: T,
+    pub(crate) result: T,
     pub(crate) writes: bool,
 }
 
 impl Record {
-    /// Removes what has ended. If the clock has begun a new era, every lease gets its whole ttl
-    /// again. Returns whether it did, because nothing would ever end if that was not written.
+    /// Removes expired leases and tombstones. In a new era, every lease restarts its full TTL.
+    ///
+    /// Returns whether any were restarted. That must be written, or they would never expire.
     fn advance(&mut self, time: &Time) -> bool {
         let now = micros(time.lease());
         let is_new = self.era != time.era();
         if is_new {
             self.era = time.era().to_owned();
-            self.holders.iter_mut().for_each(|lease| lease.ends = end(time, lease.ttl));
-            let tombstone = end(time, micros(Release::TOMBSTONE));
+            self.holders.iter_mut().for_each(|lease| lease.ends = expiry(time, lease.ttl));
+            let tombstone = expiry(time, micros(Release::TOMBSTONE));
             self.undone.values_mut().for_each(|ends| *ends = tombstone);
         }
         self.holders.retain(|lease| now < lease.ends);
@@ -41,8 +43,8 @@ impl Record {
         is_new && !(self.holders.is_empty() && self.undone.is_empty())
     }
 
-    /// Finds the lease of a claim. An owner that holds the key in another mode does not hold it for
-    /// this claim (law M4).
+    /// Finds a claim's lease. A lease that the same owner holds in another mode does not count
+    /// (guarantee M4).
     fn find(&mut self, claim: &Claim) -> Option<&mut Lease> {
         let owner = claim.owner_token().expose();
         self.holders
@@ -50,51 +52,51 @@ impl Record {
             .find(|lease| lease.owner == owner && lease.mode().is_kind_of(claim.mode()))
     }
 
-    /// Answers an attempt. A new grant gets a fencing token of at least `floor`, and a key has at
-    /// most `most` holders.
+    /// Tries to acquire the key. A new grant gets a fencing token of at least `floor`.
     pub(crate) fn attempt(
         &mut self,
         claim: &Claim,
         floor: u64,
-        most: Limit,
+        max_holders: Limit,
         time: &Time,
     ) -> Result<Step<Attempt>> {
-        let begins_era = self.advance(time);
+        let era_changed = self.advance(time);
         let owner = claim.owner_token().expose();
         if self.undone.contains_key(owner) {
-            return Ok(Step { answer: Attempt::Undone, writes: begins_era });
+            return Ok(Step { result: Attempt::Undone, writes: era_changed });
         }
         let ttl = micros(claim.ttl().as_duration());
-        let ends = end(time, ttl);
+        let ends = expiry(time, ttl);
         if let Some(lease) = self.find(claim) {
             (lease.ttl, lease.ends) = (ttl, lease.ends.max(ends));
-            return Ok(Step { answer: Attempt::Granted(lease.grant()), writes: true });
+            return Ok(Step { result: Attempt::Granted(lease.grant()), writes: true });
         }
         if !claim.mode().fits(self.holders.iter().map(Lease::mode)) {
-            let answer = Attempt::held(self.remaining(claim.mode(), time));
-            return Ok(Step { answer, writes: begins_era });
+            let result = Attempt::held(self.remaining(claim.mode(), time));
+            return Ok(Step { result, writes: era_changed });
         }
-        let most = most.get() as usize;
-        if self.holders.len() >= most {
-            let message = format!("the key has {most} readers, and this store keeps no more");
+        let max_holders = max_holders.get() as usize;
+        if self.holders.len() >= max_holders {
+            let message =
+                format!("the key already has {max_holders} readers, which is this store's limit");
             return Err(Error::new(ErrorKind::Unsupported, message));
         }
         let mut lease = Lease::new(claim.owner_token(), claim.mode(), claim.metadata())?;
         let day = micros(time.day());
-        let floor = if floor > day.saturating_add(FURTHEST_FLOOR) { 0 } else { floor };
+        let floor = if floor > day.saturating_add(MAX_FLOOR_LEAD) { 0 } else { floor };
         self.fencing = day.max(floor).max(self.fencing + 1);
         (lease.fencing, lease.ttl, lease.ends) = (self.fencing, ttl, ends);
         lease.seat = claim.mode().limit().and_then(|limit| {
             let taken: HashSet<_> = self.holders.iter().filter_map(|other| other.seat).collect();
             (0..limit.get()).find(|seat| !taken.contains(seat))
         });
-        let answer = Attempt::Granted(lease.grant());
+        let result = Attempt::Granted(lease.grant());
         self.holders.push(lease);
-        Ok(Step { answer, writes: true })
+        Ok(Step { result, writes: true })
     }
 
-    /// Returns the longest time that a refused claim has to wait if no lease is renewed. A permit
-    /// waits for the first of the other permits to end. Every other claim waits for all holders.
+    /// Returns the longest that a rejected claim must wait if no lease is renewed. A permit waits
+    /// for the first other permit to expire, and any other claim for all holders.
     fn remaining(&self, mode: Mode, time: &Time) -> Option<Duration> {
         let ends = self.holders.iter().map(|lease| lease.ends);
         let permits = self.holders.iter().all(|lease| lease.mode().limit().is_some());
@@ -103,41 +105,43 @@ impl Record {
     }
 
     pub(crate) fn renew(&mut self, claim: &Claim, ttl: Ttl, time: &Time) -> Step<Renewal> {
-        let begins_era = self.advance(time);
+        let era_changed = self.advance(time);
         match self.find(claim) {
             Some(lease) => {
                 lease.ttl = micros(ttl.as_duration());
-                lease.ends = end(time, lease.ttl);
-                Step { answer: Renewal::Renewed(lease.grant()), writes: true }
+                lease.ends = expiry(time, lease.ttl);
+                Step { result: Renewal::Renewed(lease.grant()), writes: true }
             }
-            None => Step { answer: Renewal::Lost, writes: begins_era },
+            None => Step { result: Renewal::Lost, writes: era_changed },
         }
     }
 
-    /// Releases the key, or leaves a tombstone. The record is always written, also if the key had
-    /// none: after that, an acquisition that is still on its way finds another version.
+    /// Releases the key, or leaves a tombstone if the claim does not hold it.
+    ///
+    /// This always writes, even if there was no record, so that an acquisition still in flight
+    /// fails its compare-and-swap.
     pub(crate) fn release(&mut self, claim: &Claim, time: &Time) -> Step<Release> {
         self.advance(time);
         let owner = claim.owner_token().expose();
         if self.find(claim).is_some() {
             self.holders.retain(|lease| lease.owner != owner);
-            return Step { answer: Release::Released, writes: true };
+            return Step { result: Release::Released, writes: true };
         }
-        let ends = end(time, micros(Release::TOMBSTONE));
+        let ends = expiry(time, micros(Release::TOMBSTONE));
         self.undone.insert(owner.to_owned(), ends);
-        Step { answer: Release::NotHeld, writes: true }
+        Step { result: Release::NotHeld, writes: true }
     }
 
-    /// Ends the lease with this fencing token. Its owner gets a tombstone.
+    /// Revokes the lease with this fencing token, and leaves a tombstone for its owner.
     pub(crate) fn revoke(&mut self, fencing: FencingToken, time: &Time) -> Step<Release> {
-        let begins_era = self.advance(time);
-        let Some(place) = self.holders.iter().position(|one| one.fencing == fencing.as_u64())
+        let era_changed = self.advance(time);
+        let Some(index) = self.holders.iter().position(|one| one.fencing == fencing.as_u64())
         else {
-            return Step { answer: Release::NotHeld, writes: begins_era };
+            return Step { result: Release::NotHeld, writes: era_changed };
         };
-        let lease = self.holders.remove(place);
-        self.undone.insert(lease.owner, end(time, micros(Release::TOMBSTONE)));
-        Step { answer: Release::Released, writes: true }
+        let lease = self.holders.remove(index);
+        self.undone.insert(lease.owner, expiry(time, micros(Release::TOMBSTONE)));
+        Step { result: Release::Released, writes: true }
     }
 
     pub(crate) fn raise(
@@ -146,18 +150,18 @@ impl Record {
         to: FencingToken,
         time: &Time,
     ) -> Step<Option<FencingToken>> {
-        let begins_era = self.advance(time);
+        let era_changed = self.advance(time);
         let Some(lease) = self.find(claim) else {
-            return Step { answer: None, writes: begins_era };
+            return Step { result: None, writes: era_changed };
         };
         let writes = lease.fencing < to.as_u64();
         lease.fencing = lease.fencing.max(to.as_u64());
         let raised = lease.fencing;
         self.fencing = self.fencing.max(raised);
-        Step { answer: FencingToken::new(raised), writes: writes || begins_era }
+        Step { result: FencingToken::new(raised), writes: writes || era_changed }
     }
 
-    /// Reports who holds the key. Leases of another era count as held.
+    /// Reports who holds the key. Leases from another era count as held.
     pub(crate) fn inspect(mut self, time: &Time) -> Occupancy {
         self.advance(time);
         let describe = |lease: &Lease| {

@@ -1,4 +1,4 @@
-//! The conformance suites on a register in memory, in virtual time.
+//! The conformance suites on an in-memory register, in virtual time.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -32,8 +32,9 @@ register_conformance!(
     pin_skips = ""
 );
 
+/// Covers Q1.
 #[tokio::test]
-async fn q1_clones_are_recognized_without_a_store_id() {
+async fn clones_are_recognized_without_a_store_id() {
     let provider = || Memory::new(&TokioClock::new(), Duration::ZERO).provider();
     let (first, second) = (provider(), provider());
     assert!(first.info().shares_store_with(first.clone().info()));

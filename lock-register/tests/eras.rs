@@ -1,5 +1,4 @@
-//! Leases of an earlier run of the clock, as after a restart of the host, and clocks that are not
-//! exact.
+//! Lease clocks that restart, and clocks with a coarse resolution.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -17,7 +16,7 @@ use support::Memory;
 
 mod support;
 
-/// A store whose lease clock a test sets, in seconds, and whose era is the number of its restarts.
+/// A store with a settable lease clock, in seconds, whose era is the number of restarts.
 #[derive(Debug)]
 struct Restarted {
     records: Arc<Memory>,
@@ -55,7 +54,7 @@ fn store(error: Duration) -> Arc<Restarted> {
     })
 }
 
-/// Returns a lock of a new owner, with a ttl of ten seconds.
+/// Returns a new owner's lock with a TTL of ten seconds.
 fn lock(store: &Arc<Restarted>) -> Arc<dyn Lock> {
     let provider = RegisterProvider::new(Arc::clone(store), ProviderInfo::new("restarted"));
     provider.lock(Claim::mint("k", Duration::from_secs(10)).unwrap())
@@ -65,22 +64,23 @@ async fn is_granted(lock: &dyn Lock) -> bool {
     matches!(lock.try_acquire().await.unwrap(), Attempt::Granted(_))
 }
 
+/// Covers T1.
 #[tokio::test]
-async fn t1_a_lease_of_an_earlier_era_lasts_for_a_whole_ttl_from_when_it_is_found() {
+async fn lease_from_an_earlier_era_restarts_its_ttl_when_found() {
     for (clock, restarts) in [(3, 1), (1_000_000, 1)] {
         let store = store(Duration::ZERO);
         let (before, after) = (lock(&store), lock(&store));
         assert!(is_granted(&*before).await);
         store.clock.store(clock, Ordering::SeqCst);
         store.restarts.store(restarts, Ordering::SeqCst);
-        assert!(!is_granted(&*after).await, "the clock shows {clock}, and has nothing to say");
+        assert!(!is_granted(&*after).await, "expired by a new era's clock at {clock}");
         store.clock.store(clock + 9, Ordering::SeqCst);
         let writes = store.writes.load(Ordering::SeqCst);
         assert!(!is_granted(&*after).await);
         assert_eq!(
             store.writes.load(Ordering::SeqCst),
             writes,
-            "a refused attempt writes once per era"
+            "a rejected attempt writes only once per era"
         );
         store.clock.store(clock + 10, Ordering::SeqCst);
         assert!(is_granted(&*after).await);
@@ -88,14 +88,16 @@ async fn t1_a_lease_of_an_earlier_era_lasts_for_a_whole_ttl_from_when_it_is_foun
     }
 }
 
-/// One second more or less is one step of this clock.
+/// This clock counts whole seconds.
+///
+/// Covers T1.
 #[tokio::test]
-async fn t1_a_clock_that_is_not_exact_ends_no_lease_early() {
+async fn coarse_clock_does_not_expire_a_lease_early() {
     let store = store(Duration::from_secs(1));
     let (first, second) = (lock(&store), lock(&store));
     assert!(is_granted(&*first).await);
     store.clock.store(1_010, Ordering::SeqCst);
-    assert!(!is_granted(&*second).await, "nine seconds and a little may have passed");
+    assert!(!is_granted(&*second).await, "just over nine seconds may have passed");
     store.clock.store(1_011, Ordering::SeqCst);
     assert!(is_granted(&*second).await);
 }

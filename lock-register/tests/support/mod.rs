@@ -1,6 +1,6 @@
-//! A register in the memory of this process.
+//! An in-memory register.
 
-#![allow(dead_code, reason = "each test file uses other helpers")]
+#![allow(dead_code, reason = "each test file uses different helpers")]
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -15,7 +15,7 @@ use lock_register::{Batches, Found, Register, RegisterProvider, Replacement, Tim
 #[derive(Debug)]
 pub(crate) struct Memory {
     clock: TokioClock,
-    /// The time of day when the clock started.
+    /// The wall-clock time when the clock started.
     day: Duration,
     records: Mutex<HashMap<String, (u64, Vec<u8>)>>,
 }
@@ -51,7 +51,7 @@ impl Batches<u64> for Memory {
         for name in names {
             found.push(self.read(name).await?);
         }
-        tokio::task::yield_now().await; // lets other writers come between
+        tokio::task::yield_now().await; // lets other writers interleave
         Ok(found)
     }
 
