@@ -1,4 +1,4 @@
-//! What an error of SQLite means for a lock.
+//! Classification of SQLite errors.
 
 use std::path::Path;
 
@@ -6,34 +6,35 @@ use lock_core::backend::Effect;
 use lock_core::{Error, ErrorKind};
 use rusqlite::ErrorCode;
 
-/// Translates an error about the database at `path`. A statement that fails is rolled back.
+/// Converts an error from the database at `path`.
 pub(crate) fn translate(path: &Path, source: rusqlite::Error) -> Error {
     let code = source.sqlite_error_code();
     let (kind, what) = match code {
         Some(ErrorCode::DatabaseBusy | ErrorCode::DatabaseLocked) => {
-            (ErrorKind::Unavailable, "is busy: another program has kept it locked for too long")
+            (ErrorKind::Unavailable, "is busy: another process has held its lock for too long")
         }
         Some(ErrorCode::DiskFull) => {
-            (ErrorKind::Unavailable, "cannot grow: the disk or the quota is full")
+            (ErrorKind::Unavailable, "cannot grow: the disk is full or the quota is exceeded")
         }
         Some(ErrorCode::ReadOnly | ErrorCode::PermissionDenied) => (
             ErrorKind::Denied,
-            "cannot be written; this user needs the right to write to the file and to its folder",
+            "is read-only; this user needs write permission on the file and its directory",
         ),
         Some(ErrorCode::CannotOpen) => (
             ErrorKind::Denied,
-            "cannot be opened; this user needs the right to write to the file and to its folder",
+            "cannot be opened; this user needs write permission on the file and its directory",
         ),
         Some(ErrorCode::NotADatabase) => {
-            (ErrorKind::Misconfigured, "is no SQLite database; choose another path")
+            (ErrorKind::Misconfigured, "is not a SQLite database; choose another path")
         }
-        Some(ErrorCode::DatabaseCorrupt) => {
-            (ErrorKind::Corrupt, "is damaged; stop all users of it and delete it, or restore it")
-        }
+        Some(ErrorCode::DatabaseCorrupt) => (
+            ErrorKind::Corrupt,
+            "is corrupt; stop every process that uses it, then delete or restore it",
+        ),
         Some(ErrorCode::SystemIoFailure) => (ErrorKind::Unavailable, "cannot be read or written"),
-        _ => (ErrorKind::Unavailable, "has refused a statement"),
+        _ => (ErrorKind::Unavailable, "rejected a statement"),
     };
-    // Only an error of the system can leave open what was written.
+    // A failed statement is rolled back, so only an I/O error leaves the outcome unknown.
     let is_certain = code.is_some_and(|code| code != ErrorCode::SystemIoFailure);
     let effect = if is_certain { Effect::NotApplied } else { Effect::Unknown };
     let message = format!("the database {} {what}", path.display());

@@ -29,7 +29,7 @@ pub fn factory() -> SqliteFactory {
     SqliteFactory
 }
 
-/// Opens the files that `sqlite://` URLs name. See [`factory`].
+/// Opens the file named by a `sqlite://` URL. See [`factory`].
 ///
 /// # Examples
 ///
@@ -61,15 +61,15 @@ impl ProviderFactory for SqliteFactory {
     }
 }
 
-/// Reads the path of the file from its URL.
+/// Extracts the file's path from a URL.
 fn path(url: &ProviderUrl) -> Result<String> {
     url.options(&[])?;
     if !url.hosts().is_empty()
         || url.username().is_some()
         || url.path().trim_matches('/').is_empty()
     {
-        let message = "the URL of a SQLite file has no host, and an absolute path after three slashes: \
-                           `sqlite:///var/lib/app/locks.db`";
+        let message = "expected a SQLite URL with no host and an absolute path after three \
+                       slashes, such as `sqlite:///var/lib/app/locks.db`";
         return Err(Error::new(ErrorKind::Misconfigured, message));
     }
     Ok(url.path())

@@ -1,4 +1,4 @@
-//! The database file: opening it, and the table of records.
+//! Opening the database file and creating the table.
 
 use std::path::{Path, PathBuf};
 use std::thread::sleep;
@@ -10,15 +10,14 @@ use rusqlite::{Connection, ErrorCode, OpenFlags};
 use crate::error::translate;
 use crate::host;
 
-/// How long a statement waits for another process that writes. This is less than the time limit of
-/// a request.
-const PATIENCE: Duration = Duration::from_millis(900);
+/// How long a statement waits for another writer. It is shorter than the request timeout.
+const BUSY_TIMEOUT: Duration = Duration::from_millis(900);
 
-/// How long opening waits for other processes that create the same file.
-const OPENING: Duration = Duration::from_secs(5);
+/// How long opening waits for other processes that are creating the same file.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The records, and what is needed to find the idle ones: the boot and the time of the last write,
-/// in µs since that boot, and how many µs the record has to be kept after it.
+/// The records. The sweep uses `boot` and `written`, the time of the last write in microseconds
+/// since that boot, and `keep`, the number of microseconds to keep the record after it.
 const TABLE: &str = "
     CREATE TABLE IF NOT EXISTS lock_records (
         id INTEGER PRIMARY KEY,
@@ -30,55 +29,57 @@ const TABLE: &str = "
         keep INTEGER NOT NULL
     )";
 
-/// Checks the path, and returns it in the form that all processes share.
+/// Validates the path, and returns it with its directory in canonical form.
 pub(crate) fn locate(path: &Path) -> Result<PathBuf> {
-    let refuse = |message: String| Err(Error::new(ErrorKind::Misconfigured, message));
+    let reject = |message: String| Err(Error::new(ErrorKind::Misconfigured, message));
     let Some(name) = path.file_name() else {
-        return refuse(format!("`{}` names no file", path.display()));
+        return reject(format!("`{}` is not a file path", path.display()));
     };
-    let folder = match path.parent() {
-        Some(folder) if folder != Path::new("") => folder,
+    let directory = match path.parent() {
+        Some(directory) if directory != Path::new("") => directory,
         _ => Path::new("."),
     };
-    let Ok(folder) = folder.canonicalize() else {
-        return refuse(format!("there is no folder {}; create it first", folder.display()));
+    let Ok(directory) = directory.canonicalize() else {
+        return reject(format!(
+            "the directory {} does not exist; create it first",
+            directory.display()
+        ));
     };
     if path.is_dir() {
-        return refuse(format!("{} is a folder; add the name of a file", path.display()));
+        return reject(format!("{} is a directory; add a file name", path.display()));
     }
-    host::refuse_network(&folder)?;
-    let file = folder.join(name);
-    if host::is_mount(&file) || has_other_names(&file) {
-        return refuse(format!(
-            "{} is also in another folder, by a mount or a hard link, and SQLite would not see the locks of \
-             processes there; share the folder instead of the file",
+    host::reject_network(&directory)?;
+    let file = directory.join(name);
+    if host::is_mount(&file) || has_hard_links(&file) {
+        return reject(format!(
+            "{} is bind-mounted or hard-linked, so processes that use its other path would not \
+             see these locks; share the directory instead of the file",
             file.display()
         ));
     }
     Ok(file)
 }
 
-/// SQLite keeps the latest changes in a second file in the same folder, under the name of the
-/// first.
+/// SQLite finds the write-ahead log by the database's path, so each hard link would get its own.
 #[cfg(unix)]
-fn has_other_names(file: &Path) -> bool {
+fn has_hard_links(file: &Path) -> bool {
     std::fs::metadata(file).is_ok_and(|found| std::os::unix::fs::MetadataExt::nlink(&found) > 1)
 }
 
 #[cfg(not(unix))]
-fn has_other_names(_: &Path) -> bool {
+fn has_hard_links(_: &Path) -> bool {
     false
 }
 
-/// Opens a connection, and creates the file and the table if necessary.
+/// Opens a connection, creating the file and the table if necessary.
 pub(crate) fn open(path: &Path) -> Result<Connection> {
-    let began = Instant::now();
+    let started = Instant::now();
     loop {
         match try_open(path) {
-            // SQLite does not wait for others while it changes the journal.
+            // SQLite ignores the busy timeout while it changes the journal mode.
             Err(error)
                 if error.sqlite_error_code() == Some(ErrorCode::DatabaseBusy)
-                    && began.elapsed() < OPENING =>
+                    && started.elapsed() < OPEN_TIMEOUT =>
             {
                 sleep(Duration::from_millis(5));
             }
@@ -92,17 +93,16 @@ fn try_open(path: &Path) -> rusqlite::Result<Connection> {
         | OpenFlags::SQLITE_OPEN_CREATE
         | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     let connection = Connection::open_with_flags(path, flags)?;
-    connection.busy_timeout(PATIENCE)?;
+    connection.busy_timeout(BUSY_TIMEOUT)?;
     let tables = "SELECT count(*) FROM sqlite_master";
     let is_new = connection.query_row(tables, [], |row| row.get::<_, i64>(0))? == 0;
     if is_new {
-        // An application keeps the journal of its own database.
+        // An application's database keeps its journal mode.
         connection.query_row("PRAGMA journal_mode = WAL", [], |_| Ok(()))?;
     }
     let journal: String = connection.query_row("PRAGMA journal_mode", [], |row| row.get(0))?;
     if journal == "wal" {
-        // The last commits before a power failure can be lost. No process has survived that,
-        // either.
+        // A power failure can lose the last commits, but it also ends every holder.
         connection.execute_batch("PRAGMA synchronous = NORMAL")?;
     }
     connection.execute_batch(TABLE)?;

@@ -1,11 +1,11 @@
-//! What the host tells about its clock and its file systems.
+//! The host's boot ID and file systems.
 
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use lock_core::{Error, ErrorKind, Result};
 
-/// Returns a name of the present boot of the host. Times since boot can be compared only within it.
+/// Returns an ID for the current boot. Uptimes are only comparable within one boot.
 pub(crate) fn boot() -> Result<Arc<str>> {
     static BOOT: OnceLock<Arc<str>> = OnceLock::new();
     if let Some(boot) = BOOT.get() {
@@ -13,14 +13,14 @@ pub(crate) fn boot() -> Result<Arc<str>> {
     }
     let found = read_boot().ok().map(|text| text.trim().to_owned()).filter(|text| !text.is_empty());
     let boot = found.ok_or_else(|| {
-        let message = "the host does not tell the id of its boot, without which a restart could free a lock early; \
-                       some containers, such as those of LXC, hide it";
+        let message = "failed to read the host's boot ID, without which a reboot could free a lock \
+                       early; some containers, such as LXC, hide it";
         Error::new(ErrorKind::Unsupported, message)
     })?;
     Ok(Arc::clone(BOOT.get_or_init(|| boot.into())))
 }
 
-/// Returns whether something is mounted exactly there, as a single file can be.
+/// Returns whether `path` is a mount point, which a single file can be.
 #[cfg(any(target_os = "linux", target_os = "android"))]
 pub(crate) fn is_mount(path: &Path) -> bool {
     use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
@@ -37,11 +37,11 @@ pub(crate) fn is_mount(_: &Path) -> bool {
 fn read_boot() -> std::io::Result<String> {
     let file = "/proc/sys/kernel/random/boot_id";
     if is_mount(Path::new(file)) {
-        // Some containers have an id of their own, which says nothing about the clock.
+        // Some containers mount their own ID here, which is unrelated to the clock.
         return Err(std::io::ErrorKind::Unsupported.into());
     }
     let boot = std::fs::read_to_string(file)?;
-    // A container can have a clock that is ahead of the host's or behind it.
+    // A time namespace can shift the clock relative to the host's.
     let offsets = std::fs::read_to_string("/proc/self/timens_offsets").unwrap_or_default();
     let own = offsets.lines().find_map(|line| line.strip_prefix("boottime"));
     let own = own.map(|offset| offset.split_whitespace().collect::<Vec<_>>().join("."));
@@ -64,11 +64,11 @@ fn read_boot() -> std::io::Result<String> {
     Err(std::io::ErrorKind::Unsupported.into())
 }
 
-/// Refuses a folder on a network, whose hosts share neither the memory that SQLite needs nor a
-/// clock.
+/// Rejects a directory on a network file system, whose hosts share neither a clock nor the memory
+/// that SQLite needs.
 #[cfg(any(target_os = "linux", target_os = "android"))]
-pub(crate) fn refuse_network(folder: &Path) -> Result<()> {
-    /// The types of network file systems, as `statfs` reports them.
+pub(crate) fn reject_network(directory: &Path) -> Result<()> {
+    /// The `statfs` magic numbers of network file systems.
     const TYPES: [(u32, &str); 10] = [
         (0x6969, "NFS"),
         (0xff53_4d42, "CIFS"),
@@ -81,19 +81,19 @@ pub(crate) fn refuse_network(folder: &Path) -> Result<()> {
         (0x0bd0_0bd0, "Lustre"),
         (0x0116_1970, "GFS2"),
     ];
-    let Ok(found) = rustix::fs::statfs(folder) else { return Ok(()) };
+    let Ok(found) = rustix::fs::statfs(directory) else { return Ok(()) };
     #[allow(
         clippy::cast_possible_truncation,
-        reason = "the types have 32 bits; the field has more on some systems"
+        reason = "the magic numbers have 32 bits, but the field is wider on some systems"
     )]
     let number = found.f_type as u32;
     match TYPES.iter().find(|(known, _)| *known == number) {
         Some((_, name)) => Err(Error::new(
             ErrorKind::Misconfigured,
             format!(
-                "{} is on a network file system ({name}), where SQLite locks do not exclude each other; use a \
-                 local disk, or a server such as Redis or PostgreSQL",
-                folder.display()
+                "{} is on a network file system ({name}), where SQLite locking is unreliable; use \
+                 a local disk, or a server such as Redis or PostgreSQL",
+                directory.display()
             ),
         )),
         None => Ok(()),
@@ -101,6 +101,6 @@ pub(crate) fn refuse_network(folder: &Path) -> Result<()> {
 }
 
 #[cfg(not(any(target_os = "linux", target_os = "android")))]
-pub(crate) fn refuse_network(_: &Path) -> Result<()> {
+pub(crate) fn reject_network(_: &Path) -> Result<()> {
     Ok(())
 }

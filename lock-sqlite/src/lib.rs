@@ -1,8 +1,6 @@
 #![doc = include_str!("../README.md")]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
-// In this order, each module imports only from earlier ones: error, host, file, sweep, register,
-// provider, factory.
 mod error;
 mod factory;
 mod file;

@@ -12,11 +12,10 @@ use lock_register::RegisterProvider;
 use crate::file::locate;
 use crate::register::File;
 
-/// How many requests can be under way. More would only wait for the file, each in a thread of its
-/// own.
-const MOST_REQUESTS: usize = 32;
+/// Caps in-flight requests, since extra ones would only queue for the file.
+const MAX_REQUESTS: usize = 32;
 
-/// Keeps locks in a SQLite file, for the processes of one host.
+/// A lock provider for processes on one host, backed by a SQLite file.
 ///
 /// Clones share the connections.
 ///
@@ -28,8 +27,8 @@ const MOST_REQUESTS: usize = 32;
 ///
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> lock_core::Result<()> {
-/// # let folder = tempfile::tempdir().unwrap();
-/// # let path = folder.path().join("locks.db");
+/// # let directory = tempfile::tempdir().unwrap();
+/// # let path = directory.path().join("locks.db");
 /// let locks = LockClient::new(SqliteProvider::open(path).await?);
 /// let guard = locks.lock("backup").try_acquire().await?;
 /// guard.release().await?;
@@ -40,15 +39,14 @@ const MOST_REQUESTS: usize = 32;
 pub struct SqliteProvider(RegisterProvider<File>);
 
 impl SqliteProvider {
-    /// Opens a database file, and creates it if there is none. Its folder must exist.
+    /// Opens a database file, creating it if necessary. Its directory must exist.
     ///
-    /// The file can be that of an application. The locks have a table of their own there,
-    /// `lock_records`.
+    /// The file can be your application's database. Locks use their own table, `lock_records`.
     ///
     /// # Errors
     ///
-    /// [`ErrorKind::Misconfigured`] for a path that cannot hold locks, such as one on a network
-    /// file system. [`ErrorKind::Denied`] if this user cannot write there.
+    /// Returns [`ErrorKind::Misconfigured`] if the path is unsuitable, for example on a network
+    /// file system, and [`ErrorKind::Denied`] if this user cannot write to it.
     pub async fn open(path: impl AsRef<Path>) -> Result<Self> {
         require_runtime()?;
         let path = path.as_ref().to_owned();
@@ -65,7 +63,7 @@ impl SqliteProvider {
             )))
         });
         opened.await.map_err(|error| {
-            Error::new(ErrorKind::Unavailable, "the runtime ends").with_source(error)
+            Error::new(ErrorKind::Unavailable, "the runtime is shutting down").with_source(error)
         })?
     }
 }
@@ -76,7 +74,7 @@ pub(crate) fn store_name(path: &Path) -> String {
 }
 
 pub(crate) fn info() -> ProviderInfo {
-    ProviderInfo::new("sqlite").with_max_requests(MOST_REQUESTS)
+    ProviderInfo::new("sqlite").with_max_requests(MAX_REQUESTS)
 }
 
 #[deny(clippy::missing_trait_methods)]

@@ -1,4 +1,4 @@
-//! The records in the table, read and written in threads that may block.
+//! The register over the `lock_records` table, with statements run on blocking threads.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -23,7 +23,7 @@ const CREATE: &str = "
 const REPLACE: &str = "
     UPDATE lock_records SET version = ?2, record = ?3, boot = ?4, written = ?5, keep = ?6
     WHERE name = ?1 AND version = ?7";
-/// `{` is the byte after `z`, and no name has a larger one.
+/// `{` follows `z`, so it sorts after every byte that a name can contain.
 const LIST: &str = "
     SELECT name, record FROM lock_records
     WHERE name > ?1 AND name >= ?2 AND name < ?2 || '{' ORDER BY name LIMIT 1000";
@@ -36,13 +36,13 @@ pub(crate) struct File(Arc<Shared>);
 struct Shared {
     path: PathBuf,
     boot: Arc<str>,
-    /// Readers never wait for writers, so they have a connection of their own.
+    /// A separate connection, so that reads never queue behind writes.
     reader: Arc<Mutex<Connection>>,
     writer: Arc<Mutex<(Connection, Sweep)>>,
 }
 
 impl File {
-    /// Opens a database. The path was checked before.
+    /// Opens a database at a path that was already validated.
     pub(crate) fn open(path: &Path) -> Result<Self> {
         let (boot, reader, writer) = (host::boot()?, file::open(path)?, file::open(path)?);
         let mut sweep = Sweep::default();
@@ -98,7 +98,7 @@ impl Shared {
     }
 }
 
-/// Returns the time since the boot of the host, in µs.
+/// Returns the host's uptime in microseconds.
 fn now() -> i64 {
     micros(SystemClock.now().since_start())
 }
@@ -107,9 +107,10 @@ fn micros(duration: Duration) -> i64 {
     i64::try_from(duration.as_micros()).unwrap_or(i64::MAX)
 }
 
-/// Runs a statement in a thread that may block. It waits for the connection first, so a busy file
-/// blocks one thread per connection. The statement goes on if its caller leaves, for as long as
-/// SQLite waits.
+/// Runs `work` on a blocking thread.
+///
+/// The connection is locked first, so a busy file ties up only one thread per connection. If the
+/// caller is cancelled, `work` still runs until SQLite's busy timeout.
 async fn blocking<C: Send + 'static, T: Send + 'static>(
     shared: &Arc<Shared>,
     connection: &Arc<Mutex<C>>,
@@ -120,7 +121,7 @@ async fn blocking<C: Send + 'static, T: Send + 'static>(
         work(&shared, &mut connection).map_err(|error| translate(&shared.path, error))
     });
     done.await.map_err(|error| {
-        Error::new(ErrorKind::Unavailable, "a statement has panicked, or the runtime ends")
+        Error::new(ErrorKind::Unavailable, "a statement panicked, or the runtime is shutting down")
             .with_source(error)
     })?
 }
@@ -144,7 +145,7 @@ impl Register for File {
         .await
     }
 
-    /// Does all of it in one thread, which takes half the time.
+    /// Reads and writes in one blocking task, which halves the latency.
     async fn update(&self, name: &str, change: Change<i64>) -> Result<bool> {
         let name = name.to_owned();
         blocking(&self.0, &self.0.writer, move |shared, writer| {
@@ -183,11 +184,11 @@ mod tests {
 
     use super::*;
 
-    static FOLDER: LazyLock<TempDir> = LazyLock::new(|| tempfile::tempdir().unwrap());
+    static DIRECTORY: LazyLock<TempDir> = LazyLock::new(|| tempfile::tempdir().unwrap());
 
     register_conformance!(
         file,
-        || async { File::open(&FOLDER.path().join("locks.db")).unwrap() },
+        || async { File::open(&DIRECTORY.path().join("locks.db")).unwrap() },
         pin_skips = "if_there_are_batches_they_replace_only_what_is_unchanged"
     );
 
@@ -196,17 +197,18 @@ mod tests {
     }
 
     #[tokio::test]
-    #[ignore = "measures, in optimized code: `cargo test --release -p lock-sqlite --lib cycle -- --ignored --nocapture`"]
-    async fn what_a_cycle_costs() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = File::open(&folder.path().join("locks.db")).unwrap();
+    #[ignore = "a benchmark: `cargo test --release -p lock-sqlite --lib cycle -- --ignored --nocapture`"]
+    async fn measure_cycle() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = File::open(&directory.path().join("locks.db")).unwrap();
         lock_testkit::register::compare_cycles(file).await;
     }
 
+    /// Covers G5.
     #[tokio::test]
-    async fn g5_idle_records_are_deleted() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = File::open(&folder.path().join("locks.db")).unwrap();
+    async fn idle_records_are_deleted() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = File::open(&directory.path().join("locks.db")).unwrap();
         let kept = Write::new(b"{}", 1, Duration::from_secs(60));
         assert!(file.swap("kept", None, kept).await.unwrap());
         for number in 0..2_000 {
@@ -218,10 +220,11 @@ mod tests {
         assert!(file.read("kept").await.unwrap().record.is_some());
     }
 
+    /// Covers W3.
     #[tokio::test]
-    async fn w3_a_full_disk_is_an_error_and_nothing_is_lost() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = File::open(&folder.path().join("locks.db")).unwrap();
+    async fn full_disk_fails_without_losing_data() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = File::open(&directory.path().join("locks.db")).unwrap();
         assert!(file.swap("k", None, new("before")).await.unwrap());
         let limit = async |pages: i64| {
             let (writer, _) = &*file.0.writer.lock().await;

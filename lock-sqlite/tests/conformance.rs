@@ -1,4 +1,4 @@
-//! The whole conformance suite, on a file.
+//! The full conformance suite on a database file.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -21,9 +21,9 @@ fn show(path: &Path, key: &LockKey) -> Option<String> {
     open(path).query_row(read, [record_name(key)], |row| row.get(0)).optional().unwrap()
 }
 
-fn end_leases(path: &Path, key: &LockKey) {
+fn expire_leases(path: &Path, key: &LockKey) {
     let file = open(path);
-    // Nobody writes between the two statements.
+    // Keeps other writers out between the read and the write.
     file.execute_batch("BEGIN IMMEDIATE").unwrap();
     let read = "SELECT version, record FROM lock_records WHERE name = ?1";
     let found = file.query_row(read, [record_name(key)], |row| Ok((row.get(0)?, row.get(1)?)));
@@ -51,13 +51,13 @@ fn plant(path: &Path, key: &LockKey, foreign: Foreign) -> bool {
 }
 
 conformance!(sqlite, || async {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("locks.db");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("locks.db");
     let provider = async |path: &Path| SqliteProvider::open(path).await.unwrap();
     let [losing, ending, planting, showing]: [PathBuf; 4] = std::array::from_fn(|_| path.clone());
     Subject::new(provider(&path).await)
         .another(provider(&path).await)
-        .neighbour(provider(&folder.path().join("next.db")).await)
+        .neighbour(provider(&directory.path().join("next.db")).await)
         .expects([
             Capability::Fencing,
             Capability::FencingFloor,
@@ -74,13 +74,13 @@ conformance!(sqlite, || async {
             async {}
         })
         .expire_with(move |key| {
-            end_leases(&ending, &key);
+            expire_leases(&ending, &key);
             async {}
         })
         .plant_with(
             move |key, foreign| std::future::ready(plant(&planting, &key, foreign)),
             move |key| std::future::ready(show(&showing, &key)),
         )
-        .guarded_by(folder)
+        .guarded_by(directory)
         .pin_skips(include_str!("skips/sqlite.txt"))
 });

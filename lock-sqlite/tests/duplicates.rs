@@ -3,9 +3,10 @@
 use lock_core::registry::ProviderRegistry;
 use lock_quorum::Quorum;
 
+/// Covers Q1.
 #[tokio::test]
 #[cfg(unix)]
-async fn q1_a_quorum_rejects_the_same_file_twice() {
+async fn quorum_rejects_the_same_file_twice() {
     let temporary = tempfile::tempdir().unwrap();
     let directory = temporary.path().display();
     let registry = ProviderRegistry::new().register(lock_sqlite::factory()).unwrap();

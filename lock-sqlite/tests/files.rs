@@ -1,5 +1,4 @@
-//! Files that several processes create, that are busy, or that cannot be used, and the URLs that
-//! name them.
+//! Files that are created concurrently, busy or unusable, and their URLs.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -16,33 +15,35 @@ async fn client(path: &Path) -> LockClient {
     LockClient::new(SqliteProvider::open(path).await.unwrap())
 }
 
-/// Opens a path that cannot hold locks.
-async fn refused(path: impl AsRef<Path>) -> (ErrorKind, String) {
+/// Opens a path that is unsuitable for locks.
+async fn rejection(path: impl AsRef<Path>) -> (ErrorKind, String) {
     let error = SqliteProvider::open(path).await.unwrap_err();
     (error.kind(), error.to_string())
 }
 
+/// Covers E1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn e1_processes_that_create_the_file_at_once_share_their_locks() {
-    let folder = tempfile::tempdir().unwrap();
+async fn clients_that_create_the_file_concurrently_share_their_locks() {
+    let directory = tempfile::tempdir().unwrap();
     for round in 0..20 {
-        let path = folder.path().join(format!("{round}.db"));
+        let path = directory.path().join(format!("{round}.db"));
         let mut clients = JoinSet::new();
         for _ in 0..8 {
             let path = path.clone();
             clients.spawn(async move { client(&path).await.lock("k").try_acquire().await });
         }
-        let answers = clients.join_all().await;
-        let granted = answers.iter().filter(|answer| answer.is_ok()).count();
-        assert_eq!(granted, 1, "{answers:?}");
-        assert!(answers.iter().flat_map(Result::as_ref).all(|guard| guard.is_held()));
+        let results = clients.join_all().await;
+        let granted = results.iter().filter(|result| result.is_ok()).count();
+        assert_eq!(granted, 1, "{results:?}");
+        assert!(results.iter().flat_map(Result::as_ref).all(|guard| guard.is_held()));
     }
 }
 
+/// Covers W3.
 #[tokio::test]
-async fn w3_a_busy_file_is_unavailable_and_costs_no_lock() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("locks.db");
+async fn busy_file_is_unavailable_but_keeps_its_locks() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("locks.db");
     let locks = client(&path).await;
     let guard = locks.lock("k").acquire().await.unwrap();
     let other = Connection::open(&path).unwrap();
@@ -55,52 +56,56 @@ async fn w3_a_busy_file_is_unavailable_and_costs_no_lock() {
     guard.release().await.unwrap();
 }
 
+/// Covers W3.
 #[tokio::test]
-async fn w3_a_path_that_cannot_hold_locks_is_refused_with_what_would_be_right() {
-    let folder = tempfile::tempdir().unwrap();
-    let (kind, message) = refused(folder.path()).await;
-    assert!(kind == ErrorKind::Misconfigured && message.contains("is a folder"), "{message}");
-    let (kind, message) = refused(folder.path().join("missing/locks.db")).await;
+async fn unsuitable_paths_are_rejected_with_a_remedy() {
+    let directory = tempfile::tempdir().unwrap();
+    let (kind, message) = rejection(directory.path()).await;
+    assert!(kind == ErrorKind::Misconfigured && message.contains("is a directory"), "{message}");
+    let (kind, message) = rejection(directory.path().join("missing/locks.db")).await;
     assert!(kind == ErrorKind::Misconfigured && message.contains("create it first"), "{message}");
-    let text = folder.path().join("notes.txt");
-    std::fs::write(&text, "These are notes, and no database at all.\n".repeat(100)).unwrap();
-    let (kind, message) = refused(&text).await;
+    let text = directory.path().join("notes.txt");
+    std::fs::write(&text, "These are notes, not a database.\n".repeat(100)).unwrap();
+    let (kind, message) = rejection(&text).await;
     assert!(
-        kind == ErrorKind::Misconfigured && message.contains("no SQLite database"),
+        kind == ErrorKind::Misconfigured && message.contains("not a SQLite database"),
         "{message}"
     );
     assert!(std::fs::read_to_string(&text).unwrap().starts_with("These are notes"));
 }
 
-/// A second name in another folder, as a container has that gets the file alone, would hide the
-/// latest locks.
+/// A second path, as in a container that mounts only the file, would miss the write-ahead log.
+///
+/// Covers E1.
 #[tokio::test]
-async fn e1_a_file_with_two_names_is_refused() {
-    let (folder, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let (path, second) = (folder.path().join("locks.db"), other.path().join("locks.db"));
+async fn hard_linked_file_is_rejected() {
+    let (directory, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (path, second) = (directory.path().join("locks.db"), other.path().join("locks.db"));
     drop(client(&path).await);
     std::fs::hard_link(&path, &second).unwrap();
     for path in [path, second] {
-        let (kind, message) = refused(path).await;
+        let (kind, message) = rejection(path).await;
         assert!(
-            kind == ErrorKind::Misconfigured && message.contains("share the folder"),
+            kind == ErrorKind::Misconfigured && message.contains("share the directory"),
             "{message}"
         );
     }
 }
 
-/// Nobody can create a file in `/proc`, not even root.
+/// Not even root can create a file in `/proc`.
+///
+/// Covers W3.
 #[cfg(target_os = "linux")]
 #[tokio::test]
-async fn w3_a_folder_without_the_right_to_write_is_denied() {
-    let (kind, message) = refused("/proc/locks.db").await;
-    assert!(kind == ErrorKind::Denied && message.contains("the right to write"), "{message}");
+async fn unwritable_directory_is_denied() {
+    let (kind, message) = rejection("/proc/locks.db").await;
+    assert!(kind == ErrorKind::Denied && message.contains("write permission"), "{message}");
 }
 
 #[tokio::test]
-async fn the_database_of_an_application_keeps_its_journal_and_tables() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("app.db");
+async fn application_database_keeps_its_journal_mode_and_tables() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("app.db");
     let app = Connection::open(&path).unwrap();
     app.execute_batch("CREATE TABLE invoices (id); INSERT INTO invoices VALUES (42)").unwrap();
     let guard = client(&path).await.lock("k").acquire().await.unwrap();
@@ -112,11 +117,11 @@ async fn the_database_of_an_application_keeps_its_journal_and_tables() {
 }
 
 factory_conformance!(urls, || async {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().display().to_string();
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().display().to_string();
     FactorySubject::new(lock_sqlite::factory(), format!("sqlite://{path}/locks.db"))
         .option("prefix", "app:")
         .several_hosts(format!("sqlite://one,two{path}/locks.db"))
-        .guarded_by(folder)
+        .guarded_by(directory)
         .pin_skips(include_str!("skips/urls.txt"))
 });
