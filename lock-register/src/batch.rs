@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use lock_core::Result;
 use lock_core::backend::{Claim, Effect, Grant, Renewal};
 
-use crate::lock::seal;
 use crate::name::name;
 use crate::record::Record;
 use crate::register::{Register, Replacement};
@@ -41,7 +40,7 @@ pub(crate) async fn renew<R: Register>(
         };
         let renewed: Vec<_> = indexes.into_iter().filter_map(renew).collect();
         if !renewed.is_empty()
-            && let Ok(new) = seal(record, room, &found.time)
+            && let Ok(new) = record.seal(room, &found.time)
         {
             room = room.saturating_sub(new.as_write().record.len());
             replacements.push(Replacement::new(name, version, new));

@@ -203,18 +203,8 @@ fn plan<V, T: Clone>(
     if !writes {
         return Ok((Plan::Return(Ok(result)), None));
     }
-    let new = seal(record, max_size, &time)?;
+    let new = record.seal(max_size, &time)?;
     Ok((Plan::Write { nonce: new.as_write().nonce, result, creates: version.is_none() }, Some(new)))
-}
-
-/// Gives a modified record a fresh nonce, and encodes it in at most `max_size` bytes.
-pub(crate) fn seal(mut record: Record, max_size: usize, time: &Time) -> Result<NewRecord> {
-    record.nonce = getrandom::u64().map_err(|source| {
-        Error::new(ErrorKind::Unavailable, "failed to get random bytes from the system")
-            .with_effect(Effect::NotApplied)
-            .with_source(source)
-    })?;
-    Ok(NewRecord::new(record.encode(max_size)?, record.nonce, record.keep(time)))
 }
 
 /// A key's record, with its version and the time of the read.

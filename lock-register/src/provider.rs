@@ -49,6 +49,7 @@ use crate::register::{Limits, Register};
 /// | `era` | The epoch of the lease clock, such as a host's boot ID. |
 /// | `holders` | Each holder's owner token, mode, permit seat, fencing token, TTL, expiry time (`ends`) and base64 metadata (`note`). |
 /// | `undone` | The owners that may no longer acquire the key, and when each entry expires. |
+/// | `anchor` | Only with [`Time::with_wall_clock_across_eras`](crate::Time::with_wall_clock_across_eras): the lease clock (`lease`) and wall clock (`day`) at the last write. It is ignored unless its `nonce` matches the record's. |
 ///
 /// Unknown fields are written back unchanged, so later versions can add some. A record with a
 /// different `format` is rejected and never overwritten.

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
-use lock_core::backend::{Grant, Limit, Mode};
+use lock_core::backend::{Effect, Grant, Limit, Mode};
 use lock_core::{Error, ErrorKind, FencingToken, LockKey, Metadata, OwnerToken, Result};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use crate::register::{NewRecord, RETENTION};
 use crate::time::Time;
 
 /// The format that this version writes.
@@ -17,10 +18,6 @@ const FORMAT: u32 = 1;
 
 /// Any larger fencing token is corrupt, and incrementing it could wrap around to zero.
 const MAX_FENCING: u64 = 1 << 62;
-
-/// How long a record is kept after its last lease and tombstone expire. Until then it protects the
-/// last fencing token against a wall clock that is set back.
-const RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Everything that is stored about a key. Times are in microseconds.
 ///
@@ -41,8 +38,20 @@ pub(crate) struct Record {
     /// Tombstones: the owners that may no longer acquire the key, and when each entry expires.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) undone: BTreeMap<String, u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    anchor: Option<Anchor>,
     #[serde(flatten)]
     unknown_fields: Map<String, Value>,
+}
+
+/// Both clocks at the time of a write, for carrying its expiry times into a later era.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+struct Anchor {
+    /// The nonce of that write. Older versions copy the anchor but change the record's nonce, which
+    /// shows that the anchor is stale.
+    nonce: u64,
+    lease: u64,
+    day: u64,
 }
 
 /// One holder of a key.
@@ -105,6 +114,7 @@ impl Record {
             era: time.era().to_owned(),
             holders: Vec::new(),
             undone: BTreeMap::new(),
+            anchor: None,
             unknown_fields: Map::new(),
         }
     }
@@ -138,8 +148,20 @@ impl Record {
         &self.key
     }
 
+    /// Gives a modified record a fresh nonce, and encodes it in at most `max_size` bytes.
+    pub(crate) fn seal(mut self, max_size: usize, time: &Time) -> Result<NewRecord> {
+        let nonce = getrandom::u64().map_err(|source| {
+            Error::new(ErrorKind::Unavailable, "failed to get random bytes from the system")
+                .with_effect(Effect::NotApplied)
+                .with_source(source)
+        })?;
+        let anchor = Anchor { nonce, lease: micros(time.lease()), day: micros(time.day()) };
+        (self.nonce, self.anchor) = (nonce, time.trusts_wall_clock().then_some(anchor));
+        Ok(NewRecord::new(self.encode(max_size)?, nonce, self.keep(time)))
+    }
+
     /// Encodes the record, unless it would exceed `max_size` bytes.
-    pub(crate) fn encode(&self, max_size: usize) -> Result<Vec<u8>> {
+    fn encode(&self, max_size: usize) -> Result<Vec<u8>> {
         let bytes = serde_json::to_vec(self).map_err(|source| {
             Error::new(ErrorKind::Corrupt, "failed to encode the record").with_source(source)
         })?;
@@ -158,19 +180,41 @@ impl Record {
     ///
     /// Without the record, the next fencing token comes from the wall clock alone, so the record
     /// must also last until that clock has passed its token.
-    pub(crate) fn keep(&self, time: &Time) -> Duration {
-        let leases = self.holders.iter().map(|lease| lease.ends);
-        let ends = leases.chain(self.undone.values().copied()).max();
-        let in_use = Duration::from_micros(ends.unwrap_or(0)).saturating_sub(time.lease());
+    fn keep(&self, time: &Time) -> Duration {
+        let in_use = Duration::from_micros(self.last_expiry()).saturating_sub(time.lease());
         let token_lead = Duration::from_micros(self.fencing).saturating_sub(time.day());
         in_use.max(token_lead) + RETENTION
     }
 
+    /// Returns when the last lease or tombstone expires, or zero if there is none.
+    fn last_expiry(&self) -> u64 {
+        let leases = self.holders.iter().map(|lease| lease.ends);
+        leases.chain(self.undone.values().copied()).max().unwrap_or(0)
+    }
+
+    /// Returns what the lease clock of the record's era shows now, or would show if it were still
+    /// running. Returns `None` if there is no way to tell.
+    pub(crate) fn clock(&self, time: &Time) -> Option<u64> {
+        if self.era == time.era() {
+            return Some(micros(time.lease()));
+        }
+        let anchor = self.anchor.filter(|anchor| anchor.nonce == self.nonce)?;
+        let elapsed = micros(time.day()).saturating_sub(anchor.day);
+        time.trusts_wall_clock().then(|| anchor.lease.saturating_add(elapsed))
+    }
+
     /// Returns whether a record that the store reports as idle can be deleted.
     pub(crate) fn is_obsolete(&self, time: &Time) -> bool {
-        self.era == time.era()
-            && self.keep(time) == RETENTION
-            && Duration::from_micros(self.fencing) + RETENTION <= time.day()
+        let retention = micros(RETENTION);
+        let due = match self.anchor {
+            // The store cannot time the retention of a record from another era.
+            Some(anchor) if self.era != time.era() => {
+                self.last_expiry().max(anchor.lease).saturating_add(retention)
+            }
+            _ => self.last_expiry(),
+        };
+        self.clock(time).is_some_and(|now| due <= now)
+            && self.fencing + retention <= micros(time.day())
     }
 }
 

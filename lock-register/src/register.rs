@@ -12,6 +12,10 @@ use crate::records::Records;
 use crate::sweep::Sweep;
 use crate::time::Time;
 
+/// How long a record is kept after its last lease and tombstone expire. Until then it protects the
+/// last fencing token against a wall clock that is set back.
+pub(crate) const RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
+
 /// A store of named records that supports compare-and-swap.
 ///
 /// Implement [`read`](Self::read) and [`swap`](Self::swap), and
@@ -260,6 +264,15 @@ impl<'a> Write<'a> {
     /// Creates a write, for testing a register.
     pub fn new(record: &'a [u8], nonce: u64, keep: Duration) -> Self {
         Self { record, nonce, keep }
+    }
+
+    /// Returns how long the record stays in use: until its leases and tombstones have expired, and
+    /// the wall clock has passed its fencing token.
+    ///
+    /// A store that commits without waiting for the disk can use this to flush only the writes that
+    /// would still matter after a power failure.
+    pub fn in_use(&self) -> Duration {
+        self.keep.saturating_sub(RETENTION)
     }
 }
 

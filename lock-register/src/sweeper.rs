@@ -75,15 +75,25 @@ async fn sweep<R: Register>(register: &R, after: &str) -> Result<String> {
 async fn sweep_once<R: Register>(register: &R, after: &str) -> Result<Option<String>> {
     let Some(store) = register.as_sweep() else { return Ok(None) };
     let scanned = store.scan(after, SCAN_LIMIT).await?;
-    let mut obsolete = Vec::new();
+    let (mut obsolete, mut undated) = (Vec::new(), Vec::new());
     for (name, version, bytes) in scanned.idle {
+        let Ok(record) = Record::decode_any(&bytes) else { continue };
         // The store's verdict is not enough: older versions ignored the fencing token in `keep`.
-        if Record::decode_any(&bytes).is_ok_and(|record| record.is_obsolete(&scanned.time)) {
+        if record.is_obsolete(&scanned.time) {
             obsolete.push((name, version));
+        } else if record.clock(&scanned.time).is_none() {
+            undated.push((name, version, record));
         }
     }
     if !obsolete.is_empty() {
         store.delete(obsolete).await?;
+    }
+    // These never age until a write moves them into the current era.
+    for (name, version, mut record) in undated {
+        record.advance(&scanned.time);
+        if let Ok(new) = record.seal(register.limits().record(), &scanned.time) {
+            register.swap(&name, Some(&version), new.as_write()).await?;
+        }
     }
     Ok(scanned.next)
 }

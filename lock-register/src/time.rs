@@ -10,24 +10,48 @@ pub struct Time {
     era: Arc<str>,
     day: Duration,
     error: Duration,
+    trusts_wall_clock: bool,
 }
 
 impl Time {
     /// Creates a reading for a store that only has a wall clock, given as the time since the Unix
     /// epoch.
     pub fn of_day(day: Duration) -> Self {
-        Self { lease: day, era: Arc::from(""), day, error: Duration::ZERO }
+        Self {
+            lease: day,
+            era: Arc::from(""),
+            day,
+            error: Duration::ZERO,
+            trusts_wall_clock: false,
+        }
     }
 
     /// Adds a separate clock for lease expiry, which never steps but may restart.
     ///
     /// `era` identifies the current epoch of that clock, such as a host's boot ID. Readings from
     /// different eras are not comparable, so the first operation that finds a lease from another
-    /// era restarts its full TTL.
+    /// era restarts its full TTL, unless you add
+    /// [`with_wall_clock_across_eras`](Self::with_wall_clock_across_eras).
     #[must_use]
     pub fn with_lease_clock(mut self, now: Duration, era: impl Into<Arc<str>>) -> Self {
         (self.lease, self.era) = (now, era.into());
         self
+    }
+
+    /// Measures the time between two eras by the wall clock, so that a restart of the lease clock
+    /// neither revives nor extends a lease.
+    ///
+    /// A wall clock that jumps forward across the restart then expires leases early. Use this only
+    /// if the holders normally stop with the clock, as processes do when their host reboots.
+    /// Records last written without this setting still restart their full TTL.
+    #[must_use]
+    pub fn with_wall_clock_across_eras(mut self) -> Self {
+        self.trusts_wall_clock = true;
+        self
+    }
+
+    pub(crate) fn trusts_wall_clock(&self) -> bool {
+        self.trusts_wall_clock
     }
 
     /// Sets the maximum error between two readings, such as one second for a clock with

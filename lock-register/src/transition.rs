@@ -26,21 +26,32 @@ pub(crate) struct Step<T> {
 }
 
 impl Record {
-    /// Removes expired leases and tombstones. In a new era, every lease restarts its full TTL.
+    /// Moves the record into the current era, and removes expired leases and tombstones.
     ///
-    /// Returns whether any were restarted. That must be written, or they would never expire.
-    fn advance(&mut self, time: &Time) -> bool {
-        let now = micros(time.lease());
-        let is_new = self.era != time.era();
-        if is_new {
+    /// Returns whether any came from another era. That must be written, because the next reader
+    /// could otherwise restart them again, or revive them after the wall clock was set back.
+    pub(crate) fn advance(&mut self, time: &Time) -> bool {
+        let mut moved = false;
+        if self.era != time.era() {
+            moved = !(self.holders.is_empty() && self.undone.is_empty());
+            let old_clock = self.clock(time);
+            let convert = |ends: u64, ttl: u64| match old_clock {
+                Some(now) if ends.saturating_add(micros(time.error())) <= now => 0,
+                Some(now) => expiry(time, ends.saturating_sub(now)),
+                None => expiry(time, ttl),
+            };
+            for lease in &mut self.holders {
+                lease.ends = convert(lease.ends, lease.ttl);
+            }
+            for ends in self.undone.values_mut() {
+                *ends = convert(*ends, micros(Release::TOMBSTONE));
+            }
             self.era = time.era().to_owned();
-            self.holders.iter_mut().for_each(|lease| lease.ends = expiry(time, lease.ttl));
-            let tombstone = expiry(time, micros(Release::TOMBSTONE));
-            self.undone.values_mut().for_each(|ends| *ends = tombstone);
         }
+        let now = micros(time.lease());
         self.holders.retain(|lease| now < lease.ends);
         self.undone.retain(|_, ends| now < *ends);
-        is_new && !(self.holders.is_empty() && self.undone.is_empty())
+        moved
     }
 
     /// Finds a claim's lease. A lease that the same owner holds in another mode does not count
@@ -161,7 +172,7 @@ impl Record {
         Step { result: FencingToken::new(raised), writes: writes || era_changed }
     }
 
-    /// Reports who holds the key. Leases from another era count as held.
+    /// Reports who holds the key.
     pub(crate) fn inspect(mut self, time: &Time) -> Occupancy {
         self.advance(time);
         let describe = |lease: &Lease| {

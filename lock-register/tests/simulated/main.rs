@@ -4,4 +4,5 @@
 
 mod cleanup;
 mod contention;
+mod reboots;
 mod server;

@@ -39,7 +39,14 @@ pub(crate) struct State {
 impl State {
     fn time(&self) -> Time {
         let uptime = self.booted.elapsed();
-        Time::of_day(self.wall_at_boot + uptime).with_lease_clock(uptime, self.boot.to_string())
+        Time::of_day(self.wall_at_boot + uptime)
+            .with_lease_clock(uptime, self.boot.to_string())
+            .with_wall_clock_across_eras()
+    }
+
+    pub(crate) fn reboot(&mut self, downtime: Duration) {
+        self.wall_at_boot += self.booted.elapsed() + downtime;
+        (self.boot, self.booted) = (self.boot + 1, Instant::now());
     }
 
     fn read(&self, name: &str) -> Found<u64> {
