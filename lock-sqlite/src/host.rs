@@ -1,23 +1,60 @@
-//! The host's boot ID and file systems.
+//! The platform-specific questions about files and file systems.
 
+use std::io;
 use std::path::Path;
-use std::sync::{Arc, OnceLock};
 
 use lock_core::{Error, ErrorKind, Result};
 
-/// Returns an ID for the current boot. Uptimes are only comparable within one boot.
-pub(crate) fn boot() -> Result<Arc<str>> {
-    static BOOT: OnceLock<Arc<str>> = OnceLock::new();
-    if let Some(boot) = BOOT.get() {
-        return Ok(Arc::clone(boot));
-    }
-    let found = read_boot().ok().map(|text| text.trim().to_owned()).filter(|text| !text.is_empty());
-    let boot = found.ok_or_else(|| {
-        let message = "failed to read the host's boot ID, without which a reboot could free a lock \
-                       early; some containers, such as LXC, hide it";
-        Error::new(ErrorKind::Unsupported, message)
-    })?;
-    Ok(Arc::clone(BOOT.get_or_init(|| boot.into())))
+pub(crate) use platform::{copy_group, file_id, free_space, has_hard_links, require_writable};
+
+/// A file's device and inode numbers.
+pub(crate) type FileId = (u64, u64);
+
+pub(crate) const TMPFS: u32 = 0x0102_1994;
+pub(crate) const FUSE: u32 = 0x6573_5546;
+
+/// The `statfs` magic numbers of network file systems.
+const NETWORK: [(u32, &str); 10] = [
+    (0x6969, "NFS"),
+    (0xff53_4d42, "CIFS"),
+    (0xfe53_4d42, "SMB"),
+    (0x517b, "SMB"),
+    (0x0102_1997, "9P"),
+    (0x00c3_6400, "Ceph"),
+    (0x5346_414f, "AFS"),
+    (0x7375_7245, "Coda"),
+    (0x0bd0_0bd0, "Lustre"),
+    (0x0116_1970, "GFS2"),
+];
+
+/// Rejects a path on a network file system, whose hosts share neither a clock nor the memory that
+/// SQLite needs.
+pub(crate) fn reject_network(path: &Path) -> Result<()> {
+    let found = file_system(path);
+    let Some((_, name)) = NETWORK.iter().find(|(magic, _)| Some(*magic) == found) else {
+        return Ok(());
+    };
+    let message = format!(
+        "{} is on a network file system ({name}), where SQLite locking is unreliable; use a local \
+         disk, or a server such as Redis or PostgreSQL",
+        path.display()
+    );
+    Err(Error::new(ErrorKind::Misconfigured, message))
+}
+
+/// Returns the `statfs` magic number of the file system that holds `path`.
+#[cfg(any(target_os = "linux", target_os = "android"))]
+#[allow(
+    clippy::cast_possible_truncation,
+    reason = "the magic numbers have 32 bits, but the field is wider on some systems"
+)]
+pub(crate) fn file_system(path: &Path) -> Option<u32> {
+    rustix::fs::statfs(path).ok().map(|found| found.f_type as u32)
+}
+
+#[cfg(not(any(target_os = "linux", target_os = "android")))]
+pub(crate) fn file_system(_: &Path) -> Option<u32> {
+    None
 }
 
 /// Returns whether `path` is a mount point, which a single file can be.
@@ -33,74 +70,81 @@ pub(crate) fn is_mount(_: &Path) -> bool {
     false
 }
 
-#[cfg(any(target_os = "linux", target_os = "android"))]
-fn read_boot() -> std::io::Result<String> {
-    let file = "/proc/sys/kernel/random/boot_id";
-    if is_mount(Path::new(file)) {
-        // Some containers mount their own ID here, which is unrelated to the clock.
-        return Err(std::io::ErrorKind::Unsupported.into());
+/// None of these opens the file, because closing it would drop SQLite's POSIX locks.
+#[cfg(unix)]
+mod platform {
+    use std::fs::metadata;
+    use std::os::unix::fs::{MetadataExt as _, lchown};
+
+    use rustix::fs::{Access, AtFlags, CWD, accessat, statvfs};
+    use rustix::io::Errno;
+
+    use super::{Error, ErrorKind, FileId, Path, Result, io};
+
+    pub(crate) fn file_id(file: &Path) -> io::Result<FileId> {
+        metadata(file).map(|found| (found.dev(), found.ino()))
     }
-    let boot = std::fs::read_to_string(file)?;
-    // A time namespace can shift the clock relative to the host's.
-    let offsets = std::fs::read_to_string("/proc/self/timens_offsets").unwrap_or_default();
-    let own = offsets.lines().find_map(|line| line.strip_prefix("boottime"));
-    let own = own.map(|offset| offset.split_whitespace().collect::<Vec<_>>().join("."));
-    Ok(match own {
-        Some(offset) if offset != "0.0" => format!("{}{offset:+}", boot.trim()),
-        _ => boot,
-    })
-}
 
-#[cfg(target_vendor = "apple")]
-fn read_boot() -> std::io::Result<String> {
-    let sysctl = std::process::Command::new("/usr/sbin/sysctl")
-        .args(["-n", "kern.bootsessionuuid"])
-        .output()?;
-    Ok(String::from_utf8_lossy(&sysctl.stdout).into_owned())
-}
+    pub(crate) fn has_hard_links(file: &Path) -> bool {
+        metadata(file).is_ok_and(|found| found.nlink() > 1)
+    }
 
-#[cfg(not(any(target_os = "linux", target_os = "android", target_vendor = "apple")))]
-fn read_boot() -> std::io::Result<String> {
-    Err(std::io::ErrorKind::Unsupported.into())
-}
+    /// Fails if the file exists but this user cannot both read and write it.
+    pub(crate) fn require_writable(file: &Path) -> Result<()> {
+        let access = accessat(CWD, file, Access::READ_OK | Access::WRITE_OK, AtFlags::EACCESS);
+        let (Err(errno @ (Errno::ACCESS | Errno::ROFS)), Ok(found)) = (access, metadata(file))
+        else {
+            return Ok(());
+        };
+        let message = format!(
+            "this user needs write permission on {} (owner {}, group {}, mode {:o}), even to list \
+             locks; run as its owner, or make it writable for a shared group",
+            file.display(),
+            found.uid(),
+            found.gid(),
+            found.mode() & 0o777
+        );
+        Err(Error::new(ErrorKind::Denied, message).with_source(io::Error::from(errno)))
+    }
 
-/// Rejects a directory on a network file system, whose hosts share neither a clock nor the memory
-/// that SQLite needs.
-#[cfg(any(target_os = "linux", target_os = "android"))]
-pub(crate) fn reject_network(directory: &Path) -> Result<()> {
-    /// The `statfs` magic numbers of network file systems.
-    const TYPES: [(u32, &str); 10] = [
-        (0x6969, "NFS"),
-        (0xff53_4d42, "CIFS"),
-        (0xfe53_4d42, "SMB"),
-        (0x517b, "SMB"),
-        (0x0102_1997, "9P"),
-        (0x00c3_6400, "Ceph"),
-        (0x5346_414f, "AFS"),
-        (0x7375_7245, "Coda"),
-        (0x0bd0_0bd0, "Lustre"),
-        (0x0116_1970, "GFS2"),
-    ];
-    let Ok(found) = rustix::fs::statfs(directory) else { return Ok(()) };
-    #[allow(
-        clippy::cast_possible_truncation,
-        reason = "the magic numbers have 32 bits, but the field is wider on some systems"
-    )]
-    let number = found.f_type as u32;
-    match TYPES.iter().find(|(known, _)| *known == number) {
-        Some((_, name)) => Err(Error::new(
-            ErrorKind::Misconfigured,
-            format!(
-                "{} is on a network file system ({name}), where SQLite locking is unreliable; use \
-                 a local disk, or a server such as Redis or PostgreSQL",
-                directory.display()
-            ),
-        )),
-        None => Ok(()),
+    /// Gives a side file the database's group, if permitted. SQLite creates it in the user's primary
+    /// group, which would lock out the other members.
+    pub(crate) fn copy_group(database: &Path, side_file: &Path) {
+        if let (Ok(database), Ok(found)) = (metadata(database), metadata(side_file))
+            && found.gid() != database.gid()
+        {
+            let _ = lchown(side_file, None, Some(database.gid()));
+        }
+    }
+
+    /// Returns how many bytes an unprivileged user can still write to the disk that holds `file`.
+    pub(crate) fn free_space(file: &Path) -> Option<u64> {
+        let found = statvfs(file).ok().filter(|found| found.f_blocks > 0)?;
+        let lacks_inodes = found.f_files > 0 && found.f_favail == 0;
+        Some(if lacks_inodes { 0 } else { found.f_bavail.saturating_mul(found.f_frsize) })
     }
 }
 
-#[cfg(not(any(target_os = "linux", target_os = "android")))]
-pub(crate) fn reject_network(_: &Path) -> Result<()> {
-    Ok(())
+/// Other platforms have no boot ID, so the provider fails to open before it reaches these.
+#[cfg(not(unix))]
+mod platform {
+    use super::{FileId, Path, Result, io};
+
+    pub(crate) fn file_id(_: &Path) -> io::Result<FileId> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    pub(crate) fn has_hard_links(_: &Path) -> bool {
+        false
+    }
+
+    pub(crate) fn require_writable(_: &Path) -> Result<()> {
+        Ok(())
+    }
+
+    pub(crate) fn copy_group(_: &Path, _: &Path) {}
+
+    pub(crate) fn free_space(_: &Path) -> Option<u64> {
+        None
+    }
 }

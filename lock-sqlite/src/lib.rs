@@ -1,13 +1,15 @@
 #![doc = include_str!("../README.md")]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+mod clock;
+mod connection;
 mod error;
+mod examine;
 mod factory;
 mod file;
 mod host;
 mod provider;
 mod register;
-mod sweep;
 
 pub use factory::{SqliteFactory, factory};
 pub use provider::SqliteProvider;

@@ -6,10 +6,11 @@ use std::sync::Arc;
 use lock_core::backend::{
     Claim, Examine, Inspect, List, ProviderInfo, RenewBatch, Revoke, require_runtime,
 };
-use lock_core::{Error, ErrorKind, Lock, LockProvider, Result};
+use lock_core::{Lock, LockProvider, Result};
 use lock_register::RegisterProvider;
 
-use crate::file::locate;
+use crate::connection::blocking;
+use crate::file::{locate, resolve};
 use crate::register::File;
 
 /// Caps in-flight requests, since extra ones would only queue for the file.
@@ -47,24 +48,25 @@ impl SqliteProvider {
     ///
     /// Returns [`ErrorKind::Misconfigured`] if the path is unsuitable, for example on a network
     /// file system, and [`ErrorKind::Denied`] if this user cannot write to it.
+    ///
+    /// [`ErrorKind::Misconfigured`]: lock_core::ErrorKind::Misconfigured
+    /// [`ErrorKind::Denied`]: lock_core::ErrorKind::Denied
     pub async fn open(path: impl AsRef<Path>) -> Result<Self> {
         require_runtime()?;
         let path = path.as_ref().to_owned();
-        let opened = tokio::task::spawn_blocking(move || {
+        blocking(move || {
             let located = locate(&path)?;
-            let file = File::open(&located)?;
-            let info = info().with_store_id(store_name(&located));
+            // Links stay unresolved, so that the provider notices when one is changed.
+            let path = std::path::absolute(&path).unwrap_or_else(|_| located.clone());
+            let file = File::open(&path)?;
             // A lazy provider only knows the path as written, and the file may be a symbolic link.
-            let aliases = [std::path::absolute(&path), located.canonicalize()];
-            let aliases = aliases.iter().flatten().map(|path| store_name(path));
-            Ok(Self(RegisterProvider::new(
-                file,
-                aliases.fold(info, ProviderInfo::with_store_alias),
-            )))
-        });
-        opened.await.map_err(|error| {
-            Error::new(ErrorKind::Unavailable, "the runtime is shutting down").with_source(error)
-        })?
+            let info = info()
+                .with_store_id(store_name(&located))
+                .with_store_alias(store_name(&path))
+                .with_store_alias(store_name(&resolve(&path)));
+            Ok(Self(RegisterProvider::new(file, info)))
+        })
+        .await
     }
 }
 

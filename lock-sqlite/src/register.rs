@@ -1,25 +1,25 @@
-//! The register over the `lock_records` table, with statements run on blocking threads.
+//! The register over the `lock_records` table.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use async_trait::async_trait;
-use lock_core::clock::{Clock, SystemClock};
-use lock_core::{Error, ErrorKind, Result};
-use lock_register::{Change, Found, Listed, Records, Register, Time, Write};
-use rusqlite::{Connection, OptionalExtension, params};
-use tokio::sync::Mutex;
+use lock_core::Result;
+use lock_core::backend::{Effect, Examine, Finding};
+use lock_register::{Change, Found, Listed, NewRecord, Records, Register, Scanned, Sweep, Write};
+use rusqlite::TransactionBehavior::Immediate;
+use rusqlite::{OptionalExtension, params};
 
-use crate::error::translate;
-use crate::file;
-use crate::host;
-use crate::sweep::Sweep;
+use crate::clock::HostClock;
+use crate::connection::{Connection, blocking};
+use crate::examine::examine;
+use crate::file::flush_log;
 
 const READ: &str = "SELECT version, record FROM lock_records WHERE name = ?1";
 const CREATE: &str = "
-    INSERT INTO lock_records (name, version, record, boot, written, keep) VALUES (?1, ?2, ?3, ?4, ?5, ?6)
-    ON CONFLICT DO NOTHING";
+    INSERT INTO lock_records (name, version, record, boot, written, keep)
+    VALUES (?1, ?2, ?3, ?4, ?5, ?6) ON CONFLICT DO NOTHING";
 const REPLACE: &str = "
     UPDATE lock_records SET version = ?2, record = ?3, boot = ?4, written = ?5, keep = ?6
     WHERE name = ?1 AND version = ?7";
@@ -27,103 +27,103 @@ const REPLACE: &str = "
 const LIST: &str = "
     SELECT name, record FROM lock_records
     WHERE name > ?1 AND name >= ?2 AND name < ?2 || '{' ORDER BY name LIMIT 1000";
+/// Returns the record only if it is idle.
+const SCAN: &str = "
+    SELECT name, version, CASE WHEN boot <> ?3 OR written + keep < ?4 THEN record END
+    FROM lock_records WHERE name > ?1 ORDER BY name LIMIT ?2";
+const DELETE: &str = "DELETE FROM lock_records WHERE name = ?1 AND version = ?2";
+
+/// How long opening waits for a busy file, such as one that others are still creating.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Writes of records that stay in use for longer than this are flushed to disk. Shorter leases
+/// expire at about the time that the host is back from a power failure, so they skip the cost.
+const FLUSH_ABOVE: Duration = Duration::from_secs(120);
 
 /// The database file.
 #[derive(Debug)]
-pub(crate) struct File(Arc<Shared>);
-
-#[derive(Debug)]
-struct Shared {
-    path: PathBuf,
-    boot: Arc<str>,
+pub(crate) struct File {
+    clock: &'static HostClock,
     /// A separate connection, so that reads never queue behind writes.
-    reader: Arc<Mutex<Connection>>,
-    writer: Arc<Mutex<(Connection, Sweep)>>,
+    reader: Arc<Connection>,
+    writer: Arc<Connection>,
+}
+
+/// The outcome of a conditional write.
+#[derive(Debug, PartialEq, Eq)]
+enum Outcome {
+    Conflict,
+    Done,
+    /// Committed, but not to be acknowledged until it is on disk.
+    NeedsFlush,
 }
 
 impl File {
-    /// Opens a database at a path that was already validated.
+    /// Opens the database at an absolute path, blocking the thread.
     pub(crate) fn open(path: &Path) -> Result<Self> {
-        let (boot, reader, writer) = (host::boot()?, file::open(path)?, file::open(path)?);
-        let mut sweep = Sweep::default();
-        // This writes. Otherwise, a file that cannot be written would be noticed by the first lock
-        // only.
-        sweep.step(&writer, &boot, now()).map_err(|error| translate(path, error))?;
-        Ok(Self(Arc::new(Shared {
-            path: path.to_owned(),
-            boot,
-            reader: Arc::new(Mutex::new(reader)),
-            writer: Arc::new(Mutex::new((writer, sweep))),
-        })))
-    }
-}
-
-impl Shared {
-    fn read(&self, connection: &Connection, name: &str) -> rusqlite::Result<Found<i64>> {
-        let record = connection
-            .prepare_cached(READ)?
-            .query_row([name], |row| Ok((row.get(0)?, row.get::<_, String>(1)?.into_bytes())))
-            .optional()?;
-        Ok(Found { record, time: self.time() })
+        let clock = HostClock::get()?;
+        let writer = Connection::open(path, OPEN_TIMEOUT)?;
+        Ok(Self { clock, reader: Connection::open(path, Duration::ZERO)?, writer })
     }
 
-    fn time(&self) -> Time {
-        let day = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        let lease = SystemClock.now().since_start();
-        Time::of_day(day).with_lease_clock(lease, Arc::clone(&self.boot))
-    }
-
-    fn swap(
+    /// Runs a conditional write, and flushes it if necessary. Returns `false` after a conflict.
+    async fn write(
         &self,
-        (connection, sweep): &mut (Connection, Sweep),
-        name: &str,
-        expected: Option<i64>,
-        new: Write<'_>,
-    ) -> rusqlite::Result<bool> {
-        let (record, now) = (String::from_utf8_lossy(new.record), now());
-        let (version, keep) = (new.nonce.cast_signed(), micros(new.keep));
-        let written = match expected {
-            None => connection
-                .prepare_cached(CREATE)?
-                .execute(params![name, version, record, self.boot, now, keep])?,
-            Some(expected) => connection
-                .prepare_cached(REPLACE)?
-                .execute(params![name, version, record, self.boot, now, keep, expected])?,
-        };
-        if written == 1 && expected.is_none() {
-            // The record is there, whatever becomes of the others.
-            let _ = sweep.note_created(connection, &self.boot, now);
+        work: impl FnOnce(&mut rusqlite::Connection) -> rusqlite::Result<Outcome> + Send + 'static,
+    ) -> Result<bool> {
+        let outcome = self.writer.run(work).await?;
+        if outcome == Outcome::NeedsFlush {
+            let writer = Arc::clone(&self.writer);
+            let flushed = blocking(move || flush_log(writer.path())).await;
+            flushed.map_err(|error| error.with_effect(Effect::Unknown))?;
         }
-        Ok(written == 1)
+        Ok(outcome != Outcome::Conflict)
     }
 }
 
-/// Returns the host's uptime in microseconds.
-fn now() -> i64 {
-    micros(SystemClock.now().since_start())
+fn read(db: &rusqlite::Connection, clock: &HostClock, name: &str) -> rusqlite::Result<Found<i64>> {
+    let record = db
+        .prepare_cached(READ)?
+        .query_row([name], |row| Ok((row.get(0)?, row.get::<_, String>(1)?.into_bytes())))
+        .optional()?;
+    Ok(Found { record, time: clock.now() })
+}
+
+fn swap(
+    db: &rusqlite::Connection,
+    clock: &HostClock,
+    name: &str,
+    expected: Option<i64>,
+    new: Write<'_>,
+) -> rusqlite::Result<Outcome> {
+    let (record, time) = (String::from_utf8_lossy(new.record), clock.now());
+    let (boot, now) = (time.era(), micros(time.lease()));
+    let (version, keep) = (new.nonce.cast_signed(), micros(new.keep));
+    let written = match expected {
+        None => db.prepare_cached(CREATE)?.execute(params![name, version, record, boot, now, keep]),
+        Some(expected) => db
+            .prepare_cached(REPLACE)?
+            .execute(params![name, version, record, boot, now, keep, expected]),
+    };
+    Ok(match written? {
+        0 => Outcome::Conflict,
+        _ if new.in_use() > FLUSH_ABOVE => Outcome::NeedsFlush,
+        _ => Outcome::Done,
+    })
+}
+
+fn update(
+    db: &rusqlite::Connection,
+    clock: &HostClock,
+    name: &str,
+    change: Change<i64>,
+) -> rusqlite::Result<Outcome> {
+    let (version, new) = change.apply(read(db, clock, name)?);
+    new.map_or(Ok(Outcome::Done), |new| swap(db, clock, name, version, new.as_write()))
 }
 
 fn micros(duration: Duration) -> i64 {
     i64::try_from(duration.as_micros()).unwrap_or(i64::MAX)
-}
-
-/// Runs `work` on a blocking thread.
-///
-/// The connection is locked first, so a busy file ties up only one thread per connection. If the
-/// caller is cancelled, `work` still runs until SQLite's busy timeout.
-async fn blocking<C: Send + 'static, T: Send + 'static>(
-    shared: &Arc<Shared>,
-    connection: &Arc<Mutex<C>>,
-    work: impl FnOnce(&Shared, &mut C) -> rusqlite::Result<T> + Send + 'static,
-) -> Result<T> {
-    let (shared, mut connection) = (Arc::clone(shared), Arc::clone(connection).lock_owned().await);
-    let done = tokio::task::spawn_blocking(move || {
-        work(&shared, &mut connection).map_err(|error| translate(&shared.path, error))
-    });
-    done.await.map_err(|error| {
-        Error::new(ErrorKind::Unavailable, "a statement panicked, or the runtime is shutting down")
-            .with_source(error)
-    })?
 }
 
 #[async_trait]
@@ -131,26 +131,30 @@ impl Register for File {
     type Version = i64;
 
     async fn read(&self, name: &str) -> Result<Found<i64>> {
-        let name = name.to_owned();
-        let read = move |shared: &Shared, reader: &mut Connection| shared.read(reader, &name);
-        blocking(&self.0, &self.0.reader, read).await
+        let (clock, name) = (self.clock, name.to_owned());
+        self.reader.run(move |db| read(db, clock, &name)).await
     }
 
     async fn swap(&self, name: &str, expected: Option<&i64>, new: Write<'_>) -> Result<bool> {
-        let (name, expected, record) = (name.to_owned(), expected.copied(), new.record.to_vec());
-        let (nonce, keep) = (new.nonce, new.keep);
-        blocking(&self.0, &self.0.writer, move |shared, writer| {
-            shared.swap(writer, &name, expected, Write::new(&record, nonce, keep))
-        })
-        .await
+        let (clock, name, expected) = (self.clock, name.to_owned(), expected.copied());
+        let new = NewRecord::new(new.record.to_vec(), new.nonce, new.keep);
+        self.write(move |db| swap(db, clock, &name, expected, new.as_write())).await
     }
 
     /// Reads and writes in one blocking task, which halves the latency.
     async fn update(&self, name: &str, change: Change<i64>) -> Result<bool> {
-        let name = name.to_owned();
-        blocking(&self.0, &self.0.writer, move |shared, writer| {
-            let (version, new) = change.apply(shared.read(&writer.0, &name)?);
-            new.map_or(Ok(true), |new| shared.swap(writer, &name, version, new.as_write()))
+        let (clock, name) = (self.clock, name.to_owned());
+        self.write(move |db| update(db, clock, &name, change)).await
+    }
+
+    /// Takes the file's write lock before reading. As with any write to SQLite, a process that is
+    /// stopped in the middle keeps that lock until it resumes or dies.
+    async fn update_exclusive(&self, name: &str, change: Change<i64>) -> Result<bool> {
+        let (clock, name) = (self.clock, name.to_owned());
+        self.write(move |db| {
+            let transaction = db.transaction_with_behavior(Immediate)?;
+            let outcome = update(&transaction, clock, &name, change)?;
+            transaction.commit().map(|()| outcome)
         })
         .await
     }
@@ -158,20 +162,69 @@ impl Register for File {
     fn as_records(&self) -> Option<&dyn Records> {
         Some(self)
     }
+
+    fn as_sweep(&self) -> Option<&dyn Sweep<i64>> {
+        Some(self)
+    }
+
+    fn as_examine(&self) -> Option<&dyn Examine> {
+        Some(self)
+    }
 }
 
 #[async_trait]
 impl Records for File {
     async fn records(&self, prefix: &str, after: &str) -> Result<Listed> {
-        let (prefix, after) = (prefix.to_owned(), after.to_owned());
-        blocking(&self.0, &self.0.reader, move |shared, reader| {
-            let mut list = reader.prepare_cached(LIST)?;
+        let (clock, prefix, after) = (self.clock, prefix.to_owned(), after.to_owned());
+        let list = move |db: &mut rusqlite::Connection| {
+            let mut list = db.prepare_cached(LIST)?;
             let rows = list.query_map([after, prefix], |row| {
                 Ok((row.get(0)?, row.get::<_, String>(1)?.into_bytes()))
             })?;
-            Ok(Listed { records: rows.collect::<rusqlite::Result<_>>()?, time: shared.time() })
-        })
-        .await
+            Ok(Listed { records: rows.collect::<rusqlite::Result<_>>()?, time: clock.now() })
+        };
+        self.reader.run(list).await
+    }
+}
+
+#[async_trait]
+impl Sweep<i64> for File {
+    async fn scan(&self, after: &str, limit: usize) -> Result<Scanned<i64>> {
+        let (clock, after) = (self.clock, after.to_owned());
+        let scan = move |db: &mut rusqlite::Connection| {
+            let (time, max_rows) = (clock.now(), i64::try_from(limit).unwrap_or(i64::MAX));
+            let mut scan = db.prepare_cached(SCAN)?;
+            let rows: Vec<(String, i64, Option<String>)> = scan
+                .query_map(params![after, max_rows, time.era(), micros(time.lease())], |row| {
+                    row.try_into()
+                })?
+                .collect::<rusqlite::Result<_>>()?;
+            let next = rows.last().filter(|_| rows.len() == limit).map(|(name, ..)| name.clone());
+            let idle = rows
+                .into_iter()
+                .filter_map(|(name, version, record)| Some((name, version, record?.into_bytes())));
+            Ok(Scanned { idle: idle.collect(), next, time })
+        };
+        self.reader.run(scan).await
+    }
+
+    async fn delete(&self, records: Vec<(String, i64)>) -> Result<()> {
+        let delete = move |db: &mut rusqlite::Connection| {
+            let transaction = db.transaction_with_behavior(Immediate)?;
+            for record in records {
+                transaction.prepare_cached(DELETE)?.execute(record)?;
+            }
+            transaction.commit()
+        };
+        self.writer.run(delete).await
+    }
+}
+
+#[async_trait]
+impl Examine for File {
+    async fn examine(&self) -> Result<Vec<Finding>> {
+        let path = self.reader.path().to_owned();
+        self.reader.run(move |db| examine(db, &path)).await
     }
 }
 
@@ -192,6 +245,12 @@ mod tests {
         pin_skips = "if_there_are_batches_they_replace_only_what_is_unchanged"
     );
 
+    fn open() -> (TempDir, File) {
+        let directory = tempfile::tempdir().unwrap();
+        let file = File::open(&directory.path().join("locks.db")).unwrap();
+        (directory, file)
+    }
+
     fn new(record: &str) -> Write<'_> {
         Write::new(record.as_bytes(), fastrand::u64(..), Duration::ZERO)
     }
@@ -199,44 +258,40 @@ mod tests {
     #[tokio::test]
     #[ignore = "a benchmark: `cargo test --release -p lock-sqlite --lib cycle -- --ignored --nocapture`"]
     async fn measure_cycle() {
-        let directory = tempfile::tempdir().unwrap();
-        let file = File::open(&directory.path().join("locks.db")).unwrap();
+        let (_directory, file) = open();
         lock_testkit::register::compare_cycles(file).await;
     }
 
-    /// Covers G5.
+    /// A power failure cannot be simulated here, so this checks which writes ask for a flush.
     #[tokio::test]
-    async fn idle_records_are_deleted() {
-        let directory = tempfile::tempdir().unwrap();
-        let file = File::open(&directory.path().join("locks.db")).unwrap();
-        let kept = Write::new(b"{}", 1, Duration::from_secs(60));
-        assert!(file.swap("kept", None, kept).await.unwrap());
-        for number in 0..2_000 {
-            assert!(file.swap(&number.to_string(), None, new("{}")).await.unwrap());
+    async fn only_long_leases_are_flushed() {
+        let (_directory, file) = open();
+        for (name, seconds, expected) in
+            [("lock", 30, Outcome::Done), ("marker", 3600, Outcome::NeedsFlush)]
+        {
+            let keep = Duration::from_secs(24 * 3600 + seconds);
+            let write = move |db: &mut rusqlite::Connection| {
+                swap(db, file.clock, name, None, Write::new(b"{}", 1, keep))
+            };
+            assert_eq!(file.writer.run(write).await.unwrap(), expected);
         }
-        let count = "SELECT count(*) FROM lock_records";
-        let left = file.0.reader.lock().await.query_row(count, [], |row| row.get::<_, i64>(0));
-        assert!(left.as_ref().is_ok_and(|left| *left < 200), "{left:?} records");
-        assert!(file.read("kept").await.unwrap().record.is_some());
     }
 
     /// Covers W3.
     #[tokio::test]
     async fn full_disk_fails_without_losing_data() {
-        let directory = tempfile::tempdir().unwrap();
-        let file = File::open(&directory.path().join("locks.db")).unwrap();
+        let (_directory, file) = open();
         assert!(file.swap("k", None, new("before")).await.unwrap());
         let limit = async |pages: i64| {
-            let (writer, _) = &*file.0.writer.lock().await;
             let pragma = format!("PRAGMA max_page_count = {pages}");
-            writer.query_row(&pragma, [], |row| row.get::<_, i64>(0)).unwrap()
+            file.writer.run(move |db| db.query_row(&pragma, [], |_| Ok(()))).await.unwrap();
         };
         limit(1).await;
         let (version, _) = file.read("k").await.unwrap().record.unwrap();
         let long = "x".repeat(1 << 20);
         let error = file.swap("k", Some(&version), new(&long)).await.unwrap_err();
         assert!(error.is_unavailable() && error.to_string().contains("full"), "{error}");
-        assert_eq!(error.effect(), lock_core::backend::Effect::NotApplied);
+        assert_eq!(error.effect(), Effect::NotApplied);
         limit(1 << 20).await;
         assert!(file.swap("k", Some(&version), new(&long)).await.unwrap());
     }

@@ -125,3 +125,38 @@ factory_conformance!(urls, || async {
         .guarded_by(directory)
         .pin_skips(include_str!("skips/urls.txt"))
 });
+
+/// With a rollback journal, the application's transaction blocks even reads.
+#[tokio::test]
+async fn opening_succeeds_while_the_application_writes() {
+    for journal_mode in ["wal", "delete"] {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("app.db");
+        let app = Connection::open(&path).unwrap();
+        let create = format!("PRAGMA journal_mode = {journal_mode}; CREATE TABLE invoices (id)");
+        app.execute_batch(&create).unwrap();
+        drop(client(&path).await);
+
+        app.execute_batch("BEGIN EXCLUSIVE").unwrap();
+        let locks = client(&path).await;
+        let error = locks.lock("k").try_acquire().await.unwrap_err();
+        assert!(error.is_unavailable(), "{error}");
+        app.execute_batch("COMMIT").unwrap();
+        locks.lock("other").acquire().await.unwrap().release().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn examine_reports_the_version_and_warns_about_a_rollback_journal() {
+    let directory = tempfile::tempdir().unwrap();
+    let findings = client(&directory.path().join("locks.db")).await.examine().await.unwrap();
+    assert!(findings[0].what.starts_with("SQLite 3."), "{findings:?}");
+    // This also fails if `Cargo.lock` bundles a SQLite with the WAL-reset bug.
+    assert!(findings.iter().all(|finding| finding.advice.is_none()), "{findings:?}");
+
+    let path = directory.path().join("app.db");
+    Connection::open(&path).unwrap().execute_batch("CREATE TABLE invoices (id)").unwrap();
+    let findings = client(&path).await.examine().await.unwrap();
+    let advice: Vec<_> = findings.iter().filter_map(|finding| finding.advice.as_ref()).collect();
+    assert!(advice.len() == 1 && advice[0].contains("journal_mode = WAL"), "{findings:?}");
+}

@@ -1,0 +1,111 @@
+//! A connection that follows its path when the file is deleted or replaced.
+//!
+//! An open file outlives its name. Without these checks, a holder would keep renewing in a file that
+//! no other process can see.
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use lock_core::backend::Effect;
+use lock_core::{Error, ErrorKind, Result};
+
+use crate::error::{is_busy, translate};
+use crate::file::{self, BUSY_TIMEOUT, Database};
+
+/// Every connection in this process.
+static CONNECTIONS: Mutex<Vec<Weak<Connection>>> = Mutex::new(Vec::new());
+
+/// A connection to whichever database is at a path.
+#[derive(Debug)]
+pub(crate) struct Connection {
+    /// The absolute path as the user gave it, with symbolic links unresolved.
+    path: PathBuf,
+    /// The path with links resolved, which tells the connections to one file from the others.
+    resolved: PathBuf,
+    database: Mutex<Option<Database>>,
+    /// Taken before spawning a blocking task, so that a busy file ties up only one thread.
+    turn: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl Connection {
+    /// Connects to the database at an absolute path, blocking the thread.
+    ///
+    /// If the file stays busy for `timeout`, the first operation opens it instead, so that a caller
+    /// who is willing to wait for a lock also waits for the file.
+    pub(crate) fn open(path: &Path, timeout: Duration) -> Result<Arc<Self>> {
+        let connection = Arc::new(Self {
+            path: path.to_owned(),
+            resolved: file::resolve(path),
+            database: Mutex::default(),
+            turn: Arc::default(),
+        });
+        let mut all = lock(&CONNECTIONS);
+        all.retain(|other| other.strong_count() > 0);
+        all.push(Arc::downgrade(&connection));
+        drop(all);
+        match connection.reopen(timeout) {
+            Ok(database) => *lock(&connection.database) = Some(database),
+            Err(error) if is_busy(&error) => {}
+            Err(error) => return Err(error),
+        }
+        Ok(connection)
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Runs `work` on a blocking thread. Once started, it runs even if the caller is cancelled.
+    pub(crate) async fn run<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&mut rusqlite::Connection) -> rusqlite::Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let (this, turn) = (Arc::clone(self), Arc::clone(&self.turn).lock_owned().await);
+        blocking(move || {
+            let _turn = turn;
+            let mut slot = lock(&this.database);
+            let database = match slot.take().filter(Database::is_current) {
+                Some(database) => slot.insert(database),
+                None => {
+                    drop(slot);
+                    let database = this.reopen(BUSY_TIMEOUT);
+                    slot = lock(&this.database);
+                    slot.insert(database.map_err(|error| error.with_effect(Effect::NotApplied))?)
+                }
+            };
+            work(&mut database.connection).map_err(|error| translate(&this.path, error))
+        })
+        .await
+    }
+
+    /// Opens the file that the path names now.
+    ///
+    /// This first closes the process's other connections to the old file. The new file may inherit
+    /// its `-shm` file, and closing any descriptor of that later would drop all of the process's
+    /// POSIX locks on it, including the new connection's.
+    fn reopen(&self, timeout: Duration) -> Result<Database> {
+        let all: Vec<_> = lock(&CONNECTIONS).iter().filter_map(Weak::upgrade).collect();
+        for other in all.into_iter().filter(|other| other.resolved == self.resolved) {
+            lock(&other.database).take_if(|database| !database.is_current());
+        }
+        file::open(&self.path, timeout)
+    }
+}
+
+/// Runs `work` on a blocking thread.
+pub(crate) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
+    tokio::task::spawn_blocking(work).await.map_err(|error| {
+        Error::new(
+            ErrorKind::Unavailable,
+            "a SQLite call panicked, or the runtime is shutting down",
+        )
+        .with_source(error)
+    })?
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,77 @@
+//! The checks that `lockctl doctor` runs on a database file.
+
+use std::path::Path;
+
+use lock_core::backend::Finding;
+use rusqlite::Connection;
+
+use crate::{file, host};
+
+/// Less free space than this, in bytes, is a problem. The log alone grows to about 4 MiB.
+const LOW_SPACE: u64 = 16 << 20;
+
+pub(crate) fn examine(connection: &Connection, path: &Path) -> rusqlite::Result<Vec<Finding>> {
+    let journal_mode = file::journal_mode(connection)?;
+    let is_wal = journal_mode == "wal";
+    let version = format!("SQLite {}", rusqlite::version());
+    let mut findings = vec![
+        if is_wal && has_wal_reset_bug(rusqlite::version_number()) {
+            Finding::problem(
+                format!("{version} has the WAL-reset bug"),
+                "Concurrent writers can, in rare cases, lose commits or corrupt the file. Use \
+                 SQLite 3.51.3 or later, which rusqlite bundles from version 0.39.",
+            )
+        } else {
+            Finding::fine(version)
+        },
+        if is_wal {
+            Finding::fine(format!("{} uses a write-ahead log", path.display()))
+        } else {
+            Finding::problem(
+                format!("{} uses the journal mode `{journal_mode}`", path.display()),
+                "Even a long query blocks renewals, and can cost a lock. Run `PRAGMA journal_mode \
+                 = WAL`, or keep the locks in a separate file.",
+            )
+        },
+    ];
+    let other_tables = "SELECT count(*) FROM sqlite_master
+        WHERE type = 'table' AND name <> 'lock_records' AND name NOT LIKE 'sqlite%'";
+    if connection.query_row(other_tables, [], |row| row.get::<_, i64>(0))? > 0 {
+        findings.push(Finding::fine("the file has other tables, whose writers delay the locks"));
+    }
+    match host::file_system(path) {
+        Some(host::TMPFS) => {
+            findings.push(Finding::fine("the file is on tmpfs, so no lock survives a reboot"));
+        }
+        Some(host::FUSE) => findings.push(Finding::problem(
+            "the file is on a FUSE file system",
+            "It may be remote, or lack the file locks and shared memory that SQLite needs. Use a \
+             local disk.",
+        )),
+        _ => {}
+    }
+    if let Some(free) = host::free_space(path).filter(|free| *free < LOW_SPACE) {
+        findings.push(Finding::problem(
+            format!("the disk has only {} KiB free", free >> 10),
+            "Renewals fail on a full disk, so holders lose their locks. Free some space.",
+        ));
+    }
+    Ok(findings)
+}
+
+/// The bug is fixed in 3.51.3, and in the backports 3.50.7 and 3.44.6.
+fn has_wal_reset_bug(version: i32) -> bool {
+    !matches!(version, 3_051_003..|3_050_007..3_051_000| 3_044_006..3_045_000)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn recognizes_versions_with_the_wal_reset_bug() {
+        let affected = [3_040_001, 3_044_005, 3_046_000, 3_050_002, 3_051_000, 3_051_002];
+        assert!(affected.into_iter().all(has_wal_reset_bug));
+        assert!(![3_044_006, 3_050_007, 3_051_003, 3_053_000].into_iter().any(has_wal_reset_bug));
+    }
+}
