@@ -1,11 +1,11 @@
-//! Where the server is, and how to use it.
+//! Provider configuration.
 
 use std::fmt;
 use std::time::Duration;
 
 use mysql_async::{Opts, Pool};
 
-/// The settings of a [`MysqlProvider`](crate::MysqlProvider).
+/// Configuration for a [`MysqlProvider`](crate::MysqlProvider).
 ///
 /// # Examples
 ///
@@ -30,41 +30,41 @@ pub(crate) enum Source {
 }
 
 impl MysqlConfig {
-    /// Describes a server, with a database for the tables of the locks.
+    /// Creates a configuration from driver options, which must name the lock tables' database.
     pub fn new(server: impl Into<Opts>) -> Self {
-        Self::of(Source::Server(server.into()))
+        Self::with_source(Source::Server(server.into()))
     }
 
-    /// Uses the pool of an application, in whose database the tables of the locks are.
+    /// Creates a configuration that borrows connections from your application's pool.
     ///
-    /// The pool belongs to one runtime. So do its locks.
+    /// The lock tables live in the pool's database. A pool is tied to one Tokio runtime, so the
+    /// provider must be used on that runtime too.
     pub fn pool(pool: Pool) -> Self {
-        Self::of(Source::Pool(pool))
+        Self::with_source(Source::Pool(pool))
     }
 
-    fn of(source: Source) -> Self {
+    fn with_source(source: Source) -> Self {
         Self { source, migrate: false, connections: 10, connect_timeout: Duration::from_secs(5) }
     }
 
-    /// Sets whether connecting creates the tables if they are missing. The default is `false`.
+    /// Sets whether to create missing tables when connecting. The default is `false`.
     #[must_use]
     pub fn migrate(mut self, migrate: bool) -> Self {
         self.migrate = migrate;
         self
     }
 
-    /// Sets the largest number of requests under way, each on a connection of its own. The default
-    /// is 10.
+    /// Sets the maximum number of connections, and so of concurrent requests. The default is 10.
     #[must_use]
-    pub fn connections(mut self, most: usize) -> Self {
-        self.connections = most.max(1);
+    pub fn connections(mut self, max: usize) -> Self {
+        self.connections = max.max(1);
         self
     }
 
-    /// Sets how long opening a connection can take. The default is five seconds.
+    /// Sets the timeout for opening a connection. The default is five seconds.
     #[must_use]
-    pub fn connect_timeout(mut self, limit: Duration) -> Self {
-        self.connect_timeout = limit;
+    pub fn connect_timeout(mut self, timeout: Duration) -> Self {
+        self.connect_timeout = timeout;
         self
     }
 }

@@ -12,7 +12,7 @@ use tokio::runtime::{Handle, Id};
 use tokio::time::timeout;
 
 use crate::config::{MysqlConfig, Source};
-use crate::error::{is_worn_out, misconfigured, translate_connecting};
+use crate::error::{is_broken, misconfigured, translate_connecting};
 
 /// The rows of a statement, and how many rows it has changed.
 pub(crate) type Answer = mysql_async::Result<(Vec<Row>, u64)>;
@@ -46,7 +46,7 @@ impl Connections {
         if let Source::Server(server) = &config.source
             && server.ssl_opts().is_some()
         {
-            crate::tls::prepare();
+            crate::tls::install_crypto_provider();
         }
         Self {
             source: config.source.clone(),
@@ -73,7 +73,7 @@ impl Connections {
         let rows = connection.exec(sql, parameters.into()).await;
         let answer = rows.map(|rows| (rows, connection.affected_rows()));
         let is_open = answer.is_ok() && !commits(&connection);
-        if is_open || answer.as_ref().is_err_and(is_worn_out) {
+        if is_open || answer.as_ref().is_err_and(is_broken) {
             self.idle().clear(); // the others may be in the same state
             drop(connection.disconnect().await);
         } else {

@@ -1,4 +1,4 @@
-//! What an error of the server or the driver means for a lock.
+//! Translates server and driver errors into lock errors.
 
 use std::borrow::Cow;
 
@@ -10,46 +10,46 @@ pub(crate) fn misconfigured(message: impl Into<Cow<'static, str>>) -> Error {
     Error::new(ErrorKind::Misconfigured, message)
 }
 
-/// The server has ended a statement because of others, and rolled it back.
+/// Returns `true` if the server rolled the transaction back because it conflicted with another.
 pub(crate) fn is_conflict(error: &mysql_async::Error) -> bool {
     const DEADLOCK: u16 = 1213;
     const CHANGED_SINCE_READ: u16 = 1020;
     matches!(error, mysql_async::Error::Server(error) if matches!(error.code, DEADLOCK | CHANGED_SINCE_READ))
 }
 
-/// Returns whether the connection cannot be used again, or should not be.
-pub(crate) fn is_worn_out(error: &mysql_async::Error) -> bool {
+/// Returns `true` if the connection should not be reused after this error.
+pub(crate) fn is_broken(error: &mysql_async::Error) -> bool {
     match error {
-        // After a planned failover, a new connection may find the new primary.
+        // After a switchover, a new connection may reach the new primary.
         mysql_async::Error::Server(error) => {
-            is_of_a_connection(error.code) || is_read_only(error.code) || classify(error).is_none()
+            is_connection_lost(error.code) || is_read_only(error.code) || classify(error).is_none()
         }
         _ => true,
     }
 }
 
-/// Translates the error of a statement that was sent.
+/// Translates an error that occurred after a statement was sent.
 pub(crate) fn translate(error: mysql_async::Error) -> Error {
-    let (translated, ended) = match &error {
-        mysql_async::Error::Server(refused) => match classify(refused) {
+    let (translated, disconnected) = match &error {
+        mysql_async::Error::Server(server) => match classify(server) {
             // The server has rolled the statement back.
             Some((kind, message)) => {
                 return Error::new(kind, message)
                     .with_effect(Effect::NotApplied)
                     .with_source(error);
             }
-            // A proxy may report with such a code that it has lost its server.
+            // Proxies use codes of their own to report a lost backend, so the effect is unknown.
             None => {
-                let message = "the server refused a statement, or a proxy has lost the server";
-                (Error::new(ErrorKind::Unavailable, message), is_of_a_connection(refused.code))
+                let message = "the server rejected a statement, or a proxy lost its connection";
+                (Error::new(ErrorKind::Unavailable, message), is_connection_lost(server.code))
             }
         },
         _ => (Error::new(ErrorKind::Unavailable, "the connection to the server failed"), true),
     };
-    translated.with_effect(Effect::Unknown).with_disconnected(ended).with_source(error)
+    translated.with_effect(Effect::Unknown).with_disconnected(disconnected).with_source(error)
 }
 
-/// Translates an error of opening a connection. No statement was sent yet.
+/// Translates an error that occurred while connecting, before any statement was sent.
 pub(crate) fn translate_connecting(error: mysql_async::Error) -> Error {
     use std::io::ErrorKind::{ConnectionRefused, NotFound};
     if let Some(explained) = explain_tls(&error) {
@@ -58,14 +58,12 @@ pub(crate) fn translate_connecting(error: mysql_async::Error) -> Error {
     let message = match &error {
         mysql_async::Error::Io(mysql_async::IoError::Io(io)) => match io.kind() {
             ConnectionRefused => {
-                "the server refused the connection; check the host and the port, and whether the server is \
-                 running"
+                "the server refused the connection; check the host and port, and that the server \
+                 is running"
             }
-            NotFound => {
-                "there is no socket at this path; check it, and whether the server is running"
-            }
+            NotFound => "socket not found; check the path, and that the server is running",
             _ if io.to_string().contains("lookup address") => {
-                "the name of the host cannot be resolved; check it"
+                "the host name cannot be resolved; check it for typos"
             }
             _ => "cannot connect to the server",
         },
@@ -73,16 +71,16 @@ pub(crate) fn translate_connecting(error: mysql_async::Error) -> Error {
             DriverError::UnexpectedPacket { .. } | DriverError::PacketOutOfOrder,
         ) => {
             return misconfigured(
-                "what answers there does not speak the protocol of MySQL; check the host and the port",
+                "the server does not speak the MySQL protocol; check the host and port",
             )
             .with_source(error);
         }
         #[cfg(feature = "tls")]
         mysql_async::Error::Driver(DriverError::NoKeyFound) => {
-            return misconfigured("the file in `key` has no private key in PEM").with_source(error);
+            return misconfigured("the `key` file has no PEM private key").with_source(error);
         }
         mysql_async::Error::Driver(DriverError::NoClientSslFlagFromServer) => {
-            let message = "the server does not support TLS; turn it on there, or remove `sslmode`";
+            let message = "the server does not support TLS; enable it there, or remove `sslmode`";
             return misconfigured(message).with_source(error);
         }
         mysql_async::Error::Driver(_) => "cannot connect to the server",
@@ -91,8 +89,8 @@ pub(crate) fn translate_connecting(error: mysql_async::Error) -> Error {
     Error::new(ErrorKind::Unavailable, message).with_effect(Effect::NotApplied).with_source(error)
 }
 
-/// Returns whether the server has closed the connection as well, or a proxy has lost it.
-fn is_of_a_connection(code: u16) -> bool {
+/// Returns `true` if the code means that the server or a proxy has closed the connection.
+fn is_connection_lost(code: u16) -> bool {
     matches!(code, 1053 | 1152..=1161 | 1184 | 1927 | 2006 | 2013 | 2055 | 3169 | 4031)
 }
 
@@ -100,47 +98,45 @@ fn is_read_only(code: u16) -> bool {
     matches!(code, 1290 | 1792 | 1836)
 }
 
-/// Classifies the errors after which nothing was written, by their codes, which MariaDB and MySQL
-/// share.
+/// Classifies the errors after which nothing was written. MariaDB and MySQL share these codes.
 fn classify(error: &ServerError) -> Option<(ErrorKind, &'static str)> {
     use ErrorKind::{Denied, Misconfigured, Unavailable};
     Some(match error.code {
         1045 | 1698 => (
             Denied,
-            "the server refused the login; check the user name and the password, and whether the server requires TLS \
-             (`sslmode=require`)",
+            "the server rejected the login; check the user name and password, and whether the \
+             server requires TLS (`sslmode=require`)",
         ),
         3159 => (Misconfigured, "the server requires TLS; add `sslmode=require`"),
         1044 => (
             Denied,
-            "this user has no right to use the database, or it does not exist; check its name, and run `GRANT … ON database.*`",
+            "the database does not exist, or the user has no access to it; check its name, and run \
+             `GRANT … ON database.*`",
         ),
         1142 | 1143 | 1227 => (
             Denied,
-            "this user lacks a right; the locks need SELECT, INSERT, UPDATE and DELETE on their tables, and \
-             `migrate=on` needs CREATE",
+            "permission denied; the user needs SELECT, INSERT, UPDATE and DELETE on the lock \
+             tables, and `migrate=on` needs CREATE",
         ),
-        1049 => (Misconfigured, "the server has no database of this name"),
-        1046 => (Misconfigured, "the URL names no database: `mysql://app@db-1/app`"),
+        1049 => (Misconfigured, "the database does not exist; check its name"),
+        1046 => (Misconfigured, "the URL has no database; expected `mysql://app@db-1/app`"),
         1146 => (
             Misconfigured,
-            "the tables of the locks are missing; connect once with `migrate=on`, or run `lock_mysql::SCHEMA`",
+            "the lock tables are missing; connect once with `migrate=on`, or run \
+             `lock_mysql::SCHEMA`",
         ),
-        1290 | 1792 | 1836 => (
-            Unavailable,
-            "the server does not accept writes: it is a replica, or in read-only mode; connect to the primary",
-        ),
+        1290 | 1792 | 1836 => {
+            (Unavailable, "the server is read-only, so it may be a replica; connect to the primary")
+        }
         1040 | 1203 | 1226 => (
             Unavailable,
-            "the server accepts no more connections; see `max_connections`, and the limits of this user",
+            "too many connections; check `max_connections` and the user's resource limits",
         ),
-        1205 => {
-            (Unavailable, "another transaction has kept the row of the key locked for too long")
-        }
-        1021 | 1114 => (Unavailable, "the disk of the server is full"),
+        1205 => (Unavailable, "timed out waiting for a row that another transaction has locked"),
+        1021 | 1114 => (Unavailable, "the server's disk is full"),
         1054 | 1064 | 1265 | 1366 | 1406 => (
             Misconfigured,
-            "a table of the locks has other columns; compare it with `lock_mysql::SCHEMA`",
+            "a lock table has unexpected columns; compare it with `lock_mysql::SCHEMA`",
         ),
         _ => return None,
     })

@@ -14,7 +14,7 @@ use crate::provider::{MysqlProvider, info};
 /// Returns the factory to register with a
 /// [`ProviderRegistry`](lock_core::registry::ProviderRegistry).
 ///
-/// It accepts the URLs that [`MysqlConfig::from_url`] documents.
+/// See [`MysqlConfig::from_url`] for the URL format.
 ///
 /// # Examples
 ///
@@ -31,7 +31,7 @@ pub fn factory() -> MysqlFactory {
     MysqlFactory
 }
 
-/// Connects providers to `mysql://` and `mariadb://` URLs. See [`factory`].
+/// Creates providers from `mysql://` and `mariadb://` URLs. See [`factory`].
 ///
 /// # Examples
 ///

@@ -1,8 +1,6 @@
 #![doc = include_str!("../README.md")]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
-// In this order, each module imports only from earlier ones: error, config, tls, url, connections,
-// schema, register, provider, fence, factory.
 mod config;
 mod connections;
 mod error;
@@ -18,7 +16,7 @@ mod url;
 pub use config::MysqlConfig;
 pub use factory::{MysqlFactory, factory};
 pub use fence::{fence, fence_reader};
-/// The driver whose configuration and pool [`MysqlConfig`] takes, in the matching version.
+/// The database driver, re-exported so that your version matches the one this crate uses.
 pub use mysql_async;
 pub use provider::MysqlProvider;
 pub use schema::SCHEMA;

@@ -1,8 +1,8 @@
-//! The tables of the locks.
+//! The table definitions.
 
-/// The SQL that creates the tables, if they are missing, for your migration tool.
+/// The SQL that creates the lock tables, for use with your own migration tool.
 ///
-/// The statements are separated by semicolons.
+/// The statements are idempotent and separated by semicolons.
 pub const SCHEMA: &str = "\
 CREATE TABLE IF NOT EXISTS lock_records (
     name VARBINARY(250) NOT NULL PRIMARY KEY,

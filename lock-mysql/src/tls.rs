@@ -1,4 +1,4 @@
-//! Encrypted connections.
+//! TLS configuration.
 
 use lock_core::Result;
 use lock_core::backend::UrlOptions;
@@ -6,39 +6,39 @@ use mysql_async::OptsBuilder;
 
 use crate::error::misconfigured;
 
-/// Adds what the options say about TLS.
-pub(crate) fn add(server: OptsBuilder, given: &UrlOptions) -> Result<OptsBuilder> {
-    let client = given.pair("cert", "key")?;
-    let mode = given.get("sslmode").map(|mode| mode.to_lowercase().replace('_', "-"));
+/// Applies a URL's TLS options to the driver options.
+pub(crate) fn configure(server: OptsBuilder, options: &UrlOptions) -> Result<OptsBuilder> {
+    let client = options.pair("cert", "key")?;
+    let mode = options.get("sslmode").map(|mode| mode.to_lowercase().replace('_', "-"));
     match mode.as_deref() {
         None | Some("disable" | "disabled" | "false") => {
-            if given.get("ca").is_some() || client.is_some() {
-                let message = "`ca`, `cert` and `key` are for TLS; add `sslmode=require`";
+            if options.get("ca").is_some() || client.is_some() {
+                let message = "`ca`, `cert` and `key` require TLS; add `sslmode=require`";
                 return Err(misconfigured(message));
             }
             Ok(server)
         }
         Some("require" | "required" | "verify-ca" | "verify-full" | "verify-identity" | "true") => {
-            if given.get("socket").is_some() {
-                let message = "a `socket` has no TLS, and needs none; remove `sslmode`";
+            if options.get("socket").is_some() {
+                let message = "TLS is not used over a Unix `socket`; remove `sslmode`";
                 return Err(misconfigured(message));
             }
-            encrypted(server, given.get("ca"), client)
+            enable(server, options.get("ca"), client)
         }
         Some(_) => Err(misconfigured(
-            "the option `sslmode` must be `disable` or `require`; no mode falls back to plain text, as \
-             `preferred` does elsewhere",
+            "invalid value for `sslmode`: expected `disable` or `require`; modes that fall back to \
+             plain text, such as `preferred`, are not supported",
         )),
     }
 }
 
 #[cfg(not(feature = "tls"))]
-fn encrypted(_: OptsBuilder, _: Option<&str>, _: Option<(&str, &str)>) -> Result<OptsBuilder> {
-    Err(misconfigured("TLS needs the feature `tls` of the crate `lock-mysql`"))
+fn enable(_: OptsBuilder, _: Option<&str>, _: Option<(&str, &str)>) -> Result<OptsBuilder> {
+    Err(misconfigured("TLS requires the `tls` feature of `leasehold` or `lock-mysql`"))
 }
 
 #[cfg(feature = "tls")]
-fn encrypted(
+fn enable(
     server: OptsBuilder,
     ca: Option<&str>,
     client: Option<(&str, &str)>,
@@ -47,14 +47,13 @@ fn encrypted(
 
     let read = |name: &str, file: &str| {
         std::fs::read(file).map_err(|error| {
-            misconfigured(format!("the file `{file}` in `{name}` cannot be read"))
-                .with_source(error)
+            misconfigured(format!("the `{name}` file `{file}` cannot be read")).with_source(error)
         })
     };
     let mut tls = SslOpts::default();
     if let Some(file) = ca {
         let roots = read("ca", file)?;
-        // The driver takes anything but PEM for DER, and reports a failure as the server's fault.
+        // The driver treats anything that is not PEM as DER, and then blames the server.
         let is_der = roots.starts_with(&[0x30]);
         if !is_der && !String::from_utf8_lossy(&roots).contains("BEGIN CERTIFICATE") {
             let message = format!("the `ca` file `{file}` has no certificate; use a PEM file");
@@ -70,9 +69,9 @@ fn encrypted(
     Ok(server.ssl_opts(tls))
 }
 
-/// Chooses the cryptography of `rustls`, which panics without a choice. An application that has
-/// chosen keeps its own.
+/// Installs a default crypto provider, without which `rustls` can panic. Does nothing if the
+/// application has already installed one.
 #[cfg(feature = "tls")]
-pub(crate) fn prepare() {
+pub(crate) fn install_crypto_provider() {
     let _ = rustls::crypto::ring::default_provider().install_default();
 }

@@ -1,4 +1,4 @@
-//! Reads a configuration from a URL.
+//! URL parsing.
 
 use lock_core::Result;
 use lock_core::backend::{ProviderUrl, UrlOptions};
@@ -8,14 +8,13 @@ use crate::config::MysqlConfig;
 use crate::error::misconfigured;
 use crate::tls;
 
-const PORT: u16 = 3306;
+const DEFAULT_PORT: u16 = 3306;
 
-/// The options of a URL.
 const OPTIONS: [&str; 8] =
     ["migrate", "connections", "connect_timeout", "socket", "sslmode", "ca", "cert", "key"];
 
-/// What the clients of MySQL, Rails, Django and SQLAlchemy write, and what it is called here.
-const OF_OTHERS: [(&str, &str); 20] = [
+/// Option names used by MySQL's clients, Rails, Django and SQLAlchemy, mapped to ours.
+const ALIASES: [(&str, &str); 20] = [
     ("user", "user"),
     ("username", "user"),
     ("password", "password"),
@@ -32,7 +31,7 @@ const OF_OTHERS: [(&str, &str); 20] = [
     ("ssl_key", "key"),
     ("unix_socket", "socket"),
     ("pool", "connections"),
-    // These say how an application reads its texts and times. The locks have none.
+    // Accepted and ignored, because the lock tables have no text or date columns.
     ("charset", "charset"),
     ("encoding", "charset"),
     ("collation", "collation"),
@@ -40,7 +39,7 @@ const OF_OTHERS: [(&str, &str); 20] = [
 ];
 
 impl MysqlConfig {
-    /// Reads a configuration from a URL: `mysql://[user[:password]@]host[:port]/database`.
+    /// Parses a URL of the form `mysql://[user[:password]@]host[:port]/database`.
     ///
     /// | option | default | meaning |
     /// |---|---|---|
@@ -48,62 +47,64 @@ impl MysqlConfig {
     /// | `connections` | `10` | see [`connections`](Self::connections) |
     /// | `connect_timeout` | `5s` | see [`connect_timeout`](Self::connect_timeout) |
     /// | `socket` | none | the path of a Unix socket, instead of a host |
-    /// | `sslmode` | `disable` | `disable`: no TLS. `require`: TLS, and the certificate is always verified |
-    /// | `ca` | the roots of Mozilla | a PEM file with the root certificates |
-    /// | `cert` and `key` | none | PEM files with the certificate of the client |
+    /// | `sslmode` | `disable` | `require` enables TLS, and always verifies the certificate |
+    /// | `ca` | Mozilla's roots | a PEM file with the root certificates to trust |
+    /// | `cert` and `key` | none | PEM files with a client certificate and its key |
     ///
-    /// Most URLs of other clients can be used as they are, such as those with `ssl-mode=VERIFY_CA`,
-    /// `ssl-ca` and `charset`.
+    /// Most URLs written for other clients work unchanged, including options such as
+    /// `ssl-mode=VERIFY_IDENTITY`, `ssl-ca` and `charset`.
     ///
     /// # Errors
     ///
-    /// [`ErrorKind::Misconfigured`](lock_core::ErrorKind::Misconfigured), with what would be right.
+    /// Returns [`Misconfigured`](lock_core::ErrorKind::Misconfigured) if the URL is invalid.
     pub fn from_url(url: &ProviderUrl) -> Result<Self> {
-        let given = url.options_or(&OPTIONS, &OF_OTHERS)?;
-        let (host, port) = address(url, &given)?;
+        let options = url.options_or(&OPTIONS, &ALIASES)?;
+        let (host, port) = address(url, &options)?;
         let path = url.path();
         let database = path.trim_start_matches('/');
         if database.is_empty() || database.contains('/') {
-            return Err(misconfigured("the URL names no database: `mysql://app@db-1/app`"));
+            return Err(misconfigured("the URL has no database; expected `mysql://app@db-1/app`"));
         }
         let server = OptsBuilder::default()
             .ip_or_hostname(host)
             .tcp_port(port)
-            .user(given.beside("user", url.username())?)
-            .pass(given.beside("password", url.password())?)
+            .user(options.beside("user", url.username())?)
+            .pass(options.beside("password", url.password())?)
             .db_name(Some(database))
             .prefer_socket(false)
-            .socket(given.get("socket"));
-        let mut config = Self::new(tls::add(server, &given)?);
-        if let Some(migrate) = given.switch("migrate")? {
+            .socket(options.get("socket"));
+        let mut config = Self::new(tls::configure(server, &options)?);
+        if let Some(migrate) = options.switch("migrate")? {
             config = config.migrate(migrate);
         }
-        if let Some(most) = given.number("connections")? {
-            if most == 0 {
-                return Err(misconfigured("`connections` is `0`, but it has to be at least `1`"));
+        if let Some(max) = options.number("connections")? {
+            if max == 0 {
+                return Err(misconfigured(
+                    "invalid value for `connections`: expected at least `1`",
+                ));
             }
-            config = config.connections(most);
+            config = config.connections(max);
         }
-        if let Some(limit) = given.duration("connect_timeout")? {
-            config = config.connect_timeout(limit);
+        if let Some(timeout) = options.duration("connect_timeout")? {
+            config = config.connect_timeout(timeout);
         }
         Ok(config)
     }
 }
 
 /// Returns the host and the port.
-fn address<'a>(url: &'a ProviderUrl, given: &UrlOptions) -> Result<(&'a str, u16)> {
-    match (url.hosts(), given.get("socket")) {
-        // The driver wants the address of IPv6 itself.
-        ([(host, port)], None) => Ok((host.trim_matches(['[', ']']), port.unwrap_or(PORT))),
-        ([], Some(_)) => Ok(("localhost", PORT)),
-        // Some clients need a host in front of a socket.
-        ([(host, None)], Some(_)) if host == "localhost" => Ok((host, PORT)),
-        ([], None) => Err(misconfigured("the URL names no host: `mysql://app@db-1/app`")),
+fn address<'a>(url: &'a ProviderUrl, options: &UrlOptions) -> Result<(&'a str, u16)> {
+    match (url.hosts(), options.get("socket")) {
+        // The driver expects IPv6 addresses without brackets.
+        ([(host, port)], None) => Ok((host.trim_matches(['[', ']']), port.unwrap_or(DEFAULT_PORT))),
+        ([], Some(_)) => Ok(("localhost", DEFAULT_PORT)),
+        // Some clients require a host even when they use a socket.
+        ([(host, None)], Some(_)) if host == "localhost" => Ok((host, DEFAULT_PORT)),
+        ([], None) => Err(misconfigured("the URL has no host; expected `mysql://app@db-1/app`")),
         ([_], Some(_)) => Err(misconfigured(
-            "the URL has a host and a `socket`; choose one: `mysql://app@/app?socket=…`",
+            "the URL has both a host and a `socket`; choose one, as in `mysql://app@/app?socket=…`",
         )),
-        _ => Err(misconfigured("the URL names several hosts; name one, the primary")),
+        _ => Err(misconfigured("the URL has several hosts; specify only the primary")),
     }
 }
 
@@ -111,13 +112,14 @@ fn address<'a>(url: &'a ProviderUrl, given: &UrlOptions) -> Result<(&'a str, u16
 mod tests {
     use super::*;
 
-    fn read(url: &str) -> std::result::Result<MysqlConfig, String> {
+    fn parse(url: &str) -> std::result::Result<MysqlConfig, String> {
         let url = ProviderUrl::parse(url).unwrap();
         MysqlConfig::from_url(&url).map_err(|error| error.to_string())
     }
 
+    /// Covers B-L36.
     #[test]
-    fn bl36_urls_of_other_clients_are_read() {
+    fn accepts_urls_written_for_other_clients() {
         for url in [
             "mysql2://app:pw@db-1/app?encoding=utf8mb4&pool=5",
             "mysql+pymysql://app:pw@localhost/app?charset=utf8mb4&unix_socket=/run/mysqld/mysqld.sock",
@@ -125,25 +127,26 @@ mod tests {
             "jdbc:mariadb://db-1/app?user=app&password=pw",
             "mariadb://app@localhost/app?socket=/run/mysqld/mysqld.sock",
         ] {
-            assert!(read(url).is_ok(), "{url}: {:?}", read(url));
+            assert!(parse(url).is_ok(), "{url}: {:?}", parse(url));
         }
     }
 
+    /// Covers B-L36.
     #[test]
-    fn bl36_wrong_urls_say_what_would_be_right() {
-        for (url, says) in [
-            ("mysql://app@/app", "names no host"),
-            ("mysql://app@db-1", "names no database"),
+    fn errors_explain_how_to_fix_the_url() {
+        for (url, expected) in [
+            ("mysql://app@/app", "has no host"),
+            ("mysql://app@db-1", "has no database"),
             ("mysql://app@db-1/app?socket=/s", "choose one"),
-            ("mysql://app@db-1,db-2/app", "name one, the primary"),
+            ("mysql://app@db-1,db-2/app", "only the primary"),
             ("mysql://db-1/app?connections=0", "at least `1`"),
             ("mysql://db-1/app?connections=x", "must be a number"),
-            ("mysql://db-1/app?sslmode=PREFERRED", "must be `disable` or `require`"),
+            ("mysql://db-1/app?sslmode=PREFERRED", "expected `disable` or `require`"),
             ("mysql://db-1/app?sslmode=require&cert=/c", "belong together"),
             ("mysql://db-1/app?ca=/ca.pem", "add `sslmode=require`"),
         ] {
-            let refused = read(url).unwrap_err();
-            assert!(refused.contains(says), "{url}: {refused}");
+            let error = parse(url).unwrap_err();
+            assert!(error.contains(expected), "{url}: {error}");
         }
     }
 }

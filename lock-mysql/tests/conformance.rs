@@ -6,7 +6,7 @@
     clippy::panic,
     reason = "a test fails by panicking"
 )]
-#![allow(dead_code, reason = "each test file uses other helpers")]
+#![allow(dead_code, reason = "each test file uses different helpers")]
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -22,7 +22,7 @@ use support::Connect as _;
 
 mod support;
 
-/// A user with a database of its own, so that cases do not disturb each other.
+/// A separate database and user, which isolate one case from the others.
 struct Database {
     server: Arc<Server>,
     name: String,
@@ -32,19 +32,19 @@ impl Database {
     fn create() -> Arc<Self> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let name = format!("case{}", NEXT.fetch_add(1, Ordering::Relaxed));
-        let own = Self { server: Server::common(), name };
-        let name = &own.name;
-        own.server.run(&format!(
+        let db = Self { server: Server::common(), name };
+        let name = &db.name;
+        db.server.run(&format!(
             "CREATE DATABASE {name}; CREATE USER {name} IDENTIFIED BY 's3cret'; \
              GRANT CREATE ON {name}.* TO {name}; {}",
-            own.rights("GRANT", "TO")
+            db.privileges("GRANT", "TO")
         ));
-        Arc::new(own)
+        Arc::new(db)
     }
 
-    fn rights(&self, verb: &str, to: &str) -> String {
+    fn privileges(&self, command: &str, to: &str) -> String {
         let name = &self.name;
-        format!("{verb} SELECT, INSERT, UPDATE, DELETE ON {name}.* {to} {name}")
+        format!("{command} SELECT, INSERT, UPDATE, DELETE ON {name}.* {to} {name}")
     }
 
     async fn provider(&self) -> MysqlProvider {
@@ -59,22 +59,22 @@ impl Database {
         Conn::new(root.db_name(Some(&self.name))).await.unwrap()
     }
 
-    /// Runs a statement as `root`. Returns the first column of the first row.
+    /// Runs a statement as `root`, and returns the first column of the first row.
     async fn run(&self, sql: &str, parameters: impl Into<Params> + Send) -> Option<String> {
         self.root().await.exec_first(sql, parameters.into()).await.unwrap()
     }
 
-    /// Ends the connections of the user.
+    /// Kills the user's connections.
     async fn cut(&self) {
         let all = "SELECT id FROM information_schema.processlist WHERE user = ?";
         let mut root = self.root().await;
         let all: Vec<u64> = root.exec(all, (&self.name,)).await.unwrap();
         for one in all {
-            let _ = root.query_drop(format!("KILL {one}")).await; // it may have ended meanwhile
+            let _ = root.query_drop(format!("KILL {one}")).await; // it may have closed already
         }
     }
 
-    async fn end_leases(&self, key: &LockKey) {
+    async fn expire_leases(&self, key: &LockKey) {
         let end = r#"UPDATE lock_records SET version = version + 1, record = REGEXP_REPLACE(
             REGEXP_REPLACE(record, '"ends":[0-9]+', '"ends":0'), '"nonce":[0-9]+', CONCAT('"nonce":', version))
             WHERE name = ?"#;
@@ -93,11 +93,11 @@ impl Database {
 }
 
 conformance!(mariadb, || async {
-    let (own, next) = (Database::create(), Database::create());
+    let (db, next) = (Database::create(), Database::create());
     let [cutting, denying, losing, ending, planting, showing, counting] =
-        std::array::from_fn(|_| Arc::clone(&own));
-    Subject::new(own.provider().await)
-        .another(own.provider().await)
+        std::array::from_fn(|_| Arc::clone(&db));
+    Subject::new(db.provider().await)
+        .another(db.provider().await)
         .neighbour(next.provider().await)
         .expects([
             Capability::Fencing,
@@ -111,54 +111,54 @@ conformance!(mariadb, || async {
             Capability::SharedLocks,
         ])
         .cut_with(move || {
-            let own = Arc::clone(&cutting);
-            async move { own.cut().await }
+            let db = Arc::clone(&cutting);
+            async move { db.cut().await }
         })
         .deny_with(move |denied| {
-            let own = Arc::clone(&denying);
+            let db = Arc::clone(&denying);
             async move {
                 let change = if denied { ["REVOKE", "FROM"] } else { ["GRANT", "TO"] };
-                own.run(&own.rights(change[0], change[1]), ()).await;
-                own.cut().await; // open connections keep their rights
+                db.run(&db.privileges(change[0], change[1]), ()).await;
+                db.cut().await; // open connections keep their privileges
             }
         })
         .lose_data_with(move || {
-            let own = Arc::clone(&losing);
+            let db = Arc::clone(&losing);
             async move {
-                own.run("DELETE FROM lock_records", ()).await;
+                db.run("DELETE FROM lock_records", ()).await;
             }
         })
         .expire_with(move |key| {
-            let own = Arc::clone(&ending);
-            async move { own.end_leases(&key).await }
+            let db = Arc::clone(&ending);
+            async move { db.expire_leases(&key).await }
         })
         .plant_with(
             move |key, foreign| {
-                let own = Arc::clone(&planting);
-                async move { own.plant(&key, foreign).await }
+                let db = Arc::clone(&planting);
+                async move { db.plant(&key, foreign).await }
             },
             move |key| {
-                let own = Arc::clone(&showing);
+                let db = Arc::clone(&showing);
                 let show = "SELECT CONVERT(record USING utf8mb4) FROM lock_records WHERE name = ?";
-                async move { own.run(show, (record_name(&key),)).await }
+                async move { db.run(show, (record_name(&key),)).await }
             },
         )
         .count_with(move || {
-            let own = Arc::clone(&counting);
+            let db = Arc::clone(&counting);
             let count = "SELECT CAST(COUNT(*) AS CHAR) FROM information_schema.processlist
                 WHERE user = ? AND command <> 'Sleep'";
-            async move { own.run(count, (&own.name,)).await.unwrap().parse().unwrap() }
+            async move { db.run(count, (&db.name,)).await.unwrap().parse().unwrap() }
         })
-        .guarded_by((own, next))
+        .guarded_by((db, next))
         .pin_skips(include_str!("skips/mariadb.txt"))
 });
 
 client_conformance!(
     mariadb_clients,
-    ClientSubject::new(async || Database::create(), async |own| Ok(own.provider().await))
-        .cut_with(async |own| own.cut().await)
-        .url_with(lock_mysql::factory(), |own| {
-            format!("mysql://{0}:s3cret@127.0.0.1:{1}/{0}", own.name, own.server.port)
+    ClientSubject::new(async || Database::create(), async |db| Ok(db.provider().await))
+        .cut_with(async |db| db.cut().await)
+        .url_with(lock_mysql::factory(), |db| {
+            format!("mysql://{0}:s3cret@127.0.0.1:{1}/{0}", db.name, db.server.port)
         })
         .pin_skips(
             "a_blocked_key_delays_no_other_key

@@ -16,8 +16,9 @@ async fn connect(url: &str, options: &str) -> Arc<dyn LockProvider> {
     registry.provider(&format!("{url}?migrate=on&connect_timeout=60s&{options}")).await.unwrap()
 }
 
+/// Covers Q1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn q1_a_quorum_rejects_the_same_database_twice() {
+async fn quorum_rejects_the_same_database_twice() {
     // The harness starts both from copies of one data directory.
     let (server, copy) = (Server::start(), Server::start());
     let (url, by_name) = (server.url(), server.url().replace("127.0.0.1", "localhost"));

@@ -1,4 +1,4 @@
-//! Connecting, rights, and transactions that refuse a stale holder, on MariaDB.
+//! Connecting, permissions, pools and fenced transactions.
 
 #![allow(
     clippy::unwrap_used,
@@ -6,7 +6,7 @@
     clippy::panic,
     reason = "a test fails by panicking"
 )]
-#![allow(dead_code, reason = "each test file uses other helpers")]
+#![allow(dead_code, reason = "each test file uses different helpers")]
 
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ async fn client(server: &Server) -> LockClient {
     LockClient::new(MysqlProvider::connect(server.config()).await.unwrap())
 }
 
-async fn refused(config: MysqlConfig) -> (ErrorKind, String) {
+async fn connect_error(config: MysqlConfig) -> (ErrorKind, String) {
     let error = MysqlProvider::connect(config).await.unwrap_err();
     (error.kind(), error.to_string())
 }
@@ -50,7 +50,7 @@ factory_conformance!(urls, || async {
 });
 
 #[tokio::test]
-async fn the_pool_of_an_application_can_be_used() {
+async fn locks_work_on_an_application_pool() {
     let server = Server::common();
     let pool = Pool::new(server.opts());
     let config = MysqlConfig::pool(pool.clone()).migrate(true);
@@ -62,15 +62,16 @@ async fn the_pool_of_an_application_can_be_used() {
     pool.disconnect().await.unwrap();
 }
 
+/// Covers F1.
 #[tokio::test]
-async fn f1_a_stale_holder_cannot_commit() {
+async fn fence_rejects_stale_tokens() {
     let server = Server::common();
     client(&server).await;
     let mut db = Conn::new(server.opts()).await.unwrap();
     let token = |number| FencingToken::new(number).unwrap();
-    let mut admit = async |resource: &str, number, reads: bool| {
+    let mut admit = async |resource: &str, number, is_reader: bool| {
         let mut transaction = db.start_transaction(TxOpts::default()).await.unwrap();
-        let fenced = if reads {
+        let fenced = if is_reader {
             fence_reader(&mut transaction, resource, token(number)).await
         } else {
             fence(&mut transaction, resource, token(number)).await
@@ -85,7 +86,11 @@ async fn f1_a_stale_holder_cannot_commit() {
     assert_eq!(admit("page", 10, false).await, Ok(()));
     assert_eq!(admit("page", 10, false).await, Ok(()), "the same holder writes twice");
     assert_eq!(admit("page", 9, false).await, stale);
-    assert_eq!(admit("page ", 9, false).await, Ok(()), "a blank makes another resource");
+    assert_eq!(
+        admit("page ", 9, false).await,
+        Ok(()),
+        "a trailing space makes a different resource"
+    );
     assert_eq!(admit("PAGE", 9, false).await, Ok(()), "so does a capital letter");
     assert_eq!(admit("page", 12, true).await, Ok(()));
     assert_eq!(admit("page", 11, true).await, Ok(()), "readers do not make each other stale");
@@ -94,8 +99,9 @@ async fn f1_a_stale_holder_cannot_commit() {
     assert_eq!(admit("page", 12, true).await, stale, "a reader before a writer is stale");
 }
 
+/// Covers F1.
 #[tokio::test]
-async fn f1_a_resource_whose_name_is_too_long_is_refused() {
+async fn fence_rejects_an_overlong_resource_name() {
     let server = Server::common();
     client(&server).await;
     let mut db = Conn::new(server.opts()).await.unwrap();
@@ -107,9 +113,11 @@ async fn f1_a_resource_whose_name_is_too_long_is_refused() {
     transaction.rollback().await.unwrap();
 }
 
-/// The pool gives back connections as the application has left them.
+/// This pool hands out connections in whatever state the application left them.
+///
+/// Covers E1.
 #[tokio::test]
-async fn e1_a_connection_that_commits_nothing_grants_nothing() {
+async fn uncommitted_pool_connection_grants_nothing() {
     let server = Server::common();
     let pooled = PoolOpts::default()
         .with_reset_connection(false)
@@ -130,9 +138,9 @@ async fn e1_a_connection_that_commits_nothing_grants_nothing() {
     assert!(matches!(lock.try_acquire().await.unwrap(), Attempt::Granted(_)));
 }
 
-/// The row of the resource stays locked until the first transaction ends.
+/// Covers F1.
 #[tokio::test]
-async fn f1_a_later_holder_waits_for_the_transaction_of_an_earlier_one() {
+async fn fence_waits_for_an_earlier_holders_transaction() {
     let server = Server::common();
     client(&server).await;
     let (one, other) = (FencingToken::new(1).unwrap(), FencingToken::new(2).unwrap());
@@ -151,22 +159,23 @@ async fn f1_a_later_holder_waits_for_the_transaction_of_an_earlier_one() {
     later.commit().await.unwrap();
 }
 
+/// Covers W3.
 #[tokio::test]
-async fn w3_a_server_that_cannot_keep_locks_is_refused_with_what_would_be_right() {
+async fn unusable_server_is_rejected_with_advice() {
     let server = Server::start();
     let without_tables = MysqlConfig::new(server.opts());
-    let (kind, message) = refused(without_tables.clone()).await;
+    let (kind, message) = connect_error(without_tables.clone()).await;
     assert!(kind == ErrorKind::Misconfigured && message.contains("migrate=on"), "{message}");
 
     server.run("REVOKE CREATE ON app.* FROM app");
-    let (kind, message) = refused(server.config()).await;
+    let (kind, message) = connect_error(server.config()).await;
     assert!(kind == ErrorKind::Denied && message.contains("needs CREATE"), "{message}");
 
     server.run("GRANT CREATE ON app.* TO app");
     let locks = client(&server).await;
     let guard = locks.lock("k").ttl(Duration::from_secs(600)).acquire().await.unwrap();
     server.run("SET GLOBAL read_only = ON");
-    let (kind, message) = refused(server.config()).await;
+    let (kind, message) = connect_error(server.config()).await;
     assert!(kind == ErrorKind::Unavailable && message.contains("primary"), "{message}");
     let error = locks.lock("other").try_acquire().await.unwrap_err();
     assert!(error.is_unavailable() && error.to_string().contains("primary"), "{error}");
@@ -174,13 +183,15 @@ async fn w3_a_server_that_cannot_keep_locks_is_refused_with_what_would_be_right(
     guard.release().await.unwrap();
 
     let settings = OptsBuilder::from_opts(server.opts()).setup(vec!["SET autocommit = 0"]);
-    let (kind, message) = refused(MysqlConfig::new(settings)).await;
+    let (kind, message) = connect_error(MysqlConfig::new(settings)).await;
     assert!(kind == ErrorKind::Misconfigured && message.contains("`autocommit`"), "{message}");
 }
 
-/// A lease does not depend on the time zone of a session, in which an hour can come twice.
+/// Local time would be ambiguous, since an hour repeats when daylight saving time ends.
+///
+/// Covers T1.
 #[tokio::test]
-async fn t1_leases_do_not_depend_on_time_zones() {
+async fn leases_do_not_depend_on_time_zones() {
     let server = Server::common();
     let in_zone = |zone: &str| {
         let set = format!("SET time_zone = '{zone}'");
@@ -196,8 +207,9 @@ async fn t1_leases_do_not_depend_on_time_zones() {
     next.release().await.unwrap();
 }
 
+/// Covers B-L36.
 #[tokio::test]
-async fn bl36_connections_are_encrypted_and_the_server_is_verified() {
+async fn tls_verifies_the_server() {
     let file = |name: &str| certificate(name).display().to_string();
     let server = Server::tls(Tls::ANY);
     let registry = ProviderRegistry::new().register(lock_mysql::factory()).unwrap();
@@ -211,19 +223,20 @@ async fn bl36_connections_are_encrypted_and_the_server_is_verified() {
     locks.unwrap().lock("k").acquire().await.unwrap().release().await.unwrap();
     let client = format!("&cert={}&key={}", file("server.crt"), file("server.key"));
     connect("localhost", &format!("&sslmode=require&ca={ca}{client}")).await.unwrap();
-    for (host, options, says) in [
+    for (host, options, expected) in [
         ("127.0.0.1", format!("&sslmode=require&ca={ca}"), "for another host name"),
         ("localhost", "&sslmode=require".to_owned(), "set `ca`"),
         ("localhost", "&sslmode=require&ca=/no/such.pem".to_owned(), "cannot be read"),
         ("localhost", String::new(), "`sslmode=require`"),
     ] {
-        let refused = connect(host, &options).await.unwrap_err();
-        assert!(refused.contains(says), "{options}: {refused}");
+        let error = connect(host, &options).await.unwrap_err();
+        assert!(error.contains(expected), "{options}: {error}");
     }
 }
 
+/// Covers T3.
 #[tokio::test]
-async fn t3_a_batch_waits_for_no_open_transaction() {
+async fn batch_renewal_skips_locked_rows() {
     let server = Server::common();
     let provider = MysqlProvider::connect(server.config()).await.unwrap();
     let claims = ["batch-0", "batch-1", "batch-2"]
@@ -236,7 +249,7 @@ async fn t3_a_batch_waits_for_no_open_transaction() {
     }
     let mut operator = Conn::new(server.opts()).await.unwrap();
     operator.query_drop("BEGIN; DELETE FROM lock_records WHERE name = 'batch-1'").await.unwrap();
-    let answers = provider.as_renew_batch().unwrap().renew_batch(&claims).await.unwrap();
+    let grants = provider.as_renew_batch().unwrap().renew_batch(&claims).await.unwrap();
     operator.query_drop("ROLLBACK").await.unwrap();
-    assert!(matches!(answers[..], [Some(_), None, Some(_)]), "{answers:?}");
+    assert!(matches!(grants[..], [Some(_), None, Some(_)]), "{grants:?}");
 }

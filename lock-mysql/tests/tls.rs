@@ -20,7 +20,7 @@ async fn client(url: &str) -> LockClient {
     LockClient::builder(provider).request_timeout(TIMEOUT).build().unwrap()
 }
 
-async fn a_lock_changes_hands(tls: Tls) {
+async fn hand_over_a_lock(tls: Tls) {
     let server = Server::tls(tls);
     let port = server.port;
     let url = format!("mysql://app:s3cret@localhost:{port}/app?migrate=on&sslmode=require&");
@@ -38,16 +38,16 @@ async fn a_lock_changes_hands(tls: Tls) {
 
 #[tokio::test]
 async fn locks_on_a_server_with_only_tls_1_2() {
-    a_lock_changes_hands(Tls::V1_2).await;
+    hand_over_a_lock(Tls::V1_2).await;
 }
 
 #[tokio::test]
 async fn locks_on_a_server_with_only_tls_1_3() {
-    a_lock_changes_hands(Tls::V1_3).await;
+    hand_over_a_lock(Tls::V1_3).await;
 }
 
 #[tokio::test]
-async fn a_ca_file_without_a_certificate_is_named() {
+async fn error_names_a_ca_file_without_certificates() {
     let (server, key) = (Server::tls(Tls::ANY), certificate("ca.key"));
     let url = format!("{}?sslmode=require&ca={}", server.url(), key.display());
     let registry = ProviderRegistry::new().register(lock_mysql::factory()).unwrap();
