@@ -9,16 +9,16 @@ use tempfile::TempDir;
 
 use crate::directory::{copy, server_directory, unprivileged};
 use crate::process::run;
-use crate::{Port, Process, Shared, Signal, Tls, ca};
+use crate::{Port, Process, Shared, Signal, Tls, ca, wait_until};
 
 /// A running server with an empty database `app`. The user `app` has the password `s3cret`, and
-/// only the privileges that the README of `lock-mysql` lists.
+/// only the privileges that `docs/stores/mysql.md` lists.
 #[derive(Debug)]
 pub struct Server {
-    _process: Process,
+    process: Process,
     /// The TCP port.
     pub port: u16,
-    _reserved: Port,
+    reserved: Port,
     directory: TempDir,
 }
 
@@ -50,11 +50,33 @@ impl Server {
     pub fn with(arguments: &[&str]) -> Self {
         // Copying is much faster than initializing.
         static TEMPLATE: LazyLock<TempDir> = LazyLock::new(initialize);
-        let (directory, reserved) = (server_directory(), Port::reserve());
+        let directory = server_directory();
         copy(&TEMPLATE.path().join("data"), directory.path());
+        let server = Self::launch(directory, Port::reserve(), arguments);
+        server.run(
+            "CREATE DATABASE app; CREATE USER app IDENTIFIED BY 's3cret'; \
+             GRANT SELECT, INSERT, UPDATE, DELETE, CREATE ON app.* TO app",
+        );
+        server
+    }
+
+    /// Shuts the server down cleanly, and starts it on the same data and port with other arguments.
+    #[must_use]
+    pub fn restart_with(self, arguments: &[&str]) -> Self {
+        self.run("SHUTDOWN");
+        // The server deletes this file as the last step of its shutdown.
+        wait_until(|| !self.directory.path().join("pid").exists());
+        drop(self.process);
+        let server = Self::launch(self.directory, self.reserved, arguments);
+        server.run("DO 0");
+        server
+    }
+
+    fn launch(directory: TempDir, reserved: Port, arguments: &[&str]) -> Self {
         let (port, socket) = (reserved.number(), directory.path().join("socket"));
         let mut command = server_program("mariadbd", "mysqld", directory.path());
         command.args([format!("--port={port}"), format!("--socket={}", socket.display())]);
+        command.arg(format!("--pid-file={}", directory.path().join("pid").display()));
         command.args(["--bind-address=127.0.0.1", "--skip-name-resolve", "--max-connections=1000"]);
         // No test cuts the power, so commits need not reach the disk.
         command.args(["--innodb-buffer-pool-size=64M", "--innodb-flush-log-at-trx-commit=0"]);
@@ -65,12 +87,48 @@ impl Server {
         let mut process = Process::server(command.args(arguments), &log, Signal::KILL);
         // The first statement waits in the socket's backlog for the rest of the startup.
         process.wait_until_ready(|| UnixStream::connect(&socket).is_ok());
-        let server = Self { _process: process, port, _reserved: reserved, directory };
-        server.run(
-            "CREATE DATABASE app; CREATE USER app IDENTIFIED BY 's3cret'; \
-             GRANT SELECT, INSERT, UPDATE, DELETE, CREATE ON app.* TO app",
+        Self { process, port, reserved, directory }
+    }
+
+    /// Starts a primary and a read-only replica of it. Both get the extra arguments.
+    pub fn replicated(arguments: &[&str]) -> [Self; 2] {
+        let [primary, replica] = ["--server-id=1", "--server-id=2"]
+            .map(|id| Self::with(&[&["--log-bin=binlog", id], arguments].concat()));
+        primary
+            .run("CREATE USER copy IDENTIFIED BY 'copy'; GRANT REPLICATION SLAVE ON *.* TO copy");
+        let (port, (file, position)) = (primary.port, primary.binlog_position());
+        let source = format!(
+            "MASTER_HOST = '127.0.0.1', MASTER_PORT = {port}, MASTER_USER = 'copy', \
+             MASTER_PASSWORD = 'copy', MASTER_LOG_FILE = '{file}', MASTER_LOG_POS = {position}"
         );
-        server
+        let change = if is_oracle() {
+            let source = source.replace("MASTER", "SOURCE");
+            format!("CHANGE REPLICATION SOURCE TO {source}, GET_SOURCE_PUBLIC_KEY = 1")
+        } else {
+            format!("CHANGE MASTER TO {source}")
+        };
+        replica.run(&format!("SET GLOBAL read_only = ON; {change}; START REPLICA"));
+        [primary, replica]
+    }
+
+    /// Blocks until this replica has applied everything that `primary` has committed.
+    pub fn catch_up_with(&self, primary: &Self) {
+        let (file, position) = primary.binlog_position();
+        let wait = if is_oracle() { "SOURCE_POS_WAIT" } else { "MASTER_POS_WAIT" };
+        let caught_up = self.run(&format!("SELECT {wait}('{file}', {position}, 180) >= 0"));
+        assert_eq!(caught_up, "1", "{}", self.run("SHOW REPLICA STATUS"));
+    }
+
+    /// Returns the name and size of the current binary log.
+    pub fn binlog_position(&self) -> (String, u64) {
+        let logs = self.run("SHOW BINARY LOGS");
+        let mut columns = logs.lines().last().unwrap().split('\t');
+        (columns.next().unwrap().to_owned(), columns.next().unwrap().parse().unwrap())
+    }
+
+    /// Returns `true` for MariaDB and `false` for MySQL.
+    pub fn is_mariadb(&self) -> bool {
+        !is_oracle()
     }
 
     /// Returns the URL of the user `app`. The database has no tables, so add `?migrate=on`.
