@@ -31,6 +31,9 @@ pub(crate) enum Source {
 
 impl MysqlConfig {
     /// Creates a configuration from driver options, which must name the lock tables' database.
+    ///
+    /// The provider overrides `prefer_socket`, which could silently connect it to a different local
+    /// server, and `stmt_cache_size`. To use a Unix socket, set `socket` explicitly.
     pub fn new(server: impl Into<Opts>) -> Self {
         Self::with_source(Source::Server(server.into()))
     }
@@ -38,7 +41,11 @@ impl MysqlConfig {
     /// Creates a configuration that borrows connections from your application's pool.
     ///
     /// The lock tables live in the pool's database. A pool is tied to one Tokio runtime, so the
-    /// provider must be used on that runtime too.
+    /// provider must be used on that runtime too. If the pool is exhausted or its connections
+    /// fail, the provider temporarily opens dedicated ones with the same options.
+    ///
+    /// **Create the pool with `prefer_socket(false)`.** Otherwise the driver opens the server's
+    /// socket path locally, and may take locks on a different server that is listening there.
     pub fn pool(pool: Pool) -> Self {
         Self::with_source(Source::Pool(pool))
     }

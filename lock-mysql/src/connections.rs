@@ -1,135 +1,314 @@
-//! Lends a connection for each request.
+//! Provides a connection for each request, and replaces connections that can no longer be trusted.
 
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use lock_core::backend::Effect;
 use lock_core::{Error, ErrorKind, Result};
-use mysql_async::consts::StatusFlags;
-use mysql_async::prelude::Queryable as _;
-use mysql_async::{Conn, Opts, Params, Row};
+use mysql_async::{Opts, Pool};
 use tokio::runtime::{Handle, Id};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::config::{MysqlConfig, Source};
-use crate::error::{is_broken, misconfigured, translate_connecting};
+use crate::error::{is_broken, is_read_only, misconfigured, translate};
+use crate::session::{Session, harden};
+use crate::slots::{SERVER_TIMEOUT, Slot, Slots};
+use crate::statement::{Response, Statement};
 
-/// The rows of a statement, and how many rows it has changed.
-pub(crate) type Answer = mysql_async::Result<(Vec<Row>, u64)>;
+/// How long to wait for the application's pool before using a dedicated connection.
+const POOL_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The connections to a server, or the pool of an application.
+/// How long to avoid the application's pool after a problem. Its idle connections may have the same
+/// problem, and cannot be closed from here.
+const POOL_BYPASS: Duration = Duration::from_secs(30);
+
+/// A request that is dropped after this long may have timed out on a silent connection. One that is
+/// dropped sooner was merely cancelled.
+const SUSPECT_AFTER: Duration = Duration::from_millis(25);
+
+/// A client's connections to one server.
 pub(crate) struct Connections {
-    source: Source,
-    limit: Duration,
-    /// The idle ones. The driver serves a connection only in the runtime that has opened it.
-    idle: Mutex<Vec<(Id, Conn)>>,
-    most: usize,
-    /// Where the pool of the application connects to.
+    pool: Option<Pool>,
+    /// The options for dedicated connections. With a pool, they are copied from its first one.
     server: OnceLock<Opts>,
+    /// Whether the pool may have replaced its TCP connections with a local socket.
+    pool_prefers_socket: OnceLock<bool>,
+    connect_timeout: Duration,
+    slots: Arc<Slots>,
+    state: Mutex<State>,
 }
 
-/// How long a request waits for the pool of an application. Then it opens a connection of its own.
-const PATIENCE: Duration = Duration::from_millis(500);
+#[derive(Default)]
+struct State {
+    /// Dedicated connections, oldest first. Each works only on the runtime that opened it.
+    idle: Vec<(Id, Session)>,
+    bypass_pool_until: Option<Instant>,
+}
 
-/// Returns whether the last statement was a transaction of its own.
-fn commits(connection: &Conn) -> bool {
-    connection.last_ok_packet().is_none_or(|answer| {
-        let status = answer.status_flags();
-        status.contains(StatusFlags::SERVER_STATUS_AUTOCOMMIT)
-            && !status.contains(StatusFlags::SERVER_STATUS_IN_TRANS)
-    })
+impl State {
+    fn close_idle(&mut self) {
+        self.idle.drain(..).for_each(|(_, session)| session.close());
+    }
+}
+
+impl Drop for State {
+    fn drop(&mut self) {
+        self.close_idle();
+    }
 }
 
 impl Connections {
-    pub(crate) fn new(config: &MysqlConfig) -> Self {
+    pub(crate) fn new(config: &MysqlConfig) -> Arc<Self> {
+        let (pool, server) = match &config.source {
+            Source::Server(server) => (None, OnceLock::from(harden(server.clone()))),
+            Source::Pool(pool) => (Some(pool.clone()), OnceLock::new()),
+        };
         #[cfg(feature = "tls")]
-        if let Source::Server(server) = &config.source
-            && server.ssl_opts().is_some()
-        {
+        if server.get().is_some_and(|server| server.ssl_opts().is_some()) {
             crate::tls::install_crypto_provider();
         }
-        Self {
-            source: config.source.clone(),
-            limit: config.connect_timeout,
-            idle: Mutex::default(),
-            most: config.connections,
-            server: OnceLock::new(),
-        }
+        Arc::new(Self {
+            pool,
+            server,
+            pool_prefers_socket: OnceLock::new(),
+            connect_timeout: config.connect_timeout,
+            slots: Slots::new(config.connections),
+            state: Mutex::default(),
+        })
     }
 
-    /// Returns the settings of the connections. Those of a pool are known once it has lent one.
+    /// Returns the driver options. A pool's options are unknown until it has lent a connection.
     pub(crate) fn server(&self) -> Option<&Opts> {
-        match &self.source {
-            Source::Server(server) => Some(server),
-            Source::Pool(_) => self.server.get(),
-        }
+        self.server.get()
     }
 
-    /// Runs a statement. Returns its rows, and how many it has changed, or the error of the driver.
+    pub(crate) fn pool_prefers_socket(&self) -> bool {
+        self.pool_prefers_socket.get() == Some(&true)
+    }
+
+    /// Runs one statement in autocommit mode.
+    pub(crate) async fn execute(self: &Arc<Self>, statement: Statement) -> Result<Response> {
+        self.run(None, |session| Box::pin(session.execute(statement))).await
+    }
+
+    /// Runs `work` on a session. `row` names the row that it writes, if there is exactly one.
     ///
-    /// If the future is dropped, the driver closes the connection.
-    pub(crate) async fn run(&self, sql: &str, parameters: impl Into<Params>) -> Result<Answer> {
-        let mut connection = self.take().await?;
-        let rows = connection.exec(sql, parameters.into()).await;
-        let answer = rows.map(|rows| (rows, connection.affected_rows()));
-        let is_open = answer.is_ok() && !commits(&connection);
-        if is_open || answer.as_ref().is_err_and(is_broken) {
-            self.idle().clear(); // the others may be in the same state
-            drop(connection.disconnect().await);
-        } else {
-            self.give_back(connection);
-        }
-        if is_open {
-            let message = "a connection has a transaction open or `autocommit` off, so nothing would be committed; \
-                           let the pool reset its connections";
-            return Err(misconfigured(message).with_effect(Effect::Unknown));
-        }
-        Ok(answer)
-    }
-
-    async fn take(&self) -> Result<Conn> {
-        let runtime = Handle::current().id();
-        let idle = {
-            let mut idle = self.idle();
-            idle.iter().rposition(|(id, _)| *id == runtime).map(|at| idle.swap_remove(at).1)
-        };
-        if let Some(connection) = idle {
-            return Ok(connection);
-        }
-        let opening = async {
-            match &self.source {
-                Source::Server(server) => Conn::new(server.clone()).await,
-                Source::Pool(pool) => match timeout(PATIENCE, pool.get_conn()).await {
-                    Ok(connection) => connection,
-                    // Held locks must not depend on what the application does with its pool.
-                    Err(_) => match self.server.get() {
-                        Some(server) => Conn::new(server.clone()).await,
-                        None => pool.get_conn().await,
-                    },
-                },
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, `work` continues in the background for up to [`SERVER_TIMEOUT`].
+    /// Closing the connection would not stop the server, but would lose track of the session.
+    pub(crate) async fn run<T: Send + 'static>(
+        self: &Arc<Self>,
+        row: Option<&str>,
+        work: impl FnOnce(&mut Session) -> BoxFuture<'_, mysql_async::Result<T>> + Send + 'static,
+    ) -> Result<T> {
+        let slot = self.slots.take(row).await;
+        let checkout = match self.take_idle() {
+            Some(session) => self.check_out(session, slot, true),
+            None => {
+                let opening = Box::pin(Arc::clone(self).open(slot));
+                self.finish_even_if_dropped(self.connect_timeout, opening).await?
             }
         };
-        let opened = timeout(self.limit, opening).await.map_err(|_| {
-            let message = "no connection to the server within the time limit; it is overloaded, or it cannot be \
-                           reached, or the pool of the application is exhausted";
+        self.finish_even_if_dropped(SERVER_TIMEOUT, Box::pin(checkout.run(work))).await
+    }
+
+    async fn finish_even_if_dropped<T: Send + 'static>(
+        self: &Arc<Self>,
+        max_duration: Duration,
+        future: BoxFuture<'static, T>,
+    ) -> T {
+        let started = Instant::now();
+        let mut request = InFlight { connections: self, future: None, started, max_duration };
+        let output = request.future.insert(future).await;
+        request.future = None;
+        output
+    }
+
+    /// Takes the most recently used idle connection, unless it is the pool's turn.
+    fn take_idle(&self) -> Option<Session> {
+        if self.usable_pool().is_some() {
+            return None;
+        }
+        let (runtime, mut state) = (Handle::current().id(), self.state());
+        if let Some(index) = state.idle.iter().rposition(|(id, _)| *id == runtime) {
+            return Some(state.idle.remove(index).1);
+        }
+        // Make room for a new connection among those that belong to other runtimes.
+        if state.idle.len() > self.slots.available() {
+            state.idle.remove(0).1.close();
+        }
+        None
+    }
+
+    fn usable_pool(&self) -> Option<&Pool> {
+        let pool = self.pool.as_ref()?;
+        let is_bypassed = self.state().bypass_pool_until.is_some_and(|end| Instant::now() < end);
+        (!is_bypassed).then_some(pool)
+    }
+
+    async fn open(self: Arc<Self>, slot: Slot) -> Result<Checkout> {
+        let session = timeout(self.connect_timeout, self.borrow_or_connect()).await.map_err(|_| {
+            let message = "timed out connecting; the server is overloaded or unreachable, or the \
+                           application's pool is exhausted";
             Error::new(ErrorKind::Unavailable, message).with_effect(Effect::NotApplied)
-        })?;
-        let opened = opened.map_err(translate_connecting)?;
-        self.server.get_or_init(|| opened.opts().clone());
-        Ok(opened)
+        })??;
+        slot.restart();
+        let is_reused = session.is_borrowed();
+        Ok(self.check_out(session, slot, is_reused))
     }
 
-    fn give_back(&self, connection: Conn) {
-        if let Source::Server(_) = self.source {
-            let mut idle = self.idle();
-            idle.push((Handle::current().id(), connection));
-            if idle.len() > self.most {
-                idle.remove(0); // its runtime may have ended
+    async fn borrow_or_connect(&self) -> Result<Session> {
+        let (server, borrowed) = match (self.server.get(), &self.pool) {
+            (Some(server), _) => match self.usable_pool() {
+                Some(pool) => (server, timeout(POOL_TIMEOUT, Session::borrow(pool)).await.ok()),
+                None => return Session::open(server.clone()).await,
+            },
+            (None, Some(pool)) => {
+                let first = Session::borrow(pool).await?;
+                (self.adopt(first.options()), Some(Ok(first)))
+            }
+            (None, None) => return Err(misconfigured("neither a server nor a pool is configured")),
+        };
+        match borrowed.transpose()? {
+            // A different socket means that the driver has switched to one by itself.
+            Some(session)
+                if session.autocommits() == Some(true)
+                    && session.options().socket() == server.socket() =>
+            {
+                self.state().close_idle();
+                Ok(session)
+            }
+            // Held locks must not depend on what the application does with its pool.
+            unusable => {
+                drop(unusable);
+                self.state().bypass_pool_until = Some(Instant::now() + POOL_BYPASS);
+                Session::open(server.clone()).await
             }
         }
     }
 
-    fn idle(&self) -> std::sync::MutexGuard<'_, Vec<(Id, Conn)>> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Copies the options of the pool's first connection.
+    fn adopt(&self, options: &Opts) -> &Opts {
+        let prefers_socket = options.prefer_socket() && options.socket().is_some();
+        if self.pool_prefers_socket.set(prefers_socket).is_ok() && prefers_socket {
+            tracing::warn!(
+                "the pool has `prefer_socket` on and uses a local socket, which may belong to a \
+                 different server than its host; set `prefer_socket=false`"
+            );
+        }
+        self.server.get_or_init(|| harden(options.clone()))
+    }
+
+    fn check_out(self: &Arc<Self>, session: Session, slot: Slot, is_reused: bool) -> Checkout {
+        Checkout { connections: Arc::clone(self), session: Some(session), is_reused, _slot: slot }
+    }
+
+    /// Makes the next request use a new connection, because whatever went wrong with one connection
+    /// has probably affected the idle ones too.
+    fn distrust_idle(&self) {
+        let mut state = self.state();
+        state.close_idle();
+        if self.server.get().is_some() {
+            state.bypass_pool_until = Some(Instant::now() + POOL_BYPASS);
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A session in use. Dropping it returns the connection if it is clean, and closes it otherwise.
+struct Checkout {
+    connections: Arc<Connections>,
+    session: Option<Session>,
+    /// Whether the connection may predate a switchover.
+    is_reused: bool,
+    _slot: Slot,
+}
+
+impl Checkout {
+    async fn run<T>(
+        mut self,
+        work: impl FnOnce(&mut Session) -> BoxFuture<'_, mysql_async::Result<T>>,
+    ) -> Result<T> {
+        let Some(session) = &mut self.session else { unreachable!("taken only when discarded") };
+        match work(session).await {
+            Ok(_) if session.is_clean() && session.autocommits() == Some(false) => {
+                let message = "a connection has an open transaction or `autocommit` off, so \
+                               nothing would be committed; check the driver's `init` and `setup`";
+                // If `autocommit` is off globally, MySQL reports it as on until a statement opens a
+                // transaction. A borrowed connection can then be replaced with a dedicated one.
+                let error = if session.is_borrowed() {
+                    Error::new(ErrorKind::Unavailable, message).with_disconnected(true)
+                } else {
+                    misconfigured(message)
+                };
+                self.discard();
+                Err(error.with_effect(Effect::Unknown))
+            }
+            Ok(output) => Ok(output),
+            Err(error) if is_broken(&error) => {
+                self.discard();
+                // The client resends immediately after a disconnect, and may then reach the new primary.
+                let should_resend = self.is_reused && is_read_only(&error);
+                let error = translate(error);
+                Err(if should_resend { error.with_disconnected(true) } else { error })
+            }
+            Err(error) => Err(translate(error)),
+        }
+    }
+
+    fn discard(&mut self) {
+        self.session.take().into_iter().for_each(Session::close);
+        self.connections.distrust_idle();
+    }
+}
+
+impl Drop for Checkout {
+    fn drop(&mut self) {
+        match (self.session.take(), Handle::try_current()) {
+            (None, _) => {}
+            // The pool resets it as usual.
+            (Some(session), _) if session.is_clean() && session.is_borrowed() => drop(session),
+            (Some(session), Ok(runtime)) if session.is_clean() => {
+                let mut state = self.connections.state();
+                state.idle.push((runtime.id(), session));
+                if state.idle.len() > self.connections.slots.max() {
+                    state.idle.remove(0).1.close();
+                }
+            }
+            (Some(session), _) => session.close(),
+        }
+    }
+}
+
+/// Moves a request to a background task if its caller stops waiting.
+struct InFlight<'a, T: Send + 'static> {
+    connections: &'a Arc<Connections>,
+    future: Option<BoxFuture<'static, T>>,
+    started: Instant,
+    max_duration: Duration,
+}
+
+impl<T: Send + 'static> Drop for InFlight<'_, T> {
+    fn drop(&mut self) {
+        let Some(future) = self.future.take() else { return };
+        if self.started.elapsed() >= SUSPECT_AFTER {
+            self.connections.distrust_idle();
+        }
+        if !std::thread::panicking()
+            && let Ok(runtime) = Handle::try_current()
+        {
+            let connections = Arc::clone(self.connections);
+            let remaining = self.max_duration.saturating_sub(self.started.elapsed());
+            runtime.spawn(async move {
+                if timeout(remaining, future).await.is_err() {
+                    connections.distrust_idle();
+                }
+            });
+        }
     }
 }

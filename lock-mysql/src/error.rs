@@ -10,19 +10,53 @@ pub(crate) fn misconfigured(message: impl Into<Cow<'static, str>>) -> Error {
     Error::new(ErrorKind::Misconfigured, message)
 }
 
+pub(crate) const UNEXPECTED_COLUMNS: &str =
+    "a lock table has unexpected columns; compare it with `lock_mysql::SCHEMA`";
+
+const READ_ONLY: u16 = 1290;
+
+fn code(error: &mysql_async::Error) -> Option<u16> {
+    match error {
+        mysql_async::Error::Server(server) => Some(server.code),
+        _ => None,
+    }
+}
+
 /// Returns `true` if the server rolled the transaction back because it conflicted with another.
 pub(crate) fn is_conflict(error: &mysql_async::Error) -> bool {
-    const DEADLOCK: u16 = 1213;
-    const CHANGED_SINCE_READ: u16 = 1020;
-    matches!(error, mysql_async::Error::Server(error) if matches!(error.code, DEADLOCK | CHANGED_SINCE_READ))
+    // A row changed since the snapshot, a deadlock, or a failed Group Replication certification.
+    matches!(code(error), Some(1020 | 1213 | 3101))
+}
+
+pub(crate) fn is_duplicate(error: &mysql_async::Error) -> bool {
+    code(error) == Some(1062)
+}
+
+pub(crate) fn is_lock_timeout(error: &mysql_async::Error) -> bool {
+    code(error) == Some(1205)
+}
+
+/// Returns `true` if a table is missing, or if the user lacks the privileges to find out.
+pub(crate) fn is_table_inaccessible(error: &mysql_async::Error) -> bool {
+    matches!(code(error), Some(1142 | 1146))
+}
+
+pub(crate) fn is_read_only(error: &mysql_async::Error) -> bool {
+    matches!(code(error), Some(READ_ONLY | 1792 | 1836))
+}
+
+/// Creates the error for a response from a read-only server, as if it had rejected a write.
+pub(crate) fn read_only_error() -> mysql_async::Error {
+    let message = "`read_only`, `innodb_read_only` or `transaction_read_only` is on".to_owned();
+    ServerError { code: READ_ONLY, message, state: "HY000".to_owned() }.into()
 }
 
 /// Returns `true` if the connection should not be reused after this error.
 pub(crate) fn is_broken(error: &mysql_async::Error) -> bool {
     match error {
         // After a switchover, a new connection may reach the new primary.
-        mysql_async::Error::Server(error) => {
-            is_connection_lost(error.code) || is_read_only(error.code) || classify(error).is_none()
+        mysql_async::Error::Server(server) => {
+            is_read_only(error) || (classify(server).is_none() && !is_duplicate(error))
         }
         _ => true,
     }
@@ -52,7 +86,7 @@ pub(crate) fn translate(error: mysql_async::Error) -> Error {
 /// Translates an error that occurred while connecting, before any statement was sent.
 pub(crate) fn translate_connecting(error: mysql_async::Error) -> Error {
     use std::io::ErrorKind::{ConnectionRefused, NotFound};
-    if let Some(explained) = explain_tls(&error) {
+    if let Some(explained) = classify_tls(&error).or_else(|| classify_login(&error)) {
         return explained.with_effect(Effect::NotApplied).with_source(error);
     }
     let message = match &error {
@@ -94,8 +128,71 @@ fn is_connection_lost(code: u16) -> bool {
     matches!(code, 1053 | 1152..=1161 | 1184 | 1927 | 2006 | 2013 | 2055 | 3169 | 4031)
 }
 
-fn is_read_only(code: u16) -> bool {
-    matches!(code, 1290 | 1792 | 1836)
+pub(crate) fn login_panicked() -> Error {
+    let message = "the driver cannot perform this login; a password longer than 214 bytes \
+                   requires TLS (`sslmode=require`) or a `socket`";
+    misconfigured(message).with_effect(Effect::NotApplied)
+}
+
+/// Classifies a failed login. MariaDB and MySQL give some of these codes other meanings elsewhere.
+fn classify_login(error: &mysql_async::Error) -> Option<Error> {
+    let denied = |message: &'static str| Some(Error::new(ErrorKind::Denied, message));
+    // For an unknown user name, servers ask for a random plugin to hide which users exist.
+    let unsupported = |plugin: &str| {
+        let message = format!(
+            "the server asked for {plugin}, which the client cannot use; check the user name, or \
+             switch the account to `caching_sha2_password`, `mysql_native_password` or `ed25519`"
+        );
+        Some(Error::new(ErrorKind::Denied, message))
+    };
+    match error {
+        mysql_async::Error::Driver(driver) => match driver {
+            DriverError::UnknownAuthPlugin { name } => {
+                unsupported(&format!("the authentication plugin `{}`", name.escape_debug()))
+            }
+            DriverError::CleartextPluginDisabled => unsupported("a password in clear text"),
+            DriverError::MysqlOldPasswordDisabled => unsupported("`mysql_old_password`"),
+            DriverError::InvalidParsecSalt => unsupported("a variant of `parsec`"),
+            _ => None,
+        },
+        mysql_async::Error::Server(server) => match server.code {
+            1251 | 1275 | 1524 => unsupported("an authentication plugin"),
+            3118 | 4151 => denied("the account is locked; run `ALTER USER … ACCOUNT UNLOCK`"),
+            3955 | 4150 => denied(
+                "the account is blocked after too many failed logins; check the password, and run \
+                 `ALTER USER … ACCOUNT UNLOCK` or `FLUSH PRIVILEGES`",
+            ),
+            1130 => {
+                denied("no account may connect from this host; check the host in `CREATE USER`")
+            }
+            1129 => denied(
+                "this host is blocked after too many failed connections; run `mysqladmin \
+                 flush-hosts`",
+            ),
+            _ => None,
+        },
+        _ => None,
+    }
+}
+
+/// Explains a TLS failure, with extra advice for the certificates that servers generate.
+fn classify_tls(error: &mysql_async::Error) -> Option<Error> {
+    if error.to_string().contains("not valid for any names") {
+        return Some(misconfigured(
+            "the server's certificate has no host name, like the one MySQL generates for itself, \
+             and the host name is always verified; issue one in the server's data directory with \
+             `openssl req -x509 -CA ca.pem -CAkey ca-key.pem -newkey rsa:2048 -nodes -days 825 \
+             -subj /CN=HOST -addext subjectAltName=DNS:HOST -addext basicConstraints=CA:FALSE \
+             -keyout server-key.pem -out server-cert.pem`, and restart the server",
+        ));
+    }
+    #[cfg(feature = "tls")]
+    if let mysql_async::Error::Io(mysql_async::IoError::Tls(_)) = error {
+        let message =
+            "invalid TLS settings; check the host name and the `ca`, `cert` and `key` files";
+        return explain_tls(error).or_else(|| Some(misconfigured(message)));
+    }
+    explain_tls(error)
 }
 
 /// Classifies the errors after which nothing was written. MariaDB and MySQL share these codes.
@@ -125,19 +222,30 @@ fn classify(error: &ServerError) -> Option<(ErrorKind, &'static str)> {
             "the lock tables are missing; connect once with `migrate=on`, or run \
              `lock_mysql::SCHEMA`",
         ),
-        1290 | 1792 | 1836 => {
+        READ_ONLY | 1792 | 1836 => {
             (Unavailable, "the server is read-only, so it may be a replica; connect to the primary")
         }
         1040 | 1203 | 1226 => (
             Unavailable,
             "too many connections; check `max_connections` and the user's resource limits",
         ),
-        1205 => (Unavailable, "timed out waiting for a row that another transaction has locked"),
-        1021 | 1114 => (Unavailable, "the server's disk is full"),
-        1054 | 1064 | 1265 | 1366 | 1406 => (
-            Misconfigured,
-            "a lock table has unexpected columns; compare it with `lock_mysql::SCHEMA`",
+        1205 => (
+            Unavailable,
+            "timed out waiting for a row or table; an open transaction, a schema change or a \
+             backup has locked it",
         ),
+        1020 | 1213 | 3101 => (
+            Unavailable,
+            "the transaction conflicted with another one and was rolled back; retry it",
+        ),
+        1665 => (
+            Misconfigured,
+            "`binlog_format=STATEMENT` rejects writes below `REPEATABLE READ`; set `binlog_format` \
+             to `ROW` or `MIXED`, or raise the isolation level",
+        ),
+        1820 | 1862 => (Denied, "the password has expired; set a new one with `ALTER USER`"),
+        1021 | 1114 => (Unavailable, "the server's disk is full"),
+        1054 | 1064 | 1265 | 1366 | 1406 => (Misconfigured, UNEXPECTED_COLUMNS),
         _ => return None,
     })
 }

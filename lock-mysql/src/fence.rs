@@ -1,35 +1,61 @@
-//! Writes that refuse a stale holder, inside a transaction of the application.
+//! Fenced transactions, which reject writes from a stale holder.
 
+use lock_core::backend::Effect;
 use lock_core::{Error, ErrorKind, FencingToken, Result};
-use mysql_async::Transaction;
 use mysql_async::prelude::Queryable;
+use mysql_async::{Row, Transaction};
 
-use crate::error::translate;
+use crate::error::{is_conflict, read_only_error, translate};
+use crate::statement::{Parameter, Response, Statement};
 
+/// The length of the `resource` column.
+const MAX_RESOURCE_LEN: usize = 1024;
+
+/// Raises the highest token of any writer, and the highest token overall.
+///
+/// The server does not replicate an update that changes nothing, so a cluster with several
+/// primaries would miss the conflict between a repeated token and a newer one on another node. The
+/// first of the two rows therefore maps `latest` to `-1 - latest`, and the second maps it back.
 const RECORD: &str = "
-    INSERT INTO lock_resources (resource, writer, latest) VALUES (?, ?, ?)
-    ON DUPLICATE KEY UPDATE writer = GREATEST(writer, VALUES(writer)), latest = GREATEST(latest, VALUES(latest))";
-/// The length of the column.
-const LONGEST: usize = 1024;
-const READ: &str = "SELECT writer, latest FROM lock_resources WHERE resource = ? FOR UPDATE";
+    INSERT INTO lock_resources (resource, writer, latest) VALUES (?, 0, ?), (?, ?, ?)
+    ON DUPLICATE KEY UPDATE writer = GREATEST(writer, VALUES(writer)),
+        latest = IF(VALUES(latest) < 0, -1 - latest, GREATEST(-1 - latest, VALUES(latest)))";
 
-/// Fails if a later holder has already called this function for the resource. Otherwise records the
-/// token.
+/// Only `read_only` needs checking. The other read-only modes reject the write for every user.
+const READ: &str = "
+    SELECT writer, latest, CAST(@@read_only AS CHAR) IN ('0', 'OFF')
+    FROM lock_resources WHERE resource = ?";
+
+/// After a plain rollback, the caller's next statements would run in autocommit mode, unfenced.
+const ABORT: &str = "ROLLBACK AND NO CHAIN NO RELEASE; START TRANSACTION READ ONLY";
+
+/// Records a fencing token for a resource, or fails if a later holder has already done so.
 ///
-/// **`fence` does not check whether you still hold the lock.** An old holder can write until the
-/// next holder calls `fence`. Call it first in the transaction, and read whatever the write depends
-/// on after it, with `FOR UPDATE`: other reads show what was there when the transaction first read.
+/// **`fence` does not check that you still hold the lock.** An old holder can write until the next
+/// holder calls `fence`. Call it first in the transaction, and then read anything your write
+/// depends on with `FOR UPDATE`, since plain reads may see an older snapshot.
 ///
-/// The row of the resource stays locked until the transaction ends, so that no later holder can
-/// write in between.
+/// The resource's row stays locked until the transaction ends, so no later holder can write in
+/// between.
 ///
-/// `resource` is a name of your choice for everything that the lock protects. For a
+/// `resource` is any name for the data that the lock protects. For a
 /// [semaphore](lock_core::LockClient::semaphore), append the [seat](lock_core::Lease::seat). The
-/// token may come from any store.
+/// token can come from any store.
 ///
 /// # Errors
 ///
-/// [`Lost`](ErrorKind::Lost) if the token is stale. After any error, roll the transaction back.
+/// * [`Lost`](ErrorKind::Lost) if the token is stale.
+/// * [`Unavailable`](ErrorKind::Unavailable) after a deadlock or a similar conflict. Retry the
+///   whole transaction.
+/// * [`Invalid`](ErrorKind::Invalid) if `resource` is longer than 1,024 bytes. Nothing is sent to
+///   the server in this case.
+///
+/// After any error but `Invalid`, the transaction has been rolled back and replaced with a
+/// read-only one. Further writes fail, and `commit` has nothing to commit.
+///
+/// # Cancel safety
+///
+/// Roll the transaction back if you drop the future, because the token has not been checked.
 ///
 /// # Examples
 ///
@@ -37,7 +63,7 @@ const READ: &str = "SELECT writer, latest FROM lock_resources WHERE resource = ?
 /// # use lock_core::LockGuard;
 /// # use lock_mysql::mysql_async::{Conn, TxOpts, prelude::Queryable};
 /// async fn pay(db: &mut Conn, guard: &LockGuard) -> Result<(), Box<dyn std::error::Error>> {
-///     let token = guard.fencing_token().ok_or("this store has no fencing")?;
+///     let token = guard.fencing_token().ok_or("this store has no fencing tokens")?;
 ///     let mut transaction = db.start_transaction(TxOpts::default()).await?;
 ///     lock_mysql::fence(&mut transaction, "invoice/42", token).await?;
 ///     transaction.query_drop("UPDATE invoices SET paid = true WHERE id = 42").await?;
@@ -50,50 +76,93 @@ pub async fn fence(
     resource: &str,
     token: FencingToken,
 ) -> Result<()> {
-    admit(transaction, resource, token, false).await
+    Fence { resource, token: token.into(), is_reader: false }.apply(transaction).await
 }
 
-/// Does the same as [`fence`] for a reader, that is, the holder of a [shared
-/// lock](lock_core::Acquire::shared).
+/// Like [`fence`], for the holder of a [shared lock](lock_core::Acquire::shared).
 ///
-/// Readers do not make each other's tokens stale, but their transactions on one resource wait for
-/// each other.
+/// Readers do not make each other's tokens stale, but their transactions on the same resource run
+/// one at a time.
 ///
 /// # Errors
 ///
-/// The same as [`fence`].
+/// The same as for [`fence`].
 pub async fn fence_reader(
     transaction: &mut Transaction<'_>,
     resource: &str,
     token: FencingToken,
 ) -> Result<()> {
-    admit(transaction, resource, token, true).await
+    Fence { resource, token: token.into(), is_reader: true }.apply(transaction).await
 }
 
-async fn admit(
-    transaction: &mut Transaction<'_>,
-    resource: &str,
-    token: FencingToken,
-    reads: bool,
-) -> Result<()> {
-    if resource.len() > LONGEST {
-        let message = format!(
-            "the name of the resource has {} bytes; the limit is {LONGEST}",
-            resource.len()
-        );
-        return Err(Error::new(ErrorKind::Invalid, message));
+/// One call of [`fence`] or [`fence_reader`].
+///
+/// Its statements are sent as text. Prepared ones would leak on an application's connection that
+/// has no statement cache.
+struct Fence<'a> {
+    resource: &'a str,
+    token: i64,
+    is_reader: bool,
+}
+
+impl Fence<'_> {
+    async fn apply(&self, transaction: &mut Transaction<'_>) -> Result<()> {
+        let length = self.resource.len();
+        if length > MAX_RESOURCE_LEN {
+            let message =
+                format!("the resource name has {length} bytes; the limit is {MAX_RESOURCE_LEN}");
+            return Err(Error::new(ErrorKind::Invalid, message));
+        }
+        let (rejection, had_conflict) = match self.record(transaction).await {
+            Ok(rows) => match self.check(rows) {
+                Ok(()) => return Ok(()),
+                Err(error) => (error, false),
+            },
+            Err(error) if is_conflict(&error) => (translate(error), true),
+            Err(error) => (translate(error), false),
+        };
+        // This fails only if the connection is gone, and then nothing can be committed either.
+        let aborted = transaction.query_drop(ABORT).await;
+        // With snapshot isolation, a later holder's token shows up as a conflict. The new
+        // transaction can see it.
+        if had_conflict
+            && aborted.is_ok()
+            && let Ok(rows) = transaction.query(self.read()).await
+            && let Err(stale) = self.check(rows)
+            && stale.is_lost()
+        {
+            return Err(stale);
+        }
+        Err(rejection)
     }
-    let token = i64::from(token);
-    let writer = if reads { 0 } else { token };
-    transaction.exec_drop(RECORD, (resource, writer, token)).await.map_err(translate)?;
-    let row = transaction.exec_first(READ, (resource,)).await.map_err(translate)?;
-    let (writer, latest): (i64, i64) = row.ok_or_else(|| {
-        Error::new(ErrorKind::Corrupt, "the row of the resource is gone; roll the transaction back")
-    })?;
-    if token >= if reads { writer } else { latest } {
-        return Ok(());
+
+    /// Records the token, and returns the resource's row.
+    async fn record(&self, transaction: &mut Transaction<'_>) -> mysql_async::Result<Vec<Row>> {
+        let (resource, token) = (Parameter::from(self.resource), self.token);
+        let writer = if self.is_reader { 0 } else { token };
+        let [flipped, writer, token] = [-1 - token, writer, token].map(Parameter::Signed);
+        let record =
+            Statement::new(RECORD, vec![resource.clone(), flipped, resource, writer, token]);
+        transaction.query_drop(record.to_text()).await?;
+        transaction.query(self.read() + " FOR UPDATE").await
     }
-    let message =
-        format!("a later holder has used `{resource}`, so the fencing token {token} is stale");
-    Err(Error::new(ErrorKind::Lost, message))
+
+    fn read(&self) -> String {
+        Statement::new(READ, vec![self.resource.into()]).to_text()
+    }
+
+    fn check(&self, rows: Vec<Row>) -> Result<()> {
+        let Self { resource, token, is_reader } = *self;
+        let row = Response { rows, affected: 0 }.decode()?.pop();
+        let (writer, latest, is_writable): (i64, i64, bool) = row.ok_or_else(|| {
+            Error::new(ErrorKind::Corrupt, "the resource's row is missing from `lock_resources`")
+        })?;
+        if token < if is_reader { writer } else { latest } {
+            let message =
+                format!("fencing token {token} is stale: a later holder has used `{resource}`");
+            return Err(Error::new(ErrorKind::Lost, message).with_effect(Effect::NotApplied));
+        }
+        // A demoted primary does not know the tokens that were recorded after the switchover.
+        if is_writable { Ok(()) } else { Err(translate(read_only_error())) }
+    }
 }

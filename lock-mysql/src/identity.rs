@@ -1,9 +1,12 @@
 //! Identifies the database that a provider uses, so that a quorum never counts it twice.
 
+use std::sync::Arc;
+
 use lock_core::backend::ProviderInfo;
-use mysql_async::{Opts, from_row_opt};
+use mysql_async::Opts;
 
 use crate::connections::Connections;
+use crate::statement::Statement;
 
 /// Identifies a running server and its database, without needing any privilege.
 ///
@@ -17,9 +20,9 @@ const SERVER: &str = "
 
 /// Asks the server for the store id. A proxy may reject the query, which must not prevent
 /// connecting.
-pub(crate) async fn store_id(connections: &Connections) -> Option<String> {
-    let (mut rows, _) = connections.run(SERVER, ()).await.ok()?.ok()?;
-    let (server,): (String,) = from_row_opt(rows.pop()?).ok()?;
+pub(crate) async fn store_id(connections: &Arc<Connections>) -> Option<String> {
+    let response = connections.execute(Statement::new(SERVER, vec![])).await.ok()?;
+    let server: String = response.decode().ok()?.pop()?;
     Some(format!("mysql {server}"))
 }
 

@@ -4,12 +4,16 @@
 mod config;
 mod connections;
 mod error;
+mod examine;
 mod factory;
 mod fence;
 mod identity;
 mod provider;
 mod register;
 mod schema;
+mod session;
+mod slots;
+mod statement;
 mod tls;
 mod url;
 

@@ -1,4 +1,4 @@
-//! The provider for a server.
+//! The provider, and the checks it makes when connecting.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,19 +8,19 @@ use lock_core::backend::{
 };
 use lock_core::{Error, ErrorKind, Lock, LockProvider, Result};
 use lock_register::RegisterProvider;
-use mysql_async::from_row_opt;
 use tokio::time::timeout;
 
 use crate::config::MysqlConfig;
 use crate::connections::Connections;
-use crate::error::{misconfigured, translate};
+use crate::error::{is_lock_timeout, is_table_inaccessible, translate};
 use crate::identity::{store_id, with_alias};
 use crate::register::Table;
-use crate::schema::SCHEMA;
+use crate::schema::{SCHEMA, TABLES};
+use crate::statement::Statement;
 
-/// Keeps locks in a table of MariaDB or MySQL.
+/// A lock provider backed by a MariaDB or MySQL table.
 ///
-/// Clones share the connections.
+/// Clones share the same connections.
 ///
 /// # Examples
 ///
@@ -38,22 +38,30 @@ use crate::schema::SCHEMA;
 pub struct MysqlProvider(RegisterProvider<Table>);
 
 impl MysqlProvider {
-    /// Connects to a server, and checks that it can keep locks.
+    /// Connects to a server and checks that it can store locks.
     ///
     /// # Errors
     ///
-    /// [`ErrorKind::Unavailable`] if the server cannot be reached, or accepts no writes.
-    /// [`ErrorKind::Misconfigured`] for wrong settings.
+    /// * [`ErrorKind::Unavailable`] if the server is unreachable or read-only.
+    /// * [`ErrorKind::Denied`] if it rejects the login, or the user lacks a privilege.
+    /// * [`ErrorKind::Misconfigured`] if a setting is wrong, or the tables are missing.
+    /// * [`ErrorKind::Unsupported`] if the server is too old.
     pub async fn connect(config: MysqlConfig) -> Result<Self> {
         require_runtime()?;
         let connections = Connections::new(&config);
-        let prepared = timeout(
-            config.connect_timeout.saturating_add(PREPARING),
-            prepare(&connections, config.migrate),
-        );
+        let preparing = async {
+            match prepare(&connections, config.migrate).await {
+                // A connection from the pool was unusable, and the next one will be new.
+                Err(error) if error.is_disconnected() => {
+                    prepare(&connections, config.migrate).await
+                }
+                prepared => prepared,
+            }
+        };
+        let prepared = timeout(config.connect_timeout.saturating_add(PREPARE_TIMEOUT), preparing);
         prepared.await.map_err(|_| {
-            let message = "the server did not answer in time; it is overloaded, or something has locked the tables \
-                           of the locks";
+            let message = "timed out checking the server; it is overloaded, or another session \
+                           has locked the lock tables";
             Error::new(ErrorKind::Unavailable, message)
         })??;
         let mut info = info(config.connections);
@@ -67,51 +75,61 @@ impl MysqlProvider {
     }
 }
 
-/// How long a connected server can take for its checks and for creating the tables.
-const PREPARING: Duration = Duration::from_secs(10);
+/// The time allowed for checking the server and creating the tables, once connected.
+const PREPARE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Checks the server, and creates the tables if that is asked for.
-async fn prepare(connections: &Connections, migrate: bool) -> Result<()> {
-    check(connections).await?;
-    if migrate {
-        for statement in SCHEMA.split(';') {
-            connections.run(statement, ()).await?.map_err(translate)?;
-        }
-    }
-    connections.run("SELECT 1 FROM lock_records LIMIT 0", ()).await?.map_err(translate)?;
-    Ok(())
-}
-
-/// Checks that the server accepts writes, and that each statement is a transaction of its own.
-async fn check(connections: &Connections) -> Result<()> {
-    let settings = "SELECT VERSION(), CAST(@@read_only AS CHAR) NOT IN ('0', 'OFF'), @@autocommit";
-    let (mut rows, _) = connections.run(settings, ()).await?.map_err(translate)?;
-    let row = rows.pop().map(from_row_opt::<(String, bool, bool)>);
-    let Some(Ok((version, is_read_only, commits))) = row else {
-        return Err(misconfigured("the server does not tell its version and settings"));
-    };
-    if is_old(&version) {
-        let message =
-            format!("the server is {version}; the locks need MariaDB 10.6 or MySQL 8, or later");
+/// Checks the server and its tables, creating missing ones if `migrate` is set.
+async fn prepare(connections: &Arc<Connections>, migrate: bool) -> Result<()> {
+    let response = connections.execute(Statement::select_on_primary("VERSION()", vec![])).await?;
+    let (_, version): (bool, String) = response.decode()?.pop().unwrap_or_default();
+    if is_too_old(&version) {
+        let message = format!("server version {version} is too old; use MariaDB 10.6+ or MySQL 8+");
         return Err(Error::new(ErrorKind::Unsupported, message));
     }
-    if is_read_only {
-        let message = "the server is read-only, as replicas are; connect to the primary";
-        return Err(Error::new(ErrorKind::Unavailable, message));
-    }
-    if !commits {
-        let message =
-            "`autocommit` is off, so no lock would be committed; turn it on for these connections";
-        return Err(misconfigured(message));
+    // Only `fence` uses the second table, so it is not required here.
+    let tables = TABLES.into_iter().zip(SCHEMA.split(';')).take(if migrate { 2 } else { 1 });
+    for (table, create) in tables {
+        let probe = format!("SELECT 1 FROM {table} LIMIT 0");
+        // Even with `IF NOT EXISTS`, creating needs a privilege, is written to MySQL's binary log
+        // and waits for backups, so it only runs when necessary.
+        match run_when_unlocked(connections, &probe).await? {
+            Err(error) if migrate && is_table_inaccessible(&error) => {
+                run_when_unlocked(connections, create).await?.map_err(translate)?;
+            }
+            outcome => outcome.map_err(translate)?,
+        }
     }
     Ok(())
 }
 
-/// Reads versions such as `10.11.19-MariaDB` and `8.0.36`.
-fn is_old(version: &str) -> bool {
+/// Repeats a statement while its table is locked, for example by a client that is creating it.
+/// Returns the driver's error if the table is inaccessible.
+async fn run_when_unlocked(
+    connections: &Arc<Connections>,
+    sql: &str,
+) -> Result<mysql_async::Result<()>> {
+    loop {
+        let statement = Statement::new(sql.to_owned(), vec![]);
+        let attempt = connections.run(None, |session| {
+            Box::pin(async {
+                match session.execute(statement).await {
+                    Err(error) if is_lock_timeout(&error) => Ok(None),
+                    Err(error) if is_table_inaccessible(&error) => Ok(Some(Err(error))),
+                    outcome => outcome.map(|_| Some(Ok(()))),
+                }
+            })
+        });
+        if let Some(outcome) = attempt.await? {
+            return Ok(outcome);
+        }
+    }
+}
+
+/// Parses versions such as `10.11.19-MariaDB` and `8.0.36`.
+fn is_too_old(version: &str) -> bool {
     let mut numbers = version.split(['.', '-']).map_while(|part| part.parse::<u32>().ok());
-    let version_numbers = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
-    version_numbers < if version.contains("MariaDB") { (10, 6) } else { (8, 0) }
+    let major_minor = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
+    major_minor < if version.contains("MariaDB") { (10, 6) } else { (8, 0) }
 }
 
 pub(crate) fn info(connections: usize) -> ProviderInfo {
@@ -154,12 +172,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn old_servers_are_told_by_their_versions() {
+    fn detects_unsupported_versions() {
         for old in ["5.7.44", "10.5.23-MariaDB", "5.5.5-10.4.1-MariaDB", ""] {
-            assert!(is_old(old), "{old}");
+            assert!(is_too_old(old), "{old}");
         }
         for new in ["8.0.36", "8.4.0-log", "9.1.0", "10.6.0-MariaDB", "11.4.2-MariaDB-ubu2404"] {
-            assert!(!is_old(new), "{new}");
+            assert!(!is_too_old(new), "{new}");
         }
     }
 }

@@ -1,121 +1,132 @@
-//! The records in the table.
+//! The compare-and-swap register on the `lock_records` table.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use lock_core::{Error, ErrorKind, Result};
-use lock_register::{Batches, Found, Listed, Records, Register, Replacement, Time, Write};
-use mysql_async::{Params, Row, Value, from_row_opt};
+use lock_core::Result;
+use lock_core::backend::{Effect, Examine};
+use lock_register::{
+    Batches, Change, Found, Listed, Records, Register, Replacement, Scanned, Sweep, Time, Write,
+};
 
-use crate::connections::{Answer, Connections};
-use crate::error::{is_conflict, translate};
+use crate::connections::Connections;
+use crate::error::{is_conflict, is_duplicate};
+use crate::statement::{Parameter, Response, Statement, WRITE_GUARD};
 
-/// The time is that at which the statement began, in UTC, so no time zone matters. It may be a
-/// little early, which does no harm: it is after the moment at which the request was sent.
-const READ: &str = "
-    SELECT TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6)), version, record
-    FROM (SELECT 1) AS one LEFT JOIN lock_records ON name = ?";
-const READ_ALL: &str = "
-    SELECT TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6)), name, version, record
-    FROM (SELECT 1) AS one LEFT JOIN lock_records FORCE INDEX (PRIMARY) ON name IN";
-const CREATE: &str = "
-    INSERT INTO lock_records (version, record, idle_from, name)
-    VALUES (?, ?, TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6)) + ?, ?)";
-const REPLACE: &str = "
-    UPDATE lock_records SET version = ?, record = ?,
-        idle_from = TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6)) + ?
-    WHERE name = ? AND version = ?";
+/// The time at which the statement began, in microseconds and independent of the time zone. Being
+/// slightly early is harmless, because it is still later than when the request was sent.
+const NOW: &str = "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))";
 
-const LIST: &str = "
-    SELECT TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6)), name, record
-    FROM lock_records WHERE name > ? AND name >= ? AND name < ? ORDER BY name LIMIT 1000";
+/// The number of records in one page of a listing.
+const PAGE_SIZE: usize = 1000;
 
-/// The error of a statement that would create a row twice.
-const DUPLICATE: u16 = 1062;
-
-/// How many records are looked at together, to find idle ones.
-const STEP: usize = 64;
-const NEXT: &str = "
-    SELECT name, idle_from < TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))
-    FROM lock_records WHERE name > ? ORDER BY name LIMIT 64";
-const DELETE: &str = "
-    DELETE FROM lock_records
-    WHERE idle_from < TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))";
-
-/// The table of records.
 pub(crate) struct Table {
-    connections: Connections,
-    sweep: Mutex<Sweep>,
-}
-
-/// The search for idle records.
-#[derive(Debug, Default)]
-struct Sweep {
-    /// The last name that was looked at.
-    last: Vec<u8>,
-    /// How many records were created since.
-    created: usize,
+    pub(crate) connections: Arc<Connections>,
 }
 
 impl Table {
-    pub(crate) fn new(connections: Connections) -> Self {
-        Self { connections, sweep: Mutex::default() }
+    pub(crate) fn new(connections: Arc<Connections>) -> Self {
+        Self { connections }
     }
 
-    fn sweep(&self) -> std::sync::MutexGuard<'_, Sweep> {
-        self.sweep.lock().unwrap_or_else(PoisonError::into_inner)
+    async fn select(&self, statement: Statement) -> Result<Snapshot> {
+        Snapshot::decode(self.connections.execute(statement).await?)
     }
 
-    /// Notes that a record was created. Now and then, deletes the idle ones among the next records.
-    /// These are twice as many as were created, so the table does not grow for ever.
-    async fn note_created(&self) -> Result<()> {
-        let last = {
-            let mut sweep = self.sweep();
-            sweep.created += 1;
-            if sweep.created < STEP / 2 {
-                return Ok(());
-            }
-            sweep.created = 0;
-            std::mem::take(&mut sweep.last)
-        };
-        let (rows, _) = self.connections.run(NEXT, (last,)).await?.map_err(translate)?;
-        let mut idle = Vec::new();
-        for row in rows {
-            let (name, is_idle): (Vec<u8>, bool) = read(row)?;
-            self.sweep().last.clone_from(&name);
-            if is_idle {
-                idle.push(name.into());
-            }
-        }
-        if !idle.is_empty() {
-            let places = vec!["?"; idle.len()].join(", ");
-            let delete = format!("{DELETE} AND name IN ({places})");
-            let deleted = self.connections.run(&delete, Params::Positional(idle)).await?;
-            deleted.map_err(translate)?;
-        }
-        Ok(())
+    /// Runs a conditional write, and returns `true` if it changed `count` rows.
+    async fn write(&self, row: Option<&str>, statement: Statement, count: usize) -> Result<bool> {
+        let writing = self.connections.run(row, move |session| {
+            Box::pin(async move { has_changed(session.execute(statement).await, count) })
+        });
+        writing.await
     }
 }
 
-/// Reads the columns of a row.
-fn read<T: mysql_async::prelude::FromRow>(row: Row) -> Result<T> {
-    from_row_opt(row).map_err(|error| {
-        let message =
-            "a table of the locks has other columns; compare it with `lock_mysql::SCHEMA`";
-        Error::new(ErrorKind::Misconfigured, message).with_source(error)
-    })
+/// The rows that a query found, by name, and the server's clock.
+struct Snapshot {
+    rows: BTreeMap<Vec<u8>, (u64, Option<Vec<u8>>)>,
+    time: Time,
 }
 
-/// Returns whether a write has changed all its rows.
-fn is_written(answer: Answer, rows: usize) -> Result<bool> {
-    match answer {
-        Ok((_, changed)) => Ok(changed == rows as u64),
-        Err(mysql_async::Error::Server(error)) if error.code == DUPLICATE => Ok(false),
-        Err(error) if is_conflict(&error) => Ok(false),
-        Err(error) => Err(translate(error)),
+impl Snapshot {
+    fn decode(response: Response) -> Result<Self> {
+        type Row = (bool, u64, Option<Vec<u8>>, Option<u64>, Option<Vec<u8>>);
+        let (mut rows, mut now) = (BTreeMap::new(), 0);
+        for (_, time, name, version, record) in response.decode::<Row>()? {
+            now = time;
+            rows.extend(name.zip(version).map(|(name, version)| (name, (version, record))));
+        }
+        Ok(Self { rows, time: Time::of_day(Duration::from_micros(now)) })
+    }
+
+    fn take(&mut self, name: &str) -> Found<u64> {
+        let row = self.rows.remove(name.as_bytes());
+        let record = row.and_then(|(version, record)| Some((version, record?)));
+        Found { record, time: self.time.clone() }
+    }
+
+    /// Returns the name, version and record of each row that was selected with its record.
+    fn into_records(self) -> impl Iterator<Item = (String, u64, Vec<u8>)> {
+        self.rows.into_iter().filter_map(|(name, (version, record))| {
+            Some((String::from_utf8_lossy(&name).into_owned(), version, record?))
+        })
+    }
+}
+
+/// Selects rows by name. The outer join yields a row with the time even if none exists.
+fn select_names(names: &[&str], locking: &str) -> Statement {
+    let list = vec!["?"; names.len()].join(", ");
+    let sql = format!(
+        "{NOW}, name, version, record FROM (SELECT 1) AS one \
+         LEFT JOIN lock_records FORCE INDEX (PRIMARY) ON name IN ({list}) {locking}"
+    );
+    Statement::select_on_primary(&sql, names.iter().map(|&name| name.into()).collect()).frequent()
+}
+
+/// Selects the first `limit` rows whose names start with `prefix` and follow `after`. `record` is
+/// the expression for the last column.
+fn select_range(prefix: &str, after: &str, limit: usize, record: &str) -> Statement {
+    let sql = format!(
+        "{NOW}, NULL, NULL, NULL UNION ALL \
+         (SELECT TRUE, {NOW}, name, version, {record} FROM lock_records \
+          WHERE name > ? AND name >= ? AND name < ? ORDER BY name LIMIT {limit})"
+    );
+    // `{` is the byte after `z`, and no name contains a larger one.
+    let end = format!("{prefix}{{");
+    Statement::select_on_primary(&sql, vec![after.into(), prefix.into(), end.as_str().into()])
+}
+
+/// Returns the values of `version`, `record` and `idle_from`, the last relative to the present.
+fn columns(new: Write<'_>) -> [Parameter; 3] {
+    let keep = i64::try_from(new.keep.as_micros()).unwrap_or(i64::MAX);
+    [Parameter::Unsigned(new.nonce), Parameter::Bytes(new.record.into()), Parameter::Signed(keep)]
+}
+
+/// Builds the write of a compare-and-swap. The server may have been demoted since the read, so the
+/// write checks again, and the next read reports the problem.
+fn swap_statement(name: &str, expected: Option<u64>, new: Write<'_>) -> Statement {
+    let sql = match expected {
+        None => format!(
+            "INSERT INTO lock_records (version, record, idle_from, name) \
+             SELECT ?, ?, {NOW} + ?, ? FROM DUAL WHERE {WRITE_GUARD}"
+        ),
+        Some(_) => format!(
+            "UPDATE lock_records SET version = ?, record = ?, idle_from = {NOW} + ? \
+             WHERE name = ? AND version = ? AND {WRITE_GUARD}"
+        ),
+    };
+    let condition = [name.into()].into_iter().chain(expected.map(Parameter::Unsigned));
+    Statement::new(sql, columns(new).into_iter().chain(condition).collect()).frequent()
+}
+
+/// Interprets the outcome of a conditional write. Losing to another writer is not an error.
+fn has_changed(outcome: mysql_async::Result<Response>, count: usize) -> mysql_async::Result<bool> {
+    match outcome {
+        Err(error) if is_duplicate(&error) || is_conflict(&error) => Ok(false),
+        outcome => Ok(outcome?.affected == count as u64),
     }
 }
 
@@ -124,26 +135,44 @@ impl Register for Table {
     type Version = u64;
 
     async fn read(&self, name: &str) -> Result<Found<u64>> {
-        let (mut rows, _) = self.connections.run(READ, (name,)).await?.map_err(translate)?;
-        let row = rows.pop().ok_or_else(|| {
-            Error::new(ErrorKind::Unavailable, "the server has answered a query without a row")
-        })?;
-        let (now, version, record): (u64, Option<u64>, Option<Vec<u8>>) = read(row)?;
-        Ok(Found { record: version.zip(record), time: Time::of_day(Duration::from_micros(now)) })
+        Ok(self.select(select_names(&[name], "")).await?.take(name))
     }
 
     async fn swap(&self, name: &str, expected: Option<&u64>, new: Write<'_>) -> Result<bool> {
-        let keep = u64::try_from(new.keep.as_micros()).unwrap_or(u64::MAX);
-        let parameters = (new.nonce, new.record, keep, name);
-        let (sql, parameters): (_, Params) = match expected {
-            None => (CREATE, parameters.into()),
-            Some(expected) => (REPLACE, (new.nonce, new.record, keep, name, expected).into()),
-        };
-        let written = is_written(self.connections.run(sql, parameters).await?, 1)?;
-        if written && expected.is_none() {
-            let _ = self.note_created().await; // the record is there, whatever becomes of the others
-        }
-        Ok(written)
+        self.write(Some(name), swap_statement(name, expected.copied(), new), 1).await
+    }
+
+    /// Takes two requests, like `update`, and holds the row lock for one round trip between them.
+    async fn update_exclusive(&self, name: &str, change: Change<u64>) -> Result<bool> {
+        let (row, name) = (Some(name), name.to_owned());
+        let updating = self.connections.run(row, move |session| {
+            Box::pin(async move {
+                let response = match session.begin(&select_names(&[&name], "FOR UPDATE")).await {
+                    Err(error) if is_conflict(&error) => return Ok(Ok(false)),
+                    outcome => outcome?,
+                };
+                let (version, new) = match Snapshot::decode(response) {
+                    Ok(mut snapshot) => change.apply(snapshot.take(&name)),
+                    Err(error) => return Ok(Err(error.with_effect(Effect::NotApplied))),
+                };
+                let write = new.map(|new| swap_statement(&name, version, new.as_write()));
+                let count = usize::from(write.is_some());
+                let outcome = match write {
+                    // For a missing row the server locks the gap between its neighbours, so two
+                    // transactions that went on to insert different keys could deadlock.
+                    Some(insert) if version.is_none() => {
+                        session.commit(None).await?;
+                        if !session.is_clean() {
+                            return Ok(Ok(false));
+                        }
+                        session.execute(insert).await
+                    }
+                    write => session.commit(write.as_ref()).await,
+                };
+                has_changed(outcome, count).map(Ok)
+            })
+        });
+        updating.await?
     }
 
     fn as_records(&self) -> Option<&dyn Records> {
@@ -153,76 +182,95 @@ impl Register for Table {
     fn as_batches(&self) -> Option<&dyn Batches<u64>> {
         Some(self)
     }
+
+    fn as_sweep(&self) -> Option<&dyn Sweep<u64>> {
+        Some(self)
+    }
+
+    fn as_examine(&self) -> Option<&dyn Examine> {
+        Some(self)
+    }
 }
 
-/// Repeats items until their number is a power of two. The server prepares a statement for each
-/// number.
-fn padded<T>(items: &[T]) -> Vec<&T> {
-    items.iter().cycle().take(items.len().next_power_of_two()).collect()
+/// Repeats items until their number is a power of two, because each length is a separate prepared
+/// statement.
+fn padded<T>(items: &[T]) -> impl Iterator<Item = &T> {
+    items.iter().cycle().take(items.len().next_power_of_two())
+}
+
+/// Returns a condition that matches `count` rows by name and version, on a writable server.
+fn unchanged(count: usize) -> String {
+    format!("({}) AND {WRITE_GUARD}", vec!["name = ? AND version = ?"; count].join(" OR "))
 }
 
 #[async_trait]
 impl Batches<u64> for Table {
     async fn read_all(&self, names: &[&str]) -> Result<Vec<Found<u64>>> {
-        let values: Vec<Value> = padded(names).into_iter().map(|name| (*name).into()).collect();
-        // A write that waits for one row keeps the rows before it locked. So rows of open
-        // transactions are left out.
-        let sql =
-            format!("{READ_ALL} ({}) FOR UPDATE SKIP LOCKED", vec!["?"; values.len()].join(", "));
-        let (rows, _) = self.connections.run(&sql, values).await?.map_err(translate)?;
-        let (mut records, mut now) = (HashMap::new(), 0);
-        for row in rows {
-            let (name, version, record): (Option<Vec<u8>>, Option<u64>, Option<Vec<u8>>);
-            (now, name, version, record) = read(row)?;
-            records.extend(name.zip(version.zip(record)));
-        }
-        let time = || Time::of_day(Duration::from_micros(now));
-        let found = |name: &&str| Found { record: records.remove(name.as_bytes()), time: time() };
-        Ok(names.iter().map(found).collect())
+        // A write that waits for one row keeps the preceding ones locked, so leave locked rows out.
+        let statement =
+            select_names(&padded(names).copied().collect::<Vec<_>>(), "FOR UPDATE SKIP LOCKED");
+        let mut snapshot = self.select(statement).await?;
+        Ok(names.iter().map(|name| snapshot.take(name)).collect())
     }
 
     async fn swap_all(&self, replacements: Vec<Replacement<u64>>) -> Result<bool> {
-        let all = padded(&replacements);
-        let cases = "WHEN ? THEN ? ".repeat(all.len());
-        let unchanged = vec!["name = ? AND version = ?"; all.len()].join(" OR ");
-        // Without the index, the server would lock every row of a small table. `ELSE` gives the
-        // parameters their types. A row may have been locked since it was read. Only MariaDB can
-        // limit that wait for one statement.
+        // One list of name and value pairs for each `CASE`, and one for the condition.
+        let mut lists: [Vec<Parameter>; 4] = Default::default();
+        for one in padded(&replacements) {
+            let values = columns(one.new.as_write()).into_iter();
+            let values = values.chain([Parameter::Unsigned(one.expected)]);
+            for (list, value) in lists.iter_mut().zip(values) {
+                list.extend([one.name.as_str().into(), value]);
+            }
+        }
+        let count = padded(&replacements).count();
+        let (cases, unchanged) = ("WHEN ? THEN ? ".repeat(count), unchanged(count));
+        // Without the index hint, the server would lock every row of a small table. `ELSE` gives
+        // the parameters their types.
         let sql = format!(
-            "/*M! SET STATEMENT innodb_lock_wait_timeout = 1 FOR */ UPDATE lock_records FORCE INDEX (PRIMARY)
-             SET version = CASE name {cases} ELSE version END, record = CASE name {cases} ELSE record END,
-                 idle_from = TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))
-                     + CASE name {cases} ELSE idle_from END
+            "UPDATE lock_records FORCE INDEX (PRIMARY) \
+             SET version = CASE name {cases} ELSE version END, \
+                 record = CASE name {cases} ELSE record END, \
+                 idle_from = {NOW} + CASE name {cases} ELSE idle_from END \
              WHERE {unchanged}"
         );
-        let columns: [fn(&Replacement<u64>) -> Value; 4] = [
-            |one| one.new.as_write().nonce.into(),
-            |one| one.new.as_write().record.into(),
-            |one| i64::try_from(one.new.as_write().keep.as_micros()).unwrap_or(i64::MAX).into(),
-            |one| one.expected.into(),
-        ];
-        let mut values = Vec::new();
-        for column in columns {
-            values.extend(all.iter().flat_map(|one| [one.name.as_str().into(), column(one)]));
-        }
-        is_written(self.connections.run(&sql, values).await?, replacements.len())
+        let statement = Statement::new(sql, lists.into_iter().flatten().collect()).frequent();
+        self.write(None, statement, replacements.len()).await
     }
 }
 
 #[async_trait]
 impl Records for Table {
     async fn records(&self, prefix: &str, after: &str) -> Result<Listed> {
-        // This is the byte after `z`, and no name has a larger one.
-        let end = format!("{prefix}{{");
-        let (rows, _) =
-            self.connections.run(LIST, (after, prefix, end)).await?.map_err(translate)?;
-        let (mut records, mut latest) = (Vec::with_capacity(rows.len()), 0);
-        for row in rows {
-            let (now, name, record): (u64, Vec<u8>, Vec<u8>) = read(row)?;
-            records.push((String::from_utf8_lossy(&name).into_owned(), record));
-            latest = now;
-        }
-        Ok(Listed { records, time: Time::of_day(Duration::from_micros(latest)) })
+        let snapshot = self.select(select_range(prefix, after, PAGE_SIZE, "record")).await?;
+        let time = snapshot.time.clone();
+        let records = snapshot.into_records().map(|(name, _, record)| (name, record)).collect();
+        Ok(Listed { records, time })
+    }
+}
+
+#[async_trait]
+impl Sweep<u64> for Table {
+    async fn scan(&self, after: &str, limit: usize) -> Result<Scanned<u64>> {
+        let if_idle = format!("IF(idle_from < {NOW}, record, NULL)");
+        let snapshot = self.select(select_range("", after, limit, &if_idle)).await?;
+        let last = snapshot.rows.keys().next_back().filter(|_| snapshot.rows.len() == limit);
+        let next = last.map(|name| String::from_utf8_lossy(name).into_owned());
+        let time = snapshot.time.clone();
+        Ok(Scanned { idle: snapshot.into_records().collect(), next, time })
+    }
+
+    async fn delete(&self, records: Vec<(String, u64)>) -> Result<()> {
+        // Only the multi-table syntax accepts an index hint, without which the server would scan
+        // and lock every row of a small table.
+        let sql = format!(
+            "DELETE lock_records FROM lock_records FORCE INDEX (PRIMARY) WHERE {}",
+            unchanged(records.len())
+        );
+        let parameters = records
+            .iter()
+            .flat_map(|(name, version)| [name.as_str().into(), Parameter::Unsigned(*version)]);
+        self.write(None, Statement::new(sql, parameters.collect()), records.len()).await.map(drop)
     }
 }
 
@@ -233,43 +281,4 @@ impl fmt::Debug for Table {
 }
 
 #[cfg(test)]
-mod tests {
-    use lock_harness::mysql::Server;
-    use lock_testkit::register_conformance;
-
-    use super::*;
-    use crate::config::MysqlConfig;
-    use crate::provider::MysqlProvider;
-
-    async fn table() -> Table {
-        // The server ends with this process.
-        static SERVER: std::sync::LazyLock<Server> = std::sync::LazyLock::new(Server::start);
-        let server = mysql_async::Opts::from_url(&format!("{}?prefer_socket=false", SERVER.url()));
-        let config = MysqlConfig::new(server.unwrap()).migrate(true);
-        MysqlProvider::connect(config.clone()).await.unwrap();
-        Table::new(Connections::new(&config))
-    }
-
-    register_conformance!(mariadb, || table(), pin_skips = "");
-
-    #[tokio::test]
-    #[ignore = "measures, in optimized code: `cargo test --release -p lock-mysql --lib cycle -- --ignored --nocapture`"]
-    async fn what_a_cycle_costs() {
-        lock_testkit::register::compare_cycles(table().await).await;
-    }
-
-    #[tokio::test]
-    async fn g5_idle_records_are_deleted() {
-        let table = table().await;
-        let new = |keep| Write::new(b"{}", fastrand::u64(..), Duration::from_secs(keep));
-        assert!(table.swap("kept", None, new(60)).await.unwrap());
-        for number in 0..1_000 {
-            assert!(table.swap(&format!("idle-{number}"), None, new(0)).await.unwrap());
-        }
-        let count = "SELECT COUNT(*) FROM lock_records WHERE name LIKE 'idle-%'";
-        let (mut rows, _) = table.connections.run(count, ()).await.unwrap().unwrap();
-        let (left,): (u64,) = read(rows.pop().unwrap()).unwrap();
-        assert!(left < 200, "{left} records");
-        assert!(table.read("kept").await.unwrap().record.is_some());
-    }
-}
+mod tests;

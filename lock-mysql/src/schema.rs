@@ -1,5 +1,8 @@
 //! The table definitions.
 
+/// The tables that [`SCHEMA`] creates, in the same order.
+pub(crate) const TABLES: [&str; 2] = ["lock_records", "lock_resources"];
+
 /// The SQL that creates the lock tables, for use with your own migration tool.
 ///
 /// The statements are idempotent and separated by semicolons.

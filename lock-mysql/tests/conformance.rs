@@ -6,7 +6,6 @@
     clippy::panic,
     reason = "a test fails by panicking"
 )]
-#![allow(dead_code, reason = "each test file uses different helpers")]
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};

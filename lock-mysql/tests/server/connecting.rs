@@ -1,36 +1,18 @@
-//! Connecting, permissions, pools and fenced transactions.
+//! URLs, migration, TLS and server settings.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    reason = "a test fails by panicking"
-)]
-#![allow(dead_code, reason = "each test file uses different helpers")]
-
+use std::process::Command;
 use std::time::Duration;
 
-use lock_core::backend::{Attempt, Claim};
 use lock_core::registry::ProviderRegistry;
-use lock_core::{ErrorKind, FencingToken, LockClient, LockProvider as _};
+use lock_core::{ErrorKind, LockClient, LockProvider as _};
 use lock_harness::mysql::Server;
-use lock_harness::{Tls, certificate};
+use lock_harness::{Tls, ca, certificate, directory};
+use lock_mysql::mysql_async::OptsBuilder;
 use lock_mysql::mysql_async::prelude::Queryable as _;
-use lock_mysql::mysql_async::{Conn, OptsBuilder, Pool, PoolConstraints, PoolOpts, TxOpts};
-use lock_mysql::{MysqlConfig, MysqlProvider, fence, fence_reader};
+use lock_mysql::{MysqlConfig, MysqlProvider};
 use lock_testkit::{FactorySubject, factory_conformance};
-use support::Connect as _;
 
-mod support;
-
-async fn client(server: &Server) -> LockClient {
-    LockClient::new(MysqlProvider::connect(server.config()).await.unwrap())
-}
-
-async fn connect_error(config: MysqlConfig) -> (ErrorKind, String) {
-    let error = MysqlProvider::connect(config).await.unwrap_err();
-    (error.kind(), error.to_string())
-}
+use crate::support::{Connect as _, claim, client, connect_error, grant, provider};
 
 factory_conformance!(urls, || async {
     let server = Server::common();
@@ -49,116 +31,6 @@ factory_conformance!(urls, || async {
         .pin_skips("")
 });
 
-#[tokio::test]
-async fn locks_work_on_an_application_pool() {
-    let server = Server::common();
-    let pool = Pool::new(server.opts());
-    let config = MysqlConfig::pool(pool.clone()).migrate(true);
-    let locks = LockClient::new(MysqlProvider::connect(config).await.unwrap());
-    let guard = locks.lock("pool").acquire().await.unwrap();
-    assert!(locks.lock("pool").try_acquire().await.unwrap_err().is_held_by_another());
-    guard.release().await.unwrap();
-    drop(locks);
-    pool.disconnect().await.unwrap();
-}
-
-/// Covers F1.
-#[tokio::test]
-async fn fence_rejects_stale_tokens() {
-    let server = Server::common();
-    client(&server).await;
-    let mut db = Conn::new(server.opts()).await.unwrap();
-    let token = |number| FencingToken::new(number).unwrap();
-    let mut admit = async |resource: &str, number, is_reader: bool| {
-        let mut transaction = db.start_transaction(TxOpts::default()).await.unwrap();
-        let fenced = if is_reader {
-            fence_reader(&mut transaction, resource, token(number)).await
-        } else {
-            fence(&mut transaction, resource, token(number)).await
-        };
-        match fenced {
-            Ok(()) => transaction.commit().await.unwrap(),
-            Err(_) => transaction.rollback().await.unwrap(),
-        }
-        fenced.map_err(|error| error.kind())
-    };
-    let stale = Err(ErrorKind::Lost);
-    assert_eq!(admit("page", 10, false).await, Ok(()));
-    assert_eq!(admit("page", 10, false).await, Ok(()), "the same holder writes twice");
-    assert_eq!(admit("page", 9, false).await, stale);
-    assert_eq!(
-        admit("page ", 9, false).await,
-        Ok(()),
-        "a trailing space makes a different resource"
-    );
-    assert_eq!(admit("PAGE", 9, false).await, Ok(()), "so does a capital letter");
-    assert_eq!(admit("page", 12, true).await, Ok(()));
-    assert_eq!(admit("page", 11, true).await, Ok(()), "readers do not make each other stale");
-    assert_eq!(admit("page", 11, false).await, stale, "a writer before a reader is stale");
-    assert_eq!(admit("page", 13, false).await, Ok(()));
-    assert_eq!(admit("page", 12, true).await, stale, "a reader before a writer is stale");
-}
-
-/// Covers F1.
-#[tokio::test]
-async fn fence_rejects_an_overlong_resource_name() {
-    let server = Server::common();
-    client(&server).await;
-    let mut db = Conn::new(server.opts()).await.unwrap();
-    let mut transaction = db.start_transaction(TxOpts::default()).await.unwrap();
-    let token = FencingToken::new(1).unwrap();
-    let error = fence(&mut transaction, &"x".repeat(1_025), token).await.unwrap_err();
-    assert!(error.is_invalid(), "{error}");
-    fence(&mut transaction, &"x".repeat(1_024), token).await.unwrap();
-    transaction.rollback().await.unwrap();
-}
-
-/// This pool hands out connections in whatever state the application left them.
-///
-/// Covers E1.
-#[tokio::test]
-async fn uncommitted_pool_connection_grants_nothing() {
-    let server = Server::common();
-    let pooled = PoolOpts::default()
-        .with_reset_connection(false)
-        .with_constraints(PoolConstraints::new(1, 1).unwrap());
-    let pool = Pool::new(OptsBuilder::from_opts(server.opts()).pool_opts(pooled));
-    let store =
-        MysqlProvider::connect(MysqlConfig::pool(pool.clone()).migrate(true)).await.unwrap();
-    for left in ["SET autocommit = 0", "BEGIN"] {
-        pool.get_conn().await.unwrap().query_drop(left).await.unwrap();
-        let lock = store.lock(Claim::mint(left, Duration::from_secs(60)).unwrap());
-        let error = lock.try_acquire().await.unwrap_err();
-        assert!(error.to_string().contains("committed"), "{error}");
-        assert!(matches!(lock.try_acquire().await.unwrap(), Attempt::Granted(_)));
-        let _ = lock.release().await.unwrap();
-    }
-    let _taken = pool.get_conn().await.unwrap();
-    let lock = store.lock(Claim::mint("beyond the pool", Duration::from_secs(60)).unwrap());
-    assert!(matches!(lock.try_acquire().await.unwrap(), Attempt::Granted(_)));
-}
-
-/// Covers F1.
-#[tokio::test]
-async fn fence_waits_for_an_earlier_holders_transaction() {
-    let server = Server::common();
-    client(&server).await;
-    let (one, other) = (FencingToken::new(1).unwrap(), FencingToken::new(2).unwrap());
-    let mut first = Conn::new(server.opts()).await.unwrap();
-    let mut second = Conn::new(server.opts()).await.unwrap();
-    let mut writes = first.start_transaction(TxOpts::default()).await.unwrap();
-    fence(&mut writes, "waits", one).await.unwrap();
-    let mut later = second.start_transaction(TxOpts::default()).await.unwrap();
-    {
-        let mut fenced = std::pin::pin!(fence(&mut later, "waits", other));
-        let early = tokio::time::timeout(Duration::from_millis(300), &mut fenced).await;
-        assert!(early.is_err(), "the row is locked");
-        writes.commit().await.unwrap();
-        fenced.await.unwrap();
-    }
-    later.commit().await.unwrap();
-}
-
 /// Covers W3.
 #[tokio::test]
 async fn unusable_server_is_rejected_with_advice() {
@@ -172,7 +44,7 @@ async fn unusable_server_is_rejected_with_advice() {
     assert!(kind == ErrorKind::Denied && message.contains("needs CREATE"), "{message}");
 
     server.run("GRANT CREATE ON app.* TO app");
-    let locks = client(&server).await;
+    let locks = client(server.config()).await;
     let guard = locks.lock("k").ttl(Duration::from_secs(600)).acquire().await.unwrap();
     server.run("SET GLOBAL read_only = ON");
     let (kind, message) = connect_error(server.config()).await;
@@ -181,10 +53,6 @@ async fn unusable_server_is_rejected_with_advice() {
     assert!(error.is_unavailable() && error.to_string().contains("primary"), "{error}");
     server.run("SET GLOBAL read_only = OFF");
     guard.release().await.unwrap();
-
-    let settings = OptsBuilder::from_opts(server.opts()).setup(vec!["SET autocommit = 0"]);
-    let (kind, message) = connect_error(MysqlConfig::new(settings)).await;
-    assert!(kind == ErrorKind::Misconfigured && message.contains("`autocommit`"), "{message}");
 }
 
 /// Local time would be ambiguous, since an hour repeats when daylight saving time ends.
@@ -234,22 +102,104 @@ async fn tls_verifies_the_server() {
     }
 }
 
-/// Covers T3.
+/// Runs the command from the error message, to show that the advice works.
+///
+/// Covers W3.
 #[tokio::test]
-async fn batch_renewal_skips_locked_rows() {
-    let server = Server::common();
-    let provider = MysqlProvider::connect(server.config()).await.unwrap();
-    let claims = ["batch-0", "batch-1", "batch-2"]
-        .map(|key| Claim::mint(key, Duration::from_secs(600)).unwrap());
-    for claim in &claims {
-        assert!(matches!(
-            provider.lock(claim.clone()).try_acquire().await,
-            Ok(Attempt::Granted(_))
-        ));
+async fn error_explains_how_to_replace_a_certificate_without_a_host_name() {
+    let files = directory();
+    let path = |name: &str| files.path().join(name).display().to_string();
+    std::fs::copy(ca(), path("ca.pem")).unwrap();
+    std::fs::copy(certificate("ca.key"), path("ca-key.pem")).unwrap();
+    let serve_with = |command: &str| {
+        // The server runs as another user.
+        let script = format!("{command} && chmod a+rx . server-key.pem server-cert.pem");
+        let output = Command::new("sh").args(["-c", &script]).current_dir(&files).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        let (certificate, key) = (path("server-cert.pem"), path("server-key.pem"));
+        Server::with(&[&format!("--ssl-cert={certificate}"), &format!("--ssl-key={key}")])
+    };
+    let connect = async |server: Server| {
+        let registry = ProviderRegistry::new().register(lock_mysql::factory()).unwrap();
+        let url = server.url().replace("127.0.0.1", "localhost");
+        let options = format!("migrate=on&ssl-mode=VERIFY_CA&ssl-ca={}", path("ca.pem"));
+        registry.connect(&format!("{url}?{options}")).await
+    };
+    let like_mysql = "openssl req -x509 -CA ca.pem -CAkey ca-key.pem -newkey rsa:2048 -nodes \
+        -subj /CN=Auto_Generated -addext basicConstraints=CA:FALSE \
+        -keyout server-key.pem -out server-cert.pem";
+    let error = connect(serve_with(like_mysql)).await.unwrap_err();
+    assert!(error.is_misconfigured(), "{error}");
+    let message = error.to_string();
+    let command = message.split('`').find(|part| part.starts_with("openssl")).expect(&message);
+    connect(serve_with(&command.replace("HOST", "localhost"))).await.unwrap();
+}
+
+#[tokio::test]
+async fn migrate_changes_nothing_if_the_tables_exist() {
+    let server = Server::start();
+    provider(server.config()).await;
+    server.run("DROP TABLE app.lock_resources");
+    provider(server.config()).await;
+    assert_eq!(server.run("SHOW TABLES FROM app"), "lock_records\nlock_resources");
+
+    server.run("REVOKE CREATE ON app.* FROM app");
+    let mut backup = server.root().await;
+    backup.query_drop("FLUSH TABLES WITH READ LOCK").await.unwrap();
+    provider(server.config()).await;
+}
+
+/// Covers E1, I2.
+#[tokio::test]
+async fn locks_work_with_unusual_session_defaults() {
+    let server = Server::start();
+    server.run("SET GLOBAL autocommit = 0, GLOBAL sql_safe_updates = 1");
+    let modes: &[_] =
+        if server.is_mariadb() { &["EMPTY_STRING_IS_NULL", "ORACLE"] } else { &["ANSI"] };
+    for mode in modes {
+        server.run(&format!("SET GLOBAL sql_mode = '{mode},NO_BACKSLASH_ESCAPES'"));
+        for config in server.configs() {
+            let (holder, observer) = (provider(config).await, provider(server.config()).await);
+            let lock = grant(&holder, "it's \\ ? @lock_writable").await;
+            let page = observer.as_list().unwrap().list("", None).await.unwrap();
+            assert_eq!(page.held.len(), 1, "{mode}");
+            let _ = lock.release().await.unwrap();
+        }
     }
-    let mut operator = Conn::new(server.opts()).await.unwrap();
-    operator.query_drop("BEGIN; DELETE FROM lock_records WHERE name = 'batch-1'").await.unwrap();
-    let grants = provider.as_renew_batch().unwrap().renew_batch(&claims).await.unwrap();
-    operator.query_drop("ROLLBACK").await.unwrap();
-    assert!(matches!(grants[..], [Some(_), None, Some(_)]), "{grants:?}");
+}
+
+/// Returns the problems that `lockctl doctor` would report.
+async fn problems(provider: &MysqlProvider) -> Vec<String> {
+    let findings = provider.as_examine().unwrap().examine().await.unwrap();
+    findings.into_iter().filter(|one| one.advice.is_some()).map(|one| one.what).collect()
+}
+
+/// Covers W3.
+#[tokio::test]
+async fn examine_reports_settings_that_endanger_locks() {
+    let [primary, replica] = Server::replicated(&[]);
+    primary.run("GRANT PROCESS ON *.* TO app");
+    let store = provider(primary.config()).await;
+    replica.catch_up_with(&primary);
+    let flush = "`innodb_flush_log_at_trx_commit` is 0";
+    assert_eq!(problems(&store).await, [flush, "replication is asynchronous"]);
+
+    let server = Server::with(&["--log-bin=binlog", "--innodb-flush-log-at-trx-commit=1"]);
+    let store = provider(server.config()).await;
+    assert_eq!(problems(&store).await, ["`sync_binlog` is 0"]);
+    server.run("SET GLOBAL sync_binlog = 1");
+    assert_eq!(problems(&store).await, [""; 0]);
+    server.run("ALTER TABLE app.lock_records ENGINE = MyISAM");
+    assert_eq!(problems(&store).await, ["the table `lock_records` uses the MyISAM engine"]);
+}
+
+/// Covers W3.
+#[tokio::test]
+async fn statement_logging_with_read_committed_is_a_misconfiguration() {
+    let server = Server::with(&["--log-bin=binlog", "--binlog-format=STATEMENT"]);
+    server.run("SET GLOBAL TRANSACTION ISOLATION LEVEL READ COMMITTED");
+    let store = provider(server.config()).await;
+    let error = store.lock(claim("k")).try_acquire().await.unwrap_err();
+    assert!(error.is_misconfigured() && error.to_string().contains("binlog_format"), "{error}");
+    assert!(problems(&store).await.iter().any(|problem| problem.contains("binlog_format")));
 }

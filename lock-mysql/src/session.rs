@@ -1,0 +1,226 @@
+//! One connection: its settings, and how statements and transactions run on it.
+
+use std::panic::AssertUnwindSafe;
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+use lock_core::Result;
+use mysql_async::consts::StatusFlags;
+use mysql_async::prelude::Queryable as _;
+use mysql_async::{Conn, Opts, OptsBuilder, Pool, Value};
+use tokio::task::unconstrained;
+
+use crate::error::{is_broken, login_panicked, read_only_error, translate_connecting};
+use crate::statement::{IS_WRITABLE, Response, Statement, WRITE_GUARD};
+
+/// The timeouts for row locks, and for table, metadata and backup locks. The server does not
+/// notice that a waiting client has gone, so without them abandoned statements would pile up.
+const LOCK_TIMEOUTS: [&str; 2] = ["innodb_lock_wait_timeout", "lock_wait_timeout"];
+
+/// The timeouts that end the session, and so its transaction, if the client stalls between
+/// requests, while sending one, or while receiving a response.
+const STALL_TIMEOUTS: [&str; 3] = ["wait_timeout", "net_read_timeout", "net_write_timeout"];
+
+/// The value of all these timeouts, which is the smallest that both servers accept.
+const TIMEOUT_SECONDS: u32 = 1;
+
+/// Short enough to keep NAT gateways and load balancers from forgetting an idle connection.
+const KEEPALIVE: Duration = Duration::from_secs(30);
+
+/// Enough for every statement that is prepared, including batches of each size.
+const STATEMENT_CACHE: usize = 32;
+
+/// Overrides the driver options that are unsafe for locks.
+pub(crate) fn harden(server: Opts) -> Opts {
+    let keepalive = server.tcp_keepalive().unwrap_or(KEEPALIVE);
+    OptsBuilder::from_opts(server)
+        // The driver would open the server's socket path locally, where another server may listen.
+        .prefer_socket(false)
+        // Without a cache the driver never closes a statement, and the limit is server-wide.
+        .stmt_cache_size(STATEMENT_CACHE)
+        .tcp_keepalive(Some(keepalive))
+        .into()
+}
+
+/// An open connection.
+pub(crate) struct Session {
+    connection: Conn,
+    /// Whether the connection belongs to the application's pool, so no setting may outlast a
+    /// request.
+    is_borrowed: bool,
+    /// Whether writes may be replicated as SQL text. A read-only replica would then evaluate
+    /// [`IS_WRITABLE`] itself and skip them, whereas user variables are replicated by value.
+    may_log_statements: bool,
+    /// `false` from the start of a request until the session is back in its initial state.
+    is_clean: bool,
+}
+
+impl Session {
+    /// Opens a dedicated connection.
+    pub(crate) async fn open(server: Opts) -> Result<Self> {
+        log_in(async {
+            let mut connection = Conn::new(server).await?;
+            let timeouts = LOCK_TIMEOUTS.map(|name| format!("{name} = {TIMEOUT_SECONDS}"));
+            let settings = format!("SET SESSION autocommit = 1, {}", timeouts.join(", "));
+            connection.query_drop(settings).await?;
+            let format: Option<Value> = connection.query_first("SELECT @@binlog_format").await?;
+            let may_log_statements = format != Some("ROW".into()) && format != Some("MIXED".into());
+            Ok(Self { connection, is_borrowed: false, may_log_statements, is_clean: true })
+        })
+        .await
+    }
+
+    /// Borrows a connection from the application's pool.
+    pub(crate) async fn borrow(pool: &Pool) -> Result<Self> {
+        let connection = log_in(pool.get_conn()).await?;
+        Ok(Self { connection, is_borrowed: true, may_log_statements: true, is_clean: true })
+    }
+
+    pub(crate) fn options(&self) -> &Opts {
+        self.connection.opts()
+    }
+
+    pub(crate) fn is_borrowed(&self) -> bool {
+        self.is_borrowed
+    }
+
+    pub(crate) fn is_clean(&self) -> bool {
+        self.is_clean
+    }
+
+    /// Returns whether the session is in autocommit mode with no open transaction, or `None` if the
+    /// last statement failed and so reported no status.
+    pub(crate) fn autocommits(&self) -> Option<bool> {
+        self.connection.last_ok_packet().map(|packet| {
+            let status = packet.status_flags();
+            status.contains(StatusFlags::SERVER_STATUS_AUTOCOMMIT)
+                && !status.contains(StatusFlags::SERVER_STATUS_IN_TRANS)
+        })
+    }
+
+    /// Runs a statement in autocommit mode.
+    pub(crate) async fn execute(&mut self, statement: Statement) -> mysql_async::Result<Response> {
+        // The pool discards prepared statements whenever it resets a connection.
+        if self.is_borrowed {
+            let (before, after) = (shorten(&LOCK_TIMEOUTS), restore(&LOCK_TIMEOUTS));
+            return self.script(&[&before], Some(&statement), &[], Some(&after)).await;
+        }
+        if !statement.is_frequent
+            || (self.may_log_statements && statement.sql.contains(WRITE_GUARD))
+        {
+            let response = self.script(&[], Some(&statement), &[], None).await;
+            self.is_clean = !response.as_ref().is_err_and(is_broken);
+            return response;
+        }
+        self.is_clean = false;
+        let sql = statement.sql.replace(WRITE_GUARD, IS_WRITABLE);
+        let values: Vec<_> = statement.parameters.into_iter().map(Value::from).collect();
+        let rows = self.connection.exec(sql, values).await;
+        let response = rows.and_then(|rows| {
+            let response = Response { rows, affected: self.connection.affected_rows() };
+            check_writable(statement.proves_writable, response)
+        });
+        self.is_clean = !response.as_ref().is_err_and(is_broken);
+        response
+    }
+
+    /// Starts a transaction and runs its first statement, in one request.
+    ///
+    /// Until [`commit`](Self::commit), the server closes the connection if the client stalls.
+    pub(crate) async fn begin(&mut self, first: &Statement) -> mysql_async::Result<Response> {
+        let before = shorten(&self.transaction_timeouts());
+        self.script(&[&before, "START TRANSACTION"], Some(first), &[], None).await
+    }
+
+    /// Runs the transaction's last statement, if any, and commits, in one request.
+    pub(crate) async fn commit(
+        &mut self,
+        last: Option<&Statement>,
+    ) -> mysql_async::Result<Response> {
+        let after = restore(&self.transaction_timeouts());
+        // Spelled out because `completion_type` can change what a plain `COMMIT` does.
+        self.script(&[], last, &["COMMIT AND NO CHAIN NO RELEASE"], Some(&after)).await
+    }
+
+    fn transaction_timeouts(&self) -> Vec<&'static str> {
+        let locks: &[_] = if self.is_borrowed { &LOCK_TIMEOUTS } else { &[] };
+        [&STALL_TIMEOUTS, locks].concat()
+    }
+
+    /// Sends several statements in one request, and returns the response to `main`.
+    ///
+    /// The session is clean afterwards only if `cleanup` ran. A failure of `cleanup` is not an
+    /// error, because the other statements have taken effect by then.
+    async fn script(
+        &mut self,
+        before: &[&str],
+        main: Option<&Statement>,
+        after: &[&str],
+        cleanup: Option<&str>,
+    ) -> mysql_async::Result<Response> {
+        self.is_clean = false;
+        let mut statements: Vec<String> = before.iter().map(|&sql| sql.to_owned()).collect();
+        let mut main_index = None;
+        if let Some(main) = main {
+            let mut sql = main.to_text();
+            if !self.may_log_statements {
+                sql = sql.replace(WRITE_GUARD, IS_WRITABLE);
+            } else if main.sql.contains(WRITE_GUARD) {
+                statements.push(format!("SET {WRITE_GUARD} = {IS_WRITABLE}"));
+            }
+            main_index = Some(statements.len());
+            statements.push(sql);
+        }
+        statements.extend(after.iter().map(|&sql| sql.to_owned()));
+        let required = statements.len();
+        statements.extend(cleanup.map(str::to_owned));
+
+        let mut results = self.connection.query_iter(statements.join("; ")).await?;
+        let mut response = Response::default();
+        for index in 0..required {
+            // Collecting moves on to the next result, so the count has to be read first.
+            let affected = results.affected_rows();
+            let rows = results.collect().await?;
+            if Some(index) == main_index {
+                response = Response { rows, affected };
+            }
+        }
+        let is_restored = results.drop_result().await.is_ok() && cleanup.is_some();
+        let response = check_writable(main.is_some_and(|main| main.proves_writable), response)?;
+        self.is_clean = is_restored;
+        Ok(response)
+    }
+
+    /// Closes the connection, even a borrowed one, without waiting for the server.
+    ///
+    /// A single poll normally sends `COM_QUIT`, which keeps an "aborted connection" warning out of
+    /// the server's log. The driver would spawn a task for that, which never runs at process exit.
+    pub(crate) fn close(self) {
+        let _ = unconstrained(self.connection.disconnect()).now_or_never();
+    }
+}
+
+/// Awaits a new connection. The driver panics on some logins, such as a password that is too long
+/// for the server's RSA key, and the client cannot know in advance which method the server picks.
+async fn log_in<T>(connecting: impl Future<Output = mysql_async::Result<T>>) -> Result<T> {
+    let outcome = AssertUnwindSafe(connecting).catch_unwind().await;
+    outcome.map_err(|_| login_panicked())?.map_err(translate_connecting)
+}
+
+/// Builds a statement that saves the session's timeouts and then shortens them.
+fn shorten(timeouts: &[&str]) -> String {
+    let assign =
+        |name| format!("@lock_{name} = @@session.{name}, SESSION {name} = {TIMEOUT_SECONDS}");
+    format!("SET {}", timeouts.iter().map(assign).collect::<Vec<_>>().join(", "))
+}
+
+/// Builds the statement that undoes [`shorten`].
+fn restore(timeouts: &[&str]) -> String {
+    let assign = |name| format!("SESSION {name} = @lock_{name}");
+    format!("SET {}", timeouts.iter().map(assign).collect::<Vec<_>>().join(", "))
+}
+
+fn check_writable(has_proof: bool, response: Response) -> mysql_async::Result<Response> {
+    let proof = || response.rows.first()?.get_opt::<bool, _>(0)?.ok();
+    if has_proof && proof() != Some(true) { Err(read_only_error()) } else { Ok(response) }
+}

@@ -1,0 +1,100 @@
+//! Rows and tables that another session has locked.
+
+use std::time::Duration;
+
+use lock_core::LockProvider as _;
+use lock_core::backend::{Attempt, Claim, Effect};
+use lock_harness::mysql::Server;
+use lock_mysql::MysqlProvider;
+use lock_mysql::mysql_async::Conn;
+use lock_mysql::mysql_async::prelude::Queryable as _;
+use tokio::time::{sleep, timeout};
+
+use crate::support::{Connect as _, claim, grant, provider};
+
+const LOCK_ROW: &str = "BEGIN; DELETE FROM lock_records WHERE name = 'blocked'";
+
+/// Starts a server on which the record of the key `blocked` exists.
+async fn start() -> Server {
+    let server = Server::start();
+    let _ = grant(&provider(server.config()).await, "blocked").await.release().await.unwrap();
+    server
+}
+
+/// Abandons attempts on the key `blocked`, and returns how many sessions were busy after each.
+async fn abandon_attempts(server: &Server, store: &MysqlProvider) -> Vec<usize> {
+    let busy = "SELECT COUNT(*) FROM information_schema.processlist \
+                WHERE user = 'app' AND command IN ('Query', 'Execute', 'Prepare')";
+    let (mut monitor, mut counts) = (server.root().await, Vec::new());
+    for _ in 0..20 {
+        let lock = store.lock(claim("blocked"));
+        let _ = timeout(Duration::from_millis(60), lock.try_acquire()).await;
+        counts.extend(monitor.query_first::<usize, _>(busy).await.unwrap());
+    }
+    counts
+}
+
+/// Covers G5, R-25.
+#[tokio::test]
+async fn blocked_statements_time_out_on_the_server_and_do_not_pile_up() {
+    let server = start().await;
+    for block in [LOCK_ROW, "LOCK TABLES lock_records WRITE", "FLUSH TABLES WITH READ LOCK"] {
+        for config in server.configs() {
+            let store = provider(config.connections(4)).await;
+            let mut operator = server.root().await;
+            operator.query_drop(block).await.unwrap();
+            let busy = abandon_attempts(&server, &store).await;
+            assert!(busy.iter().all(|&count| count <= 4), "{block}: {busy:?}");
+
+            // The servers' default timeouts are 50 seconds or more.
+            let lock = store.lock(claim("blocked"));
+            let attempt = timeout(Duration::from_secs(40), lock.try_acquire()).await;
+            let error = attempt.expect(block).unwrap_err();
+            assert!(error.is_unavailable() && error.effect() == Effect::NotApplied, "{error}");
+            assert!(error.to_string().contains("has locked it"), "{block}: {error}");
+            // Abandoned attempts must not get the key once it is unblocked.
+            let waiting = "SELECT COUNT(*) FROM information_schema.processlist \
+                           WHERE user = 'app' AND command <> 'Sleep'";
+            let all_timed_out = async {
+                while operator.query_first(waiting).await.unwrap() != Some(0) {
+                    sleep(Duration::from_millis(50)).await;
+                }
+            };
+            timeout(Duration::from_secs(40), all_timed_out).await.expect(block);
+            operator.query_drop("ROLLBACK; UNLOCK TABLES").await.unwrap();
+        }
+    }
+}
+
+/// Covers M2, R-25.
+#[tokio::test]
+async fn blocked_row_leaves_connections_for_other_keys() {
+    let server = start().await;
+    let store = provider(server.config()).await;
+    let mut operator = server.root().await;
+    operator.query_drop(LOCK_ROW).await.unwrap();
+    let busy = abandon_attempts(&server, &store).await;
+    // Two writers, and possibly the read of the latest attempt.
+    assert!(busy.iter().all(|&count| count <= 3), "{busy:?}");
+    grant(&store, "free").await;
+}
+
+/// Covers T3.
+#[tokio::test]
+async fn batch_renewal_skips_locked_rows() {
+    let server = Server::common();
+    let provider = MysqlProvider::connect(server.config()).await.unwrap();
+    let claims = ["batch-0", "batch-1", "batch-2"]
+        .map(|key| Claim::mint(key, Duration::from_secs(600)).unwrap());
+    for claim in &claims {
+        assert!(matches!(
+            provider.lock(claim.clone()).try_acquire().await,
+            Ok(Attempt::Granted(_))
+        ));
+    }
+    let mut operator = Conn::new(server.opts()).await.unwrap();
+    operator.query_drop("BEGIN; DELETE FROM lock_records WHERE name = 'batch-1'").await.unwrap();
+    let grants = provider.as_renew_batch().unwrap().renew_batch(&claims).await.unwrap();
+    operator.query_drop("ROLLBACK").await.unwrap();
+    assert!(matches!(grants[..], [Some(_), None, Some(_)]), "{grants:?}");
+}
