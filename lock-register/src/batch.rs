@@ -1,6 +1,6 @@
 //! Renews many leases with one read and one write (guarantee T3).
 //!
-//! A batch is never retried. If it loses a race, its claims are renewed individually.
+//! A batch never retries. Claims whose record lost a race are left to renew individually.
 
 use std::collections::BTreeMap;
 
@@ -8,48 +8,88 @@ use lock_core::Result;
 use lock_core::backend::{Claim, Effect, Grant, Renewal};
 
 use crate::name::name;
+use crate::queues::QueueMap;
 use crate::record::Record;
-use crate::register::{Register, Replacement};
+use crate::register::{Batches, Register, Replacement};
+
+/// A record that the batch tries to write.
+struct Sent {
+    name: String,
+    old_nonce: u64,
+    new_nonce: u64,
+    /// The index and grant of each claim that the write renews.
+    renewed: Vec<(usize, Grant)>,
+}
 
 pub(crate) async fn renew<R: Register>(
     register: &R,
+    keys: &QueueMap,
     claims: &[Claim],
 ) -> Result<Vec<Option<Grant>>> {
     let (limits, mut grants) = (register.limits(), vec![None; claims.len()]);
-    let Some(batches) = register.as_batches() else { return Ok(grants) };
     // Readers and permits of one key share a record, and therefore a write.
     let mut indexes = BTreeMap::<_, Vec<_>>::new();
     for (index, claim) in claims.iter().enumerate() {
         indexes.entry(name(claim.key().as_str(), limits.name())).or_default().push(index);
     }
+    // A contended key would probably lose the race again, and needs an exclusive update.
+    indexes.retain(|name, _| !keys.get(name).is_some_and(|key| key.is_contended()));
+    let Some(batches) = register.as_batches().filter(|_| !indexes.is_empty()) else {
+        return Ok(grants);
+    };
     let names: Vec<_> = indexes.keys().map(String::as_str).collect();
     let found = batches.read_all(&names).await;
     let found = found.map_err(|error| error.with_effect(Effect::NotApplied))?;
 
     // The store accepts a request with one maximum-size record, so cap the total at that size.
-    let (mut replacements, mut room) = (Vec::new(), limits.record());
+    let (mut replacements, mut sent, mut room) = (Vec::new(), Vec::new(), limits.record());
     for ((name, indexes), found) in indexes.into_iter().zip(found) {
         let Some((version, bytes)) = found.record else { continue };
         let Ok(mut record) = Record::decode(claims[indexes[0]].key(), &bytes) else { continue };
-        let renew = |index: usize| match record
-            .renew(&claims[index], claims[index].ttl(), &found.time)
-            .result
-        {
-            Renewal::Renewed(grant) => Some((index, grant)),
-            Renewal::Lost => None,
+        let renew = |index: usize| {
+            let claim = &claims[index];
+            match record.renew(claim, claim.ttl(), &found.time).result {
+                Renewal::Renewed(grant) => Some((index, grant)),
+                Renewal::Lost => None,
+            }
         };
         let renewed: Vec<_> = indexes.into_iter().filter_map(renew).collect();
+        let old_nonce = record.nonce;
         if !renewed.is_empty()
             && let Ok(new) = record.seal(room, &found.time)
         {
             room = room.saturating_sub(new.as_write().record.len());
-            replacements.push(Replacement::new(name, version, new));
-            renewed.into_iter().for_each(|(index, grant)| grants[index] = Some(grant));
+            let new_nonce = new.as_write().nonce;
+            replacements.push(Replacement::new(name.clone(), version, new));
+            sent.push(Sent { name, old_nonce, new_nonce, renewed });
         }
     }
     let unknown = |error: lock_core::Error| error.with_effect(Effect::Unknown);
     if !replacements.is_empty() && !batches.swap_all(replacements).await.map_err(unknown)? {
-        grants.fill(None);
+        sent = confirm(batches, keys, sent).await;
+    }
+    for (index, grant) in sent.into_iter().flat_map(|one| one.renewed) {
+        grants[index] = Some(grant);
     }
     Ok(grants)
+}
+
+/// Reads the records back after a partial write, and returns those that carry the batch's nonce.
+async fn confirm<V>(batches: &dyn Batches<V>, keys: &QueueMap, sent: Vec<Sent>) -> Vec<Sent> {
+    let names: Vec<_> = sent.iter().map(|one| one.name.as_str()).collect();
+    let found = batches.read_all(&names).await.unwrap_or_default();
+    let mut confirmed = Vec::new();
+    for (one, found) in sent.into_iter().zip(found) {
+        let Some(Ok(record)) = found.record.map(|(_, bytes)| Record::decode_any(&bytes)) else {
+            continue;
+        };
+        if record.nonce == one.new_nonce {
+            confirmed.push(one);
+        } else if record.nonce != one.old_nonce
+            && let Some(key) = keys.get(&one.name)
+        {
+            key.mark_contended();
+        }
+    }
+    confirmed
 }

@@ -2,6 +2,7 @@
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod batch;
+mod combine;
 mod lock;
 #[cfg(test)]
 mod model;

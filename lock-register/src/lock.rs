@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::name::name;
 use crate::pending::{Next, PendingWrite, Swap};
-use crate::queues::{KeyQueues, QueueMap};
+use crate::queues::{KeyQueues, QueueMap, STALL_TIMEOUT};
 use crate::record::Record;
 use crate::register::{Change, Found, NewRecord, Register};
 use crate::sweeper::Sweeper;
@@ -25,8 +25,7 @@ use crate::transition::Step;
 /// acquisitions back off for longer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Priority {
-    Renew,
-    Release,
+    Holder,
     Acquire,
 }
 
@@ -54,7 +53,7 @@ const ACQUIRE_RACES: u32 = 3;
 /// The state that all locks of one provider share.
 #[derive(Debug, Default)]
 pub(crate) struct Shared {
-    keys: QueueMap,
+    pub(crate) keys: QueueMap,
     sweeper: Sweeper,
 }
 
@@ -73,22 +72,27 @@ impl<R: Register> RegisterLock<R> {
         Self { queues: shared.keys.of(&name), register, shared: Arc::clone(shared), claim, name }
     }
 
-    /// Applies a transition to the current record, and retries for as long as other writers win.
+    /// Waits for a turn, and then [applies](Self::apply) a transition.
     async fn step<T: Clone + Send + 'static>(
         &self,
         priority: Priority,
         step: impl Fn(&Claim, &mut Record, &Time) -> Result<Step<T>> + Clone + Send + 'static,
     ) -> Result<T> {
         let queue = match priority {
-            Priority::Renew => &self.queues.renewals,
-            Priority::Release => &self.queues.releases,
+            Priority::Holder => &self.queues.releases,
             Priority::Acquire => &self.queues.acquisitions,
         };
-        let _turn = queue.wait().await;
-        // Acquisitions must leave room in the record for renewals and releases.
+        let _turn = queue.wait(STALL_TIMEOUT).await;
+        self.apply(priority, step).await
+    }
+
+    /// Applies a transition to the current record, and retries for as long as other writers win.
+    async fn apply<T: Clone + Send + 'static>(
+        &self,
+        priority: Priority,
+        step: impl Fn(&Claim, &mut Record, &Time) -> Result<Step<T>> + Clone + Send + 'static,
+    ) -> Result<T> {
         let max_size = self.register.limits().record();
-        let max_size =
-            if priority == Priority::Acquire { max_size - max_size / 8 } else { max_size };
         let mut exclusive = priority != Priority::Acquire && self.queues.take_exclusive_write();
         let mut pending = PendingWrite::new();
         let mut races = 0;
@@ -101,7 +105,7 @@ impl<R: Register> RegisterLock<R> {
                 if sender.is_closed() {
                     return None;
                 }
-                let planned = plan(earlier, &claim, max_size, found, step);
+                let planned = plan(earlier, &claim, priority, max_size, found, step);
                 let (plan, new) = planned.unwrap_or_else(|error| (Plan::Return(Err(error)), None));
                 sender.send(plan).ok().and(new)
             });
@@ -123,6 +127,7 @@ impl<R: Register> RegisterLock<R> {
                     let is_unknown = matches!(swap, Swap::Unknown(_));
                     pending = PendingWrite::new();
                     if let Some(result) = pending.swapped(nonce, result, swap) {
+                        self.queues.record_latency(started.elapsed());
                         if creates {
                             self.shared.sweeper.record_created(&self.register, &self.name);
                         }
@@ -158,7 +163,7 @@ impl<R: Register> RegisterLock<R> {
 
     /// Revokes the grant with this fencing token, regardless of its owner.
     pub(crate) async fn revoke(&self, fencing: FencingToken) -> Result<Release> {
-        self.step(Priority::Release, move |_, record, time| Ok(record.revoke(fencing, time))).await
+        self.step(Priority::Holder, move |_, record, time| Ok(record.revoke(fencing, time))).await
     }
 
     async fn attempt(&self, floor: u64) -> Result<Attempt> {
@@ -185,6 +190,7 @@ enum Plan<T> {
 fn plan<V, T: Clone>(
     mut pending: PendingWrite<T, Error>,
     claim: &Claim,
+    priority: Priority,
     max_size: usize,
     found: Found<V>,
     step: impl Fn(&Claim, &mut Record, &Time) -> Result<Step<T>>,
@@ -199,11 +205,18 @@ fn plan<V, T: Clone>(
         Next::Unknown(error) => return Err(error),
         Next::Step => {}
     }
+    let before = record.entries();
     let Step { result, writes } = step(claim, &mut record, &time)?;
     if !writes {
         return Ok((Plan::Return(Ok(result)), None));
     }
-    let new = record.seal(max_size, &time)?;
+    // New holders leave room for tombstones, and both leave room for renewals and releases.
+    let reserved = match priority {
+        Priority::Acquire => max_size / 8,
+        Priority::Holder if record.entries() > before => max_size / 16,
+        Priority::Holder => 0,
+    };
+    let new = record.seal(max_size - reserved, &time)?;
     Ok((Plan::Write { nonce: new.as_write().nonce, result, creates: version.is_none() }, Some(new)))
 }
 
@@ -234,12 +247,28 @@ impl<R: Register> Lock for RegisterLock<R> {
     }
 
     async fn renew(&self, ttl: Ttl) -> Result<Renewal> {
-        self.step(Priority::Renew, move |claim, record, time| Ok(record.renew(claim, ttl, time)))
-            .await
+        let mut is_retry = false;
+        loop {
+            let stall_timeout = self.queues.renewal_stall_timeout();
+            let member = self.queues.combiner.join(self.claim.clone(), ttl);
+            if member.is_leader() {
+                let _turn = self.queues.renewals.wait(stall_timeout).await;
+                let group = member.close();
+                let renew = move |_: &_, record: &mut _, time: &_| Ok(group.renew(record, time));
+                member.deliver(&self.apply(Priority::Holder, renew).await);
+            }
+            // The leader needs time both to get its turn and to write.
+            match member.result(2 * stall_timeout).await {
+                // An earlier leader's write may have included this renewal.
+                Some(Err(error)) if is_retry => return Err(error.with_effect(Effect::Unknown)),
+                Some(result) => return result,
+                None => is_retry = true,
+            }
+        }
     }
 
     async fn release(&self) -> Result<Release> {
-        self.step(Priority::Release, |claim, record, time| Ok(record.release(claim, time))).await
+        self.step(Priority::Holder, |claim, record, time| Ok(record.release(claim, time))).await
     }
 
     fn as_fencing_floor(&self) -> Option<&dyn FencingFloor> {
@@ -255,7 +284,7 @@ impl<R: Register> FencingFloor for RegisterLock<R> {
 
     async fn raise(&self, to: FencingToken) -> Result<Option<FencingToken>> {
         check_raise(to)?;
-        self.step(Priority::Release, move |claim, record, time| Ok(record.raise(claim, to, time)))
+        self.step(Priority::Holder, move |claim, record, time| Ok(record.raise(claim, to, time)))
             .await
     }
 }

@@ -27,6 +27,7 @@ use crate::register::{Limits, Register};
 /// * An uncontended acquisition, renewal or release takes one read and one conditional write, and
 ///   an attempt on a held key only reads. With [`Batches`](crate::Batches), up to 64 renewals share
 ///   the two requests.
+/// * Concurrent renewals of one key's readers or permits in a process share a write.
 /// * Waiters poll. There is no queue, so the fastest one gets the key.
 /// * Every operation reads and writes the entries of all the key's holders, so their number is
 ///   [limited](Limits), to 200 by default.
@@ -189,6 +190,6 @@ impl<R: Register> Inspect for RegisterProvider<R> {
 #[async_trait]
 impl<R: Register> RenewBatch for RegisterProvider<R> {
     async fn renew_batch(&self, claims: &[Claim]) -> Result<Vec<Option<Grant>>> {
-        batch::renew(&*self.register, claims).await
+        batch::renew(&*self.register, &self.shared.keys, claims).await
     }
 }

@@ -2,20 +2,24 @@
 
 use std::collections::HashMap;
 use std::pin::pin;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use tokio::sync::{Mutex as Turn, MutexGuard};
 use tokio::time::timeout;
 
+use crate::combine::Combiner;
+use crate::record::micros;
+
 /// Smaller maps are not pruned, because that would cost more than it frees.
 const PRUNE_THRESHOLD: usize = 1024;
 
 /// How long an operation waits in a queue that makes no progress. It then goes ahead, so that one
 /// hanging request cannot block the others.
-const STALL_TIMEOUT: Duration = Duration::from_secs(1);
-/// The same for renewals. It is shorter because locks with short TTLs depend on them.
+pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(1);
+/// The same for renewals on a fast store. It is shorter because locks with short TTLs depend on
+/// them.
 const RENEWAL_STALL_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// How many renewals and releases of a key lock its record after a lost race, before the next one
@@ -35,16 +39,34 @@ struct Keys {
 
 /// One key's queues. They are separate so that renewals never wait behind other operations, and
 /// releases never behind acquisitions.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct KeyQueues {
+    pub(crate) combiner: Combiner,
     pub(crate) renewals: Queue,
     pub(crate) releases: Queue,
     pub(crate) acquisitions: Queue,
     /// How many more renewals and releases lock the record from the start.
     exclusive_writes: AtomicUsize,
+    /// How long the last successful read and write took together, in microseconds.
+    latency: AtomicU64,
 }
 
 impl KeyQueues {
+    pub(crate) fn record_latency(&self, latency: Duration) {
+        self.latency.store(micros(latency), Ordering::Relaxed);
+    }
+
+    /// Returns the stall timeout for renewals. It leaves time for one that loses a race, so that a
+    /// slow store is not mistaken for a hanging request.
+    pub(crate) fn renewal_stall_timeout(&self) -> Duration {
+        let latency = Duration::from_micros(self.latency.load(Ordering::Relaxed));
+        (latency * 4).clamp(RENEWAL_STALL_TIMEOUT, STALL_TIMEOUT)
+    }
+
+    pub(crate) fn is_contended(&self) -> bool {
+        self.exclusive_writes.load(Ordering::Relaxed) > 0
+    }
+
     /// Remembers that a renewal or release lost a compare-and-swap race.
     pub(crate) fn mark_contended(&self) {
         self.exclusive_writes.store(EXCLUSIVE_WRITES, Ordering::Relaxed);
@@ -57,27 +79,20 @@ impl KeyQueues {
     }
 }
 
-impl Default for KeyQueues {
-    fn default() -> Self {
-        Self {
-            renewals: Queue::new(RENEWAL_STALL_TIMEOUT),
-            releases: Queue::new(STALL_TIMEOUT),
-            acquisitions: Queue::new(STALL_TIMEOUT),
-            exclusive_writes: AtomicUsize::new(0),
-        }
-    }
-}
-
 /// A queue of operations that run one at a time.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Queue {
-    stall_timeout: Duration,
     turn: Turn<()>,
     /// How many operations have had their turn.
     served: AtomicUsize,
 }
 
 impl QueueMap {
+    /// Returns a key's queues, if it has a lock object.
+    pub(crate) fn get(&self, name: &str) -> Option<Arc<KeyQueues>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).queues.get(name)?.upgrade()
+    }
+
     /// Returns the queues that all locks on a key share.
     pub(crate) fn of(&self, name: &str) -> Arc<KeyQueues> {
         let mut keys = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -95,16 +110,12 @@ impl QueueMap {
 }
 
 impl Queue {
-    fn new(stall_timeout: Duration) -> Self {
-        Self { stall_timeout, turn: Turn::default(), served: AtomicUsize::new(0) }
-    }
-
     /// Waits for a turn, or returns `None` if the queue stalls.
-    pub(crate) async fn wait(&self) -> Option<MutexGuard<'_, ()>> {
+    pub(crate) async fn wait(&self, stall_timeout: Duration) -> Option<MutexGuard<'_, ()>> {
         let mut turn = pin!(self.turn.lock());
         loop {
             let before = self.served.load(Ordering::Relaxed);
-            if let Ok(guard) = timeout(self.stall_timeout, &mut turn).await {
+            if let Ok(guard) = timeout(stall_timeout, &mut turn).await {
                 self.served.fetch_add(1, Ordering::Relaxed);
                 return Some(guard);
             }
@@ -134,19 +145,19 @@ mod tests {
     /// Covers W2.
     #[tokio::test(start_paused = true)]
     async fn hanging_operation_does_not_block_the_queue() {
-        let queue = Queue::new(STALL_TIMEOUT);
-        let hangs = queue.wait().await;
-        assert!(hangs.is_some() && queue.wait().await.is_none());
+        let queue = Queue::default();
+        let hangs = queue.wait(STALL_TIMEOUT).await;
+        assert!(hangs.is_some() && queue.wait(STALL_TIMEOUT).await.is_none());
         drop(hangs);
-        assert!(queue.wait().await.is_some());
+        assert!(queue.wait(STALL_TIMEOUT).await.is_some());
     }
 
     /// Covers W2.
     #[tokio::test(start_paused = true)]
     async fn operations_wait_while_the_queue_advances() {
-        let queue = Queue::new(STALL_TIMEOUT);
+        let queue = Queue::default();
         let serve = async || {
-            let turn = queue.wait().await;
+            let turn = queue.wait(STALL_TIMEOUT).await;
             tokio::time::sleep(STALL_TIMEOUT / 2).await;
             turn.is_some()
         };

@@ -186,6 +186,11 @@ impl Record {
         in_use.max(token_lead) + RETENTION
     }
 
+    /// Returns the number of leases and tombstones.
+    pub(crate) fn entries(&self) -> usize {
+        self.holders.len() + self.undone.len()
+    }
+
     /// Returns when the last lease or tombstone expires, or zero if there is none.
     fn last_expiry(&self) -> u64 {
         let leases = self.holders.iter().map(|lease| lease.ends);

@@ -5,4 +5,5 @@
 mod cleanup;
 mod contention;
 mod reboots;
+mod renewals;
 mod server;
