@@ -213,8 +213,7 @@ impl Acquisition {
         }
         self.undo_state.granted = true;
         let (bound, stray) = (self.bound.clone(), self.undo_state.stray);
-        let holding = std::mem::take(&mut self.holding); // nothing is acquired after this
-        Ok(Arc::new(Hold::new(bound, received, holding, stray)))
+        Ok(Arc::new(Hold::new(bound, received, &self.holding, stray)))
     }
 
     /// Records that another owner holds the key, and warns once if the wait may never end.

@@ -7,6 +7,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 use super::guard::LockGuard;
+use super::lock_client::LockClient;
 use crate::acquiring::Wait;
 use crate::backend::{Capabilities, Capability, LockProvider, Mode};
 use crate::engine::Engine;
@@ -106,20 +107,19 @@ impl Clone for Acquire {
 }
 
 impl Acquire {
-    pub(super) fn new(
-        engine: Arc<Engine>,
-        defaults: Defaults,
-        key: Result<LockKey>,
-        mode: Result<Mode>,
-    ) -> Self {
+    pub(super) fn new(client: &LockClient, key: Result<LockKey>, mode: Result<Mode>) -> Self {
         Self {
-            engine,
-            defaults,
+            engine: Arc::clone(&client.engine),
+            defaults: client.defaults.clone(),
             key,
             mode,
             owner: None,
             metadata: Ok(Metadata::default()),
-            holding: HoldSettings::default(),
+            holding: HoldSettings {
+                renewal_queues: Arc::clone(&client.renewal_queues),
+                max_hold: None,
+                renewals: None,
+            },
             renewing: Renewing::Unset,
             cancelled: None,
             grace: Duration::ZERO,

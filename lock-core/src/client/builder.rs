@@ -9,7 +9,7 @@ use super::lock_client::LockClient;
 use crate::acquiring::Wait;
 use crate::backend::{Capabilities, Capability, LockProvider, ProviderInfo};
 use crate::clock::{Clock, SystemClock};
-use crate::engine::{Engine, ForeignLockers, Latency, Margins, Mint, OwnKeys, RenewalQueues};
+use crate::engine::{Engine, ForeignLockers, Latency, Margins, Mint, OwnKeys};
 use crate::error::{Error, ErrorKind, Result};
 use crate::fairness::Fairness;
 use crate::observe::{Observer, Reporter, Source};
@@ -104,13 +104,13 @@ impl LockClient {
                 source,
                 wait_queues: Arc::default(),
                 own: OwnKeys::default(),
-                renewal_queues: RenewalQueues::default(),
                 foreign: ForeignLockers::default(),
                 latency: Latency::default(),
                 request_timeout,
                 unavailable_after,
                 margins,
             }),
+            renewal_queues: Arc::default(),
             defaults: builder.defaults,
         }
     }

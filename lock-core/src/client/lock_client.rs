@@ -9,6 +9,7 @@ use crate::backend::{Capabilities, Capability, Limit, Mode, Occupancy, ProviderI
 use crate::clock::Clock;
 use crate::engine::Engine;
 use crate::error::{Error, Operation, Result};
+use crate::holding::RenewalQueues;
 use crate::observe::Counts;
 use crate::value::{LockKey, OwnerToken};
 
@@ -65,6 +66,7 @@ use crate::value::{LockKey, OwnerToken};
 #[derive(Clone, Debug)]
 pub struct LockClient {
     pub(super) engine: Arc<Engine>,
+    pub(super) renewal_queues: Arc<RenewalQueues>,
     pub(super) defaults: Defaults,
 }
 
@@ -112,7 +114,7 @@ impl LockClient {
     }
 
     fn describe(&self, key: Result<LockKey>, mode: Result<Mode>) -> Acquire {
-        Acquire::new(Arc::clone(&self.engine), self.defaults.clone(), key, mode)
+        Acquire::new(self, key, mode)
     }
 
     /// Returns a builder for acquiring one of the `limit` permits of the semaphore named `key`.

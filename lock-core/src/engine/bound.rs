@@ -25,7 +25,7 @@ pub(crate) struct Bound {
     pub(crate) claim: Claim,
     pub(crate) lock: Arc<dyn Lock>,
     /// Correlates the events of an acquisition and of the resulting hold.
-    pub(super) id: u64,
+    pub(crate) id: u64,
 }
 
 impl Bound {

@@ -5,7 +5,6 @@ pub(crate) mod foreign;
 pub(crate) mod latency;
 mod margins;
 pub(crate) mod own;
-pub(crate) mod renewal_queue;
 mod request;
 mod undo;
 pub(crate) mod wait_queue;
@@ -19,7 +18,6 @@ pub(crate) use foreign::ForeignLockers;
 pub(crate) use latency::Latency;
 pub(crate) use margins::Margins;
 pub(crate) use own::OwnKeys;
-pub(crate) use renewal_queue::RenewalQueues;
 pub(crate) use wait_queue::WaitQueues;
 
 use crate::backend::{
@@ -43,8 +41,6 @@ pub(crate) struct Engine {
     pub(crate) wait_queues: Arc<WaitQueues>,
     /// The keys that this client holds or is releasing.
     pub(crate) own: OwnKeys,
-    /// The renewal schedule of the held locks.
-    pub(crate) renewal_queues: RenewalQueues,
     /// The keys that other lock libraries compete for.
     pub(crate) foreign: ForeignLockers,
     /// The most recently observed backend latency.

@@ -8,6 +8,7 @@ use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
+use super::renewal_queue::RenewalQueues;
 use super::state::{ColdState, HoldSettings, Releasing, Renewals, State};
 use super::validity::Validity;
 use crate::backend::{Grant, Renewal, Verb};
@@ -29,6 +30,7 @@ pub(crate) struct Hold {
     pub(crate) grant: Grant,
     /// The time just before the acquire request was sent.
     pub(super) since: Moment,
+    pub(super) renewal_queues: Arc<RenewalQueues>,
     pub(super) state: Mutex<State>,
     /// Notified when the deadline, the risk or `over` changes, and when `busy` is cleared.
     pub(super) changed: Notify,
@@ -40,15 +42,17 @@ impl Hold {
     pub(crate) fn new(
         bound: Bound,
         received: Received,
-        settings: HoldSettings,
+        settings: &HoldSettings,
         stray: bool,
     ) -> Self {
         let Received { grant, sent, chain } = received;
+        let HoldSettings { renewal_queues, max_hold, renewals } = settings;
         let validity = Validity::granted(sent, bound.claim.ttl(), bound.engine.margins);
         Self {
             bound,
             grant,
             since: sent,
+            renewal_queues: Arc::clone(renewal_queues),
             state: Mutex::new(State {
                 validity,
                 stray,
@@ -57,7 +61,7 @@ impl Hold {
                 busy: false,
                 auto_renewing: false,
                 resumed: false,
-                cold: ColdState::new(settings, sent),
+                cold: ColdState::new(*max_hold, renewals.as_deref(), sent),
                 over: None,
                 counted: false,
                 reported_lost: false,
@@ -77,7 +81,7 @@ impl Hold {
         match bound.request(Verb::Renew, limit, |_| bound.lock.renew(ttl)).await? {
             Renewal::Renewed(grant) => {
                 let received = Received::new(grant, sent);
-                let hold = Self::new(bound, received, settings, false);
+                let hold = Self::new(bound, received, &settings, false);
                 hold.state().resumed = true;
                 if hold.left().is_zero() {
                     let message = "the response arrived after the resumed lease had expired";
@@ -168,7 +172,7 @@ impl Hold {
         }
         state.over = Some(outcome.clone());
         if state.auto_renewing {
-            self.bound.engine.renewal_queues.remove(&self.bound);
+            self.renewal_queues.remove(&self.bound);
         }
         let cancellation = state.cold.as_ref().and_then(|cold| cold.cancellation.clone());
         drop(state);

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::hold::Hold;
+use super::renewal_queue::Due;
 use super::state::State;
-use crate::engine::renewal_queue::Due;
 
 /// The minimum delay between renewals. Without it, halving the remaining time would produce ever
 /// shorter delays.

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use super::batch::{self, Outcome};
 use super::hold::Hold;
 use super::interval::After;
+use super::renewal_queue::Timer;
 use crate::backend::MAX_BATCH;
-use crate::engine::renewal_queue::Timer;
 
 /// Starts renewing a hold, unless it is already being renewed (bug B-W16).
 pub(crate) fn keep_alive(hold: &Arc<Hold>) {
@@ -28,7 +28,7 @@ fn schedule(hold: &Arc<Hold>, after: After) {
         return;
     }
     let due = hold.next_due(&state, after);
-    let timer = hold.bound.engine.renewal_queues.insert(&hold.bound, due, Arc::<Hold>::clone(hold));
+    let timer = hold.renewal_queues.insert(hold, due);
     drop(state);
     if let Some(timer) = timer {
         hold.bound.runtime.spawn(dispatch(timer));
@@ -39,7 +39,7 @@ fn schedule(hold: &Arc<Hold>, after: After) {
 async fn dispatch(timer: Timer) {
     while let Some(due) = timer.take_due().await {
         let mut classes = BTreeMap::<_, Vec<_>>::new();
-        for hold in due.into_iter().filter_map(|held| held.downcast::<Hold>().ok()) {
+        for hold in due {
             classes.entry(class(&hold)).or_default().push(hold);
         }
         for (class, holds) in classes {

@@ -6,9 +6,11 @@ mod interval;
 mod keep_alive;
 mod release;
 mod renewal;
+mod renewal_queue;
 mod state;
 mod validity;
 
 pub(crate) use hold::Hold;
 pub(crate) use keep_alive::keep_alive;
+pub(crate) use renewal_queue::RenewalQueues;
 pub(crate) use state::{HoldSettings, Renewals};

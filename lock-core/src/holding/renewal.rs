@@ -160,7 +160,7 @@ impl Hold {
         let changed = change(&mut state.validity);
         if state.auto_renewing && state.validity.deadline() != before {
             let due = self.next_due(&state, After::Renewal);
-            self.bound.engine.renewal_queues.reschedule(&self.bound, due);
+            self.renewal_queues.reschedule(&self.bound, due);
         }
         drop(state);
         self.changed.notify_waiters();

@@ -1,10 +1,12 @@
 //! The settings and mutable state of a held lock, free of clocks and I/O.
 
 use std::num::NonZeroU32;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 
+use super::renewal_queue::RenewalQueues;
 use super::validity::Validity;
 use crate::backend::Release;
 use crate::clock::Moment;
@@ -13,8 +15,10 @@ use crate::loss::{AtRisk, Loss};
 use crate::observe::HoldOutcome;
 
 /// The caller's settings for holding a lock.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(crate) struct HoldSettings {
+    /// Where the lock's renewals are scheduled.
+    pub(crate) renewal_queues: Arc<RenewalQueues>,
     pub(crate) max_hold: Option<Duration>,
     /// Rarely set, and boxed to keep the acquisition future small.
     pub(crate) renewals: Option<Box<Renewals>>,
@@ -82,13 +86,16 @@ impl ColdState {
     }
 
     /// Creates the state from the caller's settings, or returns `None` if there are none.
-    pub(super) fn new(settings: HoldSettings, sent: Moment) -> Option<Box<Self>> {
-        let HoldSettings { max_hold, renewals } = settings;
+    pub(super) fn new(
+        max_hold: Option<Duration>,
+        renewals: Option<&Renewals>,
+        sent: Moment,
+    ) -> Option<Box<Self>> {
         if max_hold.is_none() && renewals.is_none() {
             return None;
         }
         let hold_until = max_hold.map(|limit| sent.after(limit));
-        let renewals = renewals.map(|renewals| *renewals).unwrap_or_default();
+        let renewals = renewals.copied().unwrap_or_default();
         Some(Box::new(Self { renewals, hold_until, ..Self::default() }))
     }
 }

@@ -1,29 +1,27 @@
 //! The schedule on which a client's held locks are renewed.
 
-use std::any::Any;
 use std::collections::{BTreeMap, HashMap};
+use std::fmt;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::runtime;
 use tokio::sync::Notify;
 
-use super::{Bound, Engine};
+use super::hold::Hold;
 use crate::backend::MAX_BATCH;
-use crate::clock::Moment;
+use crate::clock::{Clock, Moment};
+use crate::engine::Bound;
 use crate::mutex;
-
-/// A held lock. The type is erased because `Hold` is defined in a layer above the engine.
-pub(crate) type Held = Arc<dyn Any + Send + Sync>;
 
 /// When a lock's next renewal is due.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Due {
-    pub(crate) at: Moment,
+pub(super) struct Due {
+    pub(super) at: Moment,
     /// The delay until `at`, as of scheduling.
-    pub(crate) pause: Duration,
+    pub(super) pause: Duration,
     /// The earliest time at which the renewal may join another lock's batch.
-    pub(crate) earliest: Moment,
+    pub(super) earliest: Moment,
 }
 
 /// A client's renewal queues. There is one per runtime, so that a runtime that shuts down or stalls
@@ -31,11 +29,17 @@ pub(crate) struct Due {
 #[derive(Default)]
 pub(crate) struct RenewalQueues(Mutex<HashMap<runtime::Id, RenewalQueue>>);
 
+impl fmt::Debug for RenewalQueues {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RenewalQueues").finish_non_exhaustive()
+    }
+}
+
 /// The locks awaiting their next renewal. A queue lives as long as its [`Timer`].
 #[derive(Default)]
 struct RenewalQueue {
     /// Each lock and its [`Due::earliest`], ordered by [`Due::at`] and acquisition id.
-    locks: BTreeMap<(Moment, u64), (Moment, Held)>,
+    locks: BTreeMap<(Moment, u64), (Moment, Arc<Hold>)>,
     /// Each lock's position in `locks`. Storing this in the lock would also enlarge the locks that
     /// are never renewed.
     due: HashMap<u64, Moment>,
@@ -48,29 +52,31 @@ struct RenewalQueue {
 impl RenewalQueues {
     /// Schedules a lock. If its runtime has no timer yet, returns one for the caller to run there.
     #[must_use]
-    pub(crate) fn insert(&self, bound: &Bound, due: Due, held: Held) -> Option<Timer> {
+    pub(super) fn insert(self: &Arc<Self>, hold: &Arc<Hold>, due: Due) -> Option<Timer> {
+        let bound = &hold.bound;
         let (runtime, mut timer) = (bound.runtime.id(), None);
         let mut queues = mutex::lock(&self.0);
         let queue = queues.entry(runtime).or_insert_with(|| {
-            let (engine, queue) = (Arc::clone(&bound.engine), RenewalQueue::default());
-            timer = Some(Timer { engine, runtime, wake: Arc::clone(&queue.wake) });
+            let (queues, clock) = (Arc::clone(self), Arc::clone(&bound.engine.clock));
+            let queue = RenewalQueue::default();
+            timer = Some(Timer { queues, clock, runtime, wake: Arc::clone(&queue.wake) });
             queue
         });
-        queue.insert(bound.id, due, held);
+        queue.insert(bound.id, due, Arc::clone(hold));
         timer
     }
 
     /// Reschedules a lock, unless the timer has already taken it.
-    pub(crate) fn reschedule(&self, bound: &Bound, due: Due) {
+    pub(super) fn reschedule(&self, bound: &Bound, due: Due) {
         if let Some(queue) = mutex::lock(&self.0).get_mut(&bound.runtime.id())
-            && let Some(held) = queue.remove(bound.id)
+            && let Some(hold) = queue.remove(bound.id)
         {
-            queue.insert(bound.id, due, held);
+            queue.insert(bound.id, due, hold);
         }
     }
 
     /// Removes a lock. The timer stops once the queue is empty (law G5).
-    pub(crate) fn remove(&self, bound: &Bound) {
+    pub(super) fn remove(&self, bound: &Bound) {
         if let Some(queue) = mutex::lock(&self.0).get_mut(&bound.runtime.id())
             && queue.remove(bound.id).is_some()
             && queue.locks.is_empty()
@@ -81,9 +87,9 @@ impl RenewalQueues {
 }
 
 impl RenewalQueue {
-    fn insert(&mut self, id: u64, due: Due, held: Held) {
+    fn insert(&mut self, id: u64, due: Due, hold: Arc<Hold>) {
         self.due.insert(id, due.at);
-        self.locks.insert((due.at, id), (due.earliest, held));
+        self.locks.insert((due.at, id), (due.earliest, hold));
         // Sleeps do not advance while the system is suspended, so the current one may still have
         // its full length to run, whatever the clock says.
         if due.at < self.wakes_at || due.pause < self.sleeps_for {
@@ -91,13 +97,13 @@ impl RenewalQueue {
         }
     }
 
-    fn remove(&mut self, id: u64) -> Option<Held> {
+    fn remove(&mut self, id: u64) -> Option<Arc<Hold>> {
         let at = self.due.remove(&id)?;
-        self.locks.remove(&(at, id)).map(|(_, held)| held)
+        self.locks.remove(&(at, id)).map(|(_, hold)| hold)
     }
 
     /// Takes the locks that are due, and fills their last batch with those due next.
-    fn take(&mut self, now: Moment) -> Vec<Held> {
+    fn take(&mut self, now: Moment) -> Vec<Arc<Hold>> {
         let mut taken = Vec::new();
         while let Some(next) = self.locks.first_entry() {
             let (&(at, id), &(earliest, _)) = (next.key(), next.get());
@@ -114,20 +120,20 @@ impl RenewalQueue {
 }
 
 /// Waits for the locks in one renewal queue to become due.
-pub(crate) struct Timer {
-    engine: Arc<Engine>,
+pub(super) struct Timer {
+    queues: Arc<RenewalQueues>,
+    clock: Arc<dyn Clock>,
     runtime: runtime::Id,
     wake: Arc<Notify>,
 }
 
 impl Timer {
     /// Waits until locks are due and removes them from the queue. Returns `None` once it is empty.
-    pub(crate) async fn take_due(&self) -> Option<Vec<Held>> {
-        let Engine { clock, renewal_queues, .. } = &*self.engine;
+    pub(super) async fn take_due(&self) -> Option<Vec<Arc<Hold>>> {
         loop {
-            let now = clock.now();
+            let now = self.clock.now();
             let wakes_at = {
-                let mut queues = mutex::lock(&renewal_queues.0);
+                let mut queues = mutex::lock(&self.queues.0);
                 let queue = queues.get_mut(&self.runtime)?;
                 if queue.locks.is_empty() {
                     // Removed under the mutex, so that the next lock gets a new timer.
@@ -142,7 +148,7 @@ impl Timer {
             tokio::select! {
                 biased;
                 () = self.wake.notified() => {}
-                () = clock.sleep_until(wakes_at) => {}
+                () = self.clock.sleep_until(wakes_at) => {}
             }
         }
     }
@@ -151,7 +157,7 @@ impl Timer {
 impl Drop for Timer {
     /// Removes the queue when its runtime shuts down.
     fn drop(&mut self) {
-        let mut queues = mutex::lock(&self.engine.renewal_queues.0);
+        let mut queues = mutex::lock(&self.queues.0);
         if queues.get(&self.runtime).is_some_and(|queue| Arc::ptr_eq(&queue.wake, &self.wake)) {
             let _queue = queues.remove(&self.runtime);
             drop(queues); // dropping a lock runs backend code
