@@ -39,6 +39,9 @@ pub enum Loss {
     Expired {
         /// The error from the last renewal, if it failed.
         cause: Option<Error>,
+        /// Automatic renewal was enabled but did not get to run, because the runtime was blocked or
+        /// the process was paused.
+        stalled: bool,
     },
     /// The lock reached its [maximum hold time](crate::Acquire::max_hold).
     MaxHold,
@@ -89,7 +92,7 @@ impl Loss {
     /// ```
     pub fn cause(&self) -> Option<&Error> {
         match self {
-            Self::Expired { cause } => cause.as_ref(),
+            Self::Expired { cause, .. } => cause.as_ref(),
             Self::GaveUp { cause, .. } => Some(cause),
             Self::NotYours | Self::MaxHold => None,
         }
@@ -106,8 +109,12 @@ impl fmt::Display for Loss {
         }
         f.write_str(match self {
             Self::NotYours => "the backend reported that this owner no longer holds the lock",
-            Self::Expired { cause: None } => "the lease was not renewed in time",
-            Self::Expired { cause: Some(_) } => "the lease could not be renewed in time",
+            Self::Expired { stalled: true, .. } => {
+                "the lease was not renewed in time, because its renewal was never polled: the \
+                 process was paused or its runtime was blocked; use `run_blocking` for blocking work"
+            }
+            Self::Expired { cause: None, .. } => "the lease was not renewed in time",
+            Self::Expired { cause: Some(_), .. } => "the lease could not be renewed in time",
             Self::MaxHold => "the lock reached its maximum hold time",
             Self::GaveUp { .. } => "too many consecutive renewals failed",
         })

@@ -27,6 +27,8 @@ pub(crate) struct Acquisition {
     pub(super) waiter: Option<Waiter>,
     pub(super) listener: Listener,
     pub(super) attempts: u32,
+    /// When the attempt of an acquisition that does not wait must end.
+    pub(super) no_wait_deadline: Moment,
     /// When the acquisition started using its current owner token.
     pub(super) owner_since: Moment,
     pub(super) observed: Observations,
@@ -76,6 +78,7 @@ impl Acquisition {
             waiter: None,
             listener: Listener::default(),
             attempts: 0,
+            no_wait_deadline: Moment::NEVER,
             owner_since: now,
             observed: Observations::default(),
             undo_state: UndoState::default(),
@@ -169,6 +172,9 @@ impl Acquisition {
             () = own.wait_for_release(self.bound.key()) => {}
             () = clock.sleep(max) => {}
         }
+        // If the key is stuck, the attempt must not add a second timeout to this one.
+        let soonest = clock.now().after(*request_timeout / 10);
+        self.no_wait_deadline = self.schedule.started.after(*request_timeout).max(soonest);
     }
 
     /// Waits out the quiet period on a contested key that this client has just released.

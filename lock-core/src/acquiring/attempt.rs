@@ -13,7 +13,7 @@ use crate::engine::wait_queue::{Message, Received, Waiter};
 use crate::error::{Effect, Error, ErrorKind, Result};
 use crate::fairness::Fairness;
 use crate::holding::Hold;
-use crate::limiter::{Priority, Slot};
+use crate::limiter::{Demand, Priority, Slot};
 
 /// An acquisition switches to a fresh owner token after this long without a response.
 const OWNER_ROTATION_TIMEOUT: Duration = Duration::from_secs(2);
@@ -21,7 +21,7 @@ const OWNER_ROTATION_TIMEOUT: Duration = Duration::from_secs(2);
 /// The result of waiting for a request slot.
 enum Entered<'a> {
     /// The attempt may be sent.
-    Admitted(Option<Slot<'a>>),
+    Admitted(Slot<'a>),
     /// The key was handed over in the meantime.
     Granted(Arc<Hold>),
 }
@@ -36,7 +36,7 @@ impl Acquisition {
     /// Fails if the backend has been failing for too long, or returns a permanent error.
     pub(super) async fn attempt(&mut self) -> Result<Option<Arc<Hold>>> {
         let engine = Arc::clone(&self.bound.engine);
-        let _slot = match self.enter(&engine).await {
+        let mut slot = match self.enter(&engine).await {
             Ok(Entered::Admitted(slot)) => slot,
             Ok(Entered::Granted(hold)) => return Ok(Some(hold)),
             Err(error) if error.is_unavailable() => {
@@ -46,7 +46,7 @@ impl Acquisition {
         };
         let sent = self.now();
         let ttl = self.bound.claim.ttl().as_duration();
-        let whole = self.bound.engine.request_timeout.min(ttl);
+        let whole = slot.timeout().min(ttl);
         let limit = whole.min(self.time_left(sent));
         self.update_queue_state(|state| {
             (state.next_request, state.in_flight) = (sent.after(limit), true);
@@ -56,6 +56,7 @@ impl Acquisition {
         self.undo_state.in_flight = true;
         let response = self.send(sent, limit).await;
         self.undo_state.in_flight = false;
+        slot.record(&response);
         // If the attempt was lost or denied, the owner may not be in the store's queue.
         let queues = self.listener.is_open() && self.settings.fairness != Fairness::Race;
         self.set_queued(queues && matches!(response, Ok(Attempt::Held(_))));
@@ -74,17 +75,16 @@ impl Acquisition {
 
     /// Waits for a request slot. A holder in this client may hand the key over in the meantime.
     async fn enter<'a>(&mut self, engine: &'a Engine) -> Result<Entered<'a>> {
-        let Some(limiter) = engine.provider.info().limiter() else {
-            return Ok(Entered::Admitted(None));
+        let is_retry = self.observed.failing_since.is_some();
+        let demand = Demand { is_retry, ..Demand::new(Priority::Other, self.bound.key()) };
+        let ticket = match engine.try_enter(demand) {
+            Ok(slot) => return Ok(Entered::Admitted(slot)),
+            Err(ticket) => ticket,
         };
-        let slot = limiter.try_enter(Priority::Other, engine.request_timeout, &*engine.clock);
-        if slot.is_some() {
-            return Ok(Entered::Admitted(slot));
-        }
         let began = self.now();
         let limit = self.time_left(began);
         self.update_queue_state(|state| state.next_request = began.after(engine.request_timeout));
-        let mut entering = pin!(engine.enter(Priority::Other));
+        let mut entering = pin!(ticket.wait());
         loop {
             let handed = async {
                 match &self.waiter {
@@ -120,7 +120,7 @@ impl Acquisition {
     /// (law W1).
     fn time_left(&self, now: Moment) -> Duration {
         match self.settings.wait {
-            Wait::No => Duration::MAX,
+            Wait::No => self.no_wait_deadline.since(now),
             Wait::AtMost(_) | Wait::Forever => {
                 self.schedule.deadline.since(now).saturating_add(self.bound.engine.latency.grace())
             }

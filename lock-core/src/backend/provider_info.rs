@@ -178,8 +178,19 @@ impl ProviderInfo {
     /// connection pool. The default is no limit.
     ///
     /// The client queues further requests by priority: renewals first, most urgent first, then
-    /// releases, then everything else. A request's timeout starts only when it is sent, so a burst
-    /// of acquisitions is slowed down without causing any lock to be lost.
+    /// releases, then everything else. A request can wait for as long as the store keeps
+    /// responding, so a burst of acquisitions is slowed down without failing or losing any lock.
+    ///
+    /// Requests that hang cannot starve the others. The limit applies to each
+    /// [shard](super::RenewBatch::shard) separately, and these groups get only a share of it:
+    ///
+    /// | requests | share |
+    /// |---|---|
+    /// | all except renewals and releases | four fifths |
+    /// | renewals and releases of one key | a fifth |
+    /// | other requests for one key | a fifth |
+    /// | retries of failed renewals | a half |
+    /// | other retries | a fifth |
     #[must_use]
     pub fn with_max_requests(mut self, max: usize) -> Self {
         self.limiter = Some(Arc::new(RequestLimiter::new(max)));

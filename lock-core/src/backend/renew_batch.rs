@@ -68,10 +68,19 @@ pub trait RenewBatch: Send + Sync {
 
     /// Returns a key's group, without performing any I/O. Only keys in the same group are batched
     /// together.
-    ///
-    /// A sharded store should return the shard, so that one hanging shard cannot delay renewals on
-    /// the others.
     fn group(&self, _key: &LockKey) -> u64 {
+        0
+    }
+
+    /// Identifies the server that currently stores a key, without performing any I/O.
+    ///
+    /// No batch spans two shards, and each shard has its own [request
+    /// limit](super::ProviderInfo::with_max_requests), so a shard that hangs delays no request of
+    /// any kind to the others. A stale result weakens only that isolation.
+    ///
+    /// The client keeps some state for every value it sees, so return one per server rather than
+    /// one per key.
+    fn shard(&self, _key: &LockKey) -> u64 {
         0
     }
 }

@@ -235,9 +235,9 @@ impl ClientBuilder {
     /// Some libraries express this as a fraction of the TTL. A factor of 0.1 with a TTL of 8
     /// seconds corresponds to a timeout of 800 ms here.
     ///
-    /// The timeout starts when the request is sent. It does not include time spent queued behind
-    /// other requests when the provider [limits
-    /// concurrency](crate::backend::ProviderInfo::with_max_requests).
+    /// If the provider [limits concurrency](crate::backend::ProviderInfo::with_max_requests), time
+    /// spent queued behind other requests counts only while the store is not responding to them. A
+    /// call to an unresponsive store then fails within the timeout plus a tenth.
     ///
     /// # Examples
     ///

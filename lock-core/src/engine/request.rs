@@ -1,14 +1,15 @@
 //! Sending requests to the backend with a timeout, and reporting their outcomes.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use tracing::{Instrument as _, Level, Span};
 
 use super::{Bound, Engine};
-use crate::backend::{Grant, Verb, limited};
+use crate::backend::{Grant, RenewBatch, Verb, limited};
 use crate::clock::Moment;
 use crate::error::{Effect, Result};
-use crate::limiter::{Priority, Slot};
+use crate::limiter::{Demand, Priority, Slot, Ticket};
 use crate::observe::{Event, EventKind, Identity, RequestOutcome, Response};
 use crate::value::LockKey;
 
@@ -48,14 +49,27 @@ impl Engine {
         limited(&*self.clock, limit, waiting).await
     }
 
-    /// Waits for a request slot. Returns `None` if the provider does not limit concurrent requests.
-    pub(crate) async fn enter(&self, priority: Priority) -> Result<Option<Slot<'_>>> {
-        match self.provider.info().limiter() {
-            None => Ok(None),
-            Some(limiter) => {
-                limiter.enter(priority, self.request_timeout, &*self.clock).await.map(Some)
-            }
+    /// Waits for a request slot.
+    pub(crate) async fn enter(&self, demand: Demand<'_>) -> Result<Slot<'_>> {
+        match self.try_enter(demand) {
+            Ok(slot) => Ok(slot),
+            Err(ticket) => ticket.wait().await,
         }
+    }
+
+    /// Takes a request slot if one is free, and otherwise joins the queue for one.
+    pub(crate) fn try_enter(&self, demand: Demand<'_>) -> Result<Slot<'_>, Box<Ticket<'_>>> {
+        let Some(limiter) = self.provider.info().limiter() else {
+            return Ok(Slot::unlimited(self.request_timeout));
+        };
+        let shard = demand.key.and_then(|key| self.route(|batches| batches.shard(key)));
+        limiter.enter(shard.unwrap_or_default(), demand, self.request_timeout, &*self.clock)
+    }
+
+    /// Asks the backend where a key belongs. Returns `None` if it has no batches, or if it panics,
+    /// which must not stop the renewals of other locks (bug B-W4).
+    pub(crate) fn route<T>(&self, ask: impl FnOnce(&dyn RenewBatch) -> T) -> Option<T> {
+        catch_unwind(AssertUnwindSafe(|| self.provider.as_renew_batch().map(ask))).ok()?
     }
 
     /// Like [`Bound::request`], for a request that has a key but no claim.
@@ -65,10 +79,11 @@ impl Engine {
         verb: Verb,
         send: impl FnMut(bool) -> F,
     ) -> Result<T> {
-        let _slot = self.enter(Priority::Other).await?;
+        let mut slot = self.enter(Demand::new(Priority::Other, key)).await?;
         let pending = self.pending(verb, key, || None);
-        let response = self.limited(self.request_timeout, repeat_if_disconnected(send));
+        let response = self.limited(slot.timeout(), repeat_if_disconnected(send));
         let response = response.instrument(self.span(verb, key)).await;
+        slot.record(&response);
         Pending::end(pending, &response);
         response
     }
@@ -104,8 +119,10 @@ impl Engine {
         &self,
         send: impl FnMut(bool) -> F,
     ) -> Result<T> {
-        let _slot = self.enter(Priority::Other).await?;
-        self.limited(self.request_timeout, repeat_if_disconnected(send)).await
+        let mut slot = self.enter(Demand::new(Priority::Other, None)).await?;
+        let response = self.limited(slot.timeout(), repeat_if_disconnected(send)).await;
+        slot.record(&response);
+        response
     }
 
     /// Creates the tracing span for a request.

@@ -8,7 +8,7 @@ use super::own::PendingRelease;
 use crate::backend::{Release, Verb};
 use crate::clock::Moment;
 use crate::error::{Error, ErrorKind, Operation, Result};
-use crate::limiter::Priority;
+use crate::limiter::{Demand, Priority};
 use crate::observe::EventKind;
 use crate::retry::{Backoff, RetryStrategy};
 
@@ -36,8 +36,9 @@ impl Bound {
             // A lease expires with its TTL, but a queue entry does not and may block others.
             let lasts = if queued { Duration::MAX } else { bound.claim.ttl().as_duration() };
             let give_up = bound.engine.clock.now().after(lasts);
-            let release = || async {
-                let response = bound.release_until_not_held().await;
+            let bound = &bound;
+            let release = |is_retry| async move {
+                let response = bound.release_until_not_held(is_retry).await;
                 response.map_err(|error| bound.explain(error, Operation::Release))
             };
             match bound.retry_until(give_up, pending_release, release).await {
@@ -56,12 +57,14 @@ impl Bound {
     /// Releases repeatedly until the backend responds with "not held".
     ///
     /// Only that response leaves a tombstone, which blocks late copies of the acquire request.
-    pub(crate) async fn release_until_not_held(&self) -> Result<()> {
+    pub(crate) async fn release_until_not_held(&self, is_retry: bool) -> Result<()> {
         for _ in 0..MAX_COPIES {
-            let _slot = self.engine.enter(Priority::Release).await?;
-            let limit = self.engine.request_timeout;
-            let response = self.request(Verb::Release, limit, |_| self.lock.release()).await?;
-            if response == Release::NotHeld {
+            let demand = Demand { is_retry, ..Demand::new(Priority::Release, self.key()) };
+            let mut slot = self.engine.enter(demand).await?;
+            let response =
+                self.request(Verb::Release, slot.timeout(), |_| self.lock.release()).await;
+            slot.record(&response);
+            if response? == Release::NotHeld {
                 return Ok(());
             }
         }
@@ -70,12 +73,12 @@ impl Bound {
     }
 
     /// Retries a background request until it succeeds, fails permanently, or `give_up` is reached.
-    /// `pending_release` is dropped after the first try.
+    /// `request` is told whether it is a retry. `pending_release` is dropped after the first try.
     pub(crate) async fn retry_until<T, F: Future<Output = Result<T>>>(
         &self,
         give_up: Moment,
         pending_release: PendingRelease,
-        mut request: impl FnMut() -> F,
+        mut request: impl FnMut(bool) -> F,
     ) -> Result<T> {
         let clock = &self.engine.clock;
         let give_up = give_up.min(clock.now().after(MAX_RETRY_TIME));
@@ -83,7 +86,7 @@ impl Bound {
         let mut last = Error::new(ErrorKind::Unavailable, "ran out of time to release the key");
         let (mut denials, mut pending_release) = (0, Some(pending_release));
         for delay in pause.delays() {
-            let response = request().await;
+            let response = request(pending_release.is_none()).await;
             drop(pending_release.take());
             match response {
                 Err(error) if error.is_unavailable() => last = error,

@@ -6,7 +6,7 @@ use super::hold::Hold;
 use super::validity::Sent;
 use crate::backend::Grant;
 use crate::error::{Effect, Error};
-use crate::limiter::Priority;
+use crate::limiter::Demand;
 
 /// The result of a batch for one lock.
 pub(super) enum Outcome {
@@ -44,7 +44,9 @@ async fn request(holds: &[Arc<Hold>], mut report: impl FnMut(&Arc<Hold>, Outcome
     let Some(batches) = engine.provider.as_renew_batch() else {
         return holds.iter().for_each(|hold| report(hold, Outcome::Unconfirmed));
     };
-    let _slot = match engine.enter(Priority::Renewal(urgent.stop_at())).await {
+    let is_retry = holds.iter().all(|hold| hold.state().at_risk().is_some());
+    let demand = Demand { is_batch: true, is_retry, ..urgent.renewal_demand() };
+    let mut slot = match engine.enter(demand).await {
         Ok(slot) => slot,
         Err(error) => {
             return holds.iter().for_each(|hold| report(hold, Outcome::NotSent(error.clone())));
@@ -70,6 +72,7 @@ async fn request(holds: &[Arc<Hold>], mut report: impl FnMut(&Arc<Hold>, Outcome
         batches.renew_batch(&claims)
     };
     let responses = engine.request_batch(&bounds, limit, send).await;
+    slot.record(&responses);
     for (index, ((hold, _change), sent)) in members.into_iter().zip(sent).enumerate() {
         report(hold, apply(hold, sent, responses.as_ref().map(|all| all[index])));
     }

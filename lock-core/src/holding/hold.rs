@@ -16,7 +16,7 @@ use crate::clock::Moment;
 use crate::engine::wait_queue::Received;
 use crate::engine::{Bound, Engine};
 use crate::error::{Error, ErrorKind, Result};
-use crate::limiter::Priority;
+use crate::limiter::{Demand, Priority};
 use crate::loss::AtRisk;
 use crate::mutex;
 use crate::observe::{EventKind, HoldOutcome, Watched};
@@ -60,6 +60,7 @@ impl Hold {
                 unbroken_since: chain.since,
                 busy: false,
                 auto_renewing: false,
+                renewal_started: false,
                 resumed: false,
                 cold: ColdState::new(*max_hold, renewals.as_deref(), sent),
                 over: None,
@@ -75,10 +76,12 @@ impl Hold {
     pub(crate) async fn resume(bound: Bound, settings: HoldSettings) -> Result<Self> {
         let ttl = bound.claim.ttl();
         let engine = Arc::clone(&bound.engine);
-        let _slot = engine.enter(Priority::Other).await?;
+        let mut slot = engine.enter(Demand::new(Priority::Other, bound.key())).await?;
         let sent = engine.clock.now();
-        let limit = bound.engine.request_timeout.min(ttl.as_duration());
-        match bound.request(Verb::Renew, limit, |_| bound.lock.renew(ttl)).await? {
+        let limit = slot.timeout().min(ttl.as_duration());
+        let response = bound.request(Verb::Renew, limit, |_| bound.lock.renew(ttl)).await;
+        slot.record(&response);
+        match response? {
             Renewal::Renewed(grant) => {
                 let received = Received::new(grant, sent);
                 let hold = Self::new(bound, received, &settings, false);

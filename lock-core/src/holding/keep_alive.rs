@@ -4,14 +4,13 @@
 //! that is renewing it, which puts it back afterwards.
 
 use std::collections::BTreeMap;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use super::batch::{self, Outcome};
 use super::hold::Hold;
 use super::interval::After;
-use super::renewal_queue::Timer;
 use crate::backend::MAX_BATCH;
+use crate::error::Error;
 
 /// Starts renewing a hold, unless it is already being renewed (bug B-W16).
 pub(crate) fn keep_alive(hold: &Arc<Hold>) {
@@ -23,35 +22,35 @@ pub(crate) fn keep_alive(hold: &Arc<Hold>) {
 /// Adds the hold's next renewal to the renewal queue.
 fn schedule(hold: &Arc<Hold>, after: After) {
     // Keep the state locked, so that a concurrent end or deadline change cannot miss the entry.
-    let state = hold.state();
+    let mut state = hold.state();
     if state.over.is_some() {
         return;
     }
+    state.renewal_started = false;
     let due = hold.next_due(&state, after);
-    let timer = hold.renewal_queues.insert(hold, due);
+    let timer = hold.renewal_queues.insert(hold, due, dispatch);
     drop(state);
     if let Some(timer) = timer {
-        hold.bound.runtime.spawn(dispatch(timer));
+        hold.bound.runtime.spawn(timer.run());
     }
 }
 
 /// Spawns a task for each due request, so that one hanging request cannot delay the others.
-async fn dispatch(timer: Timer) {
-    while let Some(due) = timer.take_due().await {
-        let mut classes = BTreeMap::<_, Vec<_>>::new();
-        for hold in due {
-            classes.entry(class(&hold)).or_default().push(hold);
-        }
-        for (class, holds) in classes {
-            for holds in holds.chunks(if class.is_some() { MAX_BATCH } else { 1 }) {
-                match holds {
-                    [hold] => drop(tokio::spawn(renew_alone(Arc::clone(hold)))),
-                    _ => drop(tokio::spawn(renew_together(holds.to_vec()))),
-                }
+fn dispatch(due: Vec<Arc<Hold>>) {
+    let mut classes = BTreeMap::<_, Vec<_>>::new();
+    for hold in due {
+        // Checked first, so that a lease that expired while the runtime was blocked says so.
+        hold.stop_if_due();
+        hold.state().renewal_started = true;
+        classes.entry(class(&hold)).or_default().push(hold);
+    }
+    for (class, holds) in classes {
+        for holds in holds.chunks(if class.is_some() { MAX_BATCH } else { 1 }) {
+            match holds {
+                [hold] => drop(tokio::spawn(renew_alone(Arc::clone(hold)))),
+                _ => drop(tokio::spawn(renew_together(holds.to_vec()))),
             }
         }
-        // Yield, or this loop would starve those tasks when locks are constantly due.
-        tokio::task::consume_budget().await;
     }
 }
 
@@ -59,14 +58,13 @@ async fn dispatch(timer: Timer) {
 ///
 /// A batch uses the shortest timeout among its locks, so only timeouts within a factor of two are
 /// grouped. Otherwise a lock with a short TTL could make the other renewals fail.
-fn class(hold: &Hold) -> Option<(u64, u32)> {
+fn class(hold: &Hold) -> Option<(u64, u64, u32)> {
     if hold.state().cold.as_ref().is_some_and(|cold| cold.avoids_batches()) {
         return None;
     }
-    // A panic in the backend must not kill the timer (bug B-W4).
-    let group = || Some(hold.bound.engine.provider.as_renew_batch()?.group(hold.bound.key()));
-    let group = catch_unwind(AssertUnwindSafe(group)).ok()??;
-    Some((group, hold.renewal_timeout().as_millis().checked_ilog2()?))
+    let key = hold.bound.key();
+    let (shard, group) = hold.bound.engine.route(|store| (store.shard(key), store.group(key)))?;
+    Some((shard, group, hold.renewal_timeout().as_millis().checked_ilog2()?))
 }
 
 /// Renews one lock and returns whether it succeeded.
@@ -74,7 +72,7 @@ async fn renew_alone(hold: Arc<Hold>) -> bool {
     if let Some(cold) = &mut hold.state().cold {
         cold.renews_alone = false;
     }
-    let is_renewed = hold.renew(None).await.is_ok();
+    let is_renewed = hold.renew_since(None, None).await.is_ok();
     schedule(&hold, if is_renewed { After::Renewal } else { After::Failure });
     is_renewed
 }
@@ -86,27 +84,38 @@ async fn renew_alone(hold: Arc<Hold>) -> bool {
 /// key hangs. To tell these apart, one lock is renewed alone as a probe, and if that succeeds the
 /// others are renewed individually too.
 async fn renew_together(holds: Vec<Arc<Hold>>) {
-    let (mut failed, mut probe) = (Vec::new(), None);
+    let mut failed = Vec::new();
+    let retry_later = |hold: &Arc<Hold>, error| {
+        hold.record_failure(error);
+        schedule(hold, After::Failure);
+    };
     let follow_up = |hold: &Arc<Hold>, outcome| match outcome {
         Outcome::Renewed => schedule(hold, After::Renewal),
         Outcome::Unconfirmed => drop(tokio::spawn(renew_alone(Arc::clone(hold)))),
-        Outcome::Failed(_) if probe.is_none() && hold.over().is_none() => {
-            probe = Some(Arc::clone(hold));
-        }
-        Outcome::Failed(error) | Outcome::NotSent(error) => {
-            hold.record_failure(error);
-            schedule(hold, After::Failure);
-            failed.push(Arc::clone(hold));
-        }
+        Outcome::Failed(error) => failed.push((Arc::clone(hold), error)),
+        Outcome::NotSent(error) => retry_later(hold, error),
     };
     batch::renew(&holds, follow_up).await;
-    if let Some(probe) = probe
-        && Box::pin(renew_alone(probe)).await
-    {
-        for hold in failed {
+    failed.retain(|(hold, _)| hold.over().is_none());
+    let Some(probe) = pick_probe(&failed) else { return };
+    let (probe, _) = failed.remove(probe);
+    for (hold, error) in &failed {
+        retry_later(hold, error.clone());
+    }
+    if Box::pin(renew_alone(probe)).await {
+        for (hold, _) in failed {
             if let Some(cold) = &mut hold.state().cold {
                 cold.renews_alone = cold.at_risk.is_some();
             }
         }
     }
+}
+
+/// Picks a different key after each consecutive failure, since the probe may be the key that hangs.
+fn pick_probe(failed: &[(Arc<Hold>, Error)]) -> Option<usize> {
+    let holds = || failed.iter().map(|(hold, _)| hold);
+    let by_key: BTreeMap<_, _> = holds().map(|hold| hold.bound.key().as_str()).zip(0..).collect();
+    let failures = holds().filter_map(|hold| Some(hold.state().at_risk()?.failures)).max();
+    let round = (failures.unwrap_or(0) as usize).checked_rem(by_key.len())?;
+    by_key.into_values().nth(round)
 }

@@ -9,6 +9,7 @@ mod renewal;
 mod renewal_queue;
 mod state;
 mod validity;
+mod watchdog;
 
 pub(crate) use hold::Hold;
 pub(crate) use keep_alive::keep_alive;

@@ -2,6 +2,7 @@
 
 use std::future::Future;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::hold::Hold;
 use super::state::ReleaseOutcome;
@@ -11,7 +12,7 @@ use crate::engine::Engine;
 use crate::engine::wait_queue::{HandOverChain, Received, Successor};
 use crate::error::{Effect, Error, ErrorKind, Operation, Result};
 use crate::fairness::Fairness;
-use crate::limiter::{Priority, Slot};
+use crate::limiter::{Demand, Priority, Slot};
 use crate::observe::{EventKind, HoldOutcome, Response};
 
 /// The error message for a release that found the key not held by this owner.
@@ -22,7 +23,7 @@ impl Hold {
     /// Waits for any in-flight request, then ends the hold. A renewal that landed later would alter
     /// the lease of the process that resumes the lock.
     pub(crate) async fn detach(&self) {
-        let _change = self.begin_change().await;
+        let _change = self.begin_change(self.bound.engine.request_timeout).await;
         self.leave_to_expire(HoldOutcome::Detached);
     }
 
@@ -35,8 +36,8 @@ impl Hold {
     /// Releases once, failing with [`ErrorKind::Lost`] if the lock had already been lost (law G4).
     pub(crate) async fn release(&self) -> Result<()> {
         // Many releases may be queued for a slot, so the lease keeps being renewed until then.
-        let slot = self.bound.engine.enter(Priority::Release).await;
-        let outcome = self.complete_release(slot).await;
+        let slot = self.enter(false).await;
+        let outcome = self.complete_release(slot, false).await;
         let lost = |error: Error| Err(self.bound.explain(error, Operation::Release));
         // Report a known loss even if the backend is not responding now.
         if let Some(HoldOutcome::Lost(_)) = self.over() {
@@ -46,6 +47,12 @@ impl Hold {
             ReleaseOutcome { in_time: true, .. } => Ok(()),
             ReleaseOutcome { in_time: false, .. } => lost(Error::new(ErrorKind::Lost, NOT_HELD)),
         }
+    }
+
+    /// Waits for the slot of a release request.
+    async fn enter(&self, is_retry: bool) -> Result<Slot<'_>> {
+        let demand = Demand { is_retry, ..Demand::new(Priority::Release, self.bound.key()) };
+        self.bound.engine.enter(demand).await
     }
 
     /// Returns whether the backend has confirmed that no trace of this lock remains.
@@ -59,21 +66,25 @@ impl Hold {
     /// request.
     async fn complete_release<'a>(
         &'a self,
-        slot: Result<Option<Slot<'a>>>,
+        slot: Result<Slot<'a>>,
+        is_retry: bool,
     ) -> Result<ReleaseOutcome> {
         self.end(HoldOutcome::GivenBack);
+        let explain = |error| self.bound.explain(error, Operation::Release);
+        let slot = slot.map_err(explain)?;
         let (change, slot) = match self.try_begin_change() {
             Some(change) => (Ok(change), slot),
             // A batch keeps running for its other locks and may hang, so a release must not occupy
             // a slot while waiting for it. Afterwards the release gets renewal priority, because
             // its lease is running out.
             None => {
+                let (timeout, since) = (slot.timeout(), slot.since().filter(|_| !is_retry));
                 drop(slot);
-                let change = self.begin_change().await;
-                (change, self.bound.engine.enter(Priority::Renewal(self.stop_at())).await)
+                let change = self.begin_change(timeout).await;
+                let demand = Demand { since, is_retry, ..self.renewal_demand() };
+                (change, self.bound.engine.enter(demand).await.map_err(explain)?)
             }
         };
-        let explain = |error| self.bound.explain(error, Operation::Release);
         let (known, stray) = {
             let state = self.state();
             (state.releasing.outcome, state.stray)
@@ -84,13 +95,15 @@ impl Hold {
                 outcome
             }
             None => {
-                let _slot = slot.map_err(explain)?;
-                let outcome = self.send_release().await.map_err(explain)?;
+                let mut slot = slot;
+                let outcome = self.send_release(slot.timeout()).await;
+                slot.record(&outcome);
+                let outcome = outcome.map_err(explain)?;
                 *self.state().releasing.outcome.get_or_insert(outcome)
             }
         };
         if stray || change.is_err() {
-            self.bound.release_until_not_held().await.map_err(explain)?;
+            self.bound.release_until_not_held(is_retry).await.map_err(explain)?;
         }
         let lost = {
             let mut state = self.state();
@@ -102,7 +115,7 @@ impl Hold {
     }
 
     /// Releases once, using a hand-over if one of this client's waiters is next.
-    async fn send_release(&self) -> Result<ReleaseOutcome> {
+    async fn send_release(&self, timeout: Duration) -> Result<ReleaseOutcome> {
         let (stray, chain) = {
             let state = self.state();
             (state.stray, state.chain())
@@ -113,11 +126,11 @@ impl Hold {
         if !stray
             && !break_is_due
             && let Some((hand_over, successor)) = self.pick_successor(chain, now)
-            && let Some(outcome) = self.hand_over_to(hand_over, successor, chain).await?
+            && let Some(outcome) = self.hand_over_to(hand_over, successor, chain, timeout).await?
         {
             return Ok(outcome);
         }
-        self.release_to_all(break_is_due).await
+        self.release_to_all(break_is_due, timeout).await
     }
 
     /// Picks the local waiter to hand the key to.
@@ -145,10 +158,11 @@ impl Hold {
         hand_over: &dyn HandOver,
         successor: Successor,
         chain: HandOverChain,
+        timeout: Duration,
     ) -> Result<Option<ReleaseOutcome>> {
         let sent = self.now();
         let (transfer, excused) = match self
-            .request_release(Verb::HandOver, || hand_over.hand_over(successor.claim()))
+            .request_release(Verb::HandOver, timeout, || hand_over.hand_over(successor.claim()))
             .await
         {
             Ok(response) => response,
@@ -177,9 +191,13 @@ impl Hold {
 
     /// Releases the key for any client to take. If `break_is_due` is true, this client then briefly
     /// stays away from it.
-    async fn release_to_all(&self, break_is_due: bool) -> Result<ReleaseOutcome> {
+    async fn release_to_all(
+        &self,
+        break_is_due: bool,
+        timeout: Duration,
+    ) -> Result<ReleaseOutcome> {
         let release = || (*self.bound.lock).release();
-        let (response, excused) = self.request_release(Verb::Release, release).await?;
+        let (response, excused) = self.request_release(Verb::Release, timeout, release).await?;
         let Engine { foreign, wait_queues, .. } = &*self.bound.engine;
         let key = self.bound.key();
         if response == Release::Contested {
@@ -207,6 +225,7 @@ impl Hold {
     async fn request_release<T: Response, F: Future<Output = Result<T>>>(
         &self,
         verb: Verb,
+        timeout: Duration,
         mut release: impl FnMut() -> F,
     ) -> Result<(T, bool)> {
         let (late, unconfirmed) = {
@@ -217,12 +236,12 @@ impl Hold {
             // If this future is dropped, `unconfirmed` stays true.
             (late, std::mem::replace(&mut state.releasing.unconfirmed, true))
         };
-        let (limit, mut repeated) = (self.bound.engine.request_timeout, false);
+        let mut repeated = false;
         let send = |stray| {
             repeated |= stray;
             release()
         };
-        let response = self.bound.request(verb, limit, send).await;
+        let response = self.bound.request(verb, timeout, send).await;
         let nothing_sent = |error: &Error| error.effect() == Effect::NotApplied;
         if response.as_ref().err().is_none_or(nothing_sent) {
             self.state().releasing.unconfirmed = unconfirmed;
@@ -240,8 +259,9 @@ impl Hold {
             let validity = hold.state().validity;
             let lasts = hold.now().after(validity.ttl().as_duration());
             let give_up = if validity.is_in_doubt() { Moment::NEVER } else { lasts };
-            let release = || async {
-                hold.complete_release(hold.bound.engine.enter(Priority::Release).await).await
+            let hold = &*hold;
+            let release = |is_retry| async move {
+                hold.complete_release(hold.enter(is_retry).await, is_retry).await
             };
             if let Err(cause) = hold.bound.retry_until(give_up, pending_release, release).await {
                 hold.bound.report(EventKind::ReleaseFailed { cause });

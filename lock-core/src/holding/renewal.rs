@@ -8,8 +8,9 @@ use super::interval::After;
 use super::state::State;
 use super::validity::{Sent, Validity};
 use crate::backend::{Renewal, Verb};
+use crate::clock::Moment;
 use crate::error::{Effect, Error, Operation, Result};
-use crate::limiter::Priority;
+use crate::limiter::{Demand, Priority};
 use crate::loss::{AtRisk, Loss};
 use crate::observe::{EventKind, HoldOutcome};
 use crate::value::Ttl;
@@ -32,9 +33,8 @@ impl Drop for LeaseChange<'_> {
 impl Hold {
     /// Waits for any in-flight lease change to finish, and reserves the next one.
     ///
-    /// Gives up after the request timeout, because the other request's task may not be getting
-    /// polled.
-    pub(super) async fn begin_change(&self) -> Result<LeaseChange<'_>> {
+    /// Gives up after `timeout`, because the other request's task may not be getting polled.
+    pub(super) async fn begin_change(&self, timeout: Duration) -> Result<LeaseChange<'_>> {
         let waiting = async {
             loop {
                 let changed = self.changed.notified();
@@ -44,7 +44,7 @@ impl Hold {
                 changed.await;
             }
         };
-        self.bound.engine.limited(self.bound.engine.request_timeout, waiting).await
+        self.bound.engine.limited(timeout, waiting).await
     }
 
     /// Reserves the next lease change, unless one is in flight.
@@ -53,25 +53,32 @@ impl Hold {
         (!was_busy).then(|| LeaseChange(self))
     }
 
-    /// Renews once, with either a new TTL or the current one.
+    /// Renews once for a caller, with either a new TTL or the current one.
+    pub(crate) async fn renew(&self, ttl: Option<Ttl>) -> Result<()> {
+        self.renew_since(ttl, Some(self.now())).await
+    }
+
+    /// Renews once. If a caller has been waiting `since` some time, any wait for an unresponsive
+    /// store counts towards the timeout.
     ///
     /// Lease changes never overlap, so no renewal is sent after a release (law G4, bug B-W5).
-    pub(crate) async fn renew(&self, ttl: Option<Ttl>) -> Result<()> {
+    pub(super) async fn renew_since(&self, ttl: Option<Ttl>, since: Option<Moment>) -> Result<()> {
+        let engine = &self.bound.engine;
         let nothing_sent = |error: Error| error.with_effect(Effect::NotApplied);
-        let _change = self.begin_change().await.map_err(nothing_sent)?;
+        let _change = self.begin_change(engine.request_timeout).await.map_err(nothing_sent)?;
         self.stop_if_due();
         if self.over().is_some() {
             return Err(self.lost_error());
         }
-        let priority = Priority::Renewal(self.stop_at());
-        let _slot = tokio::select! {
+        let mut slot = tokio::select! {
             biased;
-            slot = self.bound.engine.enter(priority) => {
+            slot = engine.enter(Demand { since, ..self.renewal_demand() }) => {
                 slot.map_err(|error| self.record_failure(error))?
             }
             _ = self.wait_for_end() => return Err(self.lost_error()),
         };
-        let (limit, ttl) = (self.renewal_timeout(), ttl.unwrap_or_else(|| self.ttl()));
+        let limit = self.renewal_timeout().min(since.map_or(Duration::MAX, |_| slot.timeout()));
+        let ttl = ttl.unwrap_or_else(|| self.ttl());
         let mut sent = None;
         let send = |_| {
             sent = Some(self.record_sent(ttl));
@@ -91,6 +98,7 @@ impl Hold {
             response = self.bound.request(Verb::Renew, limit, send) => response,
             () = over => return Err(self.lost_error()),
         };
+        slot.record(&response);
         match response {
             Ok(Renewal::Renewed(grant)) if grant.fencing == self.grant.fencing => {
                 sent.map_or(Ok(()), |sent| self.confirm(sent))
@@ -108,6 +116,12 @@ impl Hold {
                 Err(self.record_failure(error))
             }
         }
+    }
+
+    /// Describes this lock's renewal to the request limiter.
+    pub(super) fn renewal_demand(&self) -> Demand<'_> {
+        let is_retry = self.state().at_risk().is_some();
+        Demand { is_retry, ..Demand::new(Priority::Renewal(self.stop_at()), self.bound.key()) }
     }
 
     /// Returns the timeout for a renewal sent now, chosen to leave time for a retry if it hangs.

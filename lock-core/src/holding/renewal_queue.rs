@@ -2,13 +2,16 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use tokio::runtime;
+use tokio::runtime::{self, Handle, RuntimeFlavor};
 use tokio::sync::Notify;
+use tokio::task::JoinHandle;
 
 use super::hold::Hold;
+use super::watchdog;
 use crate::backend::MAX_BATCH;
 use crate::clock::{Clock, Moment};
 use crate::engine::Bound;
@@ -27,7 +30,11 @@ pub(super) struct Due {
 /// A client's renewal queues. There is one per runtime, so that a runtime that shuts down or stalls
 /// cannot stop renewals on the others.
 #[derive(Default)]
-pub(crate) struct RenewalQueues(Mutex<HashMap<runtime::Id, RenewalQueue>>);
+pub(crate) struct RenewalQueues {
+    by_runtime: Mutex<HashMap<runtime::Id, RenewalQueue>>,
+    /// Whether the watchdog calls [`nudge`](Self::nudge). Changed only with `by_runtime` locked.
+    is_watched: AtomicBool,
+}
 
 impl fmt::Debug for RenewalQueues {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -35,41 +42,63 @@ impl fmt::Debug for RenewalQueues {
     }
 }
 
-/// The locks awaiting their next renewal. A queue lives as long as its [`Timer`].
-#[derive(Default)]
+/// The automatically renewed locks of one runtime. A queue lives as long as its timer task.
 struct RenewalQueue {
+    runtime: Handle,
+    clock: Arc<dyn Clock>,
+    /// Starts the renewals of locks that are due.
+    renew: Renew,
     /// Each lock and its [`Due::earliest`], ordered by [`Due::at`] and acquisition id.
     locks: BTreeMap<(Moment, u64), (Moment, Arc<Hold>)>,
     /// Each lock's position in `locks`. Storing this in the lock would also enlarge the locks that
-    /// are never renewed.
-    due: HashMap<u64, Moment>,
+    /// are never renewed. The position is `None` while the lock is being renewed.
+    due: HashMap<u64, Option<Moment>>,
     /// The end and the total length of the timer's current sleep.
     wakes_at: Moment,
     sleeps_for: Duration,
     wake: Arc<Notify>,
+    /// The task that the watchdog spawned last.
+    nudge: Option<JoinHandle<()>>,
 }
 
+type Renew = fn(Vec<Arc<Hold>>);
+
 impl RenewalQueues {
-    /// Schedules a lock. If its runtime has no timer yet, returns one for the caller to run there.
+    /// Schedules a lock, which is passed to `renew` when it is due. If its runtime has no timer yet,
+    /// returns one for the caller to run there.
     #[must_use]
-    pub(super) fn insert(self: &Arc<Self>, hold: &Arc<Hold>, due: Due) -> Option<Timer> {
-        let bound = &hold.bound;
-        let (runtime, mut timer) = (bound.runtime.id(), None);
-        let mut queues = mutex::lock(&self.0);
-        let queue = queues.entry(runtime).or_insert_with(|| {
-            let (queues, clock) = (Arc::clone(self), Arc::clone(&bound.engine.clock));
-            let queue = RenewalQueue::default();
-            timer = Some(Timer { queues, clock, runtime, wake: Arc::clone(&queue.wake) });
+    pub(super) fn insert(
+        self: &Arc<Self>,
+        hold: &Arc<Hold>,
+        due: Due,
+        renew: Renew,
+    ) -> Option<Timer> {
+        let Bound { runtime, engine, id, .. } = &hold.bound;
+        let mut timer = None;
+        let mut queues = mutex::lock(&self.by_runtime);
+        let queue = queues.entry(runtime.id()).or_insert_with(|| {
+            if has_workers(runtime) && !self.is_watched.swap(true, Relaxed) {
+                let queues = Arc::downgrade(self);
+                watchdog::watch(move || queues.upgrade().is_some_and(|queues| queues.nudge()));
+            }
+            let queue = RenewalQueue::new(runtime.clone(), Arc::clone(&engine.clock), renew);
+            timer = Some(Timer {
+                queues: Arc::clone(self),
+                clock: Arc::clone(&engine.clock),
+                runtime: runtime.id(),
+                wake: Arc::clone(&queue.wake),
+                renew,
+            });
             queue
         });
-        queue.insert(bound.id, due, Arc::clone(hold));
+        queue.insert(*id, due, Arc::clone(hold));
         timer
     }
 
     /// Reschedules a lock, unless the timer has already taken it.
     pub(super) fn reschedule(&self, bound: &Bound, due: Due) {
-        if let Some(queue) = mutex::lock(&self.0).get_mut(&bound.runtime.id())
-            && let Some(hold) = queue.remove(bound.id)
+        if let Some(queue) = mutex::lock(&self.by_runtime).get_mut(&bound.runtime.id())
+            && let Some(hold) = queue.take(bound.id)
         {
             queue.insert(bound.id, due, hold);
         }
@@ -77,18 +106,52 @@ impl RenewalQueues {
 
     /// Removes a lock. The timer stops once the queue is empty (law G5).
     pub(super) fn remove(&self, bound: &Bound) {
-        if let Some(queue) = mutex::lock(&self.0).get_mut(&bound.runtime.id())
-            && queue.remove(bound.id).is_some()
-            && queue.locks.is_empty()
-        {
-            queue.wake.notify_one();
+        if let Some(queue) = mutex::lock(&self.by_runtime).get_mut(&bound.runtime.id()) {
+            queue.take(bound.id);
+            if queue.due.remove(&bound.id).is_some() && queue.due.is_empty() {
+                queue.wake.notify_one();
+            }
         }
+    }
+
+    /// Wakes an idle worker of each runtime, and has it start the renewals that the timer has
+    /// missed. Returns `false` if there is no such runtime left to watch.
+    fn nudge(self: &Arc<Self>) -> bool {
+        let mut is_watched = false;
+        let mut queues = mutex::lock(&self.by_runtime);
+        for (&id, queue) in queues.iter_mut().filter(|(_, queue)| has_workers(&queue.runtime)) {
+            is_watched = true;
+            if queue.nudge.as_ref().is_none_or(JoinHandle::is_finished) {
+                let (queues, clock, renew) =
+                    (Arc::clone(self), Arc::clone(&queue.clock), queue.renew);
+                queue.nudge = Some(
+                    queue.runtime.spawn(async move { renew(queues.take_due(id, clock.now())) }),
+                );
+            }
+        }
+        self.is_watched.store(is_watched, Relaxed);
+        is_watched
+    }
+
+    fn take_due(&self, runtime: runtime::Id, now: Moment) -> Vec<Arc<Hold>> {
+        let mut queues = mutex::lock(&self.by_runtime);
+        queues.get_mut(&runtime).map(|queue| queue.take_due(now)).unwrap_or_default()
     }
 }
 
+/// Returns whether another thread could take over from one that is blocked.
+fn has_workers(runtime: &Handle) -> bool {
+    runtime.runtime_flavor() == RuntimeFlavor::MultiThread
+}
+
 impl RenewalQueue {
+    fn new(runtime: Handle, clock: Arc<dyn Clock>, renew: Renew) -> Self {
+        let (locks, due, wakes_at, sleeps_for, wake, nudge) = Default::default();
+        Self { runtime, clock, renew, locks, due, wakes_at, sleeps_for, wake, nudge }
+    }
+
     fn insert(&mut self, id: u64, due: Due, hold: Arc<Hold>) {
-        self.due.insert(id, due.at);
+        self.due.insert(id, Some(due.at));
         self.locks.insert((due.at, id), (due.earliest, hold));
         // Sleeps do not advance while the system is suspended, so the current one may still have
         // its full length to run, whatever the clock says.
@@ -97,22 +160,21 @@ impl RenewalQueue {
         }
     }
 
-    fn remove(&mut self, id: u64) -> Option<Arc<Hold>> {
-        let at = self.due.remove(&id)?;
+    fn take(&mut self, id: u64) -> Option<Arc<Hold>> {
+        let at = self.due.get_mut(&id)?.take()?;
         self.locks.remove(&(at, id)).map(|(_, hold)| hold)
     }
 
     /// Takes the locks that are due, and fills their last batch with those due next.
-    fn take(&mut self, now: Moment) -> Vec<Arc<Hold>> {
+    fn take_due(&mut self, now: Moment) -> Vec<Arc<Hold>> {
         let mut taken = Vec::new();
         while let Some(next) = self.locks.first_entry() {
             let (&(at, id), &(earliest, _)) = (next.key(), next.get());
             let has_room = !taken.len().is_multiple_of(MAX_BATCH);
             if now < if has_room { earliest } else { at } {
-                (self.wakes_at, self.sleeps_for) = (at, at.since(now));
                 break;
             }
-            self.due.remove(&id);
+            self.due.insert(id, None);
             taken.push(next.remove().1);
         }
         taken
@@ -125,25 +187,43 @@ pub(super) struct Timer {
     clock: Arc<dyn Clock>,
     runtime: runtime::Id,
     wake: Arc<Notify>,
+    renew: Renew,
 }
 
 impl Timer {
+    /// Starts renewals as they become due, until no lock is left.
+    pub(super) async fn run(self) {
+        while let Some(due) = self.wait_for_due().await {
+            (self.renew)(due);
+            // Yield, or this loop would starve the renewals when locks are constantly due.
+            tokio::task::consume_budget().await;
+        }
+    }
+
     /// Waits until locks are due and removes them from the queue. Returns `None` once it is empty.
-    pub(super) async fn take_due(&self) -> Option<Vec<Arc<Hold>>> {
+    async fn wait_for_due(&self) -> Option<Vec<Arc<Hold>>> {
         loop {
             let now = self.clock.now();
             let wakes_at = {
-                let mut queues = mutex::lock(&self.queues.0);
+                let mut queues = mutex::lock(&self.queues.by_runtime);
                 let queue = queues.get_mut(&self.runtime)?;
-                if queue.locks.is_empty() {
+                if queue.due.is_empty() {
                     // Removed under the mutex, so that the next lock gets a new timer.
                     queues.remove(&self.runtime);
                     return None;
                 }
-                match queue.take(now) {
-                    none if none.is_empty() => queue.wakes_at,
-                    taken => return Some(taken),
+                let due = queue.take_due(now);
+                if !due.is_empty() {
+                    return Some(due);
                 }
+                let next = queue.locks.first_key_value().map(|((at, _), _)| *at);
+                queue.wakes_at = next.unwrap_or(Moment::NEVER);
+                queue.sleeps_for = queue.wakes_at.since(now);
+                next
+            };
+            let Some(wakes_at) = wakes_at else {
+                self.wake.notified().await; // every lock is being renewed
+                continue;
             };
             tokio::select! {
                 biased;
@@ -157,7 +237,7 @@ impl Timer {
 impl Drop for Timer {
     /// Removes the queue when its runtime shuts down.
     fn drop(&mut self) {
-        let mut queues = mutex::lock(&self.queues.0);
+        let mut queues = mutex::lock(&self.queues.by_runtime);
         if queues.get(&self.runtime).is_some_and(|queue| Arc::ptr_eq(&queue.wake, &self.wake)) {
             let _queue = queues.remove(&self.runtime);
             drop(queues); // dropping a lock runs backend code

@@ -48,6 +48,8 @@ pub(super) struct State {
     pub(super) busy: bool,
     /// The lease is renewed in the background.
     pub(super) auto_renewing: bool,
+    /// The next background renewal has been polled, although it may still be waiting for a slot.
+    pub(super) renewal_started: bool,
     /// The lock was resumed, so the claim lacks the metadata that is in the store.
     pub(super) resumed: bool,
     /// Boxed to keep a hold small, since a client may have ten thousand.
@@ -120,7 +122,10 @@ impl State {
         if self.hold_until() <= now {
             return Loss::MaxHold;
         }
-        Loss::Expired { cause: self.at_risk().map(|risk| risk.cause.clone()) }
+        let cause = self.at_risk().map(|risk| risk.cause.clone());
+        // A renewal that keeps being polled notices the stop time, which precedes the deadline.
+        let was_polled = self.renewal_started && now < self.deadline();
+        Loss::Expired { stalled: self.auto_renewing && cause.is_none() && !was_polled, cause }
     }
 
     pub(super) fn at_risk(&self) -> Option<&AtRisk> {

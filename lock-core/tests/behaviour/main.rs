@@ -12,6 +12,7 @@
 mod batches;
 mod chaos;
 mod configuration;
+mod containment;
 mod deferred;
 mod engine;
 mod foreign_lockers;

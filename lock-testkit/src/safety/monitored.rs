@@ -93,6 +93,10 @@ impl RenewBatch for Monitored {
     fn group(&self, key: &LockKey) -> u64 {
         self.provider.as_renew_batch().expect(OFFERED).group(key)
     }
+
+    fn shard(&self, key: &LockKey) -> u64 {
+        self.provider.as_renew_batch().expect(OFFERED).shard(key)
+    }
 }
 
 impl fmt::Debug for Monitored {

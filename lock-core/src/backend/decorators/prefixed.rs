@@ -200,6 +200,11 @@ impl<P: LockProvider> RenewBatch for Prefixed<P> {
         let both = self.provider.as_renew_batch().zip(self.prefixed(key).ok());
         both.map_or(0, |(batches, key)| batches.group(&key))
     }
+
+    fn shard(&self, key: &LockKey) -> u64 {
+        let both = self.provider.as_renew_batch().zip(self.prefixed(key).ok());
+        both.map_or(0, |(batches, key)| batches.shard(&key))
+    }
 }
 
 /// Builds the error for an optional trait that the provider no longer exposes.

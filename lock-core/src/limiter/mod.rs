@@ -1,0 +1,329 @@
+//! Caps the requests in flight to a provider, and prioritizes the ones that have to wait.
+//!
+//! Requests that hang must not starve the others, so each shard has its own slots, and a single key
+//! or the retries of failed requests can use only part of them.
+
+mod shard;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::hash::{BuildHasher as _, RandomState};
+use std::sync::Mutex;
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+
+use self::shard::{Admission, Entry, Lane, Position, Request, Shard};
+use crate::clock::{Clock, Moment};
+use crate::error::{Effect, Error, ErrorKind, Result};
+use crate::mutex;
+use crate::value::LockKey;
+
+/// The order in which waiting requests are admitted. Renewals go first, most urgent first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Priority {
+    /// A renewal of a lock that will be declared lost at the given time.
+    Renewal(Moment),
+    /// A release or an undo, which frees a key for others.
+    Release,
+    Other,
+}
+
+/// Describes a request that needs a slot.
+#[derive(Clone, Copy)]
+pub(crate) struct Demand<'a> {
+    pub(crate) priority: Priority,
+    /// The request's key, or any of them for a batch.
+    pub(crate) key: Option<&'a LockKey>,
+    pub(crate) is_batch: bool,
+    /// The previous try failed.
+    pub(crate) is_retry: bool,
+    /// When the caller started waiting, if that was before this request.
+    pub(crate) since: Option<Moment>,
+}
+
+impl<'a> Demand<'a> {
+    pub(crate) fn new(priority: Priority, key: impl Into<Option<&'a LockKey>>) -> Self {
+        Self { priority, key: key.into(), is_batch: false, is_retry: false, since: None }
+    }
+}
+
+/// Caps the number of requests in flight to each shard of a provider.
+pub(crate) struct RequestLimiter {
+    max: usize,
+    hasher: RandomState,
+    shards: Mutex<BTreeMap<u64, Shard>>,
+}
+
+impl RequestLimiter {
+    pub(crate) fn new(max: usize) -> Self {
+        Self { max: max.max(1), hasher: RandomState::new(), shards: Mutex::default() }
+    }
+
+    pub(crate) fn max(&self) -> usize {
+        self.max
+    }
+
+    /// Takes a slot if one is free, which is the common case, and otherwise joins the queue.
+    pub(crate) fn enter<'a>(
+        &'a self,
+        shard: u64,
+        demand: Demand<'_>,
+        timeout: Duration,
+        clock: &'a dyn Clock,
+    ) -> Result<Slot<'a>, Box<Ticket<'a>>> {
+        let request = Request { priority: demand.priority, lanes: self.lanes(demand), timeout };
+        let now = clock.now();
+        let caller = Caller { limiter: self, clock, shard, since: demand.since.unwrap_or(now) };
+        let entered = caller.with_shard(|shard| {
+            shard.try_enter(request, now).ok_or_else(|| {
+                let (sender, admitted) = oneshot::channel();
+                (shard.enqueue(request, sender, now), admitted)
+            })
+        });
+        match entered {
+            Ok(admission) => Ok(Slot::new(caller, admission, timeout, now)),
+            Err((position, admitted)) => {
+                Err(Box::new(Ticket { caller, timeout, position, admitted }))
+            }
+        }
+    }
+
+    fn lanes(&self, demand: Demand<'_>) -> [Option<Lane>; 2] {
+        let key = demand.key.filter(|_| !demand.is_batch).map(|key| self.hasher.hash_one(key));
+        let (key, retries) = match demand.priority {
+            Priority::Renewal(_) => (key.map(Lane::Holders), Lane::RenewalRetries),
+            Priority::Release => (key.map(Lane::Holders), Lane::Retries),
+            Priority::Other => (key.map(Lane::Contenders), Lane::Retries),
+        };
+        [key, demand.is_retry.then_some(retries)]
+    }
+}
+
+impl fmt::Debug for RequestLimiter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RequestLimiter").field("max", &self.max).finish_non_exhaustive()
+    }
+}
+
+/// The context that a ticket and its slot share.
+#[derive(Clone, Copy)]
+struct Caller<'a> {
+    limiter: &'a RequestLimiter,
+    clock: &'a dyn Clock,
+    shard: u64,
+    since: Moment,
+}
+
+impl Caller<'_> {
+    fn with_shard<T>(self, action: impl FnOnce(&mut Shard) -> T) -> T {
+        let mut shards = mutex::lock(&self.limiter.shards);
+        action(shards.entry(self.shard).or_insert_with(|| Shard::new(self.limiter.max)))
+    }
+}
+
+/// A request's position in the queue. Dropping it leaves the queue.
+pub(crate) struct Ticket<'a> {
+    caller: Caller<'a>,
+    timeout: Duration,
+    position: Position,
+    admitted: oneshot::Receiver<Admission>,
+}
+
+impl<'a> Ticket<'a> {
+    /// Waits for a slot, for as long as the store keeps responding to the requests ahead.
+    ///
+    /// # Errors
+    ///
+    /// Fails once the store has responded to none of them for a whole timeout.
+    pub(crate) async fn wait(mut self: Box<Self>) -> Result<Slot<'a>> {
+        let Self { caller, timeout, position, .. } = *self;
+        let Caller { clock, since, .. } = caller;
+        let slot = |admission| Slot::new(caller, admission, timeout, clock.now());
+        loop {
+            let now = clock.now();
+            let last_response = caller.with_shard(|shard| {
+                shard.admit(now); // slots may have been abandoned
+                shard.last_response(position)
+            });
+            if let Ok(admission) = self.admitted.try_recv() {
+                return Ok(slot(admission));
+            }
+            let give_up = last_response.max(since).after(timeout);
+            if now >= give_up {
+                let message = format!(
+                    "the request was not sent, because the backend has not responded to the \
+                     earlier ones for {timeout:?}"
+                );
+                let error = Error::new(ErrorKind::Unavailable, message);
+                return Err(error.with_effect(Effect::NotApplied));
+            }
+            tokio::select! {
+                biased;
+                Ok(admission) = &mut self.admitted => return Ok(slot(admission)),
+                () = clock.sleep_until(give_up) => {}
+            }
+        }
+    }
+}
+
+impl Drop for Ticket<'_> {
+    fn drop(&mut self) {
+        self.admitted.close();
+        let (unused, now) = (self.admitted.try_recv(), self.caller.clock.now());
+        self.caller.with_shard(|shard| match unused {
+            Ok((entry, _)) => shard.leave(entry, false, now),
+            Err(_) => shard.cancel(self.position),
+        });
+    }
+}
+
+/// The permission to send a request. Dropping it admits the next request.
+pub(crate) struct Slot<'a> {
+    taken: Option<(Caller<'a>, Entry)>,
+    timeout: Duration,
+    responded: bool,
+}
+
+impl<'a> Slot<'a> {
+    /// Creates the slot for a provider that does not limit its requests.
+    pub(crate) fn unlimited(timeout: Duration) -> Self {
+        Self { taken: None, timeout, responded: false }
+    }
+
+    fn new(caller: Caller<'a>, admission: Admission, timeout: Duration, now: Moment) -> Self {
+        let (entry, last_response) = admission;
+        let silence = now.since(last_response.max(caller.since));
+        let timeout = timeout.saturating_sub(silence).max(timeout / 10);
+        Self { taken: Some((caller, entry)), timeout, responded: false }
+    }
+
+    /// Returns the request timeout, less the time already spent waiting for an unresponsive store.
+    /// At least a tenth of it remains, so that the request can still succeed.
+    pub(crate) fn timeout(&self) -> Duration {
+        self.timeout
+    }
+
+    /// Returns when the caller started waiting, if the provider limits its requests.
+    pub(crate) fn since(&self) -> Option<Moment> {
+        self.taken.map(|(caller, _)| caller.since)
+    }
+
+    /// Records the request's result. A response shows waiting requests that the store is alive.
+    pub(crate) fn record<T>(&mut self, result: &Result<T>) {
+        self.responded = !result.as_ref().is_err_and(Error::is_unavailable);
+    }
+}
+
+impl Drop for Slot<'_> {
+    fn drop(&mut self) {
+        if let Some((caller, entry)) = self.taken {
+            let now = caller.clock.now();
+            caller.with_shard(|shard| shard.leave(entry, self.responded, now));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::shard::ABANDON_AFTER_TIMEOUTS;
+    use super::*;
+    use crate::clock::TokioClock;
+
+    const LIMIT: Duration = Duration::from_secs(2);
+
+    fn ms(millis: u64) -> Duration {
+        Duration::from_millis(millis)
+    }
+
+    impl RequestLimiter {
+        async fn slot<'a>(
+            &'a self,
+            priority: Priority,
+            timeout: Duration,
+            clock: &'a dyn Clock,
+        ) -> Result<Slot<'a>> {
+            match self.enter(0, Demand::new(priority, None), timeout, clock) {
+                Ok(slot) => Ok(slot),
+                Err(ticket) => ticket.wait().await,
+            }
+        }
+    }
+
+    /// Runs requests of 100 ms each through a limiter, and returns the order of admission.
+    async fn order(max: usize, requests: &[Priority]) -> Vec<Priority> {
+        let (limiter, clock) = (Arc::new(RequestLimiter::new(max)), Arc::new(TokioClock::new()));
+        let order = Arc::new(Mutex::new(Vec::new()));
+        let mut tasks = tokio::task::JoinSet::new();
+        for priority in requests.iter().copied() {
+            let (limiter, clock, order) =
+                (Arc::clone(&limiter), Arc::clone(&clock), Arc::clone(&order));
+            tasks.spawn(async move {
+                let mut slot = limiter.slot(priority, LIMIT, &*clock).await.unwrap();
+                order.lock().unwrap().push(priority);
+                tokio::time::sleep(ms(100)).await;
+                slot.record(&Ok(()));
+            });
+        }
+        tasks.join_all().await;
+        let order = order.lock().unwrap();
+        order.clone()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn g2_admits_most_urgent_renewals_first() {
+        use Priority::{Other, Release, Renewal};
+        let at = |millis| Renewal(Moment::from_start(ms(millis)));
+        let requests = [Other, Other, Release, at(900), at(300), at(600)];
+        assert_eq!(order(1, &requests).await, [Other, at(300), at(600), at(900), Release, Other]);
+    }
+
+    /// Hanging acquisitions must not delay renewals.
+    #[tokio::test(start_paused = true)]
+    async fn g2_reserves_slots_for_renewals_and_releases() {
+        let (limiter, clock) = (RequestLimiter::new(10), TokioClock::new());
+        let mut slots = Vec::new();
+        for _ in 0..8 {
+            slots.push(limiter.slot(Priority::Other, LIMIT, &clock).await.unwrap());
+        }
+        let began = clock.now();
+        let error = limiter.slot(Priority::Other, LIMIT, &clock).await.err().unwrap();
+        assert_eq!((error.effect(), clock.now().since(began)), (Effect::NotApplied, LIMIT));
+        for _ in 0..2 {
+            slots.push(limiter.slot(Priority::Release, LIMIT, &clock).await.unwrap());
+        }
+        assert_eq!(clock.now().since(began), LIMIT, "they did not wait");
+    }
+
+    /// A burst of a thousand requests is delayed for as long as necessary, but none fails.
+    #[tokio::test(start_paused = true)]
+    async fn w1_requests_keep_waiting_while_the_provider_responds() {
+        assert_eq!(order(2, &[Priority::Other; 1000]).await.len(), 1000);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn g5_cancelled_requests_leak_no_slot() {
+        let (limiter, clock) = (RequestLimiter::new(1), TokioClock::new());
+        let slot = limiter.slot(Priority::Other, LIMIT, &clock).await.unwrap();
+        let left =
+            tokio::time::timeout(ms(10), limiter.slot(Priority::Release, LIMIT, &clock)).await;
+        assert!(left.is_err());
+        let admitted =
+            limiter.enter(0, Demand::new(Priority::Other, None), LIMIT, &clock).err().unwrap();
+        drop(slot);
+        drop(admitted); // it had been given the slot
+        limiter.slot(Priority::Other, ms(1), &clock).await.unwrap();
+    }
+
+    /// A request whose future is neither polled nor dropped must not block the others forever.
+    #[tokio::test(start_paused = true)]
+    async fn w2_abandoned_request_loses_its_slot() {
+        let (limiter, clock) = (RequestLimiter::new(1), TokioClock::new());
+        let _abandoned = limiter.slot(Priority::Other, LIMIT, &clock).await.unwrap();
+        assert!(limiter.slot(Priority::Other, LIMIT, &clock).await.is_err());
+        tokio::time::sleep(LIMIT * (ABANDON_AFTER_TIMEOUTS - 1)).await;
+        limiter.slot(Priority::Other, LIMIT, &clock).await.unwrap();
+    }
+}

@@ -1,0 +1,209 @@
+//! The in-flight and waiting requests of one shard, and the rules for admitting them.
+
+use std::collections::{BTreeMap, HashMap};
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+
+use super::Priority;
+use crate::clock::Moment;
+
+/// A request still in flight after this many timeouts belongs to a task that is not being polled,
+/// so its slot is given to another request.
+pub(super) const ABANDON_AFTER_TIMEOUTS: u32 = 3;
+
+/// A set of requests that tend to hang together, and so may use only part of the slots.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) enum Lane {
+    /// The renewals and releases of the key with this hash.
+    Holders(u64),
+    /// The other requests for the key with this hash.
+    Contenders(u64),
+    /// Renewals whose previous try failed. This lane and the next contain the damage when many keys
+    /// are stuck at once.
+    RenewalRetries,
+    /// Other requests whose previous try failed.
+    Retries,
+}
+
+/// What decides when a request is admitted.
+#[derive(Clone, Copy)]
+pub(super) struct Request {
+    pub(super) priority: Priority,
+    pub(super) lanes: [Option<Lane>; 2],
+    pub(super) timeout: Duration,
+}
+
+/// An in-flight request: the time at which it counts as abandoned, and its sequence number.
+pub(super) type Entry = (Moment, u64);
+
+/// A waiting request: its priority and its sequence number.
+pub(super) type Position = (Priority, u64);
+
+/// A slot, and the time of the last response to the requests that it had to wait for.
+pub(super) type Admission = (Entry, Moment);
+
+#[derive(Default)]
+struct Queue {
+    waiting: BTreeMap<Position, (Request, oneshot::Sender<Admission>)>,
+    /// When the store last responded to one of the requests that this queue waits for.
+    last_response: Moment,
+}
+
+pub(super) struct Shard {
+    max: usize,
+    in_flight: BTreeMap<Entry, [Option<Lane>; 2]>,
+    /// The number of in-flight requests in each lane that has any.
+    usage: HashMap<Lane, usize>,
+    /// The requests that wait for a slot.
+    queue: Queue,
+    /// The requests that wait for room in a lane. They never delay the requests in other lanes.
+    blocked: BTreeMap<Lane, Queue>,
+    /// The sequence number of the latest request.
+    last: u64,
+}
+
+impl Shard {
+    pub(super) fn new(max: usize) -> Self {
+        let (in_flight, usage, queue, blocked) = Default::default();
+        Self { max, in_flight, usage, queue, blocked, last: 0 }
+    }
+
+    /// Takes a slot if the request does not have to wait.
+    pub(super) fn try_enter(&mut self, request: Request, now: Moment) -> Option<Admission> {
+        let is_free = self.queue.waiting.is_empty()
+            && self.has_free_slot(request.priority)
+            && self.full_lane(request).is_none();
+        is_free.then(|| (self.begin(request, now), self.queue.last_response))
+    }
+
+    /// Queues a request, which is admitted immediately if possible.
+    pub(super) fn enqueue(
+        &mut self,
+        request: Request,
+        admitted: oneshot::Sender<Admission>,
+        now: Moment,
+    ) -> Position {
+        self.last += 1;
+        let position = (request.priority, self.last);
+        self.queue.waiting.insert(position, (request, admitted));
+        self.admit(now);
+        position
+    }
+
+    /// Removes a waiting request.
+    pub(super) fn cancel(&mut self, position: Position) {
+        self.queue.waiting.remove(&position);
+        self.blocked.retain(|_, queue| {
+            queue.waiting.remove(&position);
+            !queue.waiting.is_empty()
+        });
+    }
+
+    /// Returns when the store last responded to a request that this one is waiting for.
+    pub(super) fn last_response(&self, position: Position) -> Moment {
+        let lane = self.blocked.values().find(|queue| queue.waiting.contains_key(&position));
+        lane.unwrap_or(&self.queue).last_response
+    }
+
+    /// Frees a slot.
+    pub(super) fn leave(&mut self, entry: Entry, responded: bool, now: Moment) {
+        let lanes = self.end(entry);
+        if responded {
+            self.queue.last_response = now;
+            for lane in lanes.iter().flatten() {
+                if let Some(queue) = self.blocked.get_mut(lane) {
+                    queue.last_response = now;
+                }
+            }
+        }
+        self.admit(now);
+    }
+
+    /// Admits waiting requests in order of priority, passing over those whose lane is full.
+    pub(super) fn admit(&mut self, now: Moment) {
+        while let Some((&entry @ (abandoned, _), _)) = self.in_flight.first_key_value()
+            && abandoned <= now
+        {
+            self.end(entry);
+        }
+        while let Some((from, position, request)) = self.next() {
+            let full = self.full_lane(request);
+            if full.is_none() && !self.has_free_slot(request.priority) {
+                return;
+            }
+            let Some((admitted, last_response)) = self.take(from, position) else { return };
+            if let Some(lane) = full {
+                let new = || Queue { waiting: BTreeMap::new(), last_response };
+                let queue = self.blocked.entry(lane).or_insert_with(new);
+                queue.waiting.insert(position, (request, admitted));
+            } else if let Err((entry, _)) = admitted.send((self.begin(request, now), last_response))
+            {
+                self.end(entry);
+            }
+        }
+    }
+
+    /// Finds the first waiting request, ignoring the queues of full lanes.
+    fn next(&self) -> Option<(Option<Lane>, Position, Request)> {
+        let open = self.blocked.iter().filter(|(lane, _)| !self.is_full(**lane));
+        let queues = open.map(|(lane, queue)| (Some(*lane), queue)).chain([(None, &self.queue)]);
+        let heads = queues.filter_map(|(lane, queue)| {
+            let (position, (request, _)) = queue.waiting.first_key_value()?;
+            Some((lane, *position, *request))
+        });
+        heads.min_by_key(|(_, position, _)| *position)
+    }
+
+    /// Removes a request from a lane's queue, or from the main queue if `from` is `None`.
+    fn take(
+        &mut self,
+        from: Option<Lane>,
+        position: Position,
+    ) -> Option<(oneshot::Sender<Admission>, Moment)> {
+        let queue = from.map_or(Some(&mut self.queue), |lane| self.blocked.get_mut(&lane))?;
+        let (_, admitted) = queue.waiting.remove(&position)?;
+        let last_response = queue.last_response;
+        if let Some(lane) = from.filter(|_| queue.waiting.is_empty()) {
+            self.blocked.remove(&lane);
+        }
+        Some((admitted, last_response))
+    }
+
+    /// A fifth of the slots is reserved for renewals and releases.
+    fn has_free_slot(&self, priority: Priority) -> bool {
+        let is_excluded = priority == Priority::Other && self.max > 1;
+        self.in_flight.len() + if is_excluded { self.max.div_ceil(5) } else { 0 } < self.max
+    }
+
+    fn full_lane(&self, request: Request) -> Option<Lane> {
+        request.lanes.into_iter().flatten().find(|lane| self.is_full(*lane))
+    }
+
+    fn is_full(&self, lane: Lane) -> bool {
+        let share = if lane == Lane::RenewalRetries { 2 } else { 5 };
+        self.usage.get(&lane).is_some_and(|used| *used >= self.max.div_ceil(share))
+    }
+
+    fn begin(&mut self, request: Request, now: Moment) -> Entry {
+        self.last += 1;
+        let entry = (now.after(request.timeout.saturating_mul(ABANDON_AFTER_TIMEOUTS)), self.last);
+        self.in_flight.insert(entry, request.lanes);
+        for lane in request.lanes.into_iter().flatten() {
+            *self.usage.entry(lane).or_default() += 1;
+        }
+        entry
+    }
+
+    /// Forgets an in-flight request and returns its lanes, or none if it was already abandoned.
+    fn end(&mut self, entry: Entry) -> [Option<Lane>; 2] {
+        let lanes = self.in_flight.remove(&entry).unwrap_or_default();
+        for lane in lanes.into_iter().flatten() {
+            match self.usage.get_mut(&lane) {
+                Some(used) if *used > 1 => *used -= 1,
+                _ => drop(self.usage.remove(&lane)),
+            }
+        }
+        lanes
+    }
+}

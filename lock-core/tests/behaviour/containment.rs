@@ -1,0 +1,222 @@
+//! Keys and shards that hang do not affect the rest of a client, and calls to them end in time.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use lock_core::backend::{
+    Attempt, Claim, Grant, ProviderInfo, Release, RenewBatch, Renewal, Ttl, async_trait,
+};
+use lock_core::{Lock, LockClient, LockGuard, LockKey, LockProvider, Result};
+use lock_memory::MemoryProvider;
+use lock_testkit::internals::batching::{TTL, hold, release};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+
+const SECOND: Duration = Duration::from_secs(1);
+const LATENCY: Duration = Duration::from_millis(2);
+/// The default request timeout plus a tenth.
+const BOUND: Duration = Duration::from_millis(2_200);
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Kind {
+    /// Like Redis Cluster: the first letter of a key is its shard, and no two keys share a batch.
+    Sharded,
+    /// Like a SQL server, whose batches skip locked rows.
+    Skipping,
+    /// A batch hangs if any of its keys does.
+    Naive,
+}
+
+/// A store in which requests hang if their key starts with a given prefix.
+#[derive(Clone, Debug)]
+struct Store {
+    memory: MemoryProvider,
+    info: ProviderInfo,
+    kind: Kind,
+    stuck: Arc<Mutex<Option<&'static str>>>,
+}
+
+impl Store {
+    fn new(kind: Kind, max_requests: usize) -> (Self, LockClient) {
+        let memory = MemoryProvider::new();
+        let info = memory.info().clone().with_max_requests(max_requests);
+        let store = Self { memory, info, kind, stuck: Arc::default() };
+        (store.clone(), LockClient::new(store))
+    }
+
+    fn freeze(&self, prefix: &'static str) {
+        *self.stuck.lock().unwrap() = Some(prefix);
+    }
+
+    fn is_stuck(&self, key: &LockKey) -> bool {
+        self.stuck.lock().unwrap().is_some_and(|prefix| key.as_str().starts_with(prefix))
+    }
+
+    async fn reach(&self, key: &LockKey) {
+        sleep(if self.is_stuck(key) { 100 * TTL } else { LATENCY }).await;
+    }
+}
+
+impl LockProvider for Store {
+    fn info(&self) -> &ProviderInfo {
+        &self.info
+    }
+
+    fn lock(&self, claim: Claim) -> Arc<dyn Lock> {
+        Arc::new(StoreLock(self.clone(), claim.key().clone(), self.memory.lock(claim)))
+    }
+
+    fn as_renew_batch(&self) -> Option<&dyn RenewBatch> {
+        Some(self)
+    }
+}
+
+#[async_trait]
+impl RenewBatch for Store {
+    async fn renew_batch(&self, claims: &[Claim]) -> Result<Vec<Option<Grant>>> {
+        let stuck = claims.iter().find(|claim| self.is_stuck(claim.key()));
+        if let Some(claim) = stuck.filter(|_| self.kind != Kind::Skipping) {
+            self.reach(claim.key()).await;
+        }
+        sleep(LATENCY).await;
+        let grants = self.memory.as_renew_batch().unwrap().renew_batch(claims).await?;
+        let unless_stuck =
+            |(grant, claim): (Option<Grant>, &Claim)| grant.filter(|_| !self.is_stuck(claim.key()));
+        Ok(grants.into_iter().zip(claims).map(unless_stuck).collect())
+    }
+
+    fn group(&self, key: &LockKey) -> u64 {
+        if self.kind == Kind::Sharded { key.as_str()[1..].parse().unwrap() } else { 0 }
+    }
+
+    fn shard(&self, key: &LockKey) -> u64 {
+        if self.kind == Kind::Sharded { key.as_str().as_bytes()[0].into() } else { 0 }
+    }
+}
+
+#[derive(Debug)]
+struct StoreLock(Store, LockKey, Arc<dyn Lock>);
+
+#[async_trait]
+impl Lock for StoreLock {
+    async fn try_acquire(&self) -> Result<Attempt> {
+        self.0.reach(&self.1).await;
+        self.2.try_acquire().await
+    }
+
+    async fn renew(&self, ttl: Ttl) -> Result<Renewal> {
+        self.0.reach(&self.1).await;
+        self.2.renew(ttl).await
+    }
+
+    async fn release(&self) -> Result<Release> {
+        self.0.reach(&self.1).await;
+        self.2.release().await
+    }
+}
+
+async fn readers(locks: &LockClient, key: &str, count: usize) -> Vec<LockGuard> {
+    let mut guards = Vec::new();
+    for _ in 0..count {
+        guards.push(locks.lock(key).shared().auto_renew().acquire().await.unwrap());
+    }
+    guards
+}
+
+/// Acquires a free key once a second for two TTLs, and returns the longest time that it took.
+async fn slowest_acquisition(locks: &LockClient, key: &str) -> Duration {
+    let mut slowest = Duration::ZERO;
+    for _ in 0..2 * TTL.as_secs() {
+        sleep(SECOND).await;
+        let began = Instant::now();
+        let guard = locks.lock(key).try_acquire().await.unwrap();
+        slowest = slowest.max(began.elapsed());
+        guard.release().await.unwrap();
+    }
+    slowest
+}
+
+/// Covers G3, T3.
+#[tokio::test(start_paused = true)]
+async fn frozen_shard_delays_no_request_to_another() {
+    let (store, locks) = Store::new(Kind::Sharded, 10);
+    let (_frozen, healthy) = (hold(&locks, "a", 300, TTL).await, hold(&locks, "b", 300, TTL).await);
+    store.freeze("a");
+    assert!(slowest_acquisition(&locks, "b999").await < 10 * LATENCY);
+    release(healthy).await;
+}
+
+/// Covers G3, W1.
+#[tokio::test(start_paused = true)]
+async fn stuck_key_with_many_holders_and_contenders_delays_no_other_key() {
+    let (store, locks) = Store::new(Kind::Skipping, 10);
+    let (_stuck, healthy) = (readers(&locks, "row", 30).await, hold(&locks, "k", 200, TTL).await);
+    store.freeze("row");
+    let mut contenders = JoinSet::new();
+    for _ in 0..30 {
+        let locks = locks.clone();
+        contenders.spawn(async move {
+            loop {
+                let began = Instant::now();
+                assert!(locks.lock("row").try_acquire().await.unwrap_err().is_unavailable());
+                assert!(began.elapsed() <= BOUND, "{:?}", began.elapsed());
+            }
+        });
+    }
+    assert!(slowest_acquisition(&locks, "free").await < 10 * LATENCY);
+    assert!(contenders.try_join_next().is_none(), "a call to the stuck key outlasted its timeout");
+    release(healthy).await;
+}
+
+/// Covers G3.
+#[tokio::test(start_paused = true)]
+async fn retries_of_many_stuck_keys_cost_no_other_lock() {
+    let (store, locks) = Store::new(Kind::Skipping, 10);
+    let mut healthy = Vec::new();
+    let mut stuck = Vec::new();
+    // Interleaved, so that some stuck keys are always more urgent than a healthy one.
+    for round in 0..20 {
+        stuck.extend(hold(&locks, &format!("row{round}-"), 2, (round + 20) * SECOND).await);
+        healthy.extend(hold(&locks, &format!("k{round}-"), 5, TTL).await);
+    }
+    store.freeze("row");
+    sleep(2 * TTL).await;
+    release(healthy).await;
+}
+
+/// After a failed batch, one lock is renewed alone to see whether the store is down.
+///
+/// Covers G3, T3.
+#[tokio::test(start_paused = true)]
+async fn probe_of_the_stuck_key_does_not_doom_its_batch() {
+    let (store, locks) = Store::new(Kind::Naive, 100);
+    let (_stuck, healthy) = (readers(&locks, "a", 600).await, hold(&locks, "k", 20, TTL).await);
+    store.freeze("a");
+    sleep(2 * TTL).await;
+    release(healthy).await;
+}
+
+/// Covers G4, W1.
+#[tokio::test(start_paused = true)]
+async fn calls_to_a_frozen_store_end_within_the_timeout() {
+    let (store, locks) = Store::new(Kind::Naive, 10);
+    let mut guards = hold(&locks, "k", 2_000, 10 * SECOND).await;
+    store.freeze("");
+    let mut calls = JoinSet::new();
+    for _ in 0..20 {
+        sleep(SECOND / 4).await;
+        let (locks, released, renewed) = (locks.clone(), guards.pop(), guards.pop());
+        calls.spawn(async move {
+            let began = Instant::now();
+            let (acquire, release, renew) = tokio::join!(
+                async { (locks.lock("free").try_acquire().await.is_err(), began.elapsed()) },
+                async { (released.unwrap().release().await.is_err(), began.elapsed()) },
+                async { (renewed.unwrap().renew().await.is_err(), began.elapsed()) },
+            );
+            [("try_acquire", acquire), ("release", release), ("renew", renew)]
+        });
+    }
+    for (call, (has_failed, took)) in calls.join_all().await.into_iter().flatten() {
+        assert!(has_failed && took <= BOUND + LATENCY, "{call} took {took:?}");
+    }
+}
