@@ -108,5 +108,5 @@
 //!   the store, so its key stays locked until the client sends a request on another runtime or the
 //!   TTL expires.
 //!
-//! In async code, move long blocking work to [`spawn_blocking`](tokio::task::spawn_blocking).
-//! Otherwise it can delay renewals, like any other task on the runtime.
+//! In async code, use [`run_blocking`](crate::Acquire::run_blocking) for blocking work. Otherwise
+//! it can delay renewals, like any other task on the runtime.

@@ -1,15 +1,17 @@
-//! Running a future while a lock is held.
+//! Running work while a lock is held.
 
 use std::future::Future;
 use std::pin::pin;
 use std::time::Duration;
 
+use tokio::task::JoinError;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 use super::acquire::Acquire;
+use super::guard::LockGuard;
 use super::lease::Lease;
-use crate::error::Result;
+use crate::error::{Error, ErrorKind, Result};
 use crate::loss::Loss;
 
 impl Acquire {
@@ -21,9 +23,9 @@ impl Acquire {
     ///
     /// | reason to stop | grace period | result if the work finishes in time |
     /// |---|---|---|
-    /// | the lease is about to expire, or [too many renewals failed](Acquire::max_renewal_failures) | `limit`, or until the lease may expire if that is sooner | [`ErrorKind::Lost`](crate::ErrorKind::Lost) |
-    /// | the backend reports that this owner no longer holds the lock | none | [`ErrorKind::Lost`](crate::ErrorKind::Lost) |
-    /// | the [maximum hold time](Acquire::max_hold) was reached | none | [`ErrorKind::Lost`](crate::ErrorKind::Lost) |
+    /// | the lease is about to expire, or [too many renewals failed](Acquire::max_renewal_failures) | `limit`, or until the lease may expire if that is sooner | [`ErrorKind::Lost`] |
+    /// | the backend reports that this owner no longer holds the lock | none | [`ErrorKind::Lost`] |
+    /// | the [maximum hold time](Acquire::max_hold) was reached | none | [`ErrorKind::Lost`] |
     /// | the token was cancelled | `limit`, during which renewals continue | the work's output |
     ///
     /// A lease that is about to expire has only its [stop
@@ -83,13 +85,16 @@ impl Acquire {
     /// Have them send the fencing token with every write, so that the resource rejects them once a
     /// later holder has written.
     ///
+    /// Work that blocks its thread cannot be stopped, and may prevent renewals. Use
+    /// [`run_blocking`](Acquire::run_blocking) for it.
+    ///
     /// # Errors
     ///
     /// | kind | when |
     /// |---|---|
     /// | any error from [`acquire`](Acquire::acquire) | the lock was not acquired, and the work never started |
-    /// | [`ErrorKind::Cancelled`](crate::ErrorKind::Cancelled) | the work was stopped by the cancellation token |
-    /// | [`ErrorKind::Lost`](crate::ErrorKind::Lost) | the lock was lost before the work finished, so another holder may have run concurrently |
+    /// | [`ErrorKind::Cancelled`] | the work was stopped by the cancellation token |
+    /// | [`ErrorKind::Lost`] | the lock was lost before the work finished, so another holder may have run concurrently |
     ///
     /// A loss is sometimes detected only on [release](super::LockGuard::release), in which case the
     /// work's output is discarded.
@@ -140,17 +145,89 @@ impl Acquire {
                     _ => lease.cancelled_error(),
                 });
             };
-            if let Err(error) = guard.release().await {
-                if error.is_lost() {
-                    return Err(error);
-                }
-                tracing::debug!(%error, "release unconfirmed, retrying in the background");
-            }
-            Ok(output)
+            release(guard).await.map(|()| output)
         }
         .instrument(span)
         .await
     }
+
+    /// Like [`run`](Acquire::run), for work that blocks its thread.
+    ///
+    /// The work runs on tokio's [blocking thread pool](tokio::task::spawn_blocking), so it cannot
+    /// delay renewals. Blocking code cannot be interrupted, which has three consequences:
+    ///
+    /// * If the lock is lost, the work keeps running and this call waits for it. Check
+    ///   [`Lease::is_held`] between steps, and send the fencing token with every write.
+    /// * The [cancellation token](Acquire::cancelled_by) cancels only the wait for the lock.
+    /// * The [`grace`](Acquire::grace) period has no effect.
+    ///
+    /// If the work panics, the lock is released and the panic propagates to the caller.
+    ///
+    /// # Errors
+    ///
+    /// | kind | when |
+    /// |---|---|
+    /// | any error from [`acquire`](Acquire::acquire) | the lock was not acquired, and the work never started |
+    /// | [`ErrorKind::Cancelled`] | the runtime shut down before the work started |
+    /// | [`ErrorKind::Lost`] | the lock was lost before the work finished, so another holder may have run concurrently |
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped after the lock was acquired, the work still runs to completion. The
+    /// lock stays held and renewed until then, and is released in the background.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use lock_core::LockClient;
+    /// # use lock_memory::MemoryProvider;
+    /// # fn compress(_part: u32) {}
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> lock_core::Result<()> {
+    /// # let locks = LockClient::new(MemoryProvider::new());
+    /// locks
+    ///     .lock("archive")
+    ///     .run_blocking(|lease| (0..10).take_while(|_| lease.is_held()).for_each(compress))
+    ///     .await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn run_blocking<W, T>(self, work: W) -> Result<T>
+    where
+        W: FnOnce(Lease) -> T + Send + 'static,
+        T: Send + 'static,
+    {
+        let plan = self.plan(true)?;
+        let span = tracing::debug_span!("run", key = %plan.key, provider = %plan.provider());
+        let guard = plan.acquire().instrument(span.clone()).await?;
+        let (lease, work_span) = (guard.lease(), span.clone());
+        // The thread owns the guard, so that the lock outlives the work whatever the caller does.
+        let task = tokio::task::spawn_blocking(move || {
+            // The lock may have been lost while the work was waiting for a thread.
+            let output = guard.is_held().then(|| work_span.in_scope(|| work(guard.lease())));
+            (output.filter(|_| guard.is_held()), guard)
+        });
+        match task.await.map_err(JoinError::try_into_panic) {
+            Ok((Some(output), guard)) => release(guard).instrument(span).await.map(|()| output),
+            Ok((None, _guard)) => Err(lease.lost_error()),
+            Err(Ok(panic)) => std::panic::resume_unwind(panic),
+            Err(Err(_)) => {
+                let error = Error::new(ErrorKind::Cancelled, "the runtime is shutting down");
+                Err(lease.hold.bound.add_lock_context(error))
+            }
+        }
+    }
+}
+
+/// Releases the lock after the work has finished. Only a loss is an error.
+async fn release(guard: LockGuard) -> Result<()> {
+    guard.release().await.or_else(|error| {
+        if error.is_lost() {
+            return Err(error);
+        }
+        tracing::debug!(%error, "release unconfirmed, retrying in the background");
+        Ok(())
+    })
 }
 
 /// Polls the work until it finishes, or until it must stop and its grace period has elapsed.

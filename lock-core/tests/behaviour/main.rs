@@ -10,6 +10,7 @@
 )]
 
 mod batches;
+mod blocking;
 mod chaos;
 mod configuration;
 mod containment;
