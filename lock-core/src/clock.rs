@@ -17,7 +17,7 @@ pub type Sleep = Pin<Box<dyn Future<Output = ()> + Send>>;
 ///
 /// * `now` never goes backwards.
 /// * `sleep_until` may wake late, and very late after a suspend, so the client calls `now` again on
-///   every wakeup (law G1).
+///   every wakeup (guarantee G1).
 ///
 /// # Examples
 ///
@@ -289,15 +289,17 @@ mod tests {
         assert_eq!(start.since(Moment::NEVER), Duration::ZERO);
     }
 
+    /// Covers G1, B-W15.
     #[test]
-    fn g1_bw15_the_system_clock_is_monotonic() {
+    fn the_system_clock_is_monotonic() {
         let seen: Vec<_> = (0..1000).map(|_| SystemClock.now()).collect();
         assert!(seen.is_sorted());
     }
 
     #[cfg(target_os = "linux")]
+    /// Covers G1.
     #[test]
-    fn g1_the_system_clock_counts_suspended_time() {
+    fn the_system_clock_counts_suspended_time() {
         let uptime = std::fs::read_to_string("/proc/uptime").unwrap();
         let boot: f64 = uptime.split(' ').next().unwrap().parse().unwrap();
         let now = SystemClock.now().since_start().as_secs_f64();

@@ -22,7 +22,7 @@ use crate::value::{FencingToken, OwnerFingerprint};
 /// |---|---|---|
 /// | larger | any | admitted |
 /// | equal | the same | admitted: the same holder is writing again |
-/// | equal | another | rejected: a store with a split brain may grant the same token twice (law F1) |
+/// | equal | another | rejected: a store with a split brain may grant the same token twice (guarantee F1) |
 /// | smaller | any | rejected |
 ///
 /// Owners are identified by [`OwnerFingerprint`], so owner tokens never have to leave the holder.
@@ -162,7 +162,7 @@ impl FencingGate {
         let mut admitted = self.admitted();
         admitted.check(token, owner)?;
         match admitted.reader {
-            // A reader and a writer never have equal tokens (law F1).
+            // A reader and a writer never have equal tokens (guarantee F1).
             Some(seen) if token <= seen => Err(StaleHolder { token, seen }),
             _ => {
                 admitted.writer = Some((token, owner));
@@ -291,8 +291,10 @@ mod tests {
     use super::*;
 
     /// An equal token is admitted only from the same owner.
+    ///
+    /// Covers F1.
     #[test]
-    fn f1_rejects_smaller_tokens_and_ties_from_other_owners() {
+    fn rejects_smaller_tokens_and_ties_from_other_owners() {
         let token = |n| FencingToken::new(n).unwrap();
         let owner = |n: u8| OwnerFingerprint::from_bytes(&[n]);
         let gate = FencingGate::new();
@@ -311,8 +313,10 @@ mod tests {
     }
 
     /// Each becomes stale once a later holder of the other kind is admitted.
+    ///
+    /// Covers M1, F1.
     #[test]
-    fn m1_f1_rejects_stale_readers_and_writers() {
+    fn rejects_stale_readers_and_writers() {
         let holder = |n| (FencingToken::new(n).unwrap(), OwnerFingerprint::from_u64(n));
         let gate = FencingGate::new();
         let write = |n| gate.admit(holder(n).0, holder(n).1).is_ok();
@@ -324,8 +328,9 @@ mod tests {
         assert!(read(9) && !write(8));
     }
 
+    /// Covers P3, F1.
     #[test]
-    fn p3_f1_one_gate_per_seat_admits_no_more_holders_than_seats() {
+    fn one_gate_per_seat_admits_no_more_holders_than_seats() {
         // Three seats have each had four successive holders with increasing tokens, and only the
         // last lease per seat is live. All twelve holders wake up together, in random order.
         let mut holders: Vec<_> = (0..12_u64).map(|n| (n % 3, n + 1)).collect();

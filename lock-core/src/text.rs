@@ -26,7 +26,8 @@ pub(crate) fn time(what: &str, example: &str, text: &str) -> Result<Duration> {
         )));
     }
     humantime::parse_duration(text).map_err(|source| {
-        Error::misconfigured(format!("{what} is not a time such as {example}")).with_source(source)
+        Error::misconfigured(format!("{what} must be a duration such as {example}"))
+            .with_source(source)
     })
 }
 
@@ -62,7 +63,7 @@ mod tests {
             assert!(read(text).unwrap_err().to_string().contains("write `m` or `months`"));
         }
         for text in ["30", "soon", "", "-5s", "PT30S"] {
-            assert_eq!(read(text).unwrap_err().to_string(), "it is not a time such as `30s`");
+            assert_eq!(read(text).unwrap_err().to_string(), "it must be a duration such as `30s`");
         }
     }
 }

@@ -75,7 +75,7 @@ fn client(remaining: Option<Duration>) -> LockClient {
 #[test]
 fn endless_wait_for_a_foreign_lock_is_logged_once() {
     let log = Log::default();
-    let warning = "waiting without limit for a lock of another library that never expires";
+    let warning = "waiting indefinitely for another library's lock that never expires";
     let warnings = || log.text().matches(warning).count();
     log.capture(Level::WARN, false, async {
         let wait = Duration::from_millis(300);

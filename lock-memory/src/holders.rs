@@ -45,7 +45,7 @@ impl Holders {
     }
 
     /// Finds a claim's lease. An owner that holds the key in a different mode does not hold it for
-    /// this claim (law M4).
+    /// this claim (guarantee M4).
     pub(crate) fn find(&mut self, claim: &Claim) -> Option<&mut Lease> {
         let held = |lease: &&mut Lease| {
             lease.owner == *claim.owner_token() && lease.mode.is_kind_of(claim.mode())
@@ -67,7 +67,7 @@ impl Holders {
         mode.fits(self.0.iter().map(|lease| lease.mode))
     }
 
-    /// Adds a holder. A permit gets the lowest free seat (law P3).
+    /// Adds a holder. A permit gets the lowest free seat (guarantee P3).
     pub(crate) fn add(&mut self, mut lease: Lease) -> Grant {
         lease.seat = lease.mode.limit().and_then(|limit| {
             let taken: HashSet<_> = self.0.iter().filter_map(|other| other.seat).collect();

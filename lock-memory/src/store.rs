@@ -76,7 +76,7 @@ impl Store {
             return Attempt::Granted(lease.grant());
         }
         // Do not overtake an earlier waiter that is still at the head because it does not fit yet
-        // (law M3).
+        // (guarantee M3).
         let head = self.waiters.get_mut(key).and_then(Waiters::head);
         if head.is_none_or(|head| head == *owner) && self.fits(key, claim.mode(), now) {
             let grant = self.grant(claim, claim.ttl().as_duration(), floor, now);
@@ -295,8 +295,9 @@ mod tests {
         Claim::new(key, OwnerToken::mint().unwrap(), Ttl::MIN)
     }
 
+    /// Covers G5.
     #[test]
-    fn g5_expired_entries_do_not_accumulate() {
+    fn expired_entries_do_not_accumulate() {
         let mut store = Store::default();
         for n in 0..100_000 {
             let now = Moment::from_start(Duration::from_secs(n as u64 * 60));

@@ -142,7 +142,7 @@ mod tests {
             ("mysql://db-1/app?connections=0", "at least `1`"),
             ("mysql://db-1/app?connections=x", "must be a number"),
             ("mysql://db-1/app?sslmode=PREFERRED", "expected `disable` or `require`"),
-            ("mysql://db-1/app?sslmode=require&cert=/c", "belong together"),
+            ("mysql://db-1/app?sslmode=require&cert=/c", "must be set together"),
             ("mysql://db-1/app?ca=/ca.pem", "add `sslmode=require`"),
         ] {
             let error = parse(url).unwrap_err();

@@ -355,12 +355,12 @@ mod tests {
     fn a_wrong_option_is_refused_with_what_would_be_right() {
         for (url, says) in [
             ("postgres://h?sslmode=prefer", "must be `disable` or `require`"),
-            ("postgres://h?cert=/c.pem", "`cert` and `key` belong together"),
+            ("postgres://h?cert=/c.pem", "`cert` and `key` must be set together"),
             ("postgres://a@h?user=b", "its `user` twice"),
             ("postgres://h?target_session_attrs=standby", "must be `read-write`"),
             ("postgres://h?connect_timeout=0", "`connect_timeout` is zero"),
             ("postgres://h?connections=many", "must be a number"),
-            ("postgres://h?prefx=a", "known are: schema, migrate"),
+            ("postgres://h?prefx=a", "available: schema, migrate"),
             ("postgres:///app", "?socket=/folder"),
             ("postgres://h?ssl=true&sslmode=require", "`sslmode` is given twice"),
         ] {

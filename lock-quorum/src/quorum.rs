@@ -25,7 +25,7 @@ use crate::node::Node;
 ///
 /// Fencing requires nodes that implement [`FencingFloor`](lock_core::backend::FencingFloor). As
 /// long as the nodes keep their data, token order does not depend on any clock. The project's
-/// `DESIGN.md` describes the protocol and how it is model-checked.
+/// `docs/design.md` in the repository describes the protocol and how it is model-checked.
 ///
 /// # Examples
 ///

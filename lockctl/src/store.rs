@@ -59,7 +59,7 @@ fn configured(name: &str) -> Result<(String, ProviderConfig)> {
     Err(Failure::new(
         78,
         format!(
-            "no store is named `{name}`; known are: {known}. Set the variable LOCK_{variable}_URL"
+            "no store is named `{name}`; available: {known}. Set the variable LOCK_{variable}_URL"
         ),
     ))
 }

@@ -129,16 +129,16 @@ impl Lock for FolderLock {
         let (owner, ttl) = (*self.claim.owner_token(), self.claim.ttl().as_duration());
         let attempt = |record: &mut Record, now: Moment| {
             if record.undone.iter().any(|(undone, _)| *undone == owner) {
-                return Attempt::Undone; // law U1
+                return Attempt::Undone; // guarantee U1
             }
             let new_end = now.after(ttl);
             match &mut record.holder {
                 Some((holder, ends)) if *holder != owner => return Attempt::held(ends.since(now)),
-                // The current holder is repeating its attempt (law E2).
+                // The current holder is repeating its attempt (guarantee E2).
                 Some((_, ends)) => *ends = new_end.max(*ends),
                 free => {
                     *free = Some((owner, new_end));
-                    record.fencing = micros().max(record.fencing + 1); // law F1
+                    record.fencing = micros().max(record.fencing + 1); // guarantee F1
                 }
             }
             Attempt::granted(FencingToken::new(record.fencing))

@@ -10,7 +10,7 @@ pub(crate) struct Record {
     pub(crate) holder: Option<(OwnerToken, Moment)>,
     /// The fencing token of the current or most recent holder.
     pub(crate) fencing: u64,
-    /// The tombstones (law U1), each with its expiry time.
+    /// The tombstones (guarantee U1), each with its expiry time.
     pub(crate) undone: Vec<(OwnerToken, Moment)>,
 }
 
@@ -22,7 +22,7 @@ impl Record {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::default()),
             Err(error) => return Err(unavailable(error)),
         };
-        // Never take over or overwrite data that this crate did not write (law X1).
+        // Never take over or overwrite data that this crate did not write (guarantee X1).
         let mut record = Self::parse(&text).ok_or_else(|| {
             let file = file.display();
             Error::new(ErrorKind::Foreign, format!("{file} is not a lock record"))

@@ -64,8 +64,9 @@ impl Ledger {
 mod tests {
     use super::*;
 
+    /// Covers F1.
     #[test]
-    fn f1_a_stale_writer_changes_nothing() {
+    fn a_stale_writer_changes_nothing() {
         let ledger = Ledger::open(Path::new(":memory:")).unwrap();
         let token = |number: i64| FencingToken::try_from(number).unwrap();
         let largest = token(i64::MAX);

@@ -17,7 +17,7 @@ use crate::observe::{AcquireOutcome, EventKind};
 
 /// An acquisition in progress.
 ///
-/// Dropping it at any point undoes any request whose outcome is unknown (laws U1, G5).
+/// Dropping it at any point undoes any request whose outcome is unknown (guarantees U1, G5).
 pub(crate) struct Acquisition {
     pub(super) bound: Bound,
     pub(super) holding: HoldSettings,
@@ -191,7 +191,7 @@ impl Acquisition {
             return Err(self.not_acquired(ErrorKind::Contended, ""));
         }
         if self.now() >= self.schedule.deadline {
-            return Err(self.not_acquired(ErrorKind::TimedOut, ", and the time to wait is over"));
+            return Err(self.not_acquired(ErrorKind::TimedOut, ", and the wait timed out"));
         }
         if was_last { Err(self.retries_exhausted()) } else { Ok(()) }
     }

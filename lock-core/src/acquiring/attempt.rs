@@ -117,7 +117,7 @@ impl Acquisition {
     }
 
     /// Returns how long an attempt may take, so that a bounded wait ends soon after its deadline
-    /// (law W1).
+    /// (guarantee W1).
     fn time_left(&self, now: Moment) -> Duration {
         match self.settings.wait {
             Wait::No => self.no_wait_deadline.since(now),
@@ -221,7 +221,7 @@ impl Acquisition {
         let endless = busy.foreign && busy.remaining.is_none();
         if endless && self.settings.wait == Wait::Forever && !self.observed.held {
             let (key, provider) = (self.bound.key(), self.bound.engine.provider.info().name());
-            tracing::warn!(%key, %provider, "waiting without limit for a lock of another library that \
+            tracing::warn!(%key, %provider, "waiting indefinitely for another library's lock that \
                 never expires");
         }
         self.observed.record_holder(busy, now);

@@ -57,8 +57,8 @@ impl Observations {
     /// Records a backend failure and returns when the failures began.
     pub(super) fn record_failure(&mut self, failure: Error, now: Moment) -> Moment {
         let since = *self.failing_since.get_or_insert(now);
-        // An outage is never reported as contention (law W3), but a single attempt cut short by the
-        // deadline is not evidence of an outage.
+        // An outage is never reported as contention (guarantee W3), but a single attempt cut short
+        // by the deadline is not evidence of an outage.
         let only_cut = self.held && self.cut_short.is_some() && since == now;
         self.failure = (!only_cut).then_some(failure);
         since
@@ -81,12 +81,13 @@ impl Observations {
                     if foreign { "another library had taken" } else { "another owner held" };
                 let ago = now.since(at);
                 format!(
-                    "the last attempt had no answer within {limit:.1?}; {ago:.1?} ago: {found} the \
-                     lock{expiry}{why}"
+                    "the last attempt got no response within {limit:.1?}; {ago:.1?} ago: {found} \
+                     the lock{expiry}{why}"
                 )
             }
             (Some(limit), None) => format!(
-                "the attempt had no answer within {limit:.1?}; others wait for the lock as well{why}"
+                "the attempt got no response within {limit:.1?}; other tasks are also waiting \
+                 for the lock{why}"
             ),
             (None, _) => {
                 let found =

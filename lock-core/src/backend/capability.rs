@@ -21,15 +21,15 @@ use crate::error::{Error, ErrorKind, Result};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Capability {
-    /// Grants carry a [`FencingToken`](crate::FencingToken) (law F1).
+    /// Grants carry a [`FencingToken`](crate::FencingToken) (guarantee F1).
     Fencing,
     /// Fencing tokens can be raised ([`FencingFloor`](super::FencingFloor)), as quorums require.
     FencingFloor,
     /// A release can grant the key to another claim in one step ([`HandOver`](super::HandOver)).
     HandOver,
-    /// Waiters are notified of releases (law N1, [`Hints`](super::Hints)).
+    /// Waiters are notified of releases (guarantee N1, [`Hints`](super::Hints)).
     Hints,
-    /// `inspect` reports who holds a key (law I1, [`Inspect`](super::Inspect)).
+    /// `inspect` reports who holds a key (guarantee I1, [`Inspect`](super::Inspect)).
     Inspect,
     /// The owner's [`Metadata`](crate::Metadata) is stored with the lock.
     Metadata,
@@ -46,9 +46,9 @@ pub enum Capability {
     /// **Require this in any service that runs more than one replica.** An in-memory store lacks
     /// it, so each process would be granted the same lock.
     CrossProcess,
-    /// Held keys can be listed (law I2, [`List`](super::List)).
+    /// Held keys can be listed (guarantee I2, [`List`](super::List)).
     List,
-    /// A grant can be forcibly released (law A1, [`Revoke`](super::Revoke)).
+    /// A grant can be forcibly released (guarantee A1, [`Revoke`](super::Revoke)).
     Revoke,
 }
 

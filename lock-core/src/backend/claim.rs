@@ -9,7 +9,8 @@ use crate::value::{LockKey, Metadata, OwnerToken, Ttl};
 /// A request by one owner to hold one key.
 ///
 /// The client creates the claim *before* sending the first request, so that an attempt whose
-/// response was lost can be repeated (law E2) or undone (law U1) with the same [`OwnerToken`].
+/// response was lost can be repeated (guarantee E2) or undone (guarantee U1) with the same
+/// [`OwnerToken`].
 ///
 /// # Examples
 ///

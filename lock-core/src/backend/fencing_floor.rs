@@ -6,7 +6,7 @@ use super::Attempt;
 use crate::error::{Error, ErrorKind, Result};
 use crate::value::FencingToken;
 
-/// Sets a lower bound on a grant's fencing token, or raises the token afterwards (law Q1).
+/// Sets a lower bound on a grant's fencing token, or raises the token afterwards (guarantee Q1).
 ///
 /// A quorum uses this to make its nodes agree on one fencing token. Other uses of a store do not
 /// need it.
@@ -94,7 +94,7 @@ pub trait FencingFloor: Send + Sync {
 /// ```
 pub fn check_raise(to: FencingToken) -> Result<()> {
     if to > FencingToken::MAX_RAISE {
-        let message = format!("cannot raise a fencing token to {to}; the largest is 2^53 - 2");
+        let message = format!("cannot raise a fencing token to {to}; the maximum is 2^53 - 2");
         return Err(Error::new(ErrorKind::Invalid, message));
     }
     Ok(())

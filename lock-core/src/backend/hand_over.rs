@@ -40,11 +40,11 @@ pub trait HandOver: Send + Sync {
     ///
     /// | the key is | response | effect |
     /// |---|---|---|
-    /// | held by this owner | [`Granted`](Transfer::Granted) | `next` holds it for its own TTL, with a fencing token larger than all earlier ones (laws T1, F1), and leaves the queue if it was waiting through this provider |
+    /// | held by this owner | [`Granted`](Transfer::Granted) | `next` holds it for its own TTL, with a fencing token larger than all earlier ones (guarantees T1, F1), and leaves the queue if it was waiting through this provider |
     /// | held by this owner, but `next` has a tombstone | [`Refused`](Transfer::Refused) | the key is freed, as by a release |
     /// | held by `next`, because the request was repeated | [`Granted`](Transfer::Granted) | the grant is unchanged, and its lease expires after the TTL of `next` or at its current expiry, whichever is later |
     /// | a semaphore in which both owners have a permit | [`Granted`](Transfer::Granted) | as in the previous row, and this owner's permit is released |
-    /// | held by neither | [`NotHeld`](Transfer::NotHeld) | this owner gets a tombstone, as after a release (law U1) |
+    /// | held by neither | [`NotHeld`](Transfer::NotHeld) | this owner gets a tombstone, as after a release (guarantee U1) |
     ///
     /// An exclusive lock can be handed over only to an exclusive claim, and a permit only to a
     /// claim for a permit:
@@ -78,7 +78,7 @@ pub enum Transfer {
         others: bool,
     },
     /// This owner's lock was released, but `next` was not granted the key, either because it has
-    /// been undone (law U1) or because its permit does not fit alongside the other holders.
+    /// been undone (guarantee U1) or because its permit does not fit alongside the other holders.
     Refused,
     /// This owner did not hold the key, and `next` was not granted it.
     NotHeld,

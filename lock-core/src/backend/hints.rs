@@ -5,7 +5,7 @@ use async_trait::async_trait;
 use super::{Attempt, Subscription};
 use crate::error::Result;
 
-/// Notifies a waiter that its key may be free (law N1).
+/// Notifies a waiter that its key may be free (guarantee N1).
 ///
 /// The client subscribes after an unsuccessful attempt and retries on each signal. Without this
 /// trait, waiters poll.

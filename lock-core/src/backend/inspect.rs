@@ -9,7 +9,7 @@ use super::{Limit, Mode};
 use crate::error::Result;
 use crate::value::{FencingToken, LockKey, Metadata, OwnerFingerprint};
 
-/// Reports who holds a key (law I1).
+/// Reports who holds a key (guarantee I1).
 ///
 /// # Examples
 ///
@@ -118,7 +118,7 @@ impl Occupancy {
     /// Returns the semaphore limits under which the listed holders were granted their permits.
     ///
     /// More than one limit means that clients disagree, for example during a deployment that
-    /// changes the limit (law P2).
+    /// changes the limit (guarantee P2).
     ///
     /// # Examples
     ///

@@ -6,7 +6,7 @@ use super::Occupancy;
 use crate::error::Result;
 use crate::value::LockKey;
 
-/// Lists held keys (law I2).
+/// Lists held keys (guarantee I2).
 ///
 /// # Examples
 ///

@@ -106,7 +106,7 @@ pub trait LockProvider: Debug + Send + Sync + 'static {
 
 /// The operations that a backend provides for one claim on one key: acquire, renew and release.
 ///
-/// References such as "law E1" point to the guarantees listed in the project's `LAWS.md`.
+/// References such as "guarantee E1" point to `docs/guarantees.md` in the repository.
 ///
 /// # Contract
 ///
@@ -176,7 +176,7 @@ pub trait LockProvider: Debug + Send + Sync + 'static {
 ///         let owner = *self.claim.owner_token();
 ///         Ok(self.step(|store, now| {
 ///             if store.tombstones.contains_key(&owner) {
-///                 return Attempt::Undone; // law U1
+///                 return Attempt::Undone; // guarantee U1
 ///             }
 ///             let new_end = now + self.claim.ttl().as_duration();
 ///             let key = self.claim.key().to_string();
@@ -184,7 +184,7 @@ pub trait LockProvider: Debug + Send + Sync + 'static {
 ///             if *holder != owner {
 ///                 return Attempt::held(*end - now);
 ///             }
-///             *end = new_end.max(*end); // a repeated request never shortens the lease (law E2)
+///             *end = new_end.max(*end); // a repeat never shortens the lease (guarantee E2)
 ///             Attempt::granted(None) // this store has no fencing
 ///         }))
 ///     }
@@ -235,11 +235,11 @@ pub trait Lock: Debug + Send + Sync + 'static {
     ///
     /// | the key is | response | effect |
     /// |---|---|---|
-    /// | free | [`Granted`](Attempt::Granted) | this owner holds it for the claim's TTL, with a fencing token larger than all earlier ones for the key (laws E1, T1, F1) |
-    /// | held by this owner | [`Granted`](Attempt::Granted) | the fencing token is unchanged, and the lease expires a full TTL from now or at its current expiry, whichever is later (law E2) |
+    /// | free | [`Granted`](Attempt::Granted) | this owner holds it for the claim's TTL, with a fencing token larger than all earlier ones for the key (guarantees E1, T1, F1) |
+    /// | held by this owner | [`Granted`](Attempt::Granted) | the fencing token is unchanged, and the lease expires a full TTL from now or at its current expiry, whichever is later (guarantee E2) |
     /// | held by another owner | [`Held`](Attempt::Held) | none |
     /// | held by another lock library | [`Held`](Attempt::Held) with [`Busy::contested`](super::Busy::contested) | none |
-    /// | in any state, but this owner has a [tombstone](Self::release) | [`Undone`](Attempt::Undone) | none (law U1) |
+    /// | in any state, but this owner has a [tombstone](Self::release) | [`Undone`](Attempt::Undone) | none (guarantee U1) |
     ///
     /// A repeated request must never shorten the lease, because it may be a delayed copy that
     /// arrives after a renewal.
@@ -258,7 +258,7 @@ pub trait Lock: Debug + Send + Sync + 'static {
     /// # Errors
     ///
     /// Contention is not an error. Returns [`ErrorKind::Foreign`](crate::ErrorKind::Foreign) if the
-    /// key holds data that is not a lock and never expires (law X1).
+    /// key holds data that is not a lock and never expires (guarantee X1).
     ///
     /// # Cancel safety
     ///
@@ -291,7 +291,7 @@ pub trait Lock: Debug + Send + Sync + 'static {
     /// # For implementors
     ///
     /// Replace the remaining time rather than adding to it, and never revive an expired or released
-    /// lease (law T2). The fencing token stays the same.
+    /// lease (guarantee T2). The fencing token stays the same.
     ///
     /// Include the fencing token in the response. A resumed guard learns its token this way, and
     /// the client uses it to detect a lease that was replaced under the same owner.
@@ -336,9 +336,9 @@ pub trait Lock: Debug + Send + Sync + 'static {
     /// | the key is | response | effect |
     /// |---|---|---|
     /// | held by this owner | [`Released`](Release::Released) | the key is freed |
-    /// | not held by this owner | [`NotHeld`](Release::NotHeld) | this owner gets a tombstone (law U1) |
+    /// | not held by this owner | [`NotHeld`](Release::NotHeld) | this owner gets a tombstone (guarantee U1) |
     ///
-    /// * Checking the owner and freeing the key must be one atomic step (law E3).
+    /// * Checking the owner and freeing the key must be one atomic step (guarantee E3).
     /// * A *tombstone* is a record that stops a delayed acquire request from taking the lock after
     ///   it has been undone. Keep it for at least [`Release::TOMBSTONE`], and respond to this
     ///   owner's `try_acquire` with [`Attempt::Undone`] during that time.

@@ -6,7 +6,8 @@ use std::num::NonZeroU32;
 use super::Capability;
 use crate::error::{Error, ErrorKind, Result};
 
-/// The mode of a claim, which determines what other grants of the key may coexist with it (law M1).
+/// The mode of a claim, which determines what other grants of the key may coexist with it
+/// (guarantee M1).
 ///
 /// | mode | may coexist with | the grant has |
 /// |---|---|---|
@@ -22,7 +23,7 @@ use crate::error::{Error, ErrorKind, Result};
 /// A store that declares shared locks or semaphores keeps a list of holders for each key and
 /// follows these rules:
 ///
-/// | rule | law |
+/// | rule | guarantee |
 /// |---|---|
 /// | Grant a claim if its mode [`fits`](Mode::fits) the live holders and it would not overtake a queued waiter. | M1, M3, P1 |
 /// | Each holder has its own expiry. A renewal, release or expiry affects only that holder. | M2 |
@@ -124,7 +125,7 @@ impl Mode {
             Self::Exclusive => live.next().is_none(),
             Self::Shared => live.all(|other| other == Self::Shared),
             Self::Permit { of } => {
-                // Each claim is checked against its own limit (law P2).
+                // Each claim is checked against its own limit (guarantee P2).
                 let mut count = 0;
                 live.all(|other| {
                     count += 1;
@@ -137,7 +138,7 @@ impl Mode {
     /// Returns `true` if both modes are of the same kind: exclusive, shared or permit.
     ///
     /// An owner that repeats a request gets its existing grant back only if the kinds match
-    /// (law M4). Two permits are of the same kind even if their limits differ.
+    /// (guarantee M4). Two permits are of the same kind even if their limits differ.
     ///
     /// # Examples
     ///
@@ -232,8 +233,9 @@ mod tests {
         Mode::Permit { of: Limit::new(of).unwrap() }
     }
 
+    /// Covers M1.
     #[test]
-    fn m1_only_readers_and_permits_below_their_limit_fit_together() {
+    fn only_readers_and_permits_below_their_limit_fit_together() {
         let one_of_each = [Mode::Exclusive, Mode::Shared, permit(3)];
         for mode in one_of_each {
             assert!(mode.fits([]), "{mode}");
@@ -245,8 +247,9 @@ mod tests {
         assert!(Mode::Shared.fits([Mode::Shared; 5_000]));
     }
 
+    /// Covers P2.
     #[test]
-    fn p2_each_permit_is_checked_against_its_own_limit() {
+    fn each_permit_is_checked_against_its_own_limit() {
         let three_of_five = [permit(5); 3];
         assert!(!permit(3).fits(three_of_five));
         assert!(permit(4).fits(three_of_five));

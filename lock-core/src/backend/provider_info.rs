@@ -22,7 +22,7 @@ use crate::value::{LockKey, Ttl};
 /// assert_eq!(info.declared().to_string(), "fencing");
 /// assert_eq!(
 ///     info.check_ttl(Ttl::new(2 * day.as_duration())?).unwrap_err().to_string(),
-///     "the ttl 2days is out of range for the provider `files`, which keeps 1ms to 1day"
+///     "the TTL 2days is out of range for the provider `files`, which supports 1ms to 1day"
 /// );
 /// # Ok::<(), lock_core::Error>(())
 /// ```
@@ -67,7 +67,7 @@ impl ProviderInfo {
         }
     }
 
-    /// Declares that grants carry fencing tokens ([`Capability::Fencing`], law F1).
+    /// Declares that grants carry fencing tokens ([`Capability::Fencing`], guarantee F1).
     #[must_use]
     pub fn with_fencing(mut self, fencing: bool) -> Self {
         self.fencing = fencing;
@@ -89,14 +89,14 @@ impl ProviderInfo {
         self
     }
 
-    /// Declares that a key can have several readers ([`Capability::SharedLocks`], law M1).
+    /// Declares that a key can have several readers ([`Capability::SharedLocks`], guarantee M1).
     #[must_use]
     pub fn with_shared_locks(mut self, shared_locks: bool) -> Self {
         self.shared_locks = shared_locks;
         self
     }
 
-    /// Declares that a key can be a semaphore ([`Capability::Semaphores`], law P1).
+    /// Declares that a key can be a semaphore ([`Capability::Semaphores`], guarantee P1).
     #[must_use]
     pub fn with_semaphores(mut self, semaphores: bool) -> Self {
         self.semaphores = semaphores;
@@ -162,7 +162,7 @@ impl ProviderInfo {
     ///
     /// The first copy of a release may then free the key while the client sees only the second
     /// copy's response, [`NotHeld`](super::Release::NotHeld). Without this declaration, the client
-    /// would report that as a loss (law G4).
+    /// would report that as a loss (guarantee G4).
     #[must_use]
     pub fn with_resending(mut self, resending: bool) -> Self {
         self.resending = resending;
@@ -325,7 +325,7 @@ impl ProviderInfo {
         Err(Error::new(
             ErrorKind::Invalid,
             format!(
-                "the ttl {ttl} is out of range for the provider `{}`, which keeps {} to {}",
+                "the TTL {ttl} is out of range for the provider `{}`, which supports {} to {}",
                 self.name,
                 self.ttls.start(),
                 self.ttls.end()

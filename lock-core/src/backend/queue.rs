@@ -18,7 +18,7 @@ use crate::error::Result;
 /// | the key is released, even by another library | the head of the queue is granted the key, immediately if the store sees the release |
 /// | a lease expires | the head of the queue is granted the key on the next attempt by any owner |
 /// | the queue grants the key | the grant gets its fencing token, the owner leaves the queue, and [`Signal::Granted`](super::Signal::Granted) is sent |
-/// | the granted owner confirms with an attempt | the lease is extended to the full TTL (law E2) |
+/// | the granted owner confirms with an attempt | the lease is extended to the full TTL (guarantee E2) |
 /// | no confirmation arrives within [`Signal::CONFIRM_WINDOW`](super::Signal::CONFIRM_WINDOW), or the TTL if shorter | the grant expires, and the next waiter is granted the key |
 /// | a waiting owner releases through the provider it subscribed with | the owner leaves the queue |
 /// | a waiting owner's subscription closes | the owner leaves the queue, at the latest when it fails to confirm a grant |

@@ -12,7 +12,7 @@ use crate::value::LockKey;
 /// would hold up other requests for longer.
 pub const MAX_BATCH: usize = 64;
 
-/// Renews many leases in one request (law T3).
+/// Renews many leases in one request (guarantee T3).
 ///
 /// A batch can confirm a renewal but never reports a loss. The client immediately retries each
 /// unconfirmed claim with [`Lock::renew`](super::Lock::renew), which reveals the loss or error for

@@ -10,7 +10,7 @@ use crate::value::FencingToken;
 pub struct Grant {
     /// The fencing token, which is `None` if and only if the provider does not support fencing.
     pub fencing: Option<FencingToken>,
-    /// For a permit, its seat: a slot number that no other live permit has (law P3).
+    /// For a permit, its seat: a slot number that no other live permit has (guarantee P3).
     pub seat: Option<u32>,
 }
 
@@ -52,7 +52,7 @@ pub enum Attempt {
     /// Another owner holds the key.
     Held(Busy),
     /// This owner can no longer acquire the key, because it has already released it or the backend
-    /// had to undo one of its attempts (law U1).
+    /// had to undo one of its attempts (guarantee U1).
     ///
     /// Backends must return this after a release that responded with [`Release::NotHeld`], and may
     /// return it after any release. The client then continues with a fresh owner token, unless the
@@ -195,7 +195,7 @@ pub enum Release {
 }
 
 impl Release {
-    /// The minimum lifetime of a tombstone: one minute (law U1).
+    /// The minimum lifetime of a tombstone: one minute (guarantee U1).
     ///
     /// * When an owner releases a key that it does not hold, the backend remembers that owner for
     ///   at least this long.

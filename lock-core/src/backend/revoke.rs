@@ -6,7 +6,7 @@ use super::{Lock, Release};
 use crate::error::{Effect, Result};
 use crate::value::{FencingToken, LockKey};
 
-/// Forcibly releases a grant on behalf of its holder (law A1).
+/// Forcibly releases a grant on behalf of its holder (guarantee A1).
 ///
 /// # Examples
 ///
@@ -34,7 +34,7 @@ pub trait Revoke: Send + Sync {
     ///
     /// | the key | response | effect |
     /// |---|---|---|
-    /// | has a grant with this token | [`Released`](Release::Released) | as if its owner had released it, and the owner gets a tombstone (law U1) |
+    /// | has a grant with this token | [`Released`](Release::Released) | as if its owner had released it, and the owner gets a tombstone (guarantee U1) |
     /// | has no such grant | [`NotHeld`](Release::NotHeld) | none |
     ///
     /// This does not have to be atomic. Look up the grant's owner and call [`release_for_good`]

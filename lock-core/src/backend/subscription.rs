@@ -14,7 +14,7 @@ pub enum Signal {
     /// The store's [`Queue`](super::Queue) has provisionally granted the key to this claim.
     ///
     /// The client confirms the grant with an attempt. The response carries the grant's fencing
-    /// token (law E2), and the client measures its deadline from that request (law G1).
+    /// token (guarantee E2), and the client measures its deadline from that request (guarantee G1).
     Granted,
 }
 

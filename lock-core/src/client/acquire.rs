@@ -69,7 +69,7 @@ pub struct Acquire {
 
 /// A clone is a separate acquisition with the same settings. The [owner
 /// token](Acquire::owner_token) is not copied, because a token must never be used for two
-/// acquisitions (law E4).
+/// acquisitions (guarantee E4).
 ///
 /// # Examples
 ///
@@ -150,7 +150,7 @@ impl Acquire {
     /// # Cancel safety
     ///
     /// If the future is dropped, you lose your place in the queue. Any in-flight request is rolled
-    /// back (*undone*) in the background, so the key does not stay locked (law G5).
+    /// back (*undone*) in the background, so the key does not stay locked (guarantee G5).
     ///
     /// # Panics
     ///

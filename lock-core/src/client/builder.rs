@@ -188,7 +188,7 @@ impl ClientBuilder {
     /// let locks = LockClient::builder(store).stop_margin(Duration::from_secs(2)).build()?;
     /// let guard = locks.lock("invoice/42").ttl(Duration::from_secs(30)).acquire().await?;
     /// let error = locks.lock("k").ttl(Duration::from_secs(2)).acquire().await.unwrap_err();
-    /// assert!(error.to_string().contains("the stop margin 2s uses up the whole ttl 2s"));
+    /// assert!(error.to_string().contains("the stop margin 2s uses up the whole TTL 2s"));
     /// # guard.release().await?;
     /// # Ok(())
     /// # }
@@ -201,7 +201,7 @@ impl ClientBuilder {
     /// Sets the maximum drift between the client's and the store's clocks, as a fraction of elapsed
     /// time.
     ///
-    /// The client treats a lease as expiring early by this fraction of its TTL (law G1). The
+    /// The client treats a lease as expiring early by this fraction of its TTL (guarantee G1). The
     /// default and minimum is 0.01, or one second in a hundred. Quartz clocks usually drift by less
     /// than 0.0002, but a clock that is being slewed or runs on a busy virtual machine can drift
     /// further.
@@ -298,8 +298,8 @@ impl ClientBuilder {
     /// Generates owner tokens with this function instead of [`OwnerToken::mint`].
     ///
     /// **Every call must return a token that has never been returned before.** Two acquisitions
-    /// with the same token count as one owner, so both would hold the lock (law E4). Use this only
-    /// in tests that need predictable tokens.
+    /// with the same token count as one owner, so both would hold the lock (guarantee E4). Use this
+    /// only in tests that need predictable tokens.
     ///
     /// # Errors
     ///
@@ -386,7 +386,7 @@ impl ClientBuilder {
         let margins = Margins::new(self.clock_drift, self.stop_margin)?;
         check_default_ttl(margins, self.defaults.ttl, info)?;
         if self.request_timeout.is_zero() {
-            let message = "the request timeout is zero; it must be longer";
+            let message = "the request timeout must be greater than zero";
             return Err(Error::new(ErrorKind::Misconfigured, message));
         }
         let reporter = match &self.observer {
@@ -408,9 +408,9 @@ fn check_default_ttl(margins: Margins, ttl: Duration, info: &ProviderInfo) -> Re
     Err(Error::new(
         ErrorKind::Invalid,
         format!(
-            "the default ttl {ttl} is out of range for the provider `{}`, which keeps {shortest} to \
+            "the default TTL {ttl} is out of range for the provider `{}`, which supports {shortest} to \
              {longest}; set a default within that range, with `ClientBuilder::ttl` or the `ttl` of a \
-             `ProviderConfig`, or configure the provider to keep {ttl}",
+             `ProviderConfig`, or configure the provider to support {ttl}",
             info.name()
         ),
     ))

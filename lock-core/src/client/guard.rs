@@ -102,7 +102,7 @@ impl LockGuard {
         self.lease.hold.renew(None).await
     }
 
-    /// Renews the lease so that it expires `ttl` from now (law T2).
+    /// Renews the lease so that it expires `ttl` from now (guarantee T2).
     ///
     /// This can shorten the lease as well as extend it. Later automatic renewals use the new TTL.
     ///
@@ -112,7 +112,7 @@ impl LockGuard {
     /// |---|---|
     /// | [`ErrorKind::Lost`](crate::ErrorKind::Lost) | the lock was lost or released |
     /// | [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) | the TTL is out of range; nothing was sent |
-    /// | any other | the outcome is unknown: the lock is still held until [`held_until`](Lease::held_until), and you can retry (law G3) |
+    /// | any other | the outcome is unknown: the lock is still held until [`held_until`](Lease::held_until), and you can retry (guarantee G3) |
     ///
     /// # Cancel safety
     ///
@@ -202,7 +202,7 @@ impl LockGuard {
     ///
     /// # Cancel safety
     ///
-    /// If the future is dropped, the release continues in the background (law G4).
+    /// If the future is dropped, the release continues in the background (guarantee G4).
     ///
     /// # Examples
     ///
@@ -240,7 +240,7 @@ impl LockGuard {
     ///
     /// # Cancel safety
     ///
-    /// If the future is dropped, the release continues in the background (law G4).
+    /// If the future is dropped, the release continues in the background (guarantee G4).
     ///
     /// # Examples
     ///

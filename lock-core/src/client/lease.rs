@@ -115,7 +115,7 @@ impl Lease {
         (!self.hold.is_resumed()).then(|| self.hold.bound.claim.metadata())
     }
 
-    /// Returns `true` if the lock is guaranteed to still be held (law G1).
+    /// Returns `true` if the lock is guaranteed to still be held (guarantee G1).
     ///
     /// This reads the local clock and performs no I/O. It becomes `false` before the lease can
     /// expire on the backend, even if the machine was suspended.
@@ -143,7 +143,8 @@ impl Lease {
         !self.hold.left().is_zero()
     }
 
-    /// Checks that the lock is guaranteed to be held for at least another `min_left` (law G1).
+    /// Checks that the lock is guaranteed to be held for at least another `min_left` (guarantee
+    /// G1).
     ///
     /// # Errors
     ///
@@ -278,8 +279,8 @@ impl Lease {
     /// released, detached or forgotten first.
     ///
     /// If the lease is not renewed in time, this resolves one [stop
-    /// margin](crate::ClientBuilder::stop_margin) *before* it can expire on the backend (law G2).
-    /// If the lock has already been lost, it resolves immediately.
+    /// margin](crate::ClientBuilder::stop_margin) *before* it can expire on the backend (guarantee
+    /// G2). If the lock has already been lost, it resolves immediately.
     ///
     /// # Cancel safety
     ///
@@ -312,9 +313,9 @@ impl Lease {
 
     /// Waits until a renewal fails. Returns `None` once the lock is no longer held.
     ///
-    /// After a failed renewal the lock is still held and renewals continue (law G3), but it is a
-    /// good time to stop accepting new work. Each failure is reported once, so the next call waits
-    /// for another one. Failures that were followed by a successful renewal are not reported.
+    /// After a failed renewal the lock is still held and renewals continue (guarantee G3), but it
+    /// is a good time to stop accepting new work. Each failure is reported once, so the next call
+    /// waits for another one. Failures that were followed by a successful renewal are not reported.
     ///
     /// # Cancel safety
     ///

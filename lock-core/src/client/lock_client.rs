@@ -125,7 +125,7 @@ impl LockClient {
     ///
     /// `limit` must be between 1 and 1,024 ([`Limit::MAX`]). Clients may use different limits, for
     /// example during a deployment, in which case each acquisition is checked against its own limit
-    /// (law P2).
+    /// (guarantee P2).
     ///
     /// To exclude all permit holders, acquire the same key with [`lock`](Self::lock), which waits
     /// until no permits are held.
@@ -198,7 +198,7 @@ impl LockClient {
         self.lock(key).owner_token(token).resume().await
     }
 
-    /// Returns the current holders of a key, without side effects (law I1).
+    /// Returns the current holders of a key, without side effects (guarantee I1).
     ///
     /// # Errors
     ///

@@ -26,7 +26,7 @@ impl Acquire {
     /// | a writer | waits | waits |
     ///
     /// **Writers can starve under [`Fairness::Race`]**, which has no queue. With the other
-    /// settings, a reader waits behind any writer that arrived earlier (law M3).
+    /// settings, a reader waits behind any writer that arrived earlier (guarantee M3).
     ///
     /// Each reader has its own lease and fencing token.
     ///
@@ -68,7 +68,8 @@ impl Acquire {
         self
     }
 
-    /// Sets how long to wait for a held key. A final attempt is made at the deadline (law W1).
+    /// Sets how long to wait for a held key. A final attempt is made at the deadline (guarantee
+    /// W1).
     ///
     /// That attempt may run past the deadline by twice the backend's most recent latency, clamped
     /// to between 100 ms and 1 second, or by 500 ms if the backend has not responded yet.
@@ -342,8 +343,8 @@ impl Acquire {
     /// The loss is reported as [`Loss::GaveUp`](crate::loss::Loss::GaveUp). Manual calls to
     /// [`LockGuard::renew`](crate::LockGuard::renew) count towards the limit.
     ///
-    /// By default there is no limit (law G3): renewals are retried until the lease reaches its
-    /// [stop margin](crate::ClientBuilder::stop_margin), and only then is the lock lost.
+    /// By default there is no limit (guarantee G3): renewals are retried until the lease reaches
+    /// its [stop margin](crate::ClientBuilder::stop_margin), and only then is the lock lost.
     ///
     /// # Examples
     ///

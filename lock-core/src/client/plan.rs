@@ -82,22 +82,22 @@ fn check_times(ttl: Ttl, margins: Margins, holding: &HoldSettings) -> Result<()>
     let renewals = holding.renewals.as_deref();
     match renewals.and_then(|renewals| renewals.every) {
         Some(Duration::ZERO) => {
-            return reject("the renewal interval is zero; it must be longer".into());
+            return reject("the renewal interval must be greater than zero".into());
         }
         // Allow for the 10% jitter on the interval.
         Some(every) if every.saturating_mul(11) / 10 >= usable => {
             return reject(format!(
-                "renewing every {every:?} is too late for the ttl {ttl}, of which {usable:?} can \
+                "renewing every {every:?} is too late for the TTL {ttl}, of which {usable:?} can \
                  be used; leave a tenth of the interval to spare"
             ));
         }
         _ => {}
     }
     if renewals.and_then(|renewals| renewals.timeout).is_some_and(|limit| limit.is_zero()) {
-        return reject("the renewal timeout is zero; it must be longer".into());
+        return reject("the renewal timeout must be greater than zero".into());
     }
     if holding.max_hold.is_some_and(|limit| limit.is_zero()) {
-        return reject("the maximum hold time is zero; it must be longer".into());
+        return reject("the maximum hold time must be greater than zero".into());
     }
     Ok(())
 }

@@ -104,8 +104,10 @@ mod tests {
     }
 
     /// The delays are also spread randomly over their range.
+    ///
+    /// Covers W2.
     #[test]
-    fn w2_poll_delay_grows_with_foreign_hold_time() {
+    fn poll_delay_grows_with_foreign_hold_time() {
         let owner = OwnerFingerprint::from_bytes(b"somebody");
         let all = |held_for| {
             (0..1_000).map(move |now| poll_delay(Duration::from_millis(held_for), owner, at(now)))
@@ -132,8 +134,9 @@ mod tests {
         assert!(foreign.is_contested(&key, at(999)) && !foreign.is_contested(&key, at(1_000)));
     }
 
+    /// Covers G5.
     #[test]
-    fn g5_prunes_keys_that_are_no_longer_contested() {
+    fn prunes_keys_that_are_no_longer_contested() {
         let foreign = ForeignLockers::default();
         for n in 0..10_000 {
             foreign.record_seen(

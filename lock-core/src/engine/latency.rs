@@ -16,7 +16,8 @@ impl Latency {
         self.last.store(nanos.max(1), Ordering::Relaxed);
     }
 
-    /// Returns how far past the deadline the final attempt of a bounded wait may run (law W1).
+    /// Returns how far past the deadline the final attempt of a bounded wait may run (guarantee
+    /// W1).
     ///
     /// This is twice the last latency, clamped to between 100 ms and 1 s, or 500 ms before the
     /// first response.
@@ -33,8 +34,9 @@ impl Latency {
 mod tests {
     use super::*;
 
+    /// Covers W1.
     #[test]
-    fn w1_grace_is_twice_the_last_latency() {
+    fn grace_is_twice_the_last_latency() {
         let ms = Duration::from_millis;
         let latency = Latency::default();
         assert_eq!(latency.grace(), ms(500), "nothing is known");

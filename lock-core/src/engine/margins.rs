@@ -8,8 +8,8 @@ use crate::value::Ttl;
 /// The upper bound on the default stop margin.
 const MAX_STOP_MARGIN: Duration = Duration::from_secs(5);
 
-/// How long before its TTL a lease is treated as expired (law G1), and how long before that it is
-/// declared lost (law G2).
+/// How long before its TTL a lease is treated as expired (guarantee G1), and how long before that
+/// it is declared lost (guarantee G2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Margins {
     /// The allowed clock drift in parts per million, at least [`Ttl::DRIFT_MILLIONTHS`].
@@ -63,7 +63,7 @@ impl Margins {
             });
             let min = longer.unwrap_or_default();
             let message =
-                format!("the ttl {ttl} is shorter than the safety margins; give at least {min}ms");
+                format!("the TTL {ttl} is shorter than the safety margins; use at least {min}ms");
             return Err(Error::new(ErrorKind::Invalid, message));
         }
         Ok(ttl)
@@ -75,7 +75,7 @@ impl Margins {
         let usable = self.validity(ttl).saturating_sub(margin);
         if usable.is_zero() {
             let message = format!(
-                "the stop margin {margin:?} uses up the whole ttl {ttl}; choose a longer ttl"
+                "the stop margin {margin:?} uses up the whole TTL {ttl}; choose a longer TTL"
             );
             return Err(Error::new(ErrorKind::Invalid, message));
         }
@@ -88,8 +88,9 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
+    /// Covers G1.
     #[test]
-    fn g1_the_drift_can_only_be_raised() {
+    fn the_drift_can_only_be_raised() {
         let ttl = Ttl::new(Duration::from_secs(10)).unwrap();
         let validity = |drift| Margins::new(drift, None).unwrap().validity(ttl);
         assert_eq!(validity(None), ttl.validity());
@@ -99,7 +100,7 @@ mod tests {
             let margins = Margins::new(Some(drift), None).unwrap();
             assert!(margins.usable_ttl(Duration::from_millis(min)).is_ok());
             let error = margins.usable_ttl(Duration::from_millis(min - 1)).unwrap_err();
-            assert!(error.to_string().ends_with(&format!("give at least {min}ms")), "{error}");
+            assert!(error.to_string().ends_with(&format!("use at least {min}ms")), "{error}");
         }
         for bad in [0.0, 0.009_999, 0.51, -1.0, f64::NAN, f64::INFINITY] {
             let error = Margins::new(Some(bad), None).unwrap_err();
@@ -108,8 +109,9 @@ mod tests {
     }
 
     proptest! {
+        /// Covers G1.
         #[test]
-        fn g1_no_drift_makes_a_lease_longer(millis in 1u64..=86_400_000, drift in 0.01f64..=0.5) {
+        fn no_drift_makes_a_lease_longer(millis in 1u64..=86_400_000, drift in 0.01f64..=0.5) {
             let ttl = Ttl::new(Duration::from_millis(millis)).unwrap();
             let margins = Margins::new(Some(drift), None).unwrap();
             prop_assert!(margins.validity(ttl) <= ttl.validity());

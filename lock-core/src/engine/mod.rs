@@ -32,7 +32,7 @@ use crate::value::{FencingToken, LockKey, OwnerToken};
 pub(crate) struct Engine {
     pub(crate) provider: Arc<dyn LockProvider>,
     pub(crate) clock: Arc<dyn Clock>,
-    /// Generates unique owner tokens (law E4).
+    /// Generates unique owner tokens (guarantee E4).
     pub(crate) mint: Arc<Mint>,
     pub(crate) reporter: Reporter,
     /// The names that label the client's events, and its lock counters.

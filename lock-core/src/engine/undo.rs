@@ -23,7 +23,7 @@ const MAX_RETRY_TIME: Duration = Duration::from_secs(60);
 const MAX_DENIALS: usize = 10;
 
 impl Bound {
-    /// Undoes an acquisition whose outcome is unknown, in the background (law U1).
+    /// Undoes an acquisition whose outcome is unknown, in the background (guarantee U1).
     ///
     /// `queued` says that the owner may be in the store's queue. `event` is false if the owner is
     /// only leaving that queue, which is not worth reporting.

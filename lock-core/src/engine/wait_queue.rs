@@ -16,7 +16,7 @@ use crate::value::LockKey;
 /// The local wait queues of a client, one per key.
 ///
 /// Only the head of a queue sends requests, so many waiters put no more load on the backend than
-/// one does (law W2).
+/// one does (guarantee W2).
 #[derive(Debug, Default)]
 pub(crate) struct WaitQueues {
     /// A key has an entry only while it has at least one waiter.
@@ -43,7 +43,7 @@ pub(crate) struct QueueState {
     /// The time by which the head will send its next request or finish the current one. A head that
     /// misses it is not being polled, so another waiter overtakes it.
     pub(crate) next_request: Moment,
-    /// A request is in flight, so no other waiter should send one (law W2).
+    /// A request is in flight, so no other waiter should send one (guarantee W2).
     pub(crate) in_flight: bool,
     /// When the last request finished.
     pub(crate) last_request: Moment,
@@ -104,7 +104,7 @@ enum Offer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Received {
     pub(crate) grant: Grant,
-    /// The time just before the request was sent. Deadlines are measured from here (law G1).
+    /// The time just before the request was sent. Deadlines are measured from here (guarantee G1).
     pub(crate) sent: Moment,
     pub(crate) chain: HandOverChain,
 }
@@ -201,7 +201,7 @@ impl WaitQueues {
     }
 
     /// Picks the waiter to hand the key to. That waiter, and every waiter ahead of it, must want
-    /// the same kind of mode as the holder (law M3).
+    /// the same kind of mode as the holder (guarantee M3).
     pub(crate) fn pick_successor(&self, key: &LockKey, mode: Mode) -> Option<Successor> {
         if self.is_empty() {
             return None;

@@ -23,7 +23,7 @@ pub enum Effect {
     /// The store rejected the request or never received it, so nothing changed.
     NotApplied,
     /// The request may have taken effect, or may still do so. If it was an acquire request, the
-    /// client undoes it (law U1).
+    /// client undoes it (guarantee U1).
     Unknown,
 }
 

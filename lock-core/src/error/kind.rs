@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// The category of an [`Error`](crate::Error) (law W3).
+/// The category of an [`Error`](crate::Error) (guarantee W3).
 ///
 /// | what to do | kinds |
 /// |---|---|
@@ -73,7 +73,7 @@ pub enum ErrorKind {
     Unsupported,
     /// A key, TTL, metadata value or token is out of range.
     Invalid,
-    /// The key holds data that is not a lock and never expires (law X1).
+    /// The key holds data that is not a lock and never expires (guarantee X1).
     Foreign,
     /// The store contains data that no lock could have written, such as a damaged counter.
     Corrupt,
@@ -110,8 +110,9 @@ impl fmt::Display for ErrorKind {
 mod tests {
     use super::*;
 
+    /// Covers W3.
     #[test]
-    fn w3_kind_names_are_distinct_metric_labels() {
+    fn kind_names_are_distinct_metric_labels() {
         let kinds = [
             ErrorKind::Contended,
             ErrorKind::TimedOut,

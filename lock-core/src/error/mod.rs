@@ -307,7 +307,7 @@ impl Error {
         self.0.kind == ErrorKind::Corrupt
     }
 
-    /// Returns `true` if the key holds data that is not a lock and never expires (law X1).
+    /// Returns `true` if the key holds data that is not a lock and never expires (guarantee X1).
     pub fn is_foreign(&self) -> bool {
         self.0.kind == ErrorKind::Foreign
     }
@@ -402,8 +402,9 @@ mod tests {
         assert!(Mine::from(Error::misconfigured("x")).0.is_misconfigured());
     }
 
+    /// Covers W3.
     #[test]
-    fn w3_an_error_names_operation_key_provider_and_keeps_its_cause() {
+    fn an_error_names_operation_key_provider_and_keeps_its_cause() {
         let key = Arc::from("invoice/42");
         let error = Error::new(ErrorKind::Unavailable, "no response within 2s")
             .with_source(std::io::Error::other("connection reset"))

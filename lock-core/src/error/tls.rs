@@ -64,7 +64,7 @@ const EXPLANATIONS: [(&str, &str); 18] = [
     ),
     (
         "received corrupt message",
-        "the server does not speak TLS at this port; connect to another port, or without TLS",
+        "the server does not use TLS on this port; connect to another port, or without TLS",
     ),
     (
         "server does not support TLS",

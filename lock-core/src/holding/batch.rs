@@ -1,4 +1,4 @@
-//! Renewing several held locks in one request (law T3).
+//! Renewing several held locks in one request (guarantee T3).
 
 use std::sync::Arc;
 

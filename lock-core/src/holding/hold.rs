@@ -106,7 +106,8 @@ impl Hold {
         self.bound.engine.clock.now()
     }
 
-    /// Returns the time until which the lock is guaranteed, unless the hold has ended (law G1).
+    /// Returns the time until which the lock is guaranteed, unless the hold has ended (guarantee
+    /// G1).
     pub(crate) fn deadline(&self) -> Moment {
         self.state().deadline()
     }
@@ -141,7 +142,7 @@ impl Hold {
     }
 
     /// Returns the stop time: the point shortly before the deadline at which the lock is declared
-    /// lost (law G2).
+    /// lost (guarantee G2).
     pub(crate) fn stop_at(&self) -> Moment {
         let state = self.state();
         state.validity.stop_at(self.bound.engine.margins).min(state.hold_until())

@@ -33,7 +33,8 @@ impl Hold {
         self.bound.engine.wait_queues.record_release(self.bound.key(), false);
     }
 
-    /// Releases once, failing with [`ErrorKind::Lost`] if the lock had already been lost (law G4).
+    /// Releases once, failing with [`ErrorKind::Lost`] if the lock had already been lost (guarantee
+    /// G4).
     pub(crate) async fn release(&self) -> Result<()> {
         // Many releases may be queued for a slot, so the lease keeps being renewed until then.
         let slot = self.enter(false).await;

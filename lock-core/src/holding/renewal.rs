@@ -61,7 +61,7 @@ impl Hold {
     /// Renews once. If a caller has been waiting `since` some time, any wait for an unresponsive
     /// store counts towards the timeout.
     ///
-    /// Lease changes never overlap, so no renewal is sent after a release (law G4, bug B-W5).
+    /// Lease changes never overlap, so no renewal is sent after a release (guarantee G4, bug B-W5).
     pub(super) async fn renew_since(&self, ttl: Option<Ttl>, since: Option<Moment>) -> Result<()> {
         let engine = &self.bound.engine;
         let nothing_sent = |error: Error| error.with_effect(Effect::NotApplied);
@@ -182,7 +182,7 @@ impl Hold {
     }
 
     /// Reports a failed renewal. A failure leaves the outcome unknown and does not lose the lock
-    /// (law G3), unless it reaches the caller's failure limit.
+    /// (guarantee G3), unless it reaches the caller's failure limit.
     pub(super) fn record_failure(&self, error: Error) -> Error {
         let cause = self.bound.explain(error, Operation::Renew);
         let mut state = self.state();

@@ -64,8 +64,8 @@ struct RenewalQueue {
 type Renew = fn(Vec<Arc<Hold>>);
 
 impl RenewalQueues {
-    /// Schedules a lock, which is passed to `renew` when it is due. If its runtime has no timer yet,
-    /// returns one for the caller to run there.
+    /// Schedules a lock, which is passed to `renew` when it is due. If its runtime has no timer
+    /// yet, returns one for the caller to run there.
     #[must_use]
     pub(super) fn insert(
         self: &Arc<Self>,
@@ -104,7 +104,7 @@ impl RenewalQueues {
         }
     }
 
-    /// Removes a lock. The timer stops once the queue is empty (law G5).
+    /// Removes a lock. The timer stops once the queue is empty (guarantee G5).
     pub(super) fn remove(&self, bound: &Bound) {
         if let Some(queue) = mutex::lock(&self.by_runtime).get_mut(&bound.runtime.id()) {
             queue.take(bound.id);

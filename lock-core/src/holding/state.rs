@@ -113,7 +113,8 @@ impl State {
         self.cold.as_ref().and_then(|cold| cold.hold_until).unwrap_or(Moment::NEVER)
     }
 
-    /// Returns the time until which the lock is guaranteed, unless the hold has ended (law G1).
+    /// Returns the time until which the lock is guaranteed, unless the hold has ended (guarantee
+    /// G1).
     pub(super) fn deadline(&self) -> Moment {
         self.validity.deadline().min(self.hold_until())
     }

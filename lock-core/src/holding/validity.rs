@@ -15,7 +15,7 @@ const STRAY_LIFETIME: Duration = Release::TOMBSTONE;
 ///
 /// A renewal whose response was lost may take effect late and reset the remaining time to *its*
 /// TTL. While that is possible, the deadline assumes no more than that TTL, even if a later renewal
-/// was granted a longer one (law G1).
+/// was granted a longer one (guarantee G1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Validity {
     /// The TTL of the last confirmed request.
@@ -47,7 +47,7 @@ pub(crate) struct Sent {
 
 impl Validity {
     /// Starts from a grant whose request was sent at `sent`. A late copy of that request never
-    /// shortens the lease (law E2).
+    /// shortens the lease (guarantee E2).
     pub(crate) fn granted(sent: Moment, ttl: Ttl, margins: Margins) -> Self {
         let deadline = sent.after(margins.validity(ttl));
         Self { ttl, span: ttl, deadline, stray: None }
@@ -120,14 +120,17 @@ mod tests {
     }
 
     /// Validity is the TTL minus the allowances for clock drift and granularity.
+    ///
+    /// Covers G1.
     #[test]
-    fn g1_validity_counts_from_before_the_request() {
+    fn validity_counts_from_before_the_request() {
         let validity = Validity::granted(at(100_000), ttl(30_000), Margins::default());
         assert_eq!(validity.deadline(), at(100_000 + 30_000 - 300 - 2));
     }
 
+    /// Covers G1.
     #[test]
-    fn g1_a_stray_short_renewal_limits_a_longer_one() {
+    fn a_stray_short_renewal_limits_a_longer_one() {
         let mut validity = Validity::granted(at(0), ttl(30_000), Margins::default());
         let _forgotten = validity.send(at(0), ttl(10_000), Margins::default());
         let longer = validity.send(at(2_000), ttl(60_000), Margins::default());
@@ -139,8 +142,9 @@ mod tests {
         assert_eq!(validity.deadline(), at(61_000).after(ttl(60_000).validity()), "not for ever");
     }
 
+    /// Covers T2.
     #[test]
-    fn t2_refuted_renewal_restores_validity() {
+    fn refuted_renewal_restores_validity() {
         let mut validity = Validity::granted(at(0), ttl(30_000), Margins::default());
         let before = validity;
         let rejected = validity.send(at(1_000), ttl(10), Margins::default());
@@ -150,8 +154,9 @@ mod tests {
     }
 
     proptest! {
+        /// Covers G1.
         #[test]
-        fn g1_a_holder_with_a_clock_one_percent_slow_stops_first(
+        fn a_holder_with_a_clock_one_percent_slow_stops_first(
             millis in 1u64..=Ttl::MAX.as_millis(), travel in any::<u32>(),
         ) {
             // The store counts the full TTL from the request's arrival. The holder's slow clock
@@ -162,8 +167,10 @@ mod tests {
 
         /// For any mix of confirmed, rejected, lost and late renewals with any TTLs, the holder
         /// stops relying on the lease before it expires in the store.
+        ///
+        /// Covers G1.
         #[test]
-        fn g1_validity_never_outlives_the_lease(
+        fn validity_never_outlives_the_lease(
             first in 4u64..20_000,
             stray_grant in proptest::option::of(0u64..50_000),
             steps in proptest::collection::vec((1u64..8_000, 4u64..40_000, 0u8..5, 0u64..50_000), 1..20),
@@ -196,7 +203,7 @@ mod tests {
             let mut ends = first;
             let mut copy = stray_grant;
             for (landed, millis) in landings {
-                // A late copy of the acquire request can only extend the lease (law E2).
+                // A late copy of the acquire request can only extend the lease (guarantee E2).
                 if let Some(late) = copy.filter(|late| *late <= landed && *late <= ends) {
                     ends = ends.max(late + first);
                     copy = None;

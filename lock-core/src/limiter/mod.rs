@@ -272,8 +272,9 @@ mod tests {
         order.clone()
     }
 
+    /// Covers G2.
     #[tokio::test(start_paused = true)]
-    async fn g2_admits_most_urgent_renewals_first() {
+    async fn admits_most_urgent_renewals_first() {
         use Priority::{Other, Release, Renewal};
         let at = |millis| Renewal(Moment::from_start(ms(millis)));
         let requests = [Other, Other, Release, at(900), at(300), at(600)];
@@ -281,8 +282,10 @@ mod tests {
     }
 
     /// Hanging acquisitions must not delay renewals.
+    ///
+    /// Covers G2.
     #[tokio::test(start_paused = true)]
-    async fn g2_reserves_slots_for_renewals_and_releases() {
+    async fn reserves_slots_for_renewals_and_releases() {
         let (limiter, clock) = (RequestLimiter::new(10), TokioClock::new());
         let mut slots = Vec::new();
         for _ in 0..8 {
@@ -298,13 +301,16 @@ mod tests {
     }
 
     /// A burst of a thousand requests is delayed for as long as necessary, but none fails.
+    ///
+    /// Covers W1.
     #[tokio::test(start_paused = true)]
-    async fn w1_requests_keep_waiting_while_the_provider_responds() {
+    async fn requests_keep_waiting_while_the_provider_responds() {
         assert_eq!(order(2, &[Priority::Other; 1000]).await.len(), 1000);
     }
 
+    /// Covers G5.
     #[tokio::test(start_paused = true)]
-    async fn g5_cancelled_requests_leak_no_slot() {
+    async fn cancelled_requests_leak_no_slot() {
         let (limiter, clock) = (RequestLimiter::new(1), TokioClock::new());
         let slot = limiter.slot(Priority::Other, LIMIT, &clock).await.unwrap();
         let left =
@@ -318,8 +324,10 @@ mod tests {
     }
 
     /// A request whose future is neither polled nor dropped must not block the others forever.
+    ///
+    /// Covers W2.
     #[tokio::test(start_paused = true)]
-    async fn w2_abandoned_request_loses_its_slot() {
+    async fn abandoned_request_loses_its_slot() {
         let (limiter, clock) = (RequestLimiter::new(1), TokioClock::new());
         let _abandoned = limiter.slot(Priority::Other, LIMIT, &clock).await.unwrap();
         assert!(limiter.slot(Priority::Other, LIMIT, &clock).await.is_err());

@@ -174,7 +174,7 @@ impl Event {
                 tracing::debug!(provider, %key, ?answer, "released");
             }
             EventKind::ReleaseFailed { cause } => {
-                tracing::warn!(provider, %key, %cause, "release failed, the ttl will free the key");
+                tracing::warn!(provider, %key, %cause, "release failed, the key will expire with its TTL");
             }
             EventKind::Undone => {
                 tracing::debug!(provider, %key, "undid an acquisition without a known outcome");
@@ -264,7 +264,7 @@ pub enum EventKind {
         /// The TTL that the lease was renewed with.
         ttl: Duration,
     },
-    /// A renewal failed. The lock is still held, and renewals continue (law G3).
+    /// A renewal failed. The lock is still held, and renewals continue (guarantee G3).
     #[non_exhaustive]
     AtRisk {
         /// The number of consecutive failed renewals.
@@ -296,7 +296,7 @@ pub enum EventKind {
         /// The error from the last try.
         cause: Error,
     },
-    /// An acquisition with an unknown outcome was undone (law U1).
+    /// An acquisition with an unknown outcome was undone (guarantee U1).
     Undone,
     /// A request to the store finished. A batch renewal reports one event per lock.
     #[non_exhaustive]
@@ -392,7 +392,7 @@ pub enum HoldOutcome {
     /// The release may still reveal an undetected loss, in which case [`EventKind::Released`]
     /// reports [`Release::NotHeld`].
     GivenBack,
-    /// The lock was lost (law G2), whether or not the holder noticed.
+    /// The lock was lost (guarantee G2), whether or not the holder noticed.
     Lost(Loss),
     /// The lock was [detached](crate::LockGuard::detach) to be resumed elsewhere. The key stays
     /// locked.

@@ -50,7 +50,7 @@ impl UrlOptions {
     ///
     /// let options = ProviderUrl::parse("redis://h?timeout=soon")?.options(&["timeout"])?;
     /// let error = options.duration("timeout").unwrap_err();
-    /// assert!(error.to_string().contains("is not a time such as `250ms` or `30s`"));
+    /// assert!(error.to_string().contains("must be a duration such as `250ms` or `30s`"));
     /// # Ok::<(), lock_core::Error>(())
     /// ```
     pub fn duration(&self, name: &str) -> Result<Option<Duration>> {
@@ -79,7 +79,9 @@ impl UrlOptions {
             None => Ok(None),
             Some("on") => Ok(Some(true)),
             Some("off") => Ok(Some(false)),
-            Some(_) => Err(Error::misconfigured(format!("the option `{name}` is `on` or `off`"))),
+            Some(_) => Err(Error::misconfigured(format!(
+                "invalid value for `{name}`: expected `on` or `off`"
+            ))),
         }
     }
 
@@ -124,16 +126,14 @@ impl UrlOptions {
     ///
     /// let options = ProviderUrl::parse("redis://h?cert=/a.pem")?.options(&["cert", "key"])?;
     /// let error = options.pair("cert", "key").unwrap_err();
-    /// assert_eq!(error.to_string(), "`cert` and `key` belong together; give both or none");
+    /// assert_eq!(error.to_string(), "`cert` and `key` must be set together");
     /// # Ok::<(), lock_core::Error>(())
     /// ```
     pub fn pair(&self, one: &str, other: &str) -> Result<Option<(&str, &str)>> {
         match (self.get(one), self.get(other)) {
             (Some(first), Some(second)) => Ok(Some((first, second))),
             (None, None) => Ok(None),
-            _ => Err(Error::misconfigured(format!(
-                "`{one}` and `{other}` belong together; give both or none"
-            ))),
+            _ => Err(Error::misconfigured(format!("`{one}` and `{other}` must be set together"))),
         }
     }
 
@@ -153,13 +153,13 @@ impl UrlOptions {
     ///
     /// let url = ProviderUrl::parse("redis://app@h?user=app")?;
     /// let error = url.options(&["user"])?.beside("user", url.username()).unwrap_err();
-    /// assert_eq!(error.to_string(), "the URL has its `user` twice; remove the option `user`");
+    /// assert_eq!(error.to_string(), "the URL sets `user` twice; remove the option `user`");
     /// # Ok::<(), lock_core::Error>(())
     /// ```
     pub fn beside(&self, name: &str, address: Option<String>) -> Result<Option<String>> {
         match (address, self.get(name)) {
             (Some(_), Some(_)) => Err(Error::misconfigured(format!(
-                "the URL has its `{name}` twice; remove the option `{name}`"
+                "the URL sets `{name}` twice; remove the option `{name}`"
             ))),
             (address, option) => Ok(address.or_else(|| option.map(str::to_owned))),
         }

@@ -58,7 +58,7 @@ impl ProviderUrl {
         let one = |host: &str| {
             Url::parse(&format!("{scheme}://{host}{tail}")).map_err(|source| {
                 Error::misconfigured(
-                    "the provider URL is malformed; it looks like \
+                    "the provider URL is malformed; expected \
                      `scheme://user:password@host1:port,host2:port/path?option=value`",
                 )
                 .with_source(source)
@@ -87,7 +87,7 @@ impl ProviderUrl {
                     "the provider URL has a fragment; write `#` in a password or prefix as `%23`"
                 }
                 true => {
-                    "the provider URL has a fragment; name the service of the sentinels in the path, as \
+                    "the provider URL has a fragment; put the Sentinel service name in the path, as \
                      in `redis+sentinel://host1,host2/service`"
                 }
             };
@@ -121,12 +121,13 @@ fn split_scheme(text: &str) -> Result<(&str, &str)> {
     let Some((scheme, rest)) = text.split_once("://") else {
         return reject(match text.contains('=') {
             true => {
-                "this is a list of settings, and not a provider URL; write them as \
+                "this is a list of settings, not a provider URL; write them as \
                  `scheme://user:password@host:port/path?option=value`, such as \
                  `postgres://app:secret@db-1:5432/app` or `rediss://:secret@db-1:6380`"
             }
             false => {
-                "not a provider URL; it looks like `scheme://host/path?option=value`, or like `scheme:///path` for a file"
+                "not a provider URL; expected `scheme://host/path?option=value`, or \
+                 `scheme:///path` for a file"
             }
         });
     };
@@ -139,7 +140,7 @@ fn split_scheme(text: &str) -> Result<(&str, &str)> {
     }
     if scheme.contains([' ', '=', '"', '\'']) {
         return reject(
-            "there is other text in front of the provider URL, such as the name of a variable or of a \
+            "there is other text in front of the provider URL, such as a variable name or a \
              command; remove it",
         );
     }

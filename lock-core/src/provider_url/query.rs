@@ -53,7 +53,7 @@ impl ProviderUrl {
     /// use lock_core::backend::ProviderUrl;
     ///
     /// let error = ProviderUrl::parse("redis://h?prefx=a")?.options(&["prefix"]).unwrap_err();
-    /// assert_eq!(error.to_string(), "unknown option `prefx`; known are: prefix");
+    /// assert_eq!(error.to_string(), "unknown option `prefx`; available: prefix");
     /// # Ok::<(), lock_core::Error>(())
     /// ```
     pub fn options(&self, known: &[&str]) -> Result<UrlOptions> {
@@ -98,7 +98,7 @@ impl ProviderUrl {
                 let is_safe = before.is_none_or(|before| !before.contains("password"));
                 let shown = if looks_like_one && is_safe { name } else { "…" };
                 return Err(Error::misconfigured(format!(
-                    "unknown option `{shown}`; known are: {}",
+                    "unknown option `{shown}`; available: {}",
                     listed(known.iter().copied().chain(self.separated.iter().map(String::as_str)))
                 )));
             }
@@ -136,8 +136,10 @@ mod tests {
     use super::*;
 
     /// If two versions derived different keys, both could hold the lock.
+    ///
+    /// Covers E1.
     #[test]
-    fn e1_rejects_ambiguous_plus_in_prefix() {
+    fn rejects_ambiguous_plus_in_prefix() {
         let prefix = |text| {
             let url = ProviderUrl::parse(&format!("redis://h?{text}")).unwrap();
             let (given, separated) = (url.options(&["prefix"]), url.without("prefix"));
@@ -152,12 +154,14 @@ mod tests {
     }
 
     /// The error lists the known options.
+    ///
+    /// Covers B-L36.
     #[test]
-    fn bl36_rejects_unknown_and_repeated_options() {
+    fn rejects_unknown_and_repeated_options() {
         let options = |text| ProviderUrl::parse(text).unwrap().options(&["prefix", "checks"]);
         assert_eq!(
             options("redis://h?prefx=a").unwrap_err().to_string(),
-            "unknown option `prefx`; known are: prefix, checks"
+            "unknown option `prefx`; available: prefix, checks"
         );
         assert!(options("redis://h?prefix=a&prefix=b").unwrap_err().to_string().contains("twice"));
         for piece_of_a_password in ["hunter2", "Hunter", "Hunter=2"] {

@@ -23,7 +23,7 @@ use crate::text::listed;
 /// let clients = registry.connect_all(&config).await?;
 /// clients.get("cache")?.lock("k").acquire().await?.release().await?;
 /// let unknown = clients.get("jbos").unwrap_err();
-/// assert!(unknown.to_string().contains("no provider is named `jbos`; known are: cache, jobs"));
+/// assert!(unknown.to_string().contains("no provider is named `jbos`; available: cache, jobs"));
 /// # Ok::<(), lock_core::Error>(()) }).unwrap();
 /// ```
 #[derive(Clone, Debug)]

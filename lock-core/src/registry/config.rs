@@ -260,7 +260,7 @@ mod read {
         type Value = Duration;
 
         fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-            f.write_str("a time with its unit, such as \"30s\"")
+            f.write_str("a duration with a unit, such as \"30s\"")
         }
 
         fn visit_str<E: Error>(self, text: &str) -> Result<Duration, E> {
@@ -273,5 +273,5 @@ pub(super) fn unknown_name<'a>(name: &str, known: impl Iterator<Item = &'a Strin
     // Echo the value only if it looks like a name, because it could be a URL with a password.
     let plain = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '-';
     let shown = if name.chars().all(plain) { name } else { "…" };
-    Error::misconfigured(format!("no provider is named `{shown}`; known are: {}", listed(known)))
+    Error::misconfigured(format!("no provider is named `{shown}`; available: {}", listed(known)))
 }

@@ -47,7 +47,7 @@ impl LocksConfig {
     /// assert!(config.names().eq(["jobs"]));
     ///
     /// let wrong = LocksConfig::from_vars([("LOCK_DEFAULT", "jobs")]).unwrap_err();
-    /// assert!(wrong.to_string().starts_with("no provider is named `jobs`; known are: none"));
+    /// assert!(wrong.to_string().starts_with("no provider is named `jobs`; available: none"));
     /// # Ok::<(), lock_core::Error>(())
     /// ```
     pub fn from_vars<N, V>(vars: impl IntoIterator<Item = (N, V)>) -> Result<Self>
@@ -132,7 +132,7 @@ impl LocksConfig {
     /// assert_eq!((jobs.url(), jobs.ttl()), ("memory://", Some(Duration::from_secs(120))));
     ///
     /// let wrong = file.with_vars([("LOCK_JOBS_TLL", "2m")]).unwrap_err();
-    /// assert!(wrong.to_string().contains("known are: LOCK_JOBS_URL, LOCK_JOBS_URL_FILE"));
+    /// assert!(wrong.to_string().contains("available: LOCK_JOBS_URL, LOCK_JOBS_URL_FILE"));
     /// # Ok::<(), lock_core::Error>(())
     /// ```
     pub fn with_vars<N, V>(mut self, vars: impl IntoIterator<Item = (N, V)>) -> Result<Self>
@@ -186,7 +186,7 @@ impl LocksConfig {
                 let known =
                     SETTINGS.map(|setting| variable_name(&format!("{name}_{setting}"))).join(", ");
                 return Err(Error::misconfigured(format!(
-                    "unknown environment variable {}; known are: {known}",
+                    "unknown environment variable {}; available: {known}",
                     variable_name(variable)
                 )));
             }
@@ -251,14 +251,13 @@ fn read(variable: &str, file: &str) -> Result<String> {
         return Err(Error::misconfigured(message));
     }
     let text = std::fs::read_to_string(file).map_err(|source| {
-        let message =
-            format!("the file `{file}`, which {variable} names, cannot be read: {source}");
+        let message = format!("failed to read `{file}`, named by {variable}: {source}");
         Error::misconfigured(message).with_source(source)
     })?;
     match tidy(&text) {
-        "" => Err(Error::misconfigured(format!(
-            "the file `{file}`, which {variable} names, is empty"
-        ))),
+        "" => {
+            Err(Error::misconfigured(format!("the file `{file}`, named by {variable}, is empty")))
+        }
         url => Ok(url.to_owned()),
     }
 }

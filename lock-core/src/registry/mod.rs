@@ -33,7 +33,7 @@ use crate::text::listed;
 /// guard.release().await?;
 ///
 /// let unknown = registry.connect("memroy://").await.unwrap_err();
-/// assert!(unknown.to_string().contains("no provider for the scheme `memroy`; known are: memory"));
+/// assert!(unknown.to_string().contains("no provider for the scheme `memroy`; available: memory"));
 /// # Ok::<(), lock_core::Error>(()) }).unwrap();
 /// ```
 #[derive(Clone, Debug, Default)]
@@ -212,7 +212,7 @@ impl ProviderRegistry {
         }
         let remedy = match self.disabled.get(scheme) {
             Some(reason) => reason.clone(),
-            None => format!("known are: {}", listed(self.schemes())),
+            None => format!("available: {}", listed(self.schemes())),
         };
         Err(Error::misconfigured(format!(
             "no provider for the scheme `{}`; {remedy}",
@@ -354,7 +354,7 @@ async fn connect(
         (Some(described), Some("lazy")) => Ok(Arc::new(Deferred::new(factory, rest, described))),
         // Errors about other options still list this one, because it was recorded as separated.
         (Some(_), None | Some("eager")) => factory.connect(&rest).await,
-        _ => Err(Error::misconfigured("the option `connect` is `eager` or `lazy`")),
+        _ => Err(Error::misconfigured("invalid value for `connect`: expected `eager` or `lazy`")),
     }
 }
 

@@ -16,8 +16,8 @@ pub use backoff::Backoff;
 /// [`ErrorKind::Contended`](crate::ErrorKind::Contended).
 ///
 /// Each delay is an upper bound, because a release hint or the expiry of the holder's lease wakes
-/// the waiter sooner (law W2). The acquisition's deadline applies regardless of the strategy
-/// (law W1).
+/// the waiter sooner (guarantee W2). The acquisition's deadline applies regardless of the strategy
+/// (guarantee W1).
 ///
 /// # Examples
 ///
@@ -211,8 +211,9 @@ mod tests {
         assert_eq!(first(&Arc::new(vec![ms(1); 9]).max_retries(1), 9), [ms(1)]);
     }
 
+    /// Covers B-L26.
     #[test]
-    fn bl26_one_strategy_gives_each_of_64_tasks_its_full_budget() {
+    fn one_strategy_gives_each_of_64_tasks_its_full_budget() {
         let shared: Arc<dyn RetryStrategy> =
             Arc::new(Backoff::exponential(ms(1), ms(8)).max_retries(5));
         let threads: Vec<_> = (0..64)
@@ -234,8 +235,9 @@ mod tests {
     }
 
     proptest! {
+        /// Covers B-L27.
         #[test]
-        fn bl27_exponential_delays_never_fall_and_keep_their_cap(
+        fn exponential_delays_never_fall_and_keep_their_cap(
             min in any::<u64>(), max in any::<u64>(), factor in any::<f64>(),
         ) {
             let (min, max) = (Duration::from_nanos(min), Duration::from_nanos(max));
@@ -245,8 +247,10 @@ mod tests {
         }
 
         /// Also checks that no delay exceeds the configured maximum.
+        ///
+        /// Covers B-L28.
         #[test]
-        fn bl28_no_settings_make_a_strategy_panic(
+        fn no_settings_make_a_strategy_panic(
             a in prop_oneof![Just(Duration::ZERO), Just(Duration::MAX), any::<Duration>()],
             b in prop_oneof![Just(Duration::ZERO), Just(Duration::MAX), any::<Duration>()],
             seed in any::<u64>(),
@@ -267,8 +271,9 @@ mod tests {
         }
     }
 
+    /// Covers B-L27.
     #[test]
-    fn bl27_a_million_attempts_do_not_overflow() {
+    fn a_million_attempts_do_not_overflow() {
         let endless = Backoff::exponential(ms(1), ms(1000));
         assert_eq!(endless.delays().nth(1_000_000), Some(ms(1000)));
     }

@@ -6,7 +6,7 @@ use std::num::NonZeroU64;
 use crate::error::{Error, ErrorKind};
 
 /// A number that increases with every grant of a key, so a later holder always has a larger token
-/// (law F1).
+/// (guarantee F1).
 ///
 /// Send it with every write and have the resource reject smaller tokens, as a
 /// [`FencingGate`](crate::fencing::FencingGate) does. A paused holder whose lease has expired then
@@ -32,9 +32,9 @@ use crate::error::{Error, ErrorKind};
 /// If the row exists but the statement did not update it, the writer is stale and should fail.
 ///
 /// The statement accepts an equal token because a holder may write more than once. However, a store
-/// with a split brain may grant the same token to two owners (law F1). If that matters, also store
-/// the owner's [fingerprint](crate::OwnerFingerprint) and reject an equal token from a different
-/// owner, as [`FencingGate`](crate::fencing::FencingGate) does.
+/// with a split brain may grant the same token to two owners (guarantee F1). If that matters, also
+/// store the owner's [fingerprint](crate::OwnerFingerprint) and reject an equal token from a
+/// different owner, as [`FencingGate`](crate::fencing::FencingGate) does.
 ///
 /// For a read-modify-write, read the row and its token in the same transaction as the write, and
 /// abort if the stored token is larger than yours. Otherwise a stale holder can write between its
@@ -142,8 +142,9 @@ impl fmt::Debug for FencingToken {
 mod tests {
     use super::*;
 
+    /// Covers F1.
     #[test]
-    fn f1_every_fencing_token_fits_a_signed_column() {
+    fn every_fencing_token_fits_a_signed_column() {
         for number in [1, 2, i64::MAX - 1, i64::MAX] {
             let token = FencingToken::try_from(number).unwrap();
             assert_eq!((i64::from(token), u64::from(token)), (number, number.unsigned_abs()));

@@ -8,8 +8,8 @@ use crate::error::{Error, ErrorKind, Result};
 
 /// The name of a lock.
 ///
-/// Keys are compared byte by byte and never normalized (law K1). `"A"` and `"a"` are different
-/// locks, as are the composed and decomposed forms of an accented letter.
+/// Keys are compared byte by byte and never normalized (guarantee K1). `"A"` and `"a"` are
+/// different locks, as are the composed and decomposed forms of an accented letter.
 ///
 /// A key is 1 to [`LockKey::MAX_LEN`] bytes of UTF-8 without control characters, which leaves
 /// backends free to use those to separate internal keys from user keys.
@@ -52,7 +52,7 @@ impl LockKey {
         }
         if let Some((at, c)) = key.char_indices().find(|(_, c)| c.is_control()) {
             return reject(format!(
-                "the lock key has the control character {c:?} at byte {at}; use printable ones"
+                "the lock key has the control character {c:?} at byte {at}; use printable characters"
             ));
         }
         Ok(Self(key.into()))
@@ -128,16 +128,18 @@ impl From<&LockKey> for LockKey {
 mod tests {
     use super::*;
 
+    /// Covers K1, B-L30.
     #[test]
-    fn k1_bl30_keys_are_byte_exact_and_case_sensitive() {
+    fn keys_are_byte_exact_and_case_sensitive() {
         let key = |s: &str| LockKey::new(s).unwrap();
         assert_ne!(key("A"), key("a"));
         assert_ne!(key("\u{e9}"), key("e\u{301}"));
         assert_eq!(key(" a b ").as_str(), " a b ");
     }
 
+    /// Covers K1.
     #[test]
-    fn k1_rejected_keys_explain_why() {
+    fn rejected_keys_explain_why() {
         let why = |s: &str| LockKey::new(s).unwrap_err().to_string();
         assert!(why("").contains("is empty"));
         assert!(why(&"k".repeat(1 << 20)).contains("1048576 bytes; the limit is 1024"));

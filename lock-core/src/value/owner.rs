@@ -15,8 +15,8 @@ use crate::error::{Error, ErrorKind, Result};
 /// `Display` show only its [`OwnerFingerprint`]; use [`OwnerToken::expose`] to get the token
 /// itself.
 ///
-/// Every acquisition generates a new token (law E4), so a stale guard can never affect a later
-/// holder.
+/// Every acquisition generates a new token (guarantee E4), so a stale guard can never affect a
+/// later holder.
 ///
 /// # Examples
 ///
@@ -59,7 +59,7 @@ impl OwnerToken {
     /// Creates a token from 128 bits, for tests that need predictable tokens.
     ///
     /// **Never reuse the same bits for a second acquisition.** The two would count as one owner,
-    /// and both would hold the lock (law E4).
+    /// and both would hold the lock (guarantee E4).
     ///
     /// # Examples
     ///
@@ -82,12 +82,12 @@ impl OwnerToken {
     /// one.
     ///
     /// **Use each string for only one acquisition.** With this method, keeping tokens unique
-    /// (law E4) is your responsibility:
+    /// (guarantee E4) is your responsibility:
     ///
     /// | if the string is | then |
     /// |---|---|
     /// | used by two concurrent acquisitions | they count as one owner, and both hold the lock |
-    /// | reused after a release | the store may reject it with [`ErrorKind::Invalid`] for a minute or longer (law U1) |
+    /// | reused after a release | the store may reject it with [`ErrorKind::Invalid`] for a minute or longer (guarantee U1) |
     /// | guessed by another process | that process can renew and release the lock |
     ///
     /// # Examples
@@ -227,16 +227,18 @@ mod tests {
     use super::*;
     use std::collections::HashSet;
 
+    /// Covers E4.
     #[test]
-    fn e4_minted_tokens_are_22_characters_and_unique() {
+    fn minted_tokens_are_22_characters_and_unique() {
         let minted: HashSet<_> = (0..10_000).map(|_| OwnerToken::mint().unwrap()).collect();
         assert_eq!(minted.len(), 10_000);
         assert!(minted.iter().all(|t| t.expose().len() == 22));
         assert!(minted.iter().all(|t| OwnerToken::from_str(t.expose()).unwrap() == *t));
     }
 
+    /// Covers E4.
     #[test]
-    fn e4_derives_token_from_first_half_of_sha_256() {
+    fn derives_token_from_first_half_of_sha_256() {
         let token = OwnerToken::from_text("job 42, worker 3");
         assert_eq!(token.expose(), "UO7jTvwO6Pr3uH2kNS7fkg"); // from `sha256sum`
         let longest = "a".repeat(100_000);
@@ -259,8 +261,10 @@ mod tests {
     }
 
     /// The error must not echo the input.
+    ///
+    /// Covers B-L4.
     #[test]
-    fn bl4_rejects_malformed_tokens() {
+    fn rejects_malformed_tokens() {
         let good = OwnerToken::from_bits([1; 16]);
         let longer = format!("{}A", good.expose());
         let not_canonical = format!("{}B", &good.expose()[..21]);

@@ -8,8 +8,8 @@ use crate::error::{Error, ErrorKind, Result};
 
 /// A time to live (TTL) in whole milliseconds, between [`Ttl::MIN`] and [`Ttl::MAX`].
 ///
-/// Zero and overly long durations are rejected here, before any request is sent (law T1), so all
-/// backends accept the same range and none needs its own check.
+/// Zero and overly long durations are rejected here, before any request is sent (guarantee T1), so
+/// all backends accept the same range and none needs its own check.
 ///
 /// # Examples
 ///
@@ -50,9 +50,9 @@ impl Ttl {
         let millis = ttl.as_nanos().div_ceil(1_000_000);
         let reject = |why| Err(Error::new(ErrorKind::Invalid, why));
         match u64::try_from(millis).map(NonZeroU64::new) {
-            Ok(None) => reject("the ttl is zero; it must be longer".to_owned()),
+            Ok(None) => reject("the TTL is zero; it must be at least 1ms".to_owned()),
             Ok(Some(millis)) if millis <= Self::MAX.millis => Ok(Self { millis }),
-            _ => reject(format!("the ttl is {}s; the longest is 365 days", ttl.as_secs())),
+            _ => reject(format!("the TTL is {}s; the maximum is 365 days", ttl.as_secs())),
         }
     }
 
@@ -66,7 +66,7 @@ impl Ttl {
         self.millis.get()
     }
 
-    /// Returns how long a lease with this TTL is guaranteed to last (law G1).
+    /// Returns how long a lease with this TTL is guaranteed to last (guarantee G1).
     ///
     /// Validity is measured from just *before* the request is sent. It is the TTL minus 1% for
     /// clock drift and 2 ms for clock resolution, or zero if the TTL is too short to cover those.
@@ -126,8 +126,10 @@ mod tests {
     use super::*;
 
     /// TTLs are rounded up to whole milliseconds, and rejected if out of range.
+    ///
+    /// Covers T1, B-L10.
     #[test]
-    fn t1_bl10_rounds_up_short_ttls_and_rejects_out_of_range() {
+    fn rounds_up_short_ttls_and_rejects_out_of_range() {
         let millis = |d| Ttl::new(d).map(Ttl::as_millis);
         assert_eq!(millis(Duration::from_nanos(1)).unwrap(), 1);
         assert_eq!(millis(Duration::from_micros(999)).unwrap(), 1);

@@ -47,8 +47,8 @@ fn file_values_are_parsed_like_variables() {
     assert_eq!(config.default_name(), Some("jobs"));
     assert_eq!(config.get("jobs").unwrap().ttl(), Some(Duration::from_secs(120)));
     for (value, expected) in [
-        ("30", "a time with its unit, such as \"30s\""),
-        ("'PT30S'", "is not a time such as `30s`"),
+        ("30", "a duration with a unit, such as \"30s\""),
+        ("'PT30S'", "must be a duration such as `30s`"),
         ("'5M'", "could be minutes or months"),
     ] {
         let file = format!("[providers.jobs]\nurl = 'memory://'\nttl = {value}");

@@ -104,7 +104,7 @@ async fn invalid_url_is_rejected_without_connecting() {
     let registry = registry(&Remote::default());
     for (url, expected) in [
         ("distant://h?connect=lazy&color=red", "unknown option `color`"),
-        ("distant://h?connect=later", "`connect` is `eager` or `lazy`"),
+        ("distant://h?connect=later", "`connect`: expected `eager` or `lazy`"),
     ] {
         let error = registry.connect(url).await.unwrap_err();
         assert!(error.is_misconfigured() && error.to_string().contains(expected), "{error}");
@@ -121,7 +121,7 @@ async fn scheme_aliases_apply_unless_another_factory_serves_the_scheme() {
     assert!(registry.schemes().eq(["distant"]));
     registry.connect("afar://h").await.unwrap();
     let unknown = registry.connect("near://h").await.unwrap_err();
-    assert!(unknown.to_string().ends_with("known are: distant"), "{unknown}");
+    assert!(unknown.to_string().ends_with("available: distant"), "{unknown}");
     // An alias does not prevent registering the real `memory` factory, which takes precedence.
     let registry = registry.register(lock_memory::factory()).unwrap();
     let error = registry.connect("memory://h/path").await.unwrap_err();

@@ -21,10 +21,10 @@ async fn unknown_scheme_is_rejected() {
     for (url, expected) in [
         ("", "not a provider URL"),
         ("memory", "not a provider URL"),
-        ("memroy://", "no provider for the scheme `memroy`; known are: memory"),
+        ("memroy://", "no provider for the scheme `memroy`; available: memory"),
         ("://", "the provider URL is malformed"),
         ("memory:", "not a provider URL"),
-        ("memory://?x=1", "unknown option `x`; known are: prefix"),
+        ("memory://?x=1", "unknown option `x`; available: prefix"),
         ("memory://name:80", "at most one name and no port"),
         ("memory:///path", "a memory store has no path"),
         ("memory://user:hunter2@name", "no user or password"),
@@ -130,7 +130,7 @@ async fn named_providers_come_from_toml_and_json() {
         assert!(left > Duration::from_secs(110), "expected the configured TTL, got {left:?}");
         let error = clients.get("Jobs").unwrap_err();
         assert!(
-            error.to_string().contains("no provider is named `Jobs`; known are: jobs, scratch")
+            error.to_string().contains("no provider is named `Jobs`; available: jobs, scratch")
         );
     }
     for (bad, expected) in [
@@ -163,7 +163,7 @@ async fn named_providers_come_from_the_environment() {
     assert!(message.contains("LOCK_A_URL is given twice, in different case"), "{message}");
     let nowhere = LocksConfig::from_vars([("LOCK_A_URL", "memory://"), ("LOCK_DEFAULT", "b")]);
     let message = nowhere.unwrap_err().to_string();
-    assert!(message.contains("no provider is named `b`; known are: a"), "{message}");
+    assert!(message.contains("no provider is named `b`; available: a"), "{message}");
 }
 
 fn file() -> LocksConfig {
@@ -211,15 +211,15 @@ fn errors_identify_the_invalid_variable() {
         (
             "LOCK_JOBS_TLL",
             "2m",
-            "unknown environment variable LOCK_JOBS_TLL; known are: \
+            "unknown environment variable LOCK_JOBS_TLL; available: \
             LOCK_JOBS_URL, LOCK_JOBS_URL_FILE, LOCK_JOBS_TTL, LOCK_JOBS_WAIT",
         ),
-        ("LOCK_JOBS_SLOW_TLL", "2m", "known are: LOCK_JOBS_SLOW_URL, LOCK_JOBS_SLOW_URL_FILE"),
-        ("LOCK_JOBS_TTL", "soon", "LOCK_JOBS_TTL is not a time such as `30s`"),
+        ("LOCK_JOBS_SLOW_TLL", "2m", "available: LOCK_JOBS_SLOW_URL, LOCK_JOBS_SLOW_URL_FILE"),
+        ("LOCK_JOBS_TTL", "soon", "LOCK_JOBS_TTL must be a duration such as `30s`"),
         ("LOCK_JOBS_URL", " ", "the URL of `jobs` is empty"),
         ("LOCK_NEW_URL", "", "the URL of `new` is empty"),
         ("LOCK_NEW-ONE_URL", "memory://", "`new-one` is not a valid provider name; use lower-case"),
-        ("LOCK_DEFAULT", "nobody", "no provider is named `nobody`; known are: jobs, jobs_slow"),
+        ("LOCK_DEFAULT", "nobody", "no provider is named `nobody`; available: jobs, jobs_slow"),
     ] {
         let error = file().with_vars([(variable, value)]).unwrap_err();
         assert!(error.is_misconfigured(), "{variable}: {error:?}");
@@ -254,7 +254,7 @@ async fn invalid_entry_is_reported_by_name_at_startup() {
     assert!(error.is_misconfigured());
     let message = format!("{error:#}");
     assert!(message.starts_with("the provider named `bad` cannot be used: "), "{message}");
-    assert!(message.contains("no provider for the scheme `redis`; known are: memory"), "{message}");
+    assert!(message.contains("no provider for the scheme `redis`; available: memory"), "{message}");
     let shown = format!("{error:?} {config:?}");
     assert!(!shown.contains("hunter2"), "{shown}");
 
@@ -262,9 +262,9 @@ async fn invalid_entry_is_reported_by_name_at_startup() {
     let error = registry().connect_all(&LocksConfig::new().with("a", zero)).await.unwrap_err();
     let useless = LockClient::builder(MemoryProvider::new()).stop_margin(Duration::from_secs(60));
     let message = useless.build().unwrap_err().to_string();
-    assert!(message.contains("the stop margin 60s uses up the whole ttl 30s"), "{message}");
+    assert!(message.contains("the stop margin 60s uses up the whole TTL 30s"), "{message}");
     let secret = LocksConfig::from_vars([("LOCK_DEFAULT", "redis://:hunter2@host")]).unwrap_err();
-    assert!(secret.to_string().starts_with("no provider is named `…`; known are: none"));
+    assert!(secret.to_string().starts_with("no provider is named `…`; available: none"));
     assert!(error.is_invalid() && error.to_string().contains("named `a`"), "{error}");
 
     let two = LocksConfig::new()
@@ -351,12 +351,14 @@ async fn default_ttl_above_the_stores_maximum_is_rejected_on_connect() {
     for error in [&one, &all, &built] {
         assert!(error.is_invalid(), "{error:?}");
         let message = format!("{error:#}");
-        for part in ["default ttl 30s", "keeps 1ms to 2s", "ClientBuilder::ttl", "ProviderConfig"] {
+        for part in
+            ["default TTL 30s", "supports 1ms to 2s", "ClientBuilder::ttl", "ProviderConfig"]
+        {
             assert!(message.contains(part), "{part}: {message}");
         }
         assert!(!format!("{error:#} {error:?}").contains("hunter2"));
     }
-    assert!(one.to_string().starts_with("connect to brief://host: the default ttl"), "{one}");
+    assert!(one.to_string().starts_with("connect to brief://host: the default TTL"), "{one}");
 
     // The remedies work.
     let short_ttl = Duration::from_secs(1);

@@ -1,4 +1,4 @@
-//! The user `locks`, who has only the permissions that the README of `lock-redis` lists.
+//! The user `locks`, who has only the permissions that `docs/stores/redis.md` lists.
 
 use super::{Server, VERSION};
 

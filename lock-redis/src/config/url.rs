@@ -334,11 +334,11 @@ mod tests {
         assert!(why("redis+unix://h/x").contains("a unix socket has no host; write `redis+unix:/"));
         assert!(why("redis+unix://").contains("redis+unix:///path/to/socket"));
         assert!(why("redis://h/1?db=2").contains("its database twice"));
-        assert!(why("rediss://h?cert=x").contains("give both or none"));
+        assert!(why("rediss://h?cert=x").contains("must be set together"));
         assert!(why("rediss://h?ssl_cert_reqs=none").contains("always verified"));
         assert!(why("redis://a:b@h?password=c").contains("its `password` twice"));
         assert!(why("redis://h?ca=x").contains("`ca` is for TLS"));
-        assert!(why("redis://h?server_checks=no").contains("is `on` or `off`"));
+        assert!(why("redis://h?server_checks=no").contains("expected `on` or `off`"));
         assert!(why("redis://h?connect_timeout=5").contains("not a time such as"));
     }
 

@@ -75,7 +75,7 @@ pub(super) fn remaining(left: i64) -> Option<Duration> {
 pub(super) fn foreign() -> Error {
     Error::new(
         ErrorKind::Foreign,
-        "the key holds data of another type that never expires, so it is no lock; choose another \
+        "the key holds data of another type that never expires, so it is not a lock; choose another \
          key or prefix, or remove the data if it is not needed",
     )
 }

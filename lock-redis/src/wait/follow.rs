@@ -48,7 +48,8 @@ struct Following {
 /// A holder that releases the key can reacquire it within one round trip, so a waiter that has to
 /// wake up before sending its request always loses. The request is therefore sent as soon as the
 /// release is reported. The waiter then wakes, retries and finds that it already holds the key,
-/// just as after a grant from the queue (law E2). If the waiter is gone, its undo frees the key.
+/// just as after a grant from the queue (guarantee E2). If the waiter is gone, its undo frees the
+/// key.
 ///
 /// The request could also be delayed until its owner has acquired and released the key by itself,
 /// which is why such an owner's release always leaves a tombstone.

@@ -34,14 +34,17 @@ async fn connect(url: &str) -> Error {
 #[tokio::test]
 async fn invalid_url_is_rejected_with_a_remedy() {
     for (url, expected) in [
-        ("redis:localhost", "it looks like `scheme://host/path?option=value`"),
+        ("redis:localhost", "expected `scheme://host/path?option=value`"),
         ("redis://", "write `redis://host:port/database`"),
         ("redis://h:port", "the provider URL is malformed"),
         ("redis://h/one", "`one` is not a database number; expected an integer such as `0`"),
-        ("redsi://h", "no provider for the scheme `redsi`; known are: redis, redis+cluster"),
-        ("redis://h?prefx=a", "unknown option `prefx`; known are: prefix, server_checks"),
+        ("redsi://h", "no provider for the scheme `redsi`; available: redis, redis+cluster"),
+        ("redis://h?prefx=a", "unknown option `prefx`; available: prefix, server_checks"),
         ("redis://h?prefix=a&prefix=b", "the option `prefix` is given twice"),
-        ("redis://h?server_checks=maybe", "the option `server_checks` is `on` or `off`"),
+        (
+            "redis://h?server_checks=maybe",
+            "invalid value for `server_checks`: expected `on` or `off`",
+        ),
         ("redis://user:hunter2@h/#fragment", "write `#` in a password or prefix as `%23`"),
     ] {
         let error = connect(url).await;
@@ -191,9 +194,9 @@ async fn invalid_keys_and_ttls_are_rejected_without_a_request() {
         ("", Duration::from_secs(1), "acquire on redis: the lock key is empty"),
         (&*huge, Duration::from_secs(1), "the lock key has 1048576 bytes; the limit is 1024"),
         ("a\nb", Duration::from_secs(1), "the control character '\\n' at byte 1"),
-        ("k", Duration::ZERO, "acquire `k` on redis: the ttl is zero; it must be longer"),
+        ("k", Duration::ZERO, "acquire `k` on redis: the TTL is zero; it must be at least 1ms"),
         ("k", Duration::MAX, "the longest is 365 days"),
-        ("k", Duration::from_millis(1), "shorter than the safety margins; give at least 3ms"),
+        ("k", Duration::from_millis(1), "shorter than the safety margins; use at least 3ms"),
     ] {
         let error = expect_error(locks.lock(key).ttl(ttl).acquire()).await;
         assert!(error.is_invalid(), "{error:?}");
@@ -212,7 +215,7 @@ async fn other_data_at_the_key_is_reported_and_never_touched() {
     for key in ["list", "hash"] {
         let error = expect_error(locks.lock(key).wait_forever().acquire()).await;
         assert!(error.is_foreign(), "{error:?}");
-        assert!(error.to_string().contains("another type that never expires, so it is no lock"));
+        assert!(error.to_string().contains("another type that never expires, so it is not a lock"));
         assert!(locks.inspect(key).await.unwrap_err().is_foreign());
     }
     assert_eq!(server.command("LRANGE list 0 -1"), "*1\r\n$1\r\na\r\n");

@@ -193,7 +193,7 @@ async fn settle_time_below_the_default_ttl_is_rejected() {
     let url = |settle| format!("redlock://{hosts}/?connect_timeout=30s&settle={settle}");
     let error = registry.connect(&url("2s")).await.unwrap_err();
     assert!(error.is_invalid(), "{error:?}");
-    assert!(error.to_string().contains("keeps 1ms to 2s"), "{error}");
+    assert!(error.to_string().contains("supports 1ms to 2s"), "{error}");
     registry.connect(&url("30s")).await.unwrap();
 }
 

@@ -132,7 +132,7 @@ pub async fn t1_bl10_ttls_out_of_range_are_refused_before_any_request(subject: &
     for ttl in [Duration::ZERO, Duration::MAX, Duration::from_millis(u64::MAX)] {
         let error = client.lock(subject.key("k")).ttl(ttl).try_acquire().await.unwrap_err();
         assert_kind(&error, ErrorKind::Invalid, format!("a TTL of {ttl:?} is out of range"));
-        let is_mentioned = error.to_string().contains("the ttl is ");
+        let is_mentioned = error.to_string().contains("the TTL is ");
         assert!(is_mentioned, "guarantee T1: the error should mention the TTL, but got: {error}");
     }
     let sent = faults.count(Verb::TryAcquire);

@@ -49,7 +49,7 @@ pub async fn w1_bl21_a_last_attempt_is_made_at_the_deadline(subject: &Subject) {
         Ok(guard) => drop(guard),
         // The final attempt was made, but a momentarily slow store responded too late.
         Err(error) => {
-            let is_late = !subject.is_exact() && error.to_string().contains("had no answer");
+            let is_late = !subject.is_exact() && error.to_string().contains("got no response");
             assert!(
                 is_late && faults.count(Verb::TryAcquire) > early,
                 "guarantee W1: a final attempt at the deadline should find `{key}` free, but got: \
@@ -159,7 +159,7 @@ pub async fn w3_a_last_attempt_without_an_answer_is_reported_as_that(subject: &S
     assert_kind(&error, ErrorKind::TimedOut, "another owner held the key at first");
     let message = error.to_string();
     assert!(
-        message.contains("had no answer within") && message.contains(" ago: "),
+        message.contains("got no response within") && message.contains(" ago: "),
         "guarantee W3: the error should say that the final attempt got no response and what the \
          previous one found, but got: {message}"
     );

@@ -79,7 +79,8 @@ pub fn check_prefix(prefix: &str) -> Result<()> {
         return Err(Error::misconfigured(message));
     }
     if let Some(c) = prefix.chars().find(|c| c.is_control()) {
-        let message = format!("the key prefix has the control character {c:?}; use printable ones");
+        let message =
+            format!("the key prefix has the control character {c:?}; use printable characters");
         return Err(Error::misconfigured(message));
     }
     Ok(())
@@ -115,7 +116,7 @@ impl<P: LockProvider> Prefixed<P> {
         if left == 0 {
             let (name, has) = (info.name(), prefix.len());
             let message = format!(
-                "the key prefix has {has} bytes, which leaves none for the keys of the provider \
+                "the key prefix has {has} bytes, which leaves no room for a key on the provider \
                  `{name}`"
             );
             return Err(Error::misconfigured(message));
