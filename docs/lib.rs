@@ -23,8 +23,20 @@ mod operations {}
 #[doc = include_str!("recipes.md")]
 mod recipes {}
 
+#[doc = include_str!("stores/mysql.md")]
+mod mysql {}
+
+#[doc = include_str!("stores/postgres.md")]
+mod postgres {}
+
 #[doc = include_str!("stores/quorum.md")]
 mod quorum {}
+
+#[doc = include_str!("stores/redis.md")]
+mod redis {}
+
+#[doc = include_str!("stores/sqlite.md")]
+mod sqlite {}
 
 #[doc = include_str!("testing.md")]
 mod testing {}

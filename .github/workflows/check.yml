@@ -67,7 +67,7 @@ jobs:
         run: >-
           cargo check --locked --all-features -p lock-core -p lock-memory -p lock-metrics
           -p lock-mysql -p lock-postgres -p lock-quorum -p lock-recipes -p lock-redis
-          -p lock-register -p lock-sqlite -p lock-testkit
+          -p lock-register -p lock-sqlite -p lock-testkit -p leasehold
       - name: check lockctl
         if: runner.os != 'Windows'
         run: cargo check --locked -p lockctl

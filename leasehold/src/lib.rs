@@ -43,7 +43,7 @@ pub use crate::stores::registry;
 /// Connects to the store at `url` and returns a client with the default settings.
 ///
 /// The client is cheap to clone, so connect once and share it. Each call with `memory://` creates a
-/// separate, empty store.
+/// separate, empty store, whereas `memory://name` is shared by the whole process.
 ///
 /// Use [`registry()`] to add a third-party store or to customize the client.
 ///

@@ -1,5 +1,7 @@
 //! The stores that are compiled in, and the feature that enables each of the others.
 
+use std::sync::LazyLock;
+
 use lock_core::registry::ProviderRegistry;
 
 /// A feature and the URL schemes that it enables, including their aliases.
@@ -86,6 +88,12 @@ const STORES: [Store; 6] = [
 /// # }
 /// ```
 pub fn registry() -> ProviderRegistry {
+    // Shared, so that `memory://name` is the same store throughout the process.
+    static REGISTRY: LazyLock<ProviderRegistry> = LazyLock::new(compiled_in);
+    REGISTRY.clone()
+}
+
+fn compiled_in() -> ProviderRegistry {
     let registry = ProviderRegistry::new().replacing(lock_memory::factory());
     #[cfg(feature = "mysql")]
     let registry = registry.replacing(lock_mysql::factory());

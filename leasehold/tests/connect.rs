@@ -28,6 +28,15 @@ async fn a_url_either_has_a_store_or_names_the_missing_feature() {
     }
 }
 
+#[tokio::test]
+async fn only_named_memory_stores_are_shared_between_calls() -> Result<()> {
+    for (url, is_shared) in [("memory://", false), ("memory://named", true)] {
+        let _guard = leasehold::connect(url).await?.lock("k").acquire().await?;
+        assert_eq!(leasehold::connect(url).await?.inspect("k").await?.is_free(), !is_shared);
+    }
+    Ok(())
+}
+
 /// A third-party store with one scheme.
 #[derive(Debug)]
 struct Custom([&'static str; 1], MemoryProvider);

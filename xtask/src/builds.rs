@@ -11,7 +11,7 @@ use crate::{
 const TARGETS: [&str; 2] = ["x86_64-pc-windows-msvc", "aarch64-apple-darwin"];
 
 /// Features that compile C code, which would need a cross-compiler.
-const NEED_C: [&str; 2] = ["bundled", "tls"];
+const NEED_C: [&str; 3] = ["bundled", "sqlite", "tls"];
 
 /// Checks each crate alone. In a workspace build, one crate can enable a feature that another
 /// forgot to ask for.
@@ -21,6 +21,8 @@ pub(crate) fn each_crate() -> Result<String> {
         run(cargo(&format!("check --locked -p {name}")))?;
         run(cargo(&format!("check --locked -p {name} --no-default-features")))
     })?;
+    // The errors that name a missing feature exist only in a build without it.
+    run(cargo("test --locked -p leasehold --test connect"))?;
     Ok(format!("{} crates", crates.len()))
 }
 
