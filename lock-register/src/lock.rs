@@ -54,7 +54,7 @@ const ACQUIRE_RACES: u32 = 3;
 #[derive(Debug, Default)]
 pub(crate) struct Shared {
     pub(crate) keys: QueueMap,
-    sweeper: Sweeper,
+    pub(crate) sweeper: Sweeper,
 }
 
 /// A claim bound to a register.

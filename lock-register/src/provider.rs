@@ -86,6 +86,15 @@ impl<R: Register> RegisterProvider<R> {
         let (info, _) = describe(info, register.limits());
         Self { register: Arc::new(register), shared: Arc::default(), info }
     }
+
+    /// Deletes a few idle records now, if the register implements [`Sweep`](crate::Sweep).
+    ///
+    /// Sweeps normally run in the background, where a process that exits right after its first lock
+    /// operation cuts them short. A store that expects such processes can call this once when it
+    /// connects. Errors are ignored, and the call takes as long as the store's requests do.
+    pub async fn sweep(&self) {
+        self.shared.sweeper.sweep_now(&*self.register).await;
+    }
 }
 
 /// Describes a provider on a register with these limits, for

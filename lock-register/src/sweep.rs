@@ -10,10 +10,11 @@ use crate::time::Time;
 /// Finds and deletes idle records, a few at a time.
 ///
 /// [`RegisterProvider`](crate::RegisterProvider) decides when to sweep, where to start and which
-/// records are safe to delete. It calls these methods from a background task, one call at a time,
-/// and ignores their errors. A store that expires records by itself does not need this trait.
+/// records are safe to delete. It makes one call at a time, never from a lock operation, and
+/// ignores errors. A store that expires records by itself does not need this trait.
 ///
-/// Neither method should wait for a lock, or use a connection that is reserved for renewals.
+/// These methods should not wait long for a lock, or use a connection that is reserved for
+/// renewals.
 #[async_trait]
 pub trait Sweep<V>: Send + Sync {
     /// Examines the first `limit` records whose names follow `after` in byte order, and returns the
@@ -30,13 +31,24 @@ pub trait Sweep<V>: Send + Sync {
 
     /// Deletes each named record if it still has the given version.
     ///
-    /// The list is never empty, and never longer than the `limit` of a scan. It is fine to skip a
-    /// record, for example because it is locked.
+    /// The list has 1 to 64 entries. It is fine to skip a record, for example because it is locked.
     ///
     /// # Errors
     ///
     /// Returns any error from the store.
     async fn delete(&self, records: Vec<(String, V)>) -> Result<()>;
+
+    /// Returns the name of a randomly chosen record, if the store can pick one cheaply.
+    ///
+    /// A provider's first sweep starts there. Otherwise it guesses a position, and makes up for the
+    /// bias with a longer scan.
+    ///
+    /// # Errors
+    ///
+    /// Returns any error from the store.
+    async fn sample(&self) -> Result<Option<String>> {
+        Ok(None)
+    }
 }
 
 /// The result of [`Sweep::scan`].

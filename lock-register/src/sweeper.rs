@@ -14,9 +14,13 @@ use tokio::time::timeout;
 
 use crate::record::Record;
 use crate::register::Register;
+use crate::sweep::Sweep;
 
-/// How many records one scan examines.
+/// How many records one scan examines, and one request deletes.
 const SCAN_LIMIT: usize = 64;
+
+/// How many records a scan from a guessed position examines, to reach those far from any guess.
+const GUESSED_SCAN_LIMIT: usize = 512;
 
 /// Abandons a sweep that hangs, so that it cannot prevent later ones.
 const SWEEP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -28,12 +32,12 @@ const ALPHABET: &str = "-0123456789=_abcdefghijklmnopqrstuvwxyz";
 #[derive(Debug, Default)]
 pub(crate) struct Sweeper {
     created: AtomicUsize,
-    /// The name to continue after, or `None` before the first sweep. Locked during a sweep.
+    /// The name to continue after, or `None` to start at random. Locked during a sweep.
     cursor: Arc<Mutex<Option<String>>>,
 }
 
 impl Sweeper {
-    /// Counts a newly created record, and starts a sweep if one is due.
+    /// Counts a newly created record, and starts a sweep in the background if one is due.
     ///
     /// The very first record triggers one, because a short-lived process may never create another.
     pub(crate) fn record_created<R: Register>(&self, register: &Arc<R>, name: &str) {
@@ -43,13 +47,18 @@ impl Sweeper {
             && let Ok(runtime) = Handle::try_current()
             && let Ok(mut cursor) = Arc::clone(&self.cursor).try_lock_owned()
         {
-            let register = Arc::clone(register);
-            let after = cursor.take().unwrap_or_else(|| random_start(name));
+            let (register, name) = (Arc::clone(register), name.to_owned());
             runtime.spawn(async move {
-                // After a failure the next sweep starts elsewhere, past whatever caused it.
-                let swept = timeout(SWEEP_TIMEOUT, sweep(&*register, &after)).await;
-                *cursor = swept.ok().and_then(Result::ok);
+                let _ = timeout(SWEEP_TIMEOUT, sweep(&*register, &mut cursor, &name)).await;
             });
+        }
+    }
+
+    /// Sweeps now, in place of the sweep that the next new record would start.
+    pub(crate) async fn sweep_now<R: Register>(&self, register: &R) {
+        if let Ok(mut cursor) = self.cursor.try_lock() {
+            self.created.store(1, Ordering::Relaxed);
+            let _ = sweep(register, &mut cursor, "").await;
         }
     }
 }
@@ -63,18 +72,38 @@ fn random_start(name: &str) -> String {
     kept.chain(fastrand::choice(ALPHABET.as_bytes()).map(|byte| char::from(*byte))).collect()
 }
 
-/// Sweeps the records that follow `after`, wrapping around at the end. Returns the new cursor.
-async fn sweep<R: Register>(register: &R, after: &str) -> Result<String> {
-    match sweep_once(register, after).await? {
-        None if !after.is_empty() => Ok(sweep_once(register, "").await?.unwrap_or_default()),
-        next => Ok(next.unwrap_or_default()),
+/// Sweeps the records after the cursor, wrapping around at the end. `near` is a name in use.
+///
+/// A failure clears the cursor, so that the next sweep can get past whatever caused it.
+async fn sweep<R: Register>(register: &R, cursor: &mut Option<String>, near: &str) -> Result<()> {
+    let Some(store) = register.as_sweep() else { return Ok(()) };
+    let start = match cursor.take() {
+        None => store.sample().await?,
+        resumed => resumed,
+    };
+    let is_guess = start.is_none();
+    let limit = if is_guess { GUESSED_SCAN_LIMIT } else { SCAN_LIMIT };
+    let start = start.unwrap_or_else(|| random_start(near));
+    let mut next = sweep_once(register, store, &start, limit).await?;
+    if next.is_none() && !start.is_empty() {
+        next = sweep_once(register, store, "", limit).await?;
     }
+    // Going on by chance leaves no record out of reach, for one more scan on average.
+    while let Some(after) = next.as_deref().filter(|_| is_guess && fastrand::bool()) {
+        next = sweep_once(register, store, after, limit).await?;
+    }
+    *cursor = Some(next.unwrap_or_default());
+    Ok(())
 }
 
 /// Scans once and deletes what is safe to delete. Returns where to continue, unless at the end.
-async fn sweep_once<R: Register>(register: &R, after: &str) -> Result<Option<String>> {
-    let Some(store) = register.as_sweep() else { return Ok(None) };
-    let scanned = store.scan(after, SCAN_LIMIT).await?;
+async fn sweep_once<R: Register>(
+    register: &R,
+    store: &dyn Sweep<R::Version>,
+    after: &str,
+    limit: usize,
+) -> Result<Option<String>> {
+    let scanned = store.scan(after, limit).await?;
     let (mut obsolete, mut undated) = (Vec::new(), Vec::new());
     for (name, version, bytes) in scanned.idle {
         let Ok(record) = Record::decode_any(&bytes) else { continue };
@@ -85,8 +114,8 @@ async fn sweep_once<R: Register>(register: &R, after: &str) -> Result<Option<Str
             undated.push((name, version, record));
         }
     }
-    if !obsolete.is_empty() {
-        store.delete(obsolete).await?;
+    for records in obsolete.chunks(SCAN_LIMIT) {
+        store.delete(records.to_vec()).await?;
     }
     // These never age until a write moves them into the current era.
     for (name, version, mut record) in undated {

@@ -64,19 +64,36 @@ impl Connection {
         let (this, turn) = (Arc::clone(self), Arc::clone(&self.turn).lock_owned().await);
         blocking(move || {
             let _turn = turn;
-            let mut slot = lock(&this.database);
-            let database = match slot.take().filter(Database::is_current) {
-                Some(database) => slot.insert(database),
-                None => {
-                    drop(slot);
-                    let database = this.reopen(BUSY_TIMEOUT);
-                    slot = lock(&this.database);
-                    slot.insert(database.map_err(|error| error.with_effect(Effect::NotApplied))?)
-                }
-            };
-            work(&mut database.connection).map_err(|error| translate(&this.path, error))
+            this.run_blocking(work)
         })
         .await
+    }
+
+    /// Like [`run`](Self::run), but without taking a turn. A background task may belong to a runtime
+    /// that is no longer driven, and would then keep the turn from every other runtime.
+    pub(crate) async fn run_unqueued<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&mut rusqlite::Connection) -> rusqlite::Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let this = Arc::clone(self);
+        blocking(move || this.run_blocking(work)).await
+    }
+
+    fn run_blocking<T>(
+        &self,
+        work: impl FnOnce(&mut rusqlite::Connection) -> rusqlite::Result<T>,
+    ) -> Result<T> {
+        let mut slot = lock(&self.database);
+        let database = match slot.take().filter(Database::is_current) {
+            Some(database) => slot.insert(database),
+            None => {
+                drop(slot);
+                let database = self.reopen(BUSY_TIMEOUT);
+                slot = lock(&self.database);
+                slot.insert(database.map_err(|error| error.with_effect(Effect::NotApplied))?)
+            }
+        };
+        work(&mut database.connection).map_err(|error| translate(&self.path, error))
     }
 
     /// Opens the file that the path names now.

@@ -54,7 +54,7 @@ impl SqliteProvider {
     pub async fn open(path: impl AsRef<Path>) -> Result<Self> {
         require_runtime()?;
         let path = path.as_ref().to_owned();
-        blocking(move || {
+        let provider = blocking(move || {
             let located = locate(&path)?;
             // Links stay unresolved, so that the provider notices when one is changed.
             let path = std::path::absolute(&path).unwrap_or_else(|_| located.clone());
@@ -64,9 +64,12 @@ impl SqliteProvider {
                 .with_store_id(store_name(&located))
                 .with_store_alias(store_name(&path))
                 .with_store_alias(store_name(&resolve(&path)));
-            Ok(Self(RegisterProvider::new(file, info)))
+            Ok(RegisterProvider::new(file, info))
         })
-        .await
+        .await?;
+        // Many users of a lock file exit too soon for a background sweep to finish.
+        provider.sweep().await;
+        Ok(Self(provider))
     }
 }
 

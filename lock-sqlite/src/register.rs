@@ -31,6 +31,11 @@ const LIST: &str = "
 const SCAN: &str = "
     SELECT name, version, CASE WHEN boot <> ?3 OR written + keep < ?4 THEN record END
     FROM lock_records WHERE name > ?1 ORDER BY name LIMIT ?2";
+const SAMPLE: &str = "
+    SELECT name FROM lock_records WHERE id >= (
+        SELECT low + abs(random() % (high - low + 1)) FROM (SELECT
+            (SELECT min(id) FROM lock_records) AS low, (SELECT max(id) FROM lock_records) AS high)
+    ) ORDER BY id LIMIT 1";
 const DELETE: &str = "DELETE FROM lock_records WHERE name = ?1 AND version = ?2";
 
 /// How long opening waits for a busy file, such as one that others are still creating.
@@ -205,7 +210,7 @@ impl Sweep<i64> for File {
                 .filter_map(|(name, version, record)| Some((name, version, record?.into_bytes())));
             Ok(Scanned { idle: idle.collect(), next, time })
         };
-        self.reader.run(scan).await
+        self.reader.run_unqueued(scan).await
     }
 
     async fn delete(&self, records: Vec<(String, i64)>) -> Result<()> {
@@ -216,7 +221,11 @@ impl Sweep<i64> for File {
             }
             transaction.commit()
         };
-        self.writer.run(delete).await
+        self.writer.run_unqueued(delete).await
+    }
+
+    async fn sample(&self) -> Result<Option<String>> {
+        self.reader.run_unqueued(|db| db.query_row(SAMPLE, [], |row| row.get(0)).optional()).await
     }
 }
 

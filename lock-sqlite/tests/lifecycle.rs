@@ -49,13 +49,13 @@ fn run_child(command: &mut Command, test: &str, path: &Path) {
     assert!(output.status.success() && passed, "{output:?}");
 }
 
-/// Makes the records look as if they were written before the last boot, `ago` in the past.
-fn reboot(path: &Path, ago: Duration) {
+/// Makes matching records look as if they were written before the last boot, `ago` in the past.
+fn reboot(path: &Path, names: &str, ago: Duration) {
     let age = "UPDATE lock_records SET boot = 'earlier', record = json_replace(record,
         '$.era', 'earlier', '$.fencing', json_extract(record, '$.fencing') - ?1,
-        '$.anchor.day', json_extract(record, '$.anchor.day') - ?1)";
+        '$.anchor.day', json_extract(record, '$.anchor.day') - ?1) WHERE name LIKE ?2";
     let micros = i64::try_from(ago.as_micros()).unwrap();
-    Connection::open(path).unwrap().execute(age, [micros]).unwrap();
+    Connection::open(path).unwrap().execute(age, (micros, names)).unwrap();
 }
 
 /// Covers T1, T2.
@@ -66,7 +66,7 @@ async fn reboot_keeps_live_leases_and_does_not_revive_expired_ones() {
     let locks = client(&path).await;
     let expired = hold(&locks, "expired").await;
     let _live = locks.lock("live").ttl(20 * HOUR).try_acquire().await.unwrap();
-    reboot(&path, 8 * HOUR);
+    reboot(&path, "%", 8 * HOUR);
 
     assert!(locks.inspect("expired").await.unwrap().is_free());
     assert!(expired.renew().await.unwrap_err().is_lost());
@@ -74,25 +74,40 @@ async fn reboot_keeps_live_leases_and_does_not_revive_expired_ones() {
     assert!(11 * HOUR < left && left <= 12 * HOUR, "{left:?}");
 }
 
-/// The host is never up for a whole day, and each process creates only one record.
+/// The host is never up for a whole day, the idle records sort between many that are in use, and
+/// each process exits as soon as it can.
 ///
 /// Covers G5.
-#[tokio::test]
-async fn a_new_process_deletes_records_that_went_idle_in_an_earlier_boot() {
+#[test]
+fn short_lived_processes_delete_records_from_an_earlier_boot() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("locks.db");
-    hold(&client(&path).await, "old").await.release().await.unwrap();
-    reboot(&path, 25 * HOUR);
-
-    let _new = hold(&client(&path).await, "new").await;
-    let (file, names) =
-        (Connection::open(&path).unwrap(), "SELECT group_concat(name) FROM lock_records");
-    let swept = async {
-        while file.query_row(names, [], |row| row.get::<_, String>(0)).unwrap() != "new" {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+    let run = |prefix: &str, keys: usize| {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        runtime.block_on(async {
+            let locks = client(&path).await;
+            for number in 0..keys {
+                let guard = locks.lock(format!("{prefix}{number}")).acquire().await.unwrap();
+                guard.release().await.unwrap();
+            }
+        });
     };
-    tokio::time::timeout(Duration::from_secs(20), swept).await.unwrap();
+    run("busy", 100);
+    run("idle", 20);
+    run("used", 100);
+    let file = Connection::open(&path).unwrap();
+    reboot(&path, "idle%", 25 * HOUR);
+    let count = |sql| file.query_row(sql, [], |row| row.get::<_, i64>(0)).unwrap();
+
+    // Each process reaches a given record with a probability of about 0.3.
+    for _ in 0..200 {
+        run("busy", 1);
+        if count("SELECT count(*) FROM lock_records WHERE name LIKE 'idle%'") == 0 {
+            break;
+        }
+    }
+    assert_eq!(count("SELECT count(*) FROM lock_records WHERE name NOT LIKE 'idle%'"), 200);
+    assert_eq!(count("SELECT count(*) FROM lock_records"), 200);
 }
 
 /// Another process takes the key from the new file while the holder still has the old one open.

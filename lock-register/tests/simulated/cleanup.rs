@@ -17,27 +17,30 @@ fn count(server: &Server, prefix: &str) -> usize {
     server.state().rows.keys().filter(|name| name.starts_with(prefix)).count()
 }
 
-/// The idle records sort between many that are in use, under a long common prefix.
+/// The idle records sort between many that are in use, with and without a long common prefix.
 ///
 /// Covers G5.
 #[tokio::test(start_paused = true)]
 async fn short_lived_processes_delete_idle_records() {
     fastrand::seed(1);
-    let server = Server::start();
-    for number in 0..20 {
-        run_once(&server, &format!("job-done-m{number}")).await;
-    }
-    sleep(2 * DAY).await;
-    let idle = std::mem::take(&mut server.state().rows);
-    for number in 0..200 {
-        run_once(&server, &format!("job-done-a{number}")).await;
-    }
-    server.state().rows.extend(idle);
+    for (prefix, in_use) in [("", 200), ("job-done-", 600)] {
+        let server = Server::start();
+        for number in 0..20 {
+            run_once(&server, &format!("{prefix}idle{number}")).await;
+        }
+        sleep(2 * DAY).await;
+        let idle = std::mem::take(&mut server.state().rows);
+        for number in 0..in_use {
+            run_once(&server, &format!("{prefix}held{number}")).await;
+        }
+        server.state().rows.extend(idle);
 
-    for number in 0..300 {
-        run_once(&server, &format!("job-done-z{number}")).await;
+        for number in 0..300 {
+            run_once(&server, &format!("{prefix}new{number}")).await;
+        }
+        assert_eq!(count(&server, &format!("{prefix}idle")), 0);
+        assert_eq!(count(&server, ""), in_use + 300);
     }
-    assert_eq!((count(&server, "job-done-m"), count(&server, "")), (0, 500));
 }
 
 /// Covers G5.
