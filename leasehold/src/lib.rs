@@ -49,9 +49,9 @@ pub use crate::stores::registry;
 ///
 /// # Errors
 ///
-/// Returns [`ErrorKind::Misconfigured`] if the URL is invalid or its store was not compiled in, in
-/// which case the message names the feature to enable. Also fails if the store is unreachable,
-/// unless the URL has the option `connect=lazy`.
+/// Returns [`ErrorKind::Misconfigured`] if the URL is invalid or needs a Cargo feature that is not
+/// enabled. The message names the missing feature. Also fails if the store is unreachable, unless
+/// the URL has the option `connect=lazy`.
 ///
 /// # Examples
 ///
@@ -72,7 +72,7 @@ pub async fn connect(url: &str) -> Result<LockClient> {
 ///
 /// Set `LOCK_<NAME>_URL`, with a name of your choice, as in `LOCK_APP_URL=redis://localhost`. If
 /// several stores are configured, `LOCK_DEFAULT=app` selects one, and the others are not contacted.
-/// [`LocksConfig::with_env`] lists the remaining variables.
+/// [`LocksConfig::with_env`] lists the remaining variables. `LOCK_URL` and `REDIS_URL` are ignored.
 ///
 /// # Errors
 ///

@@ -195,10 +195,10 @@ impl LockGuard {
     /// | no | an error or a timeout | that error |
     /// | yes | anything | [`ErrorKind::Lost`](crate::ErrorKind::Lost) |
     ///
-    /// A release request may be sent twice, either after getting no response or because the driver
-    /// [resends requests](crate::backend::ProviderInfo::with_resending). The first copy may then
-    /// have freed the key, so "not held" does not prove a loss. In that case the release succeeds
-    /// as long as the lease was still valid when the first copy was sent.
+    /// A release request may be sent twice, either because the first got no response or because the
+    /// driver [resends requests](crate::backend::ProviderInfo::with_resending). The first copy may
+    /// then have freed the key, so "not held" does not prove a loss. In that case the release
+    /// succeeds as long as the lease was still valid when the first copy was sent.
     ///
     /// # Cancel safety
     ///
@@ -274,8 +274,9 @@ impl LockGuard {
     /// [`LockClient::resume`](crate::LockClient::resume) takes it over, in this or another process.
     ///
     /// If a renewal is in flight, this method first waits for it, for up to the request timeout. A
-    /// renewal that got no response may still take effect later and reset the lease to its own TTL.
-    /// If that may have happened, do not resume with a longer TTL than that renewal used.
+    /// renewal that timed out can still reach the store after the lock is resumed, and reset the
+    /// lease to the old TTL. If a renewal may have timed out, do not resume with a longer TTL than
+    /// it used.
     ///
     /// # Cancel safety
     ///

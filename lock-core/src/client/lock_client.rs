@@ -13,10 +13,10 @@ use crate::holding::RenewalQueues;
 use crate::observe::Counts;
 use crate::value::{LockKey, OwnerToken};
 
-/// A client for acquiring distributed locks from one provider.
+/// A client for acquiring distributed locks in one store.
 ///
-/// Start with [`lock`](Self::lock) or [`semaphore`](Self::semaphore). The client is cheap to clone,
-/// and clones share the same provider and wait queues.
+/// Start with [`lock`](Self::lock) or [`semaphore`](Self::semaphore). The client is cheap to clone.
+/// Clones share their wait queues and their *provider*, the object that talks to the store.
 ///
 /// **A paused process can outlive its lease.** It may wake up and write after another holder has
 /// taken over. To guard against this, send the lock's *fencing token*, a number that increases with
@@ -35,7 +35,8 @@ use crate::value::{LockKey, OwnerToken};
 /// | Check [`is_held`](crate::Lease::is_held) between steps, or let [`Acquire::run`] stop the work when the lock is lost. | Little work is wasted. |
 /// | Choose a TTL well above the longest pause you expect, and renew the lease while you work. | Locks are rarely lost. |
 ///
-/// Guarantees during a failover vary by store; see the table in each provider's documentation.
+/// What survives a failover depends on the store; see `docs/stores` in the repository. Codes such
+/// as "guarantee P2" refer to `docs/guarantees.md`.
 ///
 /// # Examples
 ///
@@ -306,8 +307,8 @@ impl LockClient {
     /// Waits for this client and its clones to finish their background work.
     ///
     /// Await this before the process exits. It first waits for dropped guards to be released and
-    /// for dropped acquisitions to be rolled back. Failed requests are retried for up to a minute.
-    /// It then waits for the observer to catch up, like [`flush`](Self::flush).
+    /// for dropped acquisitions to be rolled back, which can take up to a minute if requests fail
+    /// and are retried. It then waits for the observer to catch up, like [`flush`](Self::flush).
     ///
     /// Wrap the call in a timeout, as in the example. Any key that has not been released by then
     /// stays locked until its TTL expires.

@@ -85,7 +85,8 @@ impl Acquire {
     /// Have them send the fencing token with every write, so that the resource rejects them once a
     /// later holder has written.
     ///
-    /// Work that blocks its thread cannot be stopped, and may prevent renewals. Use
+    /// Work that blocks its thread cannot be stopped. It can also prevent renewals, in which case
+    /// another holder can take the lock while the work is still running. Use
     /// [`run_blocking`](Acquire::run_blocking) for it.
     ///
     /// # Errors
