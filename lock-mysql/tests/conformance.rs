@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use lock_core::{Capability, LockKey};
+use lock_harness::Proxy;
 use lock_harness::mysql::Server;
 use lock_mysql::mysql_async::prelude::Queryable as _;
 use lock_mysql::mysql_async::{Conn, OptsBuilder, Params};
@@ -18,6 +19,7 @@ use lock_mysql::{MysqlConfig, MysqlProvider};
 use lock_testkit::internals::record_name;
 use lock_testkit::{ClientSubject, Foreign, Subject, client_conformance, conformance};
 use support::Connect as _;
+use tokio::sync::Mutex;
 
 mod support;
 
@@ -46,10 +48,14 @@ impl Database {
         format!("{command} SELECT, INSERT, UPDATE, DELETE ON {name}.* {to} {name}")
     }
 
-    async fn provider(&self) -> MysqlProvider {
-        let server = OptsBuilder::from_opts(self.server.opts());
+    async fn connect(&self, port: u16) -> lock_core::Result<MysqlProvider> {
+        let server = OptsBuilder::from_opts(self.server.opts()).tcp_port(port);
         let server = server.user(Some(&self.name)).db_name(Some(&self.name));
-        MysqlProvider::connect(MysqlConfig::new(server).migrate(true)).await.unwrap()
+        MysqlProvider::connect(MysqlConfig::new(server).migrate(true)).await
+    }
+
+    async fn provider(&self) -> MysqlProvider {
+        self.connect(self.server.port).await.unwrap()
     }
 
     async fn root(&self) -> Conn {
@@ -152,17 +158,52 @@ conformance!(mariadb, || async {
         .pin_skips(include_str!("skips/mariadb.txt"))
 });
 
+/// A database behind proxies that inject the client suite's faults.
+struct Proxied {
+    db: Arc<Database>,
+    near: Proxy,
+    distant: Proxy,
+    /// The session of an operator who has left a transaction open.
+    operator: Mutex<Option<Conn>>,
+}
+
+impl Proxied {
+    fn create() -> Self {
+        let db = Database::create();
+        let (near, distant) = (Proxy::to(db.server.port), Proxy::distant(db.server.port));
+        Self { db, near, distant, operator: Mutex::default() }
+    }
+
+    async fn stall(&self, key: &str, on: bool) {
+        let mut operator = self.operator.lock().await;
+        if on {
+            let root = operator.insert(self.db.root().await);
+            root.query_drop("BEGIN").await.unwrap();
+            let name = record_name(&LockKey::new(key).unwrap());
+            root.exec_drop("DELETE FROM lock_records WHERE name = ?", (name,)).await.unwrap();
+            assert_eq!(root.affected_rows(), 1);
+        } else {
+            operator.take().unwrap().query_drop("ROLLBACK").await.unwrap();
+        }
+    }
+
+    async fn sessions(&self) -> usize {
+        let count = "SELECT COUNT(*) FROM information_schema.processlist WHERE user = ?";
+        self.db.root().await.exec_first(count, (&self.db.name,)).await.unwrap().unwrap()
+    }
+}
+
 client_conformance!(
     mariadb_clients,
-    ClientSubject::new(async || Database::create(), async |db| Ok(db.provider().await))
-        .cut_with(async |db| db.cut().await)
-        .url_with(lock_mysql::factory(), |db| {
-            format!("mysql://{0}:s3cret@127.0.0.1:{1}/{0}", db.name, db.server.port)
+    ClientSubject::new(async || Proxied::create(), async |it| it.db.connect(it.near.port).await)
+        .distant_with(async |it| it.db.connect(it.distant.port).await)
+        .cut_with(async |it| it.db.cut().await)
+        .blackhole_with(async |it| it.near.blackhole())
+        .mute_with(async |it, on| it.near.mute(on))
+        .stall_with(async |it, key, on| it.stall(key, on).await)
+        .sessions_with(10, async |it| it.sessions().await)
+        .url_with(lock_mysql::factory(), |it| {
+            format!("mysql://{0}:s3cret@127.0.0.1:{1}/{0}", it.db.name, it.db.server.port)
         })
-        .pin_skips(
-            "a_blocked_key_delays_no_other_key
-             calls_time_out_while_the_store_is_frozen
-             distant_readers_keep_their_locks
-             silent_connections_cost_no_lock"
-        )
+        .pin_skips("")
 );
