@@ -181,9 +181,10 @@ fn classify_tls(error: &mysql_async::Error) -> Option<Error> {
         return Some(misconfigured(
             "the server's certificate has no host name, like the one MySQL generates for itself, \
              and the host name is always verified; issue one in the server's data directory with \
-             `openssl req -x509 -CA ca.pem -CAkey ca-key.pem -newkey rsa:2048 -nodes -days 825 \
-             -subj /CN=HOST -addext subjectAltName=DNS:HOST -addext basicConstraints=CA:FALSE \
-             -keyout server-key.pem -out server-cert.pem`, and restart the server",
+             `openssl req -newkey rsa:2048 -nodes -subj /CN=HOST -addext subjectAltName=DNS:HOST \
+             -keyout host-key.pem | openssl x509 -req -CA ca.pem -CAkey ca-key.pem \
+             -copy_extensions copy -days 825 -out host-cert.pem`, and set the server's `ssl_key` \
+             and `ssl_cert` to these files",
         ));
     }
     #[cfg(feature = "tls")]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use lock_core::registry::ProviderRegistry;
 use lock_core::{ErrorKind, LockClient, LockProvider as _};
 use lock_harness::mysql::Server;
-use lock_harness::{Tls, ca, certificate, directory};
+use lock_harness::{Tls, certificate, directory};
 use lock_mysql::mysql_async::OptsBuilder;
 use lock_mysql::mysql_async::prelude::Queryable as _;
 use lock_mysql::{MysqlConfig, MysqlProvider};
@@ -109,14 +109,12 @@ async fn tls_verifies_the_server() {
 async fn error_explains_how_to_replace_a_certificate_without_a_host_name() {
     let files = directory();
     let path = |name: &str| files.path().join(name).display().to_string();
-    std::fs::copy(ca(), path("ca.pem")).unwrap();
-    std::fs::copy(certificate("ca.key"), path("ca-key.pem")).unwrap();
     let serve_with = |command: &str| {
         // The server runs as another user.
-        let script = format!("{command} && chmod a+rx . server-key.pem server-cert.pem");
+        let script = format!("{command} && chmod a+rx . host-key.pem host-cert.pem");
         let output = Command::new("sh").args(["-c", &script]).current_dir(&files).output().unwrap();
         assert!(output.status.success(), "{output:?}");
-        let (certificate, key) = (path("server-cert.pem"), path("server-key.pem"));
+        let (certificate, key) = (path("host-cert.pem"), path("host-key.pem"));
         Server::with(&[&format!("--ssl-cert={certificate}"), &format!("--ssl-key={key}")])
     };
     let connect = async |server: Server| {
@@ -125,9 +123,13 @@ async fn error_explains_how_to_replace_a_certificate_without_a_host_name() {
         let options = format!("migrate=on&ssl-mode=VERIFY_CA&ssl-ca={}", path("ca.pem"));
         registry.connect(&format!("{url}?{options}")).await
     };
-    let like_mysql = "openssl req -x509 -CA ca.pem -CAkey ca-key.pem -newkey rsa:2048 -nodes \
-        -subj /CN=Auto_Generated -addext basicConstraints=CA:FALSE \
-        -keyout server-key.pem -out server-cert.pem";
+    // Like MySQL's own CA, this one has no key identifier, which some OpenSSL commands require.
+    let like_mysql = "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=CA \
+        -addext subjectKeyIdentifier=none -addext authorityKeyIdentifier=none \
+        -keyout ca-key.pem -out ca.pem \
+        && openssl req -newkey rsa:2048 -nodes -subj /CN=Server -addext basicConstraints=CA:FALSE \
+        -keyout host-key.pem \
+        | openssl x509 -req -CA ca.pem -CAkey ca-key.pem -copy_extensions copy -out host-cert.pem";
     let error = connect(serve_with(like_mysql)).await.unwrap_err();
     assert!(error.is_misconfigured(), "{error}");
     let message = error.to_string();
