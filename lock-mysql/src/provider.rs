@@ -16,7 +16,7 @@ use crate::error::{is_lock_timeout, is_table_inaccessible, translate};
 use crate::identity::{store_id, with_alias};
 use crate::register::Table;
 use crate::schema::{SCHEMA, TABLES};
-use crate::statement::Statement;
+use crate::statement::{Statement, select_if_writable};
 
 /// A lock provider backed by a MariaDB or MySQL table.
 ///
@@ -80,8 +80,8 @@ const PREPARE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Checks the server and its tables, creating missing ones if `migrate` is set.
 async fn prepare(connections: &Arc<Connections>, migrate: bool) -> Result<()> {
-    let response = connections.execute(Statement::select_on_primary("VERSION()", vec![])).await?;
-    let (_, version): (bool, String) = response.decode()?.pop().unwrap_or_default();
+    let query = Statement::checked_read(select_if_writable("VERSION()"), vec![]);
+    let version: String = connections.execute(query).await?.decode()?.pop().unwrap_or_default();
     if is_too_old(&version) {
         let message = format!("server version {version} is too old; use MariaDB 10.6+ or MySQL 8+");
         return Err(Error::new(ErrorKind::Unsupported, message));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -13,8 +13,8 @@ use lock_register::{
 };
 
 use crate::connections::Connections;
-use crate::error::{is_conflict, is_duplicate};
-use crate::statement::{Parameter, Response, Statement, WRITE_GUARD};
+use crate::error::{UNEXPECTED_COLUMNS, is_conflict, is_duplicate, misconfigured};
+use crate::statement::{Parameter, Response, Statement, select_if_writable};
 
 /// The time at which the statement began, in microseconds and independent of the time zone. Being
 /// slightly early is harmless, because it is still later than when the request was sent.
@@ -53,9 +53,9 @@ struct Snapshot {
 
 impl Snapshot {
     fn decode(response: Response) -> Result<Self> {
-        type Row = (bool, u64, Option<Vec<u8>>, Option<u64>, Option<Vec<u8>>);
+        type Row = (u64, Option<Vec<u8>>, Option<u64>, Option<Vec<u8>>);
         let (mut rows, mut now) = (BTreeMap::new(), 0);
-        for (_, time, name, version, record) in response.decode::<Row>()? {
+        for (time, name, version, record) in response.decode::<Row>()? {
             now = time;
             rows.extend(name.zip(version).map(|(name, version)| (name, (version, record))));
         }
@@ -76,27 +76,34 @@ impl Snapshot {
     }
 }
 
-/// Selects rows by name. The outer join yields a row with the time even if none exists.
-fn select_names(names: &[&str], locking: &str) -> Statement {
-    let list = vec!["?"; names.len()].join(", ");
-    let sql = format!(
-        "{NOW}, name, version, record FROM (SELECT 1) AS one \
-         LEFT JOIN lock_records FORCE INDEX (PRIMARY) ON name IN ({list}) {locking}"
-    );
-    Statement::select_on_primary(&sql, names.iter().map(|&name| name.into()).collect()).frequent()
+/// Selects one row. The outer join yields the time even if the row does not exist.
+fn select_one(name: &str) -> Statement {
+    static SQL: LazyLock<String> = LazyLock::new(|| {
+        let select = select_if_writable(NOW);
+        format!(
+            "{select}, version, record FROM (SELECT 1) AS one LEFT JOIN lock_records ON name = ?"
+        )
+    });
+    Statement::checked_read(SQL.as_str(), vec![name.into()]).frequent()
+}
+
+fn decode_one(response: Response) -> Result<Found<u64>> {
+    let (now, version, record): (u64, Option<u64>, Option<Vec<u8>>) =
+        response.decode()?.pop().ok_or_else(|| misconfigured(UNEXPECTED_COLUMNS))?;
+    Ok(Found { record: version.zip(record), time: Time::of_day(Duration::from_micros(now)) })
 }
 
 /// Selects the first `limit` rows whose names start with `prefix` and follow `after`. `record` is
 /// the expression for the last column.
 fn select_range(prefix: &str, after: &str, limit: usize, record: &str) -> Statement {
     let sql = format!(
-        "{NOW}, NULL, NULL, NULL UNION ALL \
-         (SELECT TRUE, {NOW}, name, version, {record} FROM lock_records \
-          WHERE name > ? AND name >= ? AND name < ? ORDER BY name LIMIT {limit})"
+        "{}, NULL, NULL, NULL UNION ALL (SELECT {NOW}, name, version, {record} FROM lock_records \
+         WHERE name > ? AND name >= ? AND name < ? ORDER BY name LIMIT {limit})",
+        select_if_writable(NOW)
     );
     // `{` is the byte after `z`, and no name contains a larger one.
     let end = format!("{prefix}{{");
-    Statement::select_on_primary(&sql, vec![after.into(), prefix.into(), end.as_str().into()])
+    Statement::checked_read(sql, vec![after.into(), prefix.into(), end.as_str().into()])
 }
 
 /// Returns the values of `version`, `record` and `idle_from`, the last relative to the present.
@@ -105,21 +112,20 @@ fn columns(new: Write<'_>) -> [Parameter; 3] {
     [Parameter::Unsigned(new.nonce), Parameter::Bytes(new.record.into()), Parameter::Signed(keep)]
 }
 
-/// Builds the write of a compare-and-swap. The server may have been demoted since the read, so the
-/// write checks again, and the next read reports the problem.
+/// Builds the write of a compare-and-swap.
 fn swap_statement(name: &str, expected: Option<u64>, new: Write<'_>) -> Statement {
     let sql = match expected {
         None => format!(
             "INSERT INTO lock_records (version, record, idle_from, name) \
-             SELECT ?, ?, {NOW} + ?, ? FROM DUAL WHERE {WRITE_GUARD}"
+             SELECT ?, ?, {NOW} + ?, ? FROM DUAL WHERE TRUE"
         ),
         Some(_) => format!(
             "UPDATE lock_records SET version = ?, record = ?, idle_from = {NOW} + ? \
-             WHERE name = ? AND version = ? AND {WRITE_GUARD}"
+             WHERE name = ? AND version = ?"
         ),
     };
     let condition = [name.into()].into_iter().chain(expected.map(Parameter::Unsigned));
-    Statement::new(sql, columns(new).into_iter().chain(condition).collect()).frequent()
+    Statement::checked_write(sql, columns(new).into_iter().chain(condition).collect()).frequent()
 }
 
 /// Interprets the outcome of a conditional write. Losing to another writer is not an error.
@@ -135,7 +141,7 @@ impl Register for Table {
     type Version = u64;
 
     async fn read(&self, name: &str) -> Result<Found<u64>> {
-        Ok(self.select(select_names(&[name], "")).await?.take(name))
+        decode_one(self.connections.execute(select_one(name)).await?)
     }
 
     async fn swap(&self, name: &str, expected: Option<&u64>, new: Write<'_>) -> Result<bool> {
@@ -147,12 +153,14 @@ impl Register for Table {
         let (row, name) = (Some(name), name.to_owned());
         let updating = self.connections.run(row, move |session| {
             Box::pin(async move {
-                let response = match session.begin(&select_names(&[&name], "FOR UPDATE")).await {
+                let mut select = select_one(&name);
+                select.sql += " FOR UPDATE";
+                let response = match session.begin(&select).await {
                     Err(error) if is_conflict(&error) => return Ok(Ok(false)),
                     outcome => outcome?,
                 };
-                let (version, new) = match Snapshot::decode(response) {
-                    Ok(mut snapshot) => change.apply(snapshot.take(&name)),
+                let (version, new) = match decode_one(response) {
+                    Ok(found) => change.apply(found),
                     Err(error) => return Ok(Err(error.with_effect(Effect::NotApplied))),
                 };
                 let write = new.map(|new| swap_statement(&name, version, new.as_write()));
@@ -198,18 +206,23 @@ fn padded<T>(items: &[T]) -> impl Iterator<Item = &T> {
     items.iter().cycle().take(items.len().next_power_of_two())
 }
 
-/// Returns a condition that matches `count` rows by name and version, on a writable server.
+/// Returns a condition that matches `count` rows by name and version.
 fn unchanged(count: usize) -> String {
-    format!("({}) AND {WRITE_GUARD}", vec!["name = ? AND version = ?"; count].join(" OR "))
+    format!("({})", vec!["name = ? AND version = ?"; count].join(" OR "))
 }
 
 #[async_trait]
 impl Batches<u64> for Table {
     async fn read_all(&self, names: &[&str]) -> Result<Vec<Found<u64>>> {
         // A write that waits for one row keeps the preceding ones locked, so leave locked rows out.
-        let statement =
-            select_names(&padded(names).copied().collect::<Vec<_>>(), "FOR UPDATE SKIP LOCKED");
-        let mut snapshot = self.select(statement).await?;
+        let parameters: Vec<_> = padded(names).map(|&name| name.into()).collect();
+        let sql = format!(
+            "{}, name, version, record FROM (SELECT 1) AS one \
+             LEFT JOIN lock_records FORCE INDEX (PRIMARY) ON name IN ({}) FOR UPDATE SKIP LOCKED",
+            select_if_writable(NOW),
+            vec!["?"; parameters.len()].join(", ")
+        );
+        let mut snapshot = self.select(Statement::checked_read(sql, parameters).frequent()).await?;
         Ok(names.iter().map(|name| snapshot.take(name)).collect())
     }
 
@@ -234,7 +247,8 @@ impl Batches<u64> for Table {
                  idle_from = {NOW} + CASE name {cases} ELSE idle_from END \
              WHERE {unchanged}"
         );
-        let statement = Statement::new(sql, lists.into_iter().flatten().collect()).frequent();
+        let statement =
+            Statement::checked_write(sql, lists.into_iter().flatten().collect()).frequent();
         self.write(None, statement, replacements.len()).await
     }
 }
@@ -270,7 +284,9 @@ impl Sweep<u64> for Table {
         let parameters = records
             .iter()
             .flat_map(|(name, version)| [name.as_str().into(), Parameter::Unsigned(*version)]);
-        self.write(None, Statement::new(sql, parameters.collect()), records.len()).await.map(drop)
+        self.write(None, Statement::checked_write(sql, parameters.collect()), records.len())
+            .await
+            .map(drop)
     }
 }
 

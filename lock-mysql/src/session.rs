@@ -7,11 +7,11 @@ use futures_util::FutureExt as _;
 use lock_core::Result;
 use mysql_async::consts::StatusFlags;
 use mysql_async::prelude::Queryable as _;
-use mysql_async::{Conn, Opts, OptsBuilder, Pool, Value};
+use mysql_async::{Conn, Opts, OptsBuilder, Pool, Row, Value};
 use tokio::task::unconstrained;
 
 use crate::error::{is_broken, login_panicked, read_only_error, translate_connecting};
-use crate::statement::{IS_WRITABLE, Response, Statement, WRITE_GUARD};
+use crate::statement::{IS_WRITABLE, Proof, Response, Statement};
 
 /// The timeouts for row locks, and for table, metadata and backup locks. The server does not
 /// notice that a waiting client has gone, so without them abandoned statements would pile up.
@@ -106,19 +106,22 @@ impl Session {
             return self.script(&[&before], Some(&statement), &[], Some(&after)).await;
         }
         if !statement.is_frequent
-            || (self.may_log_statements && statement.sql.contains(WRITE_GUARD))
+            || (self.may_log_statements && statement.proof == Proof::Condition)
         {
             let response = self.script(&[], Some(&statement), &[], None).await;
             self.is_clean = !response.as_ref().is_err_and(is_broken);
             return response;
         }
         self.is_clean = false;
-        let sql = statement.sql.replace(WRITE_GUARD, IS_WRITABLE);
+        let sql = match statement.proof {
+            Proof::Condition => format!("{} AND {IS_WRITABLE}", statement.sql).into(),
+            _ => statement.sql,
+        };
         let values: Vec<_> = statement.parameters.into_iter().map(Value::from).collect();
-        let rows = self.connection.exec(sql, values).await;
+        let rows = self.connection.exec(&*sql, values).await;
         let response = rows.and_then(|rows| {
             let response = Response { rows, affected: self.connection.affected_rows() };
-            check_writable(statement.proves_writable, response)
+            check_writable(statement.proof, response)
         });
         self.is_clean = !response.as_ref().is_err_and(is_broken);
         response
@@ -163,10 +166,11 @@ impl Session {
         let mut main_index = None;
         if let Some(main) = main {
             let mut sql = main.to_text();
-            if !self.may_log_statements {
-                sql = sql.replace(WRITE_GUARD, IS_WRITABLE);
-            } else if main.sql.contains(WRITE_GUARD) {
-                statements.push(format!("SET {WRITE_GUARD} = {IS_WRITABLE}"));
+            if main.proof == Proof::Condition && self.may_log_statements {
+                statements.push(format!("SET @lock_writable = {IS_WRITABLE}"));
+                sql += " AND @lock_writable";
+            } else if main.proof == Proof::Condition {
+                sql = format!("{sql} AND {IS_WRITABLE}");
             }
             main_index = Some(statements.len());
             statements.push(sql);
@@ -186,7 +190,7 @@ impl Session {
             }
         }
         let is_restored = results.drop_result().await.is_ok() && cleanup.is_some();
-        let response = check_writable(main.is_some_and(|main| main.proves_writable), response)?;
+        let response = check_writable(main.map_or(Proof::None, |main| main.proof), response)?;
         self.is_clean = is_restored;
         Ok(response)
     }
@@ -220,7 +224,11 @@ fn restore(timeouts: &[&str]) -> String {
     format!("SET {}", timeouts.iter().map(assign).collect::<Vec<_>>().join(", "))
 }
 
-fn check_writable(has_proof: bool, response: Response) -> mysql_async::Result<Response> {
-    let proof = || response.rows.first()?.get_opt::<bool, _>(0)?.ok();
-    if has_proof && proof() != Some(true) { Err(read_only_error()) } else { Ok(response) }
+fn check_writable(proof: Proof, response: Response) -> mysql_async::Result<Response> {
+    let is_unproven = |row: &Row| matches!(row.as_ref(0), None | Some(Value::NULL));
+    let rows = &response.rows;
+    if proof == Proof::FirstColumn && (rows.is_empty() || rows.iter().any(is_unproven)) {
+        return Err(read_only_error());
+    }
+    Ok(response)
 }

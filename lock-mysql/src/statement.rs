@@ -19,30 +19,47 @@ pub(crate) const IS_WRITABLE: &str = "(CAST(@@read_only AS CHAR) IN ('0', 'OFF')
     /*!80000 AND NOT @@global.transaction_read_only AND NOT @@session.transaction_read_only */ \
     /*M! AND NOT @@global.tx_read_only AND NOT @@session.tx_read_only */)";
 
-/// Stands for [`IS_WRITABLE`] in the condition of a write. The session either substitutes the
-/// expression or assigns it to this variable.
-pub(crate) const WRITE_GUARD: &str = "@lock_writable";
-
 /// A statement in which each `?` is a parameter.
 pub(crate) struct Statement {
     pub(crate) sql: Cow<'static, str>,
     pub(crate) parameters: Vec<Parameter>,
+    pub(crate) proof: Proof,
     /// Whether the statement runs often enough to be worth a round trip to prepare it.
     pub(crate) is_frequent: bool,
-    /// Whether the result starts with the value of [`IS_WRITABLE`].
-    pub(crate) proves_writable: bool,
+}
+
+/// How a statement makes sure that it runs on a primary.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Proof {
+    None,
+    /// The result has a row whose first column is `NULL` unless [`IS_WRITABLE`] is true.
+    FirstColumn,
+    /// The SQL ends with a `WHERE` clause, to which the session adds [`IS_WRITABLE`].
+    Condition,
+}
+
+/// Returns the start of a query for [`Statement::checked_read`], whose first column is `value`.
+pub(crate) fn select_if_writable(value: &str) -> String {
+    format!("SELECT IF({IS_WRITABLE}, {value}, NULL)")
 }
 
 impl Statement {
     pub(crate) fn new(sql: impl Into<Cow<'static, str>>, parameters: Vec<Parameter>) -> Self {
-        Self { sql: sql.into(), parameters, is_frequent: false, proves_writable: false }
+        Self { sql: sql.into(), parameters, proof: Proof::None, is_frequent: false }
     }
 
-    /// Creates `SELECT is_writable, {rest}`, which must return at least one row and fails on a
-    /// read-only server.
-    pub(crate) fn select_on_primary(rest: &str, parameters: Vec<Parameter>) -> Self {
-        let sql = format!("SELECT {IS_WRITABLE}, {rest}");
-        Self { proves_writable: true, ..Self::new(sql, parameters) }
+    /// Creates a query that fails on a read-only server. See [`select_if_writable`].
+    pub(crate) fn checked_read(
+        sql: impl Into<Cow<'static, str>>,
+        parameters: Vec<Parameter>,
+    ) -> Self {
+        Self { proof: Proof::FirstColumn, ..Self::new(sql, parameters) }
+    }
+
+    /// Creates a write that matches no rows on a read-only server. The server may have been demoted
+    /// since the preceding read, and the next read reports that.
+    pub(crate) fn checked_write(sql: String, parameters: Vec<Parameter>) -> Self {
+        Self { proof: Proof::Condition, ..Self::new(sql, parameters) }
     }
 
     pub(crate) fn frequent(self) -> Self {
