@@ -71,7 +71,10 @@ impl MysqlProvider {
         if let Ok(Some(id)) = timeout(config.connect_timeout, store_id(&connections)).await {
             info = info.with_store_id(id);
         }
-        Ok(Self(RegisterProvider::new(Table::new(connections), info)))
+        let provider = RegisterProvider::new(Table::new(connections), info);
+        // A short-lived process would exit before a background sweep has finished.
+        let _ = timeout(config.connect_timeout, provider.sweep()).await;
+        Ok(Self(provider))
     }
 }
 

@@ -151,6 +151,23 @@ async fn migrate_changes_nothing_if_the_tables_exist() {
     provider(server.config()).await;
 }
 
+/// Covers G5.
+#[tokio::test]
+async fn connecting_deletes_idle_records() {
+    let server = Server::start();
+    let store = provider(server.config()).await;
+    let _ = grant(&store, "idle").await.release().await.unwrap();
+    grant(&store, "held").await;
+    // Moves every time in the record, including its fencing token, back to 1970.
+    server.run(
+        "UPDATE app.lock_records SET idle_from = 0, \
+         record = REGEXP_REPLACE(CONVERT(record USING utf8mb4), ':[0-9]{13,16}(?=[,}])', ':1') \
+         WHERE name = 'idle'",
+    );
+    provider(server.config()).await;
+    assert_eq!(server.run("SELECT name FROM app.lock_records"), "held");
+}
+
 /// Covers E1, I2.
 #[tokio::test]
 async fn locks_work_with_unusual_session_defaults() {

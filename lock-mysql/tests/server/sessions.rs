@@ -118,9 +118,9 @@ async fn statements_do_not_leak_without_a_statement_cache() {
             fence(&mut transaction, "k", FencingToken::new(1).unwrap()).await.unwrap();
             transaction.commit().await.unwrap();
         }
-        // A read, an insert and an update, on the second connection too if the sweep opened one.
+        // A read, an insert and an update.
         let prepared = status(&server, "Com_stmt_prepare") - before;
-        assert!(prepared <= 6, "{prepared} statements were prepared");
+        assert!(prepared <= 3, "{prepared} statements were prepared");
     }
 }
 
@@ -138,7 +138,7 @@ async fn uncontended_cycle_takes_four_requests() {
             Action::Forward
         }
     });
-    // Creating the record starts a sweep, so another client does it.
+    // Another client creates the record, so that the first cycle prepares the update.
     cycle(&provider(server.config()).await, "counted").await;
     let single = PoolOpts::default().with_constraints(PoolConstraints::new(1, 1).unwrap());
     let options = OptsBuilder::from_opts(server.opts_via(&proxy)).pool_opts(single);
