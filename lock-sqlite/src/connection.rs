@@ -84,8 +84,9 @@ impl Connection {
         work: impl FnOnce(&mut rusqlite::Connection) -> rusqlite::Result<T>,
     ) -> Result<T> {
         let mut slot = lock(&self.database);
-        let database = match slot.take().filter(Database::is_current) {
-            Some(database) => slot.insert(database),
+        slot.take_if(|database| !database.is_still_current());
+        let database = match &mut *slot {
+            Some(database) => database,
             None => {
                 drop(slot);
                 let database = self.reopen(BUSY_TIMEOUT);

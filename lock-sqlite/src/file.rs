@@ -17,6 +17,10 @@ use crate::host::{self, FileId};
 /// How long a statement waits for another writer. It is shorter than the request timeout.
 pub(crate) const BUSY_TIMEOUT: Duration = Duration::from_millis(900);
 
+/// How often a stream of operations checks the side files. A thread can be preempted for longer than
+/// this between a check and its write, so checking more often would gain nothing.
+const SIDE_FILE_INTERVAL: Duration = Duration::from_millis(1);
+
 /// The records. The sweep uses `boot` and `written`, the time of the last write in microseconds
 /// since that boot, and `keep`, the number of microseconds to keep the record after it.
 const TABLE: &str = "
@@ -39,18 +43,31 @@ pub(crate) struct Database {
     id: Option<FileId>,
     /// The write-ahead log and its index, if the database has them.
     side_files: Vec<(PathBuf, FileId)>,
+    side_files_checked: Instant,
 }
 
 impl Database {
     /// Returns whether a process that opened the path now would get the same files.
     pub(crate) fn is_current(&self) -> bool {
-        let is_same = |path: &Path, id: Option<FileId>| match host::file_id(path) {
-            Ok(found) => Some(found) == id,
-            // A daemon that drops its privileges may no longer see the file, but can still use it.
-            Err(error) => error.kind() == io::ErrorKind::PermissionDenied,
-        };
         is_same(&self.path, self.id)
             && self.side_files.iter().all(|(path, id)| is_same(path, Some(*id)))
+    }
+
+    /// Like [`is_current`](Self::is_current), but skips the side files if they were just checked.
+    pub(crate) fn is_still_current(&mut self) -> bool {
+        if self.side_files_checked.elapsed() < SIDE_FILE_INTERVAL {
+            return is_same(&self.path, self.id);
+        }
+        self.side_files_checked = Instant::now();
+        self.is_current()
+    }
+}
+
+fn is_same(path: &Path, id: Option<FileId>) -> bool {
+    match host::file_id(path) {
+        Ok(found) => Some(found) == id,
+        // A daemon that drops its privileges may no longer see the file, but can still use it.
+        Err(error) => error.kind() == io::ErrorKind::PermissionDenied,
     }
 }
 
@@ -135,7 +152,13 @@ pub(crate) fn open(path: &Path, timeout: Duration) -> Result<Database> {
         host::file_id(&side_file).ok().map(|id| (side_file, id))
     };
     let side_files = side_files.into_iter().filter_map(identify).collect();
-    Ok(Database { connection, path: path.to_owned(), id, side_files })
+    Ok(Database {
+        connection,
+        path: path.to_owned(),
+        id,
+        side_files,
+        side_files_checked: Instant::now(),
+    })
 }
 
 /// Creates a missing file with the permissions that the umask allows. SQLite would never make it

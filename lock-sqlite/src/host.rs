@@ -91,7 +91,11 @@ mod platform {
 
     /// Fails if the file exists but this user cannot both read and write it.
     pub(crate) fn require_writable(file: &Path) -> Result<()> {
-        let access = accessat(CWD, file, Access::READ_OK | Access::WRITE_OK, AtFlags::EACCESS);
+        #[cfg(not(target_os = "android"))]
+        let effective_user = AtFlags::EACCESS;
+        #[cfg(target_os = "android")]
+        let effective_user = AtFlags::empty();
+        let access = accessat(CWD, file, Access::READ_OK | Access::WRITE_OK, effective_user);
         let (Err(errno @ (Errno::ACCESS | Errno::ROFS)), Ok(found)) = (access, metadata(file))
         else {
             return Ok(());
