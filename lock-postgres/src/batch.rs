@@ -21,7 +21,7 @@ impl RenewBatch for Store {
             (&modes as _, Type::INT4_ARRAY),
             (&ttls as _, Type::INT8_ARRAY),
         ];
-        let row = match self.call("renew_batch", &arguments).await {
+        let row = match self.call("renew_batch", None, &arguments).await {
             Err(error) if has_waited_for_a_row(&error) => return Ok(vec![None; claims.len()]),
             row => row?,
         };

@@ -31,10 +31,25 @@ pub(crate) fn is_late(error: &tokio_postgres::Error) -> bool {
     error.code().is_some_and(|code| code.code() == LATE)
 }
 
-/// Reports whether a statement was rolled back because it has reached its `lock_timeout`.
+/// Returns whether a statement was rolled back because it reached its `lock_timeout`.
+pub(crate) fn is_lock_timeout(error: &tokio_postgres::Error) -> bool {
+    error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE)
+}
+
+/// Like [`is_lock_timeout`], for a translated error.
 pub(crate) fn has_waited_for_a_row(error: &Error) -> bool {
     let source = std::error::Error::source(error).and_then(|source| source.downcast_ref());
-    source.and_then(tokio_postgres::Error::code) == Some(&SqlState::LOCK_NOT_AVAILABLE)
+    source.is_some_and(is_lock_timeout)
+}
+
+const READ_ONLY: &str = "the server does not accept writes: it is a standby, or in read-only mode, \
+    for instance because its disk is full; if the address is that of a pooler, it must send \
+    everything to the primary";
+
+/// Returns the error for a response that was discarded because it came from a read-only server.
+pub(crate) fn read_only() -> Error {
+    let error = Error::new(ErrorKind::Unavailable, READ_ONLY);
+    error.with_effect(Effect::NotApplied).with_disconnected(true)
 }
 
 /// Translates the error of a statement that was sent.
@@ -200,12 +215,7 @@ fn classify(error: &DbError) -> (ErrorKind, Cow<'static, str>) {
             "the connection now goes through a pooler; connect a new provider, which will detect \
              the pooler",
         ),
-        "25006" => (
-            Unavailable,
-            "the server does not accept writes: it is a standby, or in read-only mode, for instance \
-             because its disk is full; if the address is that of a pooler, it must send everything to the \
-             primary",
-        ),
+        "25006" => (Unavailable, READ_ONLY),
         "22021" | "22P05" => (
             Invalid,
             "the database cannot store a character of the key or of the metadata; use a database with the \

@@ -1,11 +1,11 @@
-//! Lends connections, one per request.
+//! Lends one connection per request, and recovers the connections of abandoned requests.
 
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use deadpool::managed;
 use deadpool_postgres::{Client, ClientWrapper, Object, Pool};
@@ -17,75 +17,121 @@ use tokio::time::timeout;
 
 use crate::error::{translate_connecting, translate_pool};
 
-/// How long a request on which a lock depends waits for the pool. Then it gets a connection beyond
-/// the pool's limit.
-const PATIENCE: Duration = Duration::from_millis(500);
+/// How long a renewal or release waits for the pool before it opens a reserve connection.
+const RESERVE_AFTER: Duration = Duration::from_millis(500);
 
-/// How long other requests wait for the pool of an application. This is less than the time limit of
-/// a request, so that the client learns that nothing was sent.
-const LONGEST_WAIT: Duration = Duration::from_millis(1500);
+/// How long other requests wait for an application's pool. It is shorter than the request timeout,
+/// so that the client learns that nothing was sent.
+const SHARED_POOL_TIMEOUT: Duration = Duration::from_millis(1500);
 
-/// The largest number of connections beyond the pool's limit. Many requests at once must not use up
-/// those of the server.
-const MOST_EXTRA: usize = 4;
+/// The number of reserve connections. It is small so that a burst cannot exhaust the server's.
+const MAX_RESERVE: usize = 4;
 
-/// How long a connection may still take to open after its request was given up, and how long it may
-/// take to answer.
+/// How long a connection may keep opening after its request was abandoned, and the minimum time
+/// that an abandoned statement is given to finish.
 ///
-/// The first requests of a session are the slowest. If a busy server were too slow for them, and
-/// their connections were closed at once, it would never get beyond first requests. But a request
-/// that waits for a lock in the database must end soon, and the server ends it when the connection
-/// is closed.
-const OPENING: Duration = Duration::from_secs(5);
-const ANSWERING: Duration = Duration::from_secs(1);
+/// The first requests of a session are the slowest. If their connections were closed immediately, a
+/// busy server would never get past first requests.
+const OPEN_GRACE: Duration = Duration::from_secs(5);
+const RESPONSE_GRACE: Duration = Duration::from_secs(1);
 
-/// Lends the connections of the pool, and a few more.
+/// How long a responsive server may take to end a blocked statement, which can wait out the lock
+/// timeout twice: for the key's advisory lock, and then for its row.
+const BLOCKED_AT_MOST: Duration = Duration::from_millis(2500);
+
+/// A request abandoned after this long has probably timed out, rather than been cancelled.
+const TIMED_OUT_AFTER: Duration = Duration::from_millis(250);
+
+/// How many abandoned statements a key may have before its acquisitions wait for them to end.
+const MAX_ABANDONED_PER_KEY: usize = 2;
+
+/// What a connection is needed for.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Purpose<'a> {
+    /// The key that the statement may block on, if there is exactly one.
+    pub(crate) key: Option<&'a str>,
+    /// Whether a held lock depends on the request, which entitles it to the reserve.
+    pub(crate) is_for_holder: bool,
+    /// Whether an earlier try reached the lock timeout, so a delay does not suggest a silent
+    /// connection.
+    pub(crate) is_blocked: bool,
+}
+
+/// Lends the connections of the pool and of the reserve.
 pub(crate) struct Lender {
     pool: Pool,
-    /// Whether the application uses the pool too, so that waiting for it may be of no use.
+    /// Whether the application uses the pool too, in which case waiting for it may be futile.
     is_shared: bool,
-    extras: Arc<Extras>,
-    /// How many connections of the pool may be closed, although the pool does not know it.
+    reserve_permits: Arc<Semaphore>,
+    idle_reserve: Mutex<Vec<Reserve>>,
+    reserve_returned: Notify,
+    /// How many pooled connections may have been closed without the pool noticing.
     suspects: AtomicUsize,
+    /// The key of each abandoned statement that still occupies a connection.
+    abandoned: Mutex<Vec<String>>,
+    abandoned_ended: Notify,
 }
 
-/// The connections beyond the pool's limit.
-struct Extras {
-    permits: Arc<Semaphore>,
-    idle: Mutex<Vec<Extra>>,
-    /// Wakes one request that waits for an idle connection.
-    returned: Notify,
+/// A connection beyond the pool's limit. The permit counts it for as long as it is open.
+type Reserve = (ClientWrapper, OwnedSemaphorePermit);
+
+enum Connection {
+    Pooled(Client),
+    Reserve(Reserve),
 }
 
-/// A connection beyond the pool's limit. The permit counts it as long as it is open.
-type Extra = (ClientWrapper, OwnedSemaphorePermit);
-
-impl Lender {
-    pub(crate) fn new(pool: Pool, is_shared: bool) -> Self {
-        let permits = Arc::new(Semaphore::new(MOST_EXTRA));
-        let extras = Arc::new(Extras { permits, idle: Mutex::default(), returned: Notify::new() });
-        Self { pool, is_shared, extras, suspects: AtomicUsize::new(0) }
+impl Connection {
+    fn client(&self) -> &ClientWrapper {
+        match self {
+            Self::Pooled(client) => client,
+            Self::Reserve((client, _)) => client,
+        }
     }
 
-    /// Lends a connection. With `beyond_the_pool`, an exhausted pool does not matter.
-    ///
-    /// An error means that the request was not sent.
-    pub(crate) async fn lend(&self, beyond_the_pool: bool) -> Result<Lent> {
-        if let Some(extra) = self.extras.take() {
-            return Ok(self.lent(Connection::Extra(extra)));
+    fn close(self) {
+        if let Self::Pooled(client) = self {
+            drop(Object::take(client));
         }
-        let patience = match (beyond_the_pool, self.is_shared) {
-            (true, _) => PATIENCE,
-            (false, true) => LONGEST_WAIT,
-            (false, false) => return self.lend_pooled().await,
+    }
+}
+
+impl Lender {
+    pub(crate) fn new(pool: Pool, is_shared: bool) -> Arc<Self> {
+        Arc::new(Self {
+            pool,
+            is_shared,
+            reserve_permits: Arc::new(Semaphore::new(MAX_RESERVE)),
+            idle_reserve: Mutex::default(),
+            reserve_returned: Notify::new(),
+            suspects: AtomicUsize::new(0),
+            abandoned: Mutex::default(),
+            abandoned_ended: Notify::new(),
+        })
+    }
+
+    /// Lends a connection. An error means that the request was not sent.
+    pub(crate) async fn lend<'a>(self: &'a Arc<Self>, purpose: Purpose<'a>) -> Result<Lent<'a>> {
+        if let Some(key) = purpose.key.filter(|_| !purpose.is_for_holder) {
+            self.wait_for_abandoned(key).await;
+        }
+        let lent = |reserve| Lent::new(self, Connection::Reserve(reserve), purpose);
+        if let Some(reserve) = self.take_reserve() {
+            return Ok(lent(reserve));
+        }
+        let wait = match (purpose.is_for_holder, self.is_shared) {
+            (true, _) => RESERVE_AFTER,
+            (false, true) => SHARED_POOL_TIMEOUT,
+            (false, false) => return self.lend_pooled(purpose).await,
         };
         tokio::select! {
             biased;
-            pooled = self.lend_pooled() => return pooled,
-            extra = self.extras.next() => return Ok(self.lent(Connection::Extra(extra))),
-            () = tokio::time::sleep(patience) => {}
+            pooled = self.lend_pooled(purpose) => return pooled,
+            reserve = self.next_reserve() => return Ok(lent(reserve)),
+            () = tokio::time::sleep(wait) => {}
         }
-        if !beyond_the_pool {
+        // If the pool has idle connections, it was stuck validating a silent one.
+        self.close_unused_for(wait);
+        if !purpose.is_for_holder {
             let message = "the connection pool is exhausted; make it larger, or keep its connections \
                            for a shorter time";
             let error = Error::new(ErrorKind::Unavailable, message);
@@ -93,21 +139,21 @@ impl Lender {
         }
         tokio::select! {
             biased;
-            pooled = self.lend_pooled() => pooled,
-            extra = self.extras.next() => Ok(self.lent(Connection::Extra(extra))),
-            Ok(permit) = Arc::clone(&self.extras.permits).acquire_owned() => {
+            pooled = self.lend_pooled(purpose) => pooled,
+            reserve = self.next_reserve() => Ok(lent(reserve)),
+            Ok(permit) = Arc::clone(&self.reserve_permits).acquire_owned() => {
                 let opened = managed::Manager::create(self.pool.manager()).await;
-                let extra = (opened.map_err(translate_connecting)?, permit);
-                Ok(self.lent(Connection::Extra(extra)))
+                Ok(lent((opened.map_err(translate_connecting)?, permit)))
             }
         }
     }
 
-    async fn lend_pooled(&self) -> Result<Lent> {
+    async fn lend_pooled<'a>(self: &'a Arc<Self>, purpose: Purpose<'a>) -> Result<Lent<'a>> {
         loop {
             let pool = self.pool.clone();
             let pooled = Lasting::new(async move { pool.get().await }).await;
-            let lent = self.lent(Connection::Pooled(pooled.map_err(translate_pool)?));
+            let lent =
+                Lent::new(self, Connection::Pooled(pooled.map_err(translate_pool)?), purpose);
             let one_less = |suspects: usize| suspects.checked_sub(1);
             let (order, suspects) = (Ordering::Relaxed, &self.suspects);
             if suspects.fetch_update(order, order, one_less).is_err()
@@ -119,117 +165,145 @@ impl Lender {
         }
     }
 
-    fn lent(&self, connection: Connection) -> Lent {
-        Lent {
-            connection: Some(connection),
-            extras: Arc::clone(&self.extras),
-            pool: self.pool.clone(),
+    /// Holds back requests for a blocked key. Callers that give up quickly would otherwise fill the
+    /// pool with its abandoned statements.
+    async fn wait_for_abandoned(&self, key: &str) {
+        loop {
+            let ended = self.abandoned_ended.notified();
+            let count = lock(&self.abandoned).iter().filter(|other| *other == key).count();
+            if count < MAX_ABANDONED_PER_KEY {
+                return;
+            }
+            ended.await;
         }
     }
 
-    /// Takes note that a connection turned out to be closed. Each idle one is then checked before
-    /// its next request, because the server may have closed it too.
+    /// Records that a connection turned out to be closed. The server may have closed the idle ones
+    /// too, so each is checked before its next request.
     pub(crate) fn suspect_idle(&self) {
-        self.extras.idle().clear();
+        lock(&self.idle_reserve).clear();
         self.suspects.store(self.pool.status().available, Ordering::Relaxed);
     }
-}
 
-impl Extras {
-    fn idle(&self) -> std::sync::MutexGuard<'_, Vec<Extra>> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Closes the idle connections that have not been used since a request began to hang.
+    ///
+    /// They may be silent too, and finding out would cost a timeout each. Recently used connections
+    /// stay, so an overloaded server is not burdened with reconnects.
+    fn close_unused_for(&self, time: Duration) {
+        lock(&self.idle_reserve).clear();
+        drop(self.pool.retain(|_, metrics| metrics.last_used() < time));
     }
 
-    fn take(&self) -> Option<Extra> {
-        let mut idle = self.idle();
+    fn take_reserve(&self) -> Option<Reserve> {
+        let mut idle = lock(&self.idle_reserve);
         std::iter::from_fn(|| idle.pop()).find(|(client, _)| !client.is_closed())
     }
 
-    /// Waits for an idle connection.
-    async fn next(&self) -> Extra {
+    async fn next_reserve(&self) -> Reserve {
         loop {
-            if let Some(extra) = self.take() {
-                return extra;
+            if let Some(reserve) = self.take_reserve() {
+                return reserve;
             }
-            self.returned.notified().await;
+            self.reserve_returned.notified().await;
         }
     }
 
-    fn give_back(&self, extra: Extra) {
-        self.idle().push(extra);
-        self.returned.notify_one();
-    }
-}
-
-/// A connection for one request. If it is dropped before the answer, it is used again once the
-/// answer has arrived.
-pub(crate) struct Lent {
-    /// `None` after it was given back.
-    connection: Option<Connection>,
-    extras: Arc<Extras>,
-    pool: Pool,
-}
-
-enum Connection {
-    Pooled(Client),
-    Extra(Extra),
-}
-
-impl Lent {
-    /// Returns the client for the request.
-    pub(crate) fn client(&self) -> Result<&ClientWrapper> {
-        match &self.connection {
-            Some(Connection::Pooled(client)) => Ok(client),
-            Some(Connection::Extra((client, _))) => Ok(client),
-            None => Err(Error::new(ErrorKind::Unavailable, "the connection was given back")),
-        }
-    }
-
-    /// Gives the connection back after an answer.
-    pub(crate) fn give_back(mut self) {
-        if let Some(Connection::Extra(extra)) = self.connection.take()
+    /// Makes a connection available again. The reserve is kept only while the pool is exhausted.
+    fn put_back(&self, connection: Connection) {
+        if let Connection::Reserve(reserve) = connection
             && self.pool.status().available == 0
         {
-            self.extras.give_back(extra);
-        }
-    }
-
-    /// Closes the connection.
-    pub(crate) fn close(mut self) {
-        if let Some(Connection::Pooled(client)) = self.connection.take() {
-            drop(Object::take(client));
+            lock(&self.idle_reserve).push(reserve);
+            self.reserve_returned.notify_one();
         }
     }
 }
 
-impl Drop for Lent {
+/// A connection for one request. Dropping it abandons the request.
+pub(crate) struct Lent<'a> {
+    /// `None` once it has been returned or closed.
+    connection: Option<Connection>,
+    lender: &'a Arc<Lender>,
+    purpose: Purpose<'a>,
+    since: Instant,
+}
+
+impl<'a> Lent<'a> {
+    fn new(lender: &'a Arc<Lender>, connection: Connection, purpose: Purpose<'a>) -> Self {
+        Self { connection: Some(connection), lender, purpose, since: Instant::now() }
+    }
+
+    pub(crate) fn client(&self) -> Result<&ClientWrapper> {
+        let client = self.connection.as_ref().map(Connection::client);
+        client.ok_or_else(|| Error::new(ErrorKind::Unavailable, "the connection was returned"))
+    }
+
+    /// Returns the connection after a response.
+    pub(crate) fn put_back(mut self) {
+        if let Some(connection) = self.connection.take() {
+            self.lender.put_back(connection);
+        }
+    }
+
+    pub(crate) fn close(mut self) {
+        if let Some(connection) = self.connection.take() {
+            connection.close();
+        }
+    }
+}
+
+impl Drop for Lent<'_> {
     fn drop(&mut self) {
         let Some(connection) = self.connection.take() else { return };
-        // It leaves the pool, whose next request must not wait for an answer to this one.
-        let extra = match connection {
-            Connection::Extra(extra) => Some(extra),
-            Connection::Pooled(client) => {
-                let client = Object::take(client);
-                Arc::clone(&self.extras.permits)
-                    .try_acquire_owned()
-                    .ok()
-                    .map(|permit| (client, permit))
-            }
-        };
-        let (Some((client, permit)), Ok(runtime)) = (extra, Handle::try_current()) else {
-            return;
-        };
-        let extras = Arc::clone(&self.extras);
-        runtime.spawn(async move {
-            // The answer to this comes after the one that is pending.
-            if let Ok(Ok(_)) = timeout(ANSWERING, client.simple_query("")).await {
-                extras.give_back((client, permit));
-            }
-        });
+        let waited = self.since.elapsed();
+        if waited >= TIMED_OUT_AFTER && !self.purpose.is_blocked {
+            self.lender.close_unused_for(waited);
+        }
+        let (lender, key) = (Arc::clone(self.lender), self.purpose.key.map(str::to_owned));
+        lock(&lender.abandoned).extend(key.clone());
+        let abandoned = Abandoned { connection: Some(connection), lender, key };
+        if let Ok(runtime) = Handle::try_current() {
+            runtime.spawn(abandoned.recover(self.since));
+        }
     }
 }
 
-/// A future that goes on in the background for a while if its caller leaves.
+/// A connection whose response is still pending. It stays checked out, because its session counts
+/// towards the limit until the statement ends. Dropping it closes the connection.
+struct Abandoned {
+    connection: Option<Connection>,
+    lender: Arc<Lender>,
+    key: Option<String>,
+}
+
+impl Abandoned {
+    async fn recover(mut self, sent: Instant) {
+        let Some(connection) = &self.connection else { return };
+        let limit = BLOCKED_AT_MOST.saturating_sub(sent.elapsed()).max(RESPONSE_GRACE);
+        // Responses arrive in order, so this one follows the pending one.
+        match timeout(limit, connection.client().simple_query("")).await {
+            Ok(Ok(_)) => self.connection.take().into_iter().for_each(|c| self.lender.put_back(c)),
+            Ok(Err(_)) => self.lender.suspect_idle(),
+            Err(_) => self.lender.close_unused_for(sent.elapsed()),
+        }
+    }
+}
+
+impl Drop for Abandoned {
+    fn drop(&mut self) {
+        if let Some(connection) = self.connection.take() {
+            connection.close();
+        }
+        let mut abandoned = lock(&self.lender.abandoned);
+        if let Some(index) = abandoned.iter().position(|key| Some(key) == self.key.as_ref()) {
+            abandoned.swap_remove(index);
+            drop(abandoned);
+            self.lender.abandoned_ended.notify_waiters();
+        }
+    }
+}
+
+/// A future that keeps running in the background for a while if it is dropped.
 struct Lasting<T: Send + 'static>(Option<Pin<Box<dyn Future<Output = T> + Send>>>);
 
 impl<T: Send + 'static> Lasting<T> {
@@ -254,7 +328,11 @@ impl<T: Send + 'static> Drop for Lasting<T> {
         if let Some(work) = self.0.take()
             && let Ok(runtime) = Handle::try_current()
         {
-            runtime.spawn(async move { drop(timeout(OPENING, work).await) });
+            runtime.spawn(async move { drop(timeout(OPEN_GRACE, work).await) });
         }
     }
+}
+
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -2,10 +2,12 @@
 
 use std::collections::HashMap;
 use std::future::poll_fn;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
 
 use lock_core::Result;
 use lock_core::backend::{Signal, SignalSender, Subscription};
+use tokio::time::{sleep, timeout};
 use tokio_postgres::config::SslMode;
 use tokio_postgres::tls::MakeTlsConnect;
 use tokio_postgres::{AsyncMessage, Client, Config, NoTls, Socket};
@@ -13,14 +15,19 @@ use tokio_postgres::{AsyncMessage, Client, Config, NoTls, Socket};
 use crate::config::{Certificates, PostgresConfig};
 use crate::dial::{connect_timeout, dial};
 use crate::error::{too_slow, translate, translate_connecting};
+use crate::lender::lock;
 use crate::tls::tls;
+
+/// How often the connection is checked while there are waiters, and how long the server may take to
+/// respond. TCP keepalives are not enough, because a proxy acknowledges them itself.
+const HEARTBEAT: Duration = Duration::from_secs(5);
 
 /// Listens for all waiters of a provider. The first waiter opens the connection.
 pub(crate) struct Listener {
     server: Config,
     certificates: Certificates,
     /// Keeps the connection open. The mutex is locked while a connection is being opened.
-    client: tokio::sync::Mutex<Option<Client>>,
+    client: tokio::sync::Mutex<Option<Arc<Client>>>,
     session: Mutex<Session>,
 }
 
@@ -46,7 +53,7 @@ impl Listener {
         let (sender, subscription) = Subscription::channel();
         let mut client = self.client.lock().await;
         while !self.session().add(id, &sender) {
-            let opened = tokio::time::timeout(connect_timeout(&self.server), self.open()).await;
+            let opened = timeout(connect_timeout(&self.server), self.open()).await;
             let (opened, session) = opened.map_err(|_| too_slow())??;
             *client = Some(opened);
             *lock(&self.session) = session;
@@ -54,7 +61,7 @@ impl Listener {
         Ok(subscription)
     }
 
-    async fn open(&self) -> Result<(Client, Session)> {
+    async fn open(&self) -> Result<(Arc<Client>, Session)> {
         match self.server.get_ssl_mode() {
             SslMode::Require => listen(&self.server, tls(&self.certificates)?).await,
             _ => listen(&self.server, NoTls).await,
@@ -91,6 +98,20 @@ impl Session {
         true
     }
 
+    /// Returns once the connection has gone silent while a waiter relies on it.
+    async fn wait_for_silence(&self, client: Weak<Client>) {
+        loop {
+            sleep(HEARTBEAT).await;
+            let is_needed = lock(&self.waiters).iter().flatten().any(|(_, one)| !one.is_closed());
+            if is_needed
+                && let Some(client) = client.upgrade()
+                && timeout(HEARTBEAT, client.check_connection()).await.is_err()
+            {
+                return;
+            }
+        }
+    }
+
     /// Forwards a notification. Its payload is `granted` or `hint`, followed by the waiter's id.
     fn notify(&self, payload: &str) {
         let Some((what, id)) = payload.split_once(' ') else { return };
@@ -113,7 +134,7 @@ impl Drop for Listening {
 }
 
 /// Opens a connection that listens on its own channel.
-async fn listen<T>(server: &Config, tls: T) -> Result<(Client, Session)>
+async fn listen<T>(server: &Config, tls: T) -> Result<(Arc<Client>, Session)>
 where
     T: MakeTlsConnect<Socket>,
     T::Stream: Send + 'static,
@@ -121,11 +142,22 @@ where
     let (client, mut connection) = dial(server, tls).await.map_err(translate_connecting)?;
     let mut session = Session { number: 0, waiters: Arc::new(Mutex::new(Some(HashMap::new()))) };
     let listening = Listening(session.clone());
+    let client = Arc::new(client);
+    let watched = Arc::downgrade(&client);
     tokio::spawn(async move {
-        while let Some(Ok(message)) = poll_fn(|context| connection.poll_message(context)).await {
-            if let AsyncMessage::Notification(message) = message {
-                listening.0.notify(message.payload());
+        let Listening(session) = &listening;
+        let receive = async {
+            while let Some(Ok(message)) = poll_fn(|context| connection.poll_message(context)).await
+            {
+                if let AsyncMessage::Notification(message) = message {
+                    session.notify(message.payload());
+                }
             }
+        };
+        tokio::select! {
+            biased;
+            () = receive => {}
+            () = session.wait_for_silence(watched) => {}
         }
     });
     let number = "SELECT (random() * 9e18)::bigint";
@@ -142,8 +174,4 @@ where
     );
     client.batch_execute(&listen).await.map_err(translate)?;
     Ok((client, session))
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -55,7 +55,7 @@ impl PostgresLock {
             (&listener as _, Type::INT8),
             (&id as _, Type::INT8),
         ];
-        let row = self.store.call("acquire", &arguments).await?;
+        let row = self.store.call("acquire", Some(key), &arguments).await?;
         match column(&row, "answer")? {
             "granted" => Ok(Attempt::Granted(grant(&row)?)),
             "undone" => Ok(Attempt::Undone),
@@ -74,7 +74,7 @@ impl PostgresLock {
             (&ttl as _, Type::INT8),
             (&floor as _, Type::INT8),
         ];
-        grant(&self.store.call("renew", &arguments).await?)
+        grant(&self.store.call("renew", Some(key), &arguments).await?)
     }
 }
 
@@ -93,7 +93,7 @@ impl Lock for PostgresLock {
         let Parts { key, owner, mode, .. } = Parts::new(&self.claim);
         let arguments =
             [(&key as _, Type::TEXT), (&owner as _, Type::TEXT), (&mode as _, Type::INT4)];
-        let row = self.store.call("release", &arguments).await?;
+        let row = self.store.call("release", Some(key), &arguments).await?;
         if let Some(listener) = &self.store.listener {
             listener.end(self.id());
         }
@@ -157,7 +157,7 @@ impl HandOver for PostgresLock {
             (&next.ttl as _, Type::INT8),
             (&next.note as _, Type::BYTEA),
         ];
-        let row = self.store.call("hand_over", &arguments).await?;
+        let row = self.store.call("hand_over", Some(key), &arguments).await?;
         let grant = grant(&row)?;
         Ok(match column(&row, "held")? {
             false => Transfer::NotHeld,

@@ -11,20 +11,24 @@ use tokio_postgres::types::Type;
 use crate::lock::{column, duration, fencing, mode};
 use crate::provider::PostgresProvider;
 
-/// Lists the holders of some keys, in one row each. A key without holders has a row as well, so
-/// that the listing goes on behind it.
+/// Lists one page of keys, with a row per holder. A key without holders gets a row too, so that the
+/// next page can start after it.
 ///
-/// A page looks at a limited number of keys, because most of them may be idle. It is no function of
-/// the schema, so it also works on a schema that was not upgraded. It calls only `inspect`, which
-/// has a search path of its own: that of the session may have functions of other users.
+/// A page scans a limited number of keys, because most of them may be idle. Keys with a common
+/// prefix are adjacent, so the listing ends with the first page that has none. `OFFSET 0` keeps the
+/// planner from calling `inspect` for idle keys and filtering afterwards.
+///
+/// The query is not a function in the schema, so it works without an upgrade. Function names are
+/// qualified because the session's search path may include other users' functions.
 const LIST: &str = r#"
     SELECT k.key, h.owner, h.mode, h.fencing, h.remaining, h.note,
         coalesce(h.live, 0) AS live, coalesce(h.waiting, 0) AS waiting
     FROM (
         SELECT key, pg_catalog.cardinality(holders) > 0 AS held FROM "{schema}".keys
-        WHERE key > $1 AND key >= $2 AND ($3::text IS NULL OR key < $3) ORDER BY key LIMIT 1000
+        WHERE key > $1 AND key >= $2 ORDER BY key LIMIT 1000
     ) k
-    LEFT JOIN LATERAL (SELECT i.* FROM "{schema}".inspect(k.key) i WHERE k.held) h ON true
+    LEFT JOIN LATERAL (SELECT i.* FROM "{schema}".inspect(k.key) i WHERE k.held OFFSET 0) h ON true
+    WHERE pg_catalog.starts_with(k.key, $2)
     ORDER BY k.key"#;
 
 fn holder(row: &Row) -> Result<Option<Holder>> {
@@ -57,16 +61,14 @@ impl Inspect for PostgresProvider {
 #[async_trait]
 impl List for PostgresProvider {
     async fn list(&self, prefix: &str, page: Option<&str>) -> Result<Page> {
-        let sql = LIST.replace("{schema}", &self.store.schema);
-        let (after, end) = (page.unwrap_or_default(), end_of(prefix));
-        let arguments =
-            [(&after as _, Type::TEXT), (&prefix as _, Type::TEXT), (&end as _, Type::TEXT)];
-        let rows = self.store.select(&sql, &arguments).await?;
+        let after = page.unwrap_or_default();
+        let arguments = [(&after as _, Type::TEXT), (&prefix as _, Type::TEXT)];
+        let rows = self.store.select_keys(LIST, &arguments).await?;
         let (mut held, mut next) = (Vec::new(), None);
         for rows in rows.chunk_by(|a, b| a.get::<_, &str>("key") == b.get::<_, &str>("key")) {
             let key: &str = column(&rows[0], "key")?;
             let occupancy = occupancy(rows)?;
-            if key.starts_with(prefix) && !occupancy.is_free() {
+            if !occupancy.is_free() {
                 held.push((LockKey::new(key)?, occupancy));
             }
             next = Some(key.to_owned());
@@ -75,20 +77,12 @@ impl List for PostgresProvider {
     }
 }
 
-/// Returns a text that comes after all keys with this beginning, if one is known.
-fn end_of(prefix: &str) -> Option<String> {
-    let last = prefix.chars().next_back()?;
-    let next = char::from_u32(u32::from(last) + 1).filter(char::is_ascii)?;
-    Some(format!("{}{next}", &prefix[..prefix.len() - last.len_utf8()]))
-}
-
 #[async_trait]
 impl Revoke for PostgresProvider {
     async fn revoke(&self, key: &LockKey, token: FencingToken) -> Result<Release> {
-        let sql = HOLDERS.replace("{schema}", &self.store.schema);
         let token = i64::try_from(token.as_u64()).unwrap_or(i64::MAX);
         let arguments = [(&key.as_str() as _, Type::TEXT), (&token as _, Type::INT8)];
-        let rows = self.store.select(&sql, &arguments).await?;
+        let rows = self.store.select_keys(HOLDERS, &arguments).await?;
         let Some(row) = rows.first() else { return Ok(Release::NotHeld) };
         let owner = column::<&str>(row, "owner")?.parse()?;
         let claim = Claim::new(key.clone(), owner, Ttl::MIN).with_mode(mode(column(row, "mode")?)?);

@@ -11,15 +11,32 @@ use tokio_postgres::{Error, Row};
 
 use crate::config::{PostgresConfig, Source};
 use crate::connect::Connections;
-use crate::error::{is_late, is_of_a_statement, translate};
-use crate::lender::Lender;
+use crate::error::{is_late, is_lock_timeout, is_of_a_statement, read_only, translate};
+use crate::lender::{Lender, Purpose};
 use crate::listener::Listener;
 
 /// An argument of a function. With explicit types, a statement can run without being prepared
 /// first.
 pub(crate) type Argument<'a> = (&'a (dyn ToSql + Sync), Type);
 
-const PLACEHOLDERS: [&str; 10] = ["$1", "$2", "$3", "$4", "$5", "$6", "$7", "$8", "$9", "$10"];
+/// The arguments of a function call. The first one also sets the lock timeout, so that the server
+/// ends a blocked statement even if its client has given up on it.
+const ARGUMENTS: [&str; 10] = [
+    "CASE WHEN pg_catalog.set_config('lock_timeout', '1s', true) IS NOT NULL THEN $1 END",
+    "$2",
+    "$3",
+    "$4",
+    "$5",
+    "$6",
+    "$7",
+    "$8",
+    "$9",
+    "$10",
+];
+
+/// A column that reveals a standby or a demoted primary, whose data may be stale. An address can
+/// lead to one at any time, and only writes would fail there by themselves.
+const READ_ONLY: &str = "pg_catalog.current_setting('transaction_read_only')::bool AS read_only";
 
 /// The time limit for a request to take effect after it was sent. Tombstones are kept for longer.
 const LATEST: Duration = Duration::from_secs(20);
@@ -34,7 +51,7 @@ pub(crate) struct Store {
     idle_ttl: Duration,
     pub(crate) listener: Option<Listener>,
     clock: ServerClock,
-    lender: Lender,
+    lender: Arc<Lender>,
 }
 
 impl Store {
@@ -53,19 +70,33 @@ impl Store {
         }
     }
 
-    /// Calls the function of a verb. Adds the deadline of the request as the first argument, and
-    /// reads the server's time from the column `present`.
-    pub(crate) async fn call(&self, function: &str, arguments: &[Argument<'_>]) -> Result<Row> {
+    /// Calls the function of a lock operation. Passes the request's deadline as the first argument,
+    /// and reads the server's time from the column `present`.
+    pub(crate) async fn call(
+        &self,
+        function: &str,
+        key: Option<&str>,
+        arguments: &[Argument<'_>],
+    ) -> Result<Row> {
+        // A lock must not be lost or stay held because the application is using the whole pool. The
+        // holder may even be what would free the pool.
+        let purpose = Purpose { key, is_for_holder: function != "acquire", is_blocked: false };
         let mut is_second = false;
         loop {
             let deadline = self.clock.now() + micros(LATEST);
             let mut all: Vec<Argument<'_>> = vec![(&deadline, Type::INT8)];
             all.extend_from_slice(arguments);
-            match self.query(function, &all).await? {
+            let sql = self.invocation(function, all.len());
+            // The keys of a batch are renewed individually rather than wait for a blocked row.
+            let rows = match key {
+                Some(_) => self.run(&sql, &all, purpose).await?,
+                None => self.run_once(&sql, &all, purpose).await?,
+            };
+            match rows {
                 // The server's clock was set, or the request was delayed.
                 Err(error) if is_late(&error) && !is_second => self.set_clock().await?,
-                answer => {
-                    let row = only_row(answer.map_err(translate)?)?;
+                rows => {
+                    let row = only_row(rows.map_err(translate)?)?;
                     self.clock.set(row.try_get("present").map_err(translate)?);
                     return Ok(row);
                 }
@@ -87,39 +118,68 @@ impl Store {
         function: &str,
         arguments: &[Argument<'_>],
     ) -> Result<Vec<Row>> {
-        self.query(function, arguments).await?.map_err(translate)
+        self.select(&self.invocation(function, arguments.len()), arguments).await
+    }
+
+    /// Runs a query on the table of keys.
+    pub(crate) async fn select_keys(
+        &self,
+        sql: &str,
+        arguments: &[Argument<'_>],
+    ) -> Result<Vec<Row>> {
+        // The query may return no row that could show the server's role, and it locks the table
+        // before it could set a lock timeout. A function call covers both.
+        self.read("inspect", &[(&"", Type::TEXT)]).await?;
+        self.select(&sql.replace("{schema}", &self.schema), arguments).await
     }
 
     /// Runs a query that only reads.
     pub(crate) async fn select(&self, sql: &str, arguments: &[Argument<'_>]) -> Result<Vec<Row>> {
-        self.run(sql, arguments, false).await?.map_err(translate)
+        self.run(sql, arguments, Purpose::default()).await?.map_err(translate)
     }
 
-    /// Calls a function. The outer error means that the call got no connection and sent nothing.
-    async fn query(
-        &self,
-        function: &str,
-        arguments: &[Argument<'_>],
-    ) -> Result<Result<Vec<Row>, Error>> {
-        let placeholders = PLACEHOLDERS[..arguments.len()].join(", ");
-        let sql = format!("SELECT * FROM \"{}\".{function}({placeholders})", self.schema);
-        // A lock must not be lost or stay held because the application uses the whole pool. The
-        // holder may even be what would free the pool.
-        let holds = matches!(function, "renew" | "renew_batch" | "release" | "hand_over");
-        self.run(&sql, arguments, holds).await
+    /// Builds the statement that calls a function.
+    ///
+    /// It sets the lock timeout for its own transaction, which also works through a pooler and on
+    /// an application's connections. Doing so in an argument makes it precede the call.
+    fn invocation(&self, function: &str, arguments: usize) -> String {
+        let (schema, arguments) = (&self.schema, ARGUMENTS[..arguments].join(", "));
+        format!("SELECT f.*, {READ_ONLY} FROM \"{schema}\".{function}({arguments}) f")
     }
 
-    /// Runs a statement. With `holds`, it does not wait for a connection of the pool.
+    /// Runs a statement, repeating it while it is rolled back by the lock timeout. Other requests
+    /// can take the connection in between.
     async fn run(
         &self,
         sql: &str,
         arguments: &[Argument<'_>],
-        holds: bool,
+        mut purpose: Purpose<'_>,
     ) -> Result<Result<Vec<Row>, Error>> {
-        let connection = self.lender.lend(holds).await?;
+        loop {
+            match self.run_once(sql, arguments, purpose).await? {
+                Err(error) if is_lock_timeout(&error) => purpose.is_blocked = true,
+                rows => return Ok(rows),
+            }
+        }
+    }
+
+    /// Runs a statement. The outer error means that it had no effect.
+    async fn run_once(
+        &self,
+        sql: &str,
+        arguments: &[Argument<'_>],
+        purpose: Purpose<'_>,
+    ) -> Result<Result<Vec<Row>, Error>> {
+        let connection = self.lender.lend(purpose).await?;
         let rows = self.ask(connection.client()?, sql, arguments).await;
+        let first = rows.as_ref().ok().and_then(|rows| rows.first());
+        if first.is_some_and(|row| row.try_get("read_only").unwrap_or(false)) {
+            // The next connection may reach the primary.
+            connection.close();
+            return Err(read_only());
+        }
         if rows.as_ref().err().is_none_or(is_of_a_statement) {
-            connection.give_back();
+            connection.put_back();
         } else {
             connection.close();
             self.lender.suspect_idle();
@@ -146,8 +206,8 @@ impl Store {
         if self.clock.begin_sweep() {
             let store = Arc::clone(self);
             tokio::spawn(async move {
-                // If the process ends, so does its connection.
-                if let Err(error) = store.sweep().await
+                // The timeout frees a silent connection. A closed one is normal when the process ends.
+                if let Ok(Err(error)) = tokio::time::timeout(SWEEP, store.sweep()).await
                     && !error.is_disconnected()
                 {
                     tracing::warn!(%error, "idle rows stay until the next sweep, in five minutes");

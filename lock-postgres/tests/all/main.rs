@@ -11,6 +11,7 @@ mod batches;
 mod clients;
 mod conformance;
 mod connecting;
+mod contained;
 mod deployments;
 mod duplicates;
 mod events;

@@ -257,7 +257,10 @@ async fn u1_requests_that_are_dropped_leave_the_key_free() {
     }
     until(async || waiting().await == 8).await;
     attempts.shutdown().await;
-    until(async || waiting().await > 8).await; // an undo has arrived
+    let admin = connect(&server.config()).await;
+    let undos =
+        "SELECT FROM pg_stat_activity WHERE usename = 'dropped' AND query LIKE '%.release(%'";
+    until(async || !admin.query(undos, &[]).await.unwrap().is_empty()).await;
     drop(stalling);
     soon(locks.drain()).await;
     // Once no request is left, nothing can lock the key.
