@@ -20,8 +20,9 @@ const SKEW: Duration = Duration::from_secs(5);
 /// How long a waiter that is notified needs at most to get a free lock.
 const NOTIFIED: Duration = Duration::from_millis(500);
 
-/// At most this many pages of locks are looked at.
-const PAGES: usize = 20;
+/// How long to spend counting locks. A page may be empty however many locks follow, because stores
+/// scan past idle keys and other data.
+const COUNT_FOR: Duration = Duration::from_secs(20);
 
 /// `lockctl doctor`, with two clients, because one hands its locks over by itself
 pub(crate) async fn doctor(locks: &LockClient, other: &LockClient, json: bool) -> Result<u8> {
@@ -52,7 +53,7 @@ pub(crate) async fn doctor(locks: &LockClient, other: &LockClient, json: bool) -
     for findings in [
         try_verbs(locks, &key).await.unwrap_or_else(failed("acquiring, renewing and releasing")),
         try_waiting(locks, other, &key).await.unwrap_or_else(failed("waiting for a lock")),
-        look_at_locks(locks).await.unwrap_or_else(failed("listing locks")),
+        check_locks(locks, COUNT_FOR).await.unwrap_or_else(failed("listing locks")),
     ] {
         findings.into_iter().for_each(&mut tell);
     }
@@ -153,11 +154,19 @@ async fn try_waiting(
     }])
 }
 
-/// Looks at the locks that are held.
-async fn look_at_locks(locks: &LockClient) -> leasehold::Result<Vec<Finding>> {
+/// Counts the held locks for up to `limit`, and reports semaphores with conflicting limits.
+async fn check_locks(locks: &LockClient, limit: Duration) -> leasehold::Result<Vec<Finding>> {
     let (mut listing, mut held, mut all) = (locks.list(""), 0, Vec::new());
-    for _ in 0..PAGES {
-        let Some(page) = listing.next_page().await? else { break };
+    let began = Instant::now();
+    while let Some(page) = listing.next_page().await? {
+        if began.elapsed() >= limit {
+            all.push(Finding::fine(format!(
+                "locks that are held now: at least {held} (stopped counting after {}; `lockctl \
+                 list` shows all)",
+                say::brief(limit)
+            )));
+            return Ok(all);
+        }
         for (key, occupancy) in page {
             let is_note = |one: &Holder| one.metadata().as_bytes() == REMEMBERED.as_bytes();
             held += usize::from(!occupancy.holders().iter().all(is_note));
@@ -173,4 +182,27 @@ async fn look_at_locks(locks: &LockClient) -> leasehold::Result<Vec<Finding>> {
     }
     all.push(Finding::fine(format!("locks that are held now: {held}")));
     Ok(all)
+}
+
+#[cfg(test)]
+mod tests {
+    use lock_harness::redis::Server;
+
+    use super::*;
+
+    /// Redis returns a page per thousand keys, whether or not they are locks.
+    #[tokio::test]
+    async fn counts_every_lock_or_says_that_it_stopped() {
+        let server = Server::start();
+        server.send(&["EVAL", "for n = 1, 100000 do redis.call('SET', n, '') end", "0"]);
+        let locks = leasehold::connect(&server.url()).await.unwrap();
+        let mut guards = Vec::new();
+        for number in 0..10 {
+            let lock = locks.lock(format!("k{number}")).ttl(Duration::from_secs(600));
+            guards.push(lock.acquire().await.unwrap());
+        }
+        let count = async |limit| check_locks(&locks, limit).await.unwrap().remove(0).what;
+        assert_eq!(count(Duration::MAX).await, "locks that are held now: 10");
+        assert!(count(Duration::ZERO).await.contains("at least 0 (stopped counting"));
+    }
 }
