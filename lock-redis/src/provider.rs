@@ -8,7 +8,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use lock_core::backend::{
     Claim, Examine, Grant, Inspect, List, Page, ProviderInfo, Release, RenewBatch, Revoke, Ttl,
-    release_for_good, require_runtime,
+    require_runtime,
 };
 use lock_core::{
     Capabilities, Capability, FencingToken, Lock, LockKey, LockProvider, Occupancy, Result,
@@ -27,12 +27,13 @@ use crate::net::identity::with_store_id;
 use crate::net::links::{Links, Purpose};
 use crate::ops::lock::RedisLock;
 use crate::ops::scripts::Scripts;
+use crate::ops::split::Migrations;
 use crate::ops::store::Store;
 use crate::wait::subscriber::Subscriber;
 
 /// A lock provider backed by Redis 6 or later, or by Valkey.
 ///
-/// Lock operations run as atomic Lua scripts. See the [crate documentation](crate) for the
+/// Lock operations run as atomic Lua scripts. See `docs/stores/redis.md` in the repository for the
 /// guarantees and the data stored.
 ///
 /// Acquisitions and renewals use separate connections, so a flood of acquisitions cannot delay a
@@ -211,6 +212,7 @@ impl RedisProvider {
                 scripts,
                 prefix,
                 node_mark: None,
+                migrations: Migrations::default(),
             }),
         }
     }
@@ -231,8 +233,15 @@ impl RedisProvider {
         let info = info.with_ttls(Ttl::MIN..=settle.unwrap_or(Ttl::MAX));
         let node_mark = settle.map(|time| (prefix.mark(), time));
         let scripts = Scripts::new(options.node_token_retention()?);
-        let store =
-            Store { links, subscriber: None, scripts, prefix, node_mark, has_slots: false.into() };
+        let store = Store {
+            links,
+            subscriber: None,
+            scripts,
+            prefix,
+            node_mark,
+            has_slots: false.into(),
+            migrations: Migrations::default(),
+        };
         Ok(Self { info, store: Arc::new(store) })
     }
 
@@ -331,7 +340,7 @@ impl List for RedisProvider {
 impl Revoke for RedisProvider {
     async fn revoke(&self, key: &LockKey, fencing: FencingToken) -> Result<Release> {
         match self.store.claim_of(key, fencing).await? {
-            Some(claim) => release_for_good(&*self.lock(claim)).await,
+            Some(claim) => RedisLock::new(Arc::clone(&self.store), claim).revoke().await,
             None => Ok(Release::NotHeld),
         }
     }

@@ -51,3 +51,10 @@ conformance!(redlock_of_3, || async {
     with_hooks(subject(providers), &servers, REDLOCK_ACL)
         .pin_skips(include_str!("skips/redlock.txt"))
 });
+
+/// Covers R-13, T3.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn frozen_master_costs_none_of_2000_locks_on_the_others() {
+    support::frozen_master::keeps_the_healthy_locks(2_000, lock_core::LockClient::DEFAULT_TTL)
+        .await;
+}

@@ -27,6 +27,8 @@ pub(crate) struct Call<'a> {
     /// Whether the server's run ID must be appended as the last argument. Only the connection knows
     /// it.
     names_process: bool,
+    /// Whether to send `ASKING` in the same pipeline.
+    is_asking: bool,
 }
 
 impl<'a> Call<'a> {
@@ -39,7 +41,7 @@ impl<'a> Call<'a> {
         let room = script.sha.len() + keys.iter().map(|key| key.len()).sum::<usize>() + 128;
         let mut command = Cmd::with_capacity(keys.len() + 9, room);
         command.arg("EVALSHA").arg(&script.sha).arg(keys.len()).arg(keys);
-        Self { script, command, names_process: false }
+        Self { script, command, names_process: false, is_asking: false }
     }
 
     /// Returns the first key, which determines the slot of all keys.
@@ -61,6 +63,14 @@ impl<'a> Call<'a> {
         self.names_process = true;
     }
 
+    /// Lets the call follow its key to the node that is importing its slot.
+    ///
+    /// The driver does send `ASKING` after a redirect, but as a separate request. It applies only to
+    /// the next command on the connection, which under load is usually another caller's.
+    pub(crate) fn follow_migration(&mut self) {
+        self.is_asking = true;
+    }
+
     /// Returns the `EVALSHA` command, which works only if the server has cached the script.
     pub(crate) fn command(self) -> Cmd {
         self.command
@@ -75,12 +85,26 @@ impl<'a> Call<'a> {
 
     /// Runs the script, resending it in full on `NOSCRIPT`.
     pub(crate) async fn run(&self, connection: &mut impl ConnectionLike) -> RedisResult<Value> {
-        match self.command.query_async(connection).await {
+        match self.send(&self.command, connection).await {
             Err(error) if error.kind() == ErrorKind::Server(ServerErrorKind::NoScript) => {
-                self.in_full().query_async(connection).await
+                self.send(&self.in_full(), connection).await
             }
             reply => reply,
         }
+    }
+
+    async fn send(
+        &self,
+        command: &Cmd,
+        connection: &mut impl ConnectionLike,
+    ) -> RedisResult<Value> {
+        if !self.is_asking {
+            return command.query_async(connection).await;
+        }
+        let mut pipeline = redis::pipe();
+        pipeline.cmd("ASKING").ignore().add_command(command.clone());
+        let (reply,) = pipeline.query_async(connection).await.map_err(first)?;
+        Ok(reply)
     }
 
     /// Runs the script, then waits up to `limit` for `replicas` replicas to acknowledge its writes.

@@ -1,10 +1,8 @@
 //! Connections to a Redis Cluster. The driver routes each key to its node.
 
-use std::collections::HashMap;
 use std::convert::Infallible;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use lock_core::backend::Effect;
 use lock_core::{Error, ErrorKind, Result};
@@ -13,21 +11,36 @@ use redis::cluster_async::ClusterConnection;
 use redis::cluster_routing::{MultipleNodeRoutingInfo, RoutingInfo, SingleNodeRoutingInfo};
 use redis::{InfoDict, RedisError, RedisResult, Value};
 use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
+use tokio::time::sleep;
 
 use super::call::Call;
 use super::checks::translate_info_error;
 use super::listener::{Hook, Listener};
 use super::mutex::locked;
 use super::scan::{self, Scanned};
+use super::shards::Shards;
 use crate::config::timeouts::Timeouts;
 use crate::connect_error::explain_cluster;
 use crate::error::{io_kind, translate};
 use crate::keys::slot;
 
+/// How many requests may wait for silent masters, and how often they check. The rest fail
+/// immediately, so that they do not use up the client's request slots.
+const MAX_WAITING: usize = 16;
+const CHECK_EVERY: Duration = Duration::from_millis(50);
+
+/// The pause between attempts to reach a silent master.
+const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
+
 /// Connections to all nodes, which are reopened when a node stops responding.
 ///
 /// The driver looks for a new master only when a node redirects it or closes the connection. If a
 /// node goes silent, the driver keeps retrying it and never discovers its replacement.
+///
+/// Requests for a silent master are kept away from the driver. If it has no connection to that
+/// master, each of them makes it refresh its slot map, which stalls the requests to all other nodes
+/// for a connect timeout.
 #[derive(Clone)]
 pub(crate) struct Nodes(Arc<Inner>);
 
@@ -37,16 +50,20 @@ struct Inner {
     replaced: Hook,
     /// Receives push messages. `None` for connections that only carry requests.
     listener: Option<Arc<dyn Listener>>,
-    /// The driver's connections. They stay in use until their replacements are open.
-    connection: Mutex<ClusterConnection>,
-    /// How many times the connections have been replaced.
-    generation: AtomicU64,
-    /// For each slot, when it started waiting for a response. A response clears the entry, but an
-    /// abandoned request does not.
-    waiting_since: Mutex<HashMap<u16, Instant>>,
+    /// Stays in use until its replacement is open.
+    current: Mutex<Current>,
+    waiting: Semaphore,
     /// Held while reconnecting, so that a silent node triggers one reconnect rather than one per
     /// request.
     opening: Arc<tokio::sync::Mutex<()>>,
+}
+
+/// The driver's connections, and what is known about the masters behind them.
+struct Current {
+    connection: ClusterConnection,
+    shards: Shards,
+    /// How many times the connections have been replaced.
+    generation: u64,
 }
 
 impl Nodes {
@@ -57,43 +74,41 @@ impl Nodes {
         listener: Option<Arc<dyn Listener>>,
     ) -> Result<Self> {
         let opened = open(client, listener.as_ref()).await;
-        let connection = opened.map_err(explain_cluster)?;
+        let mut connection = opened.map_err(explain_cluster)?;
+        let shards = Shards::discover(&mut connection).await.unwrap_or_default();
         Ok(Self(Arc::new(Inner {
             client: client.clone(),
             replaced: Arc::clone(replaced),
             listener,
-            connection: Mutex::new(connection),
-            generation: AtomicU64::new(0),
-            waiting_since: Mutex::default(),
+            current: Mutex::new(Current { connection, shards, generation: 0 }),
+            waiting: Semaphore::new(MAX_WAITING),
             opening: Arc::default(),
         })))
     }
 
     fn connection(&self) -> ClusterConnection {
-        locked(&self.0.connection).clone()
+        locked(&self.0.current).connection.clone()
     }
 
     /// Subscribes to a sharded channel on the node that owns its slot.
     pub(crate) async fn subscribe(&self, channel: &str) -> Result<()> {
-        let mut connection = self.connection();
-        let subscribed = connection.ssubscribe(channel);
-        self.await_response(slot(channel), subscribed).await
+        let subscribe =
+            async |connection: &mut ClusterConnection| connection.ssubscribe(channel).await;
+        self.send(slot(channel), subscribe).await
     }
 
     /// Unsubscribes from a sharded channel. Errors are ignored, since they only cause unwanted
     /// messages.
     pub(crate) async fn unsubscribe(&self, channel: &str) {
-        let _ = self.connection().sunsubscribe(channel).await;
+        if !locked(&self.0.current).shards.is_silent(Some(slot(channel))) {
+            let _ = self.connection().sunsubscribe(channel).await;
+        }
     }
 
     /// Runs a script on the node that owns its keys.
-    ///
-    /// The effect of a failure is always unknown: the driver may retry and reports only the last
-    /// error, so an earlier try may have been applied.
     pub(crate) async fn run(&self, call: &Call<'_>) -> Result<Value> {
-        let request = async { call.run(&mut self.connection()).await };
-        let reply = self.await_response(slot(call.first_key()), request).await;
-        reply.map_err(|error| error.with_effect(Effect::Unknown))
+        let request = async |connection: &mut ClusterConnection| call.run(connection).await;
+        self.send(slot(call.first_key()), request).await
     }
 
     /// Returns a page of string keys that match `pattern`, scanning the masters one at a time.
@@ -102,6 +117,8 @@ impl Nodes {
     /// index of the current one and its `SCAN` cursor. If the list has changed when a master is
     /// finished, the scan restarts.
     pub(crate) async fn scan(&self, pattern: &str, from: &str) -> Result<Scanned> {
+        // The driver would leave out a master that it has no connection to.
+        self.wait_for_master(None).await?;
         let mut parts = from.splitn(3, ' ');
         let (masters, number, cursor) = match (parts.next(), parts.next(), parts.next()) {
             (Some(masters), Some(number), Some(cursor)) => {
@@ -140,55 +157,92 @@ impl Nodes {
         Ok(masters.join(","))
     }
 
-    /// Awaits a response. Reconnects if the slot's node has been silent for too long, or if the
-    /// driver has no connections left.
-    async fn await_response<T>(
+    /// Waits while the slot's master is silent, or any master if there is no slot.
+    async fn wait_for_master(&self, slot: Option<u16>) -> Result<()> {
+        let (mut permit, mut began) = (None, None);
+        while locked(&self.0.current).shards.is_silent(slot) {
+            self.reconnect(false);
+            permit = permit.or_else(|| self.0.waiting.try_acquire().ok());
+            let waited = began.get_or_insert_with(Instant::now).elapsed();
+            if permit.is_none() || waited >= Timeouts::default().response {
+                let message = "a master that this request needs is not responding";
+                let error = Error::new(ErrorKind::Unavailable, message);
+                return Err(error.with_effect(Effect::NotApplied));
+            }
+            sleep(CHECK_EVERY).await;
+        }
+        Ok(())
+    }
+
+    /// Sends a request. Reconnects if the slot's node has been silent for too long, or if the driver
+    /// has no connections left.
+    ///
+    /// The effect of a failure is unknown: the driver may retry and reports only the last error, so
+    /// an earlier try may have been applied.
+    async fn send<T>(
         &self,
         slot: u16,
-        request: impl Future<Output = RedisResult<T>>,
+        request: impl AsyncFnOnce(&mut ClusterConnection) -> RedisResult<T>,
     ) -> Result<T> {
-        let generation = self.0.generation.load(Ordering::Relaxed);
-        locked(&self.0.waiting_since).entry(slot).or_insert_with(Instant::now);
-        let mut in_flight = InFlight { nodes: Some(self), slot };
-        let reply = request.await;
-        if !reply.as_ref().is_err_and(RedisError::is_timeout) {
-            in_flight.nodes = None;
-            locked(&self.0.waiting_since).remove(&slot);
-        }
+        self.wait_for_master(Some(slot)).await?;
+        let (mut connection, generation) = {
+            let mut current = locked(&self.0.current);
+            current.shards.record_request(slot);
+            (current.connection.clone(), current.generation)
+        };
+        let mut in_flight = InFlight { nodes: self, slot, generation, has_response: false };
+        let reply = request(&mut connection).await;
+        in_flight.has_response = !reply.as_ref().is_err_and(RedisError::is_timeout);
         drop(in_flight);
-        match reply {
+        let reply = match reply {
             Err(error) if has_no_connections(&error) => {
                 let _one_at_a_time = self.0.opening.lock().await;
-                if self.0.generation.load(Ordering::Relaxed) == generation {
-                    self.0.replace().await;
+                if locked(&self.0.current).generation == generation {
+                    self.0.replace(true).await;
                 }
                 Err(translate(error).with_disconnected(true))
             }
             reply => reply.map_err(translate),
-        }
+        };
+        reply.map_err(|error| error.with_effect(Effect::Unknown))
     }
 
     /// Reconnects in the background. The current connections stay in use until that succeeds.
     pub(crate) fn reopen(&self) {
+        self.reconnect(true);
+    }
+
+    fn reconnect(&self, is_forced: bool) {
         let Ok(runtime) = Handle::try_current() else { return };
         let Ok(one_at_a_time) = Arc::clone(&self.0.opening).try_lock_owned() else { return };
         let shared = Arc::clone(&self.0);
         runtime.spawn(async move {
             let _until_done = one_at_a_time;
-            shared.replace().await;
+            if !shared.replace(is_forced).await {
+                sleep(RECONNECT_PAUSE).await;
+            }
         });
     }
 }
 
 impl Inner {
-    /// Replaces all connections. A failure is ignored here, because later requests will report it.
-    async fn replace(&self) {
-        if let Ok(fresh) = open(&self.client, self.listener.as_ref()).await {
-            *locked(&self.connection) = fresh;
-            self.generation.fetch_add(1, Ordering::Relaxed);
-            locked(&self.waiting_since).clear();
-            (self.replaced)();
+    /// Replaces all connections, unless the new ones would be no better. Returns whether it did. A
+    /// failure is ignored here, because later requests will report it.
+    async fn replace(&self, is_forced: bool) -> bool {
+        let Ok(mut connection) = open(&self.client, self.listener.as_ref()).await else {
+            return false;
+        };
+        let shards = Shards::discover(&mut connection).await;
+        {
+            let mut current = locked(&self.current);
+            if !is_forced && current.shards.is_same_outage(shards.as_ref()) {
+                return false;
+            }
+            let (shards, generation) = (shards.unwrap_or_default(), current.generation + 1);
+            *current = Current { connection, shards, generation };
         }
+        (self.replaced)();
+        true
     }
 }
 
@@ -205,16 +259,23 @@ fn has_no_connections(error: &RedisError) -> bool {
 /// Triggers a reconnect if a request is abandoned or times out after its node has been silent for
 /// too long.
 struct InFlight<'a> {
-    nodes: Option<&'a Nodes>,
+    nodes: &'a Nodes,
     slot: u16,
+    generation: u64,
+    has_response: bool,
 }
 
 impl Drop for InFlight<'_> {
     fn drop(&mut self) {
-        let Some(nodes) = self.nodes else { return };
-        let since = locked(&nodes.0.waiting_since).get(&self.slot).copied();
-        if since.is_some_and(|since| since.elapsed() >= Timeouts::UNRESPONSIVE_AFTER) {
-            nodes.reopen();
+        let mut current = locked(&self.nodes.0.current);
+        if current.generation != self.generation {
+            return;
+        }
+        if self.has_response {
+            current.shards.record_response(self.slot);
+        } else if current.shards.record_timeout(self.slot) {
+            drop(current);
+            self.nodes.reconnect(false);
         }
     }
 }

@@ -30,10 +30,28 @@ pub(crate) struct Settings {
     pub(crate) timeouts: Timeouts,
     /// `None` if checks are disabled or no lock depends on this connection.
     pub(crate) checks: Option<Arc<ServerChecks>>,
-    /// Called after a reconnect that may have reached a different server.
+    /// Called after a reconnect that may have reached a different server, or that replaces a silent
+    /// connection.
     pub(crate) replaced: Option<Hook>,
+    pub(crate) peers: Peers,
     /// Receives push messages. `None` for connections that only carry requests.
     pub(crate) listener: Option<Arc<dyn Listener>>,
+}
+
+/// The connections that take the same route to a server, and therefore tend to go silent together.
+#[derive(Clone, Default)]
+pub(crate) struct Peers(Arc<Mutex<Vec<Weak<Slot>>>>);
+
+impl Peers {
+    /// Closes the connections that were opened before `moment`.
+    pub(crate) fn close_if_older(&self, moment: Instant) {
+        for slot in locked(&self.0).iter().filter_map(Weak::upgrade) {
+            let mut state = slot.lock();
+            if state.since.is_some_and(|since| since < moment) {
+                state.discard();
+            }
+        }
+    }
 }
 
 /// A single connection shared by any number of concurrent requests.
@@ -82,6 +100,8 @@ struct State {
     in_flight: usize,
     /// When the connection started waiting for a response. Every response resets this to `None`.
     waiting_since: Option<Instant>,
+    /// When the previous connection was discarded for not responding.
+    found_silent: Option<Instant>,
 }
 
 impl Slot {
@@ -118,6 +138,15 @@ impl State {
         (self.opened, self.watched) = (None, None);
     }
 
+    fn is_overdue(&self) -> bool {
+        self.waiting_since.is_some_and(|since| since.elapsed() >= Timeouts::UNRESPONSIVE_AFTER)
+    }
+
+    fn discard_as_silent(&mut self) {
+        self.found_silent.get_or_insert_with(Instant::now);
+        self.discard();
+    }
+
     /// Installs a new connection, and returns whether it may have reached a different server.
     fn open(&mut self, opened: Opened) -> bool {
         let process = opened.process.clone();
@@ -134,6 +163,7 @@ impl Connection {
     /// Creates a connection that the first request will open.
     pub(crate) fn new(settings: Settings) -> Self {
         let (slot, one_at_a_time) = Default::default();
+        locked(&settings.peers.0).push(Arc::downgrade(&slot));
         Self { settings: Arc::new(settings), slot, one_at_a_time }
     }
 
@@ -155,19 +185,19 @@ impl Connection {
             && state.waiting_since.is_none_or(|since| since.elapsed() < BUSY_AFTER)
     }
 
+    /// Discards the connection if a request that is still in flight has found it silent. A quorum
+    /// keeps waiting for a node's response after its caller has timed out.
+    pub(crate) fn discard_if_silent(&self) {
+        let mut state = self.slot.lock();
+        if state.opened.is_some() && state.in_flight > 0 && state.is_overdue() {
+            state.discard_as_silent();
+        }
+    }
+
     /// Returns a callback that closes whichever connection is current.
     pub(crate) fn close_hook(&self) -> impl Fn() + Send + Sync + 'static {
         let slot = Arc::clone(&self.slot);
         move || slot.lock().discard()
-    }
-
-    /// Closes the connection if it was opened before `moment`. Called when another connection to
-    /// the same server is found closed, since this one may be dead too.
-    pub(crate) fn close_if_older(&self, moment: Instant) {
-        let mut state = self.slot.lock();
-        if state.since.is_some_and(|since| since < moment) {
-            state.discard();
-        }
     }
 
     /// Runs a request, connecting first if necessary.
@@ -179,7 +209,9 @@ impl Connection {
         let mut in_flight = InFlight::begin(&self.slot, generation);
         let reply = request(&mut opened.connection, opened.process.as_deref()).await;
         in_flight.end();
-        if reply.as_ref().is_err_and(needs_reconnect) {
+        if reply.as_ref().is_err_and(RedisError::is_timeout) {
+            self.slot.change(generation, State::discard_as_silent);
+        } else if reply.as_ref().is_err_and(needs_reconnect) {
             self.slot.discard(generation);
         }
         reply.map_err(translate_request_error)
@@ -202,16 +234,21 @@ impl Connection {
             let _until_done = one_at_a_time;
             let generation = slot.begin();
             let opened = settings.open(&slot, generation).await?;
-            let mut is_other = false;
+            let (mut is_other, mut found_silent) = (false, None);
             slot.change(generation, |state| {
-                is_other = state.open(opened.clone());
+                (is_other, found_silent) = (state.open(opened.clone()), state.found_silent.take());
                 state.watched = settings.listener.as_ref().map(|listener| {
                     RuntimeWatch::begin(Arc::downgrade(&slot), generation, Arc::clone(listener))
                 });
             });
+            // The peers are closed only now that the server has responded. While it is frozen, they
+            // are the only way to get an undo into its buffers.
+            if let Some(moment) = found_silent {
+                settings.peers.close_if_older(moment);
+            }
             if let Some(replaced) = &settings.replaced
                 && generation > 1
-                && is_other
+                && (is_other || found_silent.is_some())
             {
                 replaced();
             }
@@ -344,9 +381,8 @@ impl Drop for InFlight<'_> {
         }
         self.slot.change(self.generation, |state| {
             state.in_flight = state.in_flight.saturating_sub(1);
-            let since = state.waiting_since;
-            if since.is_some_and(|since| since.elapsed() >= Timeouts::UNRESPONSIVE_AFTER) {
-                state.discard();
+            if state.is_overdue() {
+                state.discard_as_silent();
             }
         });
     }

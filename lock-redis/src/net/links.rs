@@ -21,7 +21,7 @@ use super::checks::check_server;
 use super::cluster::{Nodes, infos};
 #[cfg(feature = "deadpool")]
 use super::connection::translate_request_error;
-use super::connection::{Connection, Settings};
+use super::connection::{Connection, Peers, Settings};
 use super::endpoint::Endpoint;
 use super::identity::Database;
 use super::listener::Hook;
@@ -55,6 +55,7 @@ pub(crate) struct Links {
     replicated: Option<Replicated>,
     /// The masters of a cluster at the time it was checked.
     masters: Vec<Database>,
+    peers: Peers,
 }
 
 /// Connections on which every command is followed by `WAIT`. Since `WAIT` blocks later commands,
@@ -153,10 +154,17 @@ impl Links {
         replaced: Option<Hook>,
         replicas: Option<Replicas>,
     ) -> Self {
-        let checks = checks.map(Arc::new);
+        let (checks, peers) = (checks.map(Arc::new), Peers::default());
         let connection = || {
             let (endpoint, checks, replaced) = (endpoint.clone(), checks.clone(), replaced.clone());
-            Connection::new(Settings { endpoint, timeouts, checks, replaced, listener: None })
+            Connection::new(Settings {
+                endpoint,
+                timeouts,
+                checks,
+                replaced,
+                peers: peers.clone(),
+                listener: None,
+            })
         };
         let transport = || Transport::Connection(Box::new(connection()));
         let replicated = replicas.map(|replicas| Replicated {
@@ -164,7 +172,7 @@ impl Links {
             hold: connection(),
             replicas,
         });
-        Self { acquire: transport(), hold: transport(), replicated, masters: Vec::new() }
+        Self { acquire: transport(), hold: transport(), replicated, masters: Vec::new(), peers }
     }
 
     /// Opens any connections that are closed.
@@ -218,7 +226,7 @@ impl Links {
             }
         }
         let (acquire, hold) = (Transport::Cluster(acquire), Transport::Cluster(hold));
-        Ok(Self { acquire, hold, replicated: None, masters })
+        Ok(Self { acquire, hold, replicated: None, masters, peers: Peers::default() })
     }
 
     /// Uses the application's pool, plus a dedicated connection for held locks. Only the dedicated
@@ -226,11 +234,24 @@ impl Links {
     #[cfg(feature = "deadpool")]
     pub(crate) async fn for_pool(pool: Pool, checks: Option<ServerChecks>) -> Result<Self> {
         let (endpoint, timeouts) = (Endpoint::Pool(pool.clone()), Timeouts::default());
-        let checks = checks.map(Arc::new);
-        let settings = Settings { endpoint, timeouts, checks, replaced: None, listener: None };
+        let (checks, peers) = (checks.map(Arc::new), Peers::default());
+        let settings = Settings {
+            endpoint,
+            timeouts,
+            checks,
+            replaced: None,
+            peers: peers.clone(),
+            listener: None,
+        };
         let hold = Transport::Connection(Box::new(Connection::new(settings)));
         hold.connect().await?;
-        Ok(Self { acquire: Transport::Pool(pool), hold, replicated: None, masters: Vec::new() })
+        Ok(Self {
+            acquire: Transport::Pool(pool),
+            hold,
+            replicated: None,
+            masters: Vec::new(),
+            peers,
+        })
     }
 
     /// Runs a script.
@@ -240,6 +261,9 @@ impl Links {
             Purpose::Release if self.acquire.is_responsive() => &self.acquire,
             Purpose::Hold | Purpose::Release => &self.hold,
         };
+        if let (Purpose::Hold, Transport::Connection(connection)) = (purpose, transport) {
+            connection.discard_if_silent();
+        }
         let sent = Instant::now();
         let reply = transport.invoke(call).await;
         self.close_after(sent, &reply);
@@ -284,21 +308,8 @@ impl Links {
     /// After a disconnection, closes every connection opened before the request was sent, so that a
     /// retry gets a fresh connection however it is routed.
     fn close_after<T>(&self, sent: Instant, reply: &Result<T>) {
-        if !reply.as_ref().is_err_and(Error::is_disconnected) {
-            return;
-        }
-        for transport in [&self.acquire, &self.hold] {
-            #[cfg_attr(
-                not(any(feature = "deadpool", feature = "cluster")),
-                allow(irrefutable_let_patterns)
-            )]
-            if let Transport::Connection(connection) = transport {
-                connection.close_if_older(sent);
-            }
-        }
-        if let Some(Replicated { acquire, hold, .. }) = &self.replicated {
-            acquire.close_if_older(sent);
-            hold.close_if_older(sent);
+        if reply.as_ref().is_err_and(Error::is_disconnected) {
+            self.peers.close_if_older(sent);
         }
     }
 

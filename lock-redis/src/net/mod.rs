@@ -11,3 +11,5 @@ pub(crate) mod links;
 pub(crate) mod listener;
 pub(crate) mod mutex;
 pub(crate) mod scan;
+#[cfg(feature = "cluster")]
+mod shards;

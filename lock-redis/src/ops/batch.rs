@@ -29,7 +29,8 @@ impl Store {
         for (holders, keys) in &named {
             all.extend([keys.lock(), keys.fence()]);
             if let Some([ends, records]) = holders {
-                all.extend([keys.tombstone(), keys.queue(), ends, records]);
+                // See `renew_joint` for why the lock key is repeated.
+                all.extend([keys.lock(), keys.lock(), ends, records]);
             }
         }
         let mut call = Call::with_keys(&self.scripts.renew_batch, &all);
@@ -37,7 +38,11 @@ impl Store {
             let owner = claim.owner_token().expose();
             call.arg(owner).arg(claim.ttl().as_millis()).arg(letter(claim.mode()));
         }
-        let completed = self.links.grant(Purpose::Hold, call).await;
+        let Some(any) = claims.first() else { return Ok(Vec::new()) };
+        let renewing = self.links.grant(Purpose::Hold, call);
+        let Some(completed) = self.unless_migrating(any.key(), renewing).await else {
+            return Ok(vec![None; claims.len()]);
+        };
         if completed.as_ref().is_err_and(crosses_slots) {
             self.has_slots.store(true, Ordering::Relaxed);
             return Ok(vec![None; claims.len()]);

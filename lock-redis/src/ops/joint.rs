@@ -6,6 +6,7 @@ use redis::Value;
 
 use super::bound_claim::BoundClaim;
 use super::reply::{bad_fence, fencing, grant, split_tag, unexpected, value};
+use crate::net::call::Call;
 use crate::net::links::Purpose;
 use crate::wait::waiters::{Place, letter};
 
@@ -23,7 +24,12 @@ impl BoundClaim {
     }
 
     pub(super) async fn renew_joint(&self, ttl: Ttl) -> Result<Renewal> {
-        let mut call = self.joint_call(&self.store.scripts.joint_renew);
+        // The script does not use the tombstone or the queue. They usually do not exist, which would
+        // make a migrating slot reject it, so the lock key takes their places.
+        let keys = self.keys();
+        let (lock, [ends, records]) = (keys.lock(), &keys.for_holders());
+        let all = [lock, keys.fence(), lock, lock, ends, records];
+        let mut call = Call::new(&self.store.scripts.joint_renew, all);
         call.arg(self.owner()).arg(ttl.as_millis()).arg(letter(self.claim.mode()));
         let (reply, replicated) = self.store.links.grant(Purpose::Hold, call).await?;
         match split_tag(&reply)? {

@@ -20,8 +20,7 @@ use super::reply::{
 use super::store::Store;
 use crate::net::call::Call;
 use crate::net::links::Purpose;
-use crate::wait::subscriber::Subscriber;
-use crate::wait::waiters::{Place, WaiterState};
+use crate::wait::waiters::Place;
 
 pub(crate) struct RedisLock {
     bound: BoundClaim,
@@ -79,18 +78,49 @@ impl RedisLock {
         }
     }
 
-    async fn release_exclusive(
-        &self,
-        waiter: Option<(&Subscriber, WaiterState)>,
-    ) -> Result<Release> {
+    async fn renew_atomically(&self, ttl: Ttl) -> Result<Renewal> {
+        if self.bound.is_joint() {
+            return self.bound.renew_joint(ttl).await;
+        }
+        let keys = self.bound.keys();
+        let mut call = Call::new(&self.bound.store.scripts.renew, [keys.lock(), keys.fence()]);
+        call.arg(self.bound.owner()).arg(ttl.as_millis());
+        match self.token.load(Ordering::Relaxed) {
+            0 => {}
+            token => drop(call.arg(token)),
+        }
+        let (reply, replicated) = self.bound.store.links.grant(Purpose::Hold, call).await?;
+        match &reply {
+            Value::BulkString(_) => {
+                let fencing = Some(self.remember(&reply)?);
+                replicated.map(|()| Renewal::renewed(fencing))
+            }
+            _ => match split_tag(&reply)? {
+                (b"lost", []) => Ok(Renewal::Lost),
+                (b"fence", [why]) => Err(bad_fence(why)),
+                _ => Err(unexpected(&reply)),
+            },
+        }
+    }
+
+    /// Releases the key and leaves a tombstone, in one script. A server that is out of memory
+    /// accepts the tombstone only from a script that has already removed something.
+    pub(crate) async fn revoke(&self) -> Result<Release> {
+        match self.bound.claim.mode() {
+            Mode::Exclusive => self.release_exclusive(Some((String::new(), true))).await,
+            _ => self.bound.release_joint(true).await,
+        }
+    }
+
+    /// `queued` is the owner's queue entry, and whether to leave a tombstone even if it holds the
+    /// key.
+    async fn release_exclusive(&self, queued: Option<(String, bool)>) -> Result<Release> {
         let keys = self.bound.keys();
         let mut call = Call::new(&self.bound.store.scripts.release, keys.for_grant());
         call.arg(self.bound.owner());
-        if let Some((subscriber, waiter_state)) = waiter
-            && let Some(place) = waiter_state.place
-        {
-            call.arg(subscriber.queue_entry(&self.bound.claim, place, &keys));
-            if waiter_state.followed {
+        if let Some((entry, needs_tombstone)) = queued {
+            call.arg(entry);
+            if needs_tombstone {
                 call.arg(1);
             }
         }
@@ -123,27 +153,13 @@ impl Lock for RedisLock {
     }
 
     async fn renew(&self, ttl: Ttl) -> Result<Renewal> {
-        if self.bound.is_joint() {
-            return self.bound.renew_joint(ttl).await;
-        }
-        let keys = self.bound.keys();
-        let mut call = Call::new(&self.bound.store.scripts.renew, [keys.lock(), keys.fence()]);
-        call.arg(self.bound.owner()).arg(ttl.as_millis());
-        match self.token.load(Ordering::Relaxed) {
-            0 => {}
-            token => drop(call.arg(token)),
-        }
-        let (reply, replicated) = self.bound.store.links.grant(Purpose::Hold, call).await?;
-        match &reply {
-            Value::BulkString(_) => {
-                let fencing = Some(self.remember(&reply)?);
-                replicated.map(|()| Renewal::renewed(fencing))
+        let bound = &self.bound;
+        match bound.store.unless_migrating(bound.claim.key(), self.renew_atomically(ttl)).await {
+            Some(renewal) => renewal,
+            None => {
+                let token = FencingToken::new(self.token.load(Ordering::Relaxed));
+                Box::pin(bound.renew_split(ttl, token)).await
             }
-            _ => match split_tag(&reply)? {
-                (b"lost", []) => Ok(Renewal::Lost),
-                (b"fence", [why]) => Err(bad_fence(why)),
-                _ => Err(unexpected(&reply)),
-            },
         }
     }
 
@@ -152,7 +168,11 @@ impl Lock for RedisLock {
         let waiter = subscriber.and_then(|all| Some((all, all.waiter_state(&self.bound.claim)?)));
         let followed = waiter.is_some_and(|(_, waiter_state)| waiter_state.followed);
         let reply = match self.bound.claim.mode() {
-            Mode::Exclusive => self.release_exclusive(waiter).await?,
+            Mode::Exclusive => {
+                let place = waiter.and_then(|(_, waiter_state)| waiter_state.place);
+                let queued = place.map(|place| (self.bound.queue_entry(Some(place)), followed));
+                self.release_exclusive(queued).await?
+            }
             _ => self.bound.release_joint(followed).await?,
         };
         if let Some((subscriber, _)) = waiter {

@@ -6,4 +6,5 @@ mod joint;
 pub(crate) mod lock;
 mod reply;
 pub(crate) mod scripts;
+pub(crate) mod split;
 pub(crate) mod store;

@@ -31,6 +31,7 @@ pub(crate) struct Scripts {
     pub(crate) release: Script,
     pub(crate) hand_over: Script,
     pub(crate) inspect: Script,
+    pub(crate) piece: Script,
     pub(crate) joint_acquire: Script,
     pub(crate) joint_renew: Script,
     pub(crate) joint_release: Script,
@@ -70,6 +71,7 @@ impl Scripts {
             release: script(&[FENCE, QUEUE, include_str!("scripts/release.lua")]),
             hand_over: script(&[FENCE, QUEUE, include_str!("scripts/hand_over.lua")]),
             inspect: script(&[include_str!("scripts/inspect.lua")]),
+            piece: script(&[FENCE, include_str!("scripts/piece.lua")]),
             joint_acquire: script(&[
                 FENCE,
                 MARK,

@@ -12,6 +12,7 @@ use super::reply::{
     foreign, holder, joint_holders, joint_owner, owner, remaining, split_tag, unexpected,
 };
 use super::scripts::Scripts;
+use super::split::Migrations;
 use crate::keys::{Keys, Prefix};
 use crate::net::call::Call;
 use crate::net::links::{Links, Purpose};
@@ -31,6 +32,7 @@ pub(crate) struct Store {
     /// Whether a script's keys must share a slot. A service may hide shards behind one address,
     /// which only becomes apparent when it rejects a batch.
     pub(crate) has_slots: AtomicBool,
+    pub(crate) migrations: Migrations,
 }
 
 /// The maximum number of holders per key. See `holders.lua`.
@@ -40,10 +42,14 @@ const MAX_HOLDERS: usize = 10_000;
 const CONCURRENT_INSPECTIONS: usize = 64;
 
 impl Store {
+    fn keys_to_inspect(&self, key: &LockKey) -> Keys {
+        // Any owner will do, since inspection does not read tombstones.
+        Keys::new(&self.prefix, key, &OwnerToken::from_bits([0; 16]))
+    }
+
     /// Runs `inspect.lua`, listing up to `max` readers or permits.
     async fn run_inspect(&self, key: &LockKey, max: usize) -> Result<Value> {
-        // Any owner will do, since the script does not read tombstones.
-        let keys = Keys::new(&self.prefix, key, &OwnerToken::from_bits([0; 16]));
+        let keys = self.keys_to_inspect(key);
         let [ends, records] = keys.for_holders();
         let all = [keys.lock(), keys.fence(), keys.queue(), &ends, &records];
         let mut call = Call::new(&self.scripts.inspect, all);
@@ -108,7 +114,15 @@ impl Store {
 
     /// Reports who holds a key.
     pub(crate) async fn inspect(&self, key: &LockKey) -> Result<Occupancy> {
-        let reply = self.run_inspect(key, Occupancy::MOST_LISTED).await?;
+        let reply = loop {
+            let whole = self.run_inspect(key, Occupancy::MOST_LISTED);
+            if let Some(reply) = self.unless_migrating(key, whole).await {
+                break reply?;
+            }
+            if let Some(reply) = Box::pin(self.inspect_split(&self.keys_to_inspect(key))).await? {
+                break reply;
+            }
+        };
         let (occupancy, waiting) = match split_tag(&reply)? {
             (b"free", [Value::Int(waiting)]) => (Occupancy::free(), waiting),
             (b"foreign", []) => return Err(foreign()),

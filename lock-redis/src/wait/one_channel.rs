@@ -12,7 +12,7 @@ use super::follow::Followers;
 use super::waiters::{WaiterId, Waiters};
 use crate::config::timeouts::Timeouts;
 use crate::keys::Keys;
-use crate::net::connection::{Connection, Settings};
+use crate::net::connection::{Connection, Peers, Settings};
 use crate::net::endpoint::Endpoint;
 use crate::net::listener::{Hook, Listener};
 
@@ -45,7 +45,14 @@ impl OneChannel {
         let inbox = Arc::new(Inbox { channel, waiters, followers });
         let listener = Some(Arc::clone(&inbox) as Arc<dyn Listener>);
         // Skip the server checks, since no lock depends on this connection.
-        let settings = Settings { endpoint, timeouts, checks: None, replaced: None, listener };
+        let settings = Settings {
+            endpoint,
+            timeouts,
+            checks: None,
+            replaced: None,
+            peers: Peers::default(),
+            listener,
+        };
         Self { connection: Arc::new(Connection::new(settings)), inbox }
     }
 }

@@ -5,89 +5,94 @@ use std::time::Duration;
 
 use lock_core::registry::ProviderRegistry;
 use lock_core::{LockClient, LockProvider, Result};
+use lock_harness::Proxy;
 use lock_harness::redis::Server;
 use lock_recipes::{Job, Once};
 use lock_redis::{RedisOptions, RedisProvider, deadpool_redis};
 use lock_testkit::{ClientSubject, client_conformance};
 
-use crate::support::Connect as _;
-
 async fn connect(url: &str) -> Result<Arc<dyn LockProvider>> {
     ProviderRegistry::new().register(lock_redis::factory())?.provider(url).await
 }
 
-fn cut(server: &Server) {
-    for kind in ["normal", "pubsub"] {
-        server.command(&format!("CLIENT KILL TYPE {kind}"));
+/// A server that providers reach through proxies.
+struct Proxied {
+    server: Server,
+    near: Proxy,
+    distant: Proxy,
+}
+
+impl Proxied {
+    fn start() -> Self {
+        let server = Server::start();
+        Self { near: Proxy::to(server.port), distant: Proxy::distant(server.port), server }
     }
+
+    fn cut(&self) {
+        for kind in ["normal", "pubsub"] {
+            self.server.command(&format!("CLIENT KILL TYPE {kind}"));
+        }
+    }
+}
+
+/// Returns a subject with `N` servers. It cannot block a single key, because a Redis server
+/// executes commands one at a time.
+fn subject<const N: usize, P: LockProvider>(
+    connect: impl AsyncFn([u16; N]) -> Result<P> + Copy + Send + 'static,
+) -> ClientSubject<[Proxied; N]> {
+    ClientSubject::new(
+        async || [(); N].map(|()| Proxied::start()),
+        async move |all| connect(all.each_ref().map(|one| one.near.port)).await,
+    )
+    .distant_with(async move |all| connect(all.each_ref().map(|one| one.distant.port)).await)
+    .cut_with(async |all| all.iter().for_each(Proxied::cut))
+    .blackhole_with(async |all| all.iter().for_each(|one| one.near.blackhole()))
+    .mute_with(async |all, on| all.iter().for_each(|one| one.near.mute(on)))
 }
 
 client_conformance!(
     redis,
-    ClientSubject::new(async || Server::start(), async |server| Ok(server.provider().await))
-        .cut_with(async |server| cut(server))
-        .url_with(lock_redis::factory(), Server::url)
-        .pin_skips(
-            "a_blocked_key_delays_no_other_key
-         calls_time_out_while_the_store_is_frozen
-         distant_readers_keep_their_locks
-         silent_connections_cost_no_lock"
-        )
+    subject(async |[port]| connect(&format!("redis://127.0.0.1:{port}?connect_timeout=30s")).await)
+        .url_with(lock_redis::factory(), |[one]| one.server.url())
+        .pin_skips("a_blocked_key_delays_no_other_key")
 );
 
 client_conformance!(
     redis_pool,
-    ClientSubject::new(
-        async || Server::start(),
-        async |server| {
-            let pool = deadpool_redis::Config::from_url(server.url()).create_pool(None).unwrap();
-            RedisProvider::with_pool(pool, RedisOptions::new()).await
-        }
-    )
-    .cut_with(async |server| cut(server))
+    subject(async |[port]| {
+        let config = deadpool_redis::Config::from_url(format!("redis://127.0.0.1:{port}"));
+        RedisProvider::with_pool(config.create_pool(None).unwrap(), RedisOptions::new()).await
+    })
     // An application's pool cannot be described by a URL.
     .pin_skips(
         "a_blocked_key_delays_no_other_key
-         calls_time_out_while_the_store_is_frozen
-         distant_readers_keep_their_locks
-         silent_connections_cost_no_lock
          killed_and_stopped_processes_never_lead_together
          killed_and_stopped_processes_never_share_a_key
          processes_with_skewed_clocks_run_each_occurrence_once"
     )
 );
 
-fn three_servers() -> [Server; 3] {
-    [(); 3].map(|()| Server::start())
-}
-
 /// On a loaded machine, a node may need longer than the default timeout.
-fn redlock_url(servers: &[Server; 3]) -> String {
-    let hosts = servers.each_ref().map(|server| format!("127.0.0.1:{}", server.port));
+fn redlock_url(ports: [u16; 3]) -> String {
+    let hosts = ports.map(|port| format!("127.0.0.1:{port}"));
     format!("redlock://{}?node_timeout=10s&connect_timeout=30s", hosts.join(","))
 }
 
 client_conformance!(
     redlock,
-    ClientSubject::new(
-        async || three_servers(),
-        async |servers| connect(&redlock_url(servers)).await
-    )
-    .cut_with(async |servers| servers.iter().for_each(cut))
-    .url_with(lock_redis::factory(), redlock_url)
-    .pin_skips(
-        "a_blocked_key_delays_no_other_key
-         calls_time_out_while_the_store_is_frozen
-         distant_readers_keep_their_locks
-         silent_connections_cost_no_lock"
-    )
+    subject(async |ports| connect(&redlock_url(ports)).await)
+        .url_with(lock_redis::factory(), |all| redlock_url(
+            all.each_ref().map(|one| one.server.port)
+        ))
+        .pin_skips("a_blocked_key_delays_no_other_key")
 );
 
 /// Covers J4.
 #[tokio::test]
 async fn recipes_that_outlast_the_settle_time_are_rejected_up_front() {
-    let servers = three_servers();
-    let locks = LockClient::new(connect(&redlock_url(&servers)).await.unwrap());
+    let servers = [(); 3].map(|()| Server::start());
+    let url = redlock_url(servers.each_ref().map(|server| server.port));
+    let locks = LockClient::new(connect(&url).await.unwrap());
     let day = Duration::from_secs(24 * 60 * 60);
     for error in [
         Job::builder(&locks, "nightly").build().unwrap_err(),

@@ -11,6 +11,7 @@
 pub(crate) mod contest;
 pub(crate) mod cutting_proxy;
 pub(crate) mod foreign;
+pub(crate) mod frozen_master;
 pub(crate) mod hooks;
 
 use std::time::Duration;

@@ -5,7 +5,7 @@
 -- KEYS  1 lock   2 fence   3 tombstone of this owner   4 queue   5 ends   6 records
 -- ARGV  1 owner token   2 mode, or '-' after `release.lua` has released the key
 --       3 the queue entry of this owner, if it ever listened, or ''
---       4 '1' if a request of this owner may be on its way that nobody waits for: see `follow.rs`
+--       4 '1' to leave a tombstone in any case: for a revocation, or as explained in `follow.rs`
 -- Returns 0 if this owner did not hold the key, 1 if it did, 2 if it did and foreign lockers
 -- compete
 

@@ -1,7 +1,7 @@
 -- Sets the remaining time of a reader or permit, if this owner holds the key in that mode (laws M2,
 -- M4, T2).
 --
--- KEYS  1 lock   2 fence   3 tombstone of this owner   4 queue   5 ends   6 records
+-- KEYS  1 lock   2 fence   3, 4 unused   5 ends   6 records
 -- ARGV  1 owner token   2 ttl in ms   3 mode
 -- Returns {'granted', fencing token, seat or '-'} | {'lost'}
 

@@ -4,7 +4,7 @@
 --
 -- KEYS  1 lock   2 fence   3 tombstone of this owner   4 queue
 -- ARGV  1 owner token   2 the queue entry of this owner, if it ever listened
---       3 '1' if a request of this owner may be on its way that nobody waits for: see `follow.rs`
+--       3 '1' to leave a tombstone in any case: for a revocation, or as explained in `follow.rs`
 -- Returns 0 if this owner did not hold the key
 --   | 1 if it did
 --   | 2 if it did, and foreign lockers compete

@@ -1,0 +1,131 @@
+//! Which cluster master owns each slot, and which masters have stopped responding.
+
+use std::collections::HashMap;
+use std::time::Instant;
+
+use redis::cluster_async::ClusterConnection;
+use redis::cluster_routing::{MultipleNodeRoutingInfo, RoutingInfo};
+use redis::{FromRedisValue, Value};
+
+use crate::config::timeouts::Timeouts;
+
+/// The masters behind one driver connection, which does not expose its own slot map.
+///
+/// The default knows no masters, so it never holds back a request.
+#[derive(Default)]
+pub(super) struct Shards {
+    /// Sorted by slot.
+    ranges: Vec<Range>,
+    masters: HashMap<Address, Master>,
+    /// For each slot, when it started waiting for a response. A response clears the entry, but an
+    /// abandoned request does not.
+    waiting_since: HashMap<u16, Instant>,
+}
+
+type Address = (String, u16);
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Range {
+    first: u16,
+    last: u16,
+    master: Address,
+}
+
+#[derive(Default)]
+struct Master {
+    is_silent: bool,
+    last_response: Option<Instant>,
+}
+
+impl Shards {
+    /// Asks every master for the slot map. The driver skips the masters that it could not connect
+    /// to, so those start out as silent.
+    pub(super) async fn discover(connection: &mut ClusterConnection) -> Option<Self> {
+        let mut command = redis::cmd("CLUSTER");
+        command.arg("SLOTS");
+        let all = RoutingInfo::MultiNode((MultipleNodeRoutingInfo::AllMasters, None));
+        let Value::Map(replies) = connection.route_command(command, all).await.ok()? else {
+            return None;
+        };
+        let ranges = replies.first()?.1.as_sequence()?.iter().map(range);
+        let mut ranges: Vec<_> = ranges.collect::<Option<_>>()?;
+        ranges.sort_unstable();
+        let mut masters: HashMap<_, _> =
+            ranges.iter().map(|range| (range.master.clone(), Master::default())).collect();
+        if replies.len() < masters.len() {
+            let reached: Vec<String> = replies.iter().filter_map(|(node, _)| parse(node)).collect();
+            for ((host, port), master) in &mut masters {
+                // A node may announce no host, and the driver may put brackets around one.
+                let is_it = |node: &String| {
+                    node.rsplit_once(':').is_some_and(|(its_host, its_port)| {
+                        its_port.parse() == Ok(*port)
+                            && (host.is_empty() || its_host.trim_matches(['[', ']']) == host)
+                    })
+                };
+                master.is_silent = !reached.iter().any(is_it);
+            }
+        }
+        Some(Self { ranges, masters, waiting_since: HashMap::new() })
+    }
+
+    /// Returns whether the slot's master is silent, or any master if there is no slot.
+    pub(super) fn is_silent(&mut self, slot: Option<u16>) -> bool {
+        match slot {
+            Some(slot) => self.master(slot).is_some_and(|master| master.is_silent),
+            None => self.masters.values().any(|master| master.is_silent),
+        }
+    }
+
+    pub(super) fn record_request(&mut self, slot: u16) {
+        self.waiting_since.entry(slot).or_insert_with(Instant::now);
+    }
+
+    pub(super) fn record_response(&mut self, slot: u16) {
+        self.waiting_since.remove(&slot);
+        if let Some(master) = self.master(slot) {
+            master.last_response = Some(Instant::now());
+        }
+    }
+
+    /// Records that a request was abandoned or timed out, and returns whether to reconnect.
+    ///
+    /// The master counts as silent only if it has not responded for any slot, since this slot may
+    /// have moved to another master.
+    pub(super) fn record_timeout(&mut self, slot: u16) -> bool {
+        let is_overdue = |since: &Instant| since.elapsed() >= Timeouts::UNRESPONSIVE_AFTER;
+        let is_stuck = self.waiting_since.get(&slot).is_some_and(is_overdue);
+        if is_stuck && let Some(master) = self.master(slot) {
+            master.is_silent |= master.last_response.as_ref().is_none_or(is_overdue);
+        }
+        is_stuck
+    }
+
+    /// Returns whether a new connection has found the same outage, so that switching to it would
+    /// only interrupt the waiters of healthy masters.
+    pub(super) fn is_same_outage(&self, new: Option<&Self>) -> bool {
+        let mut silent = self.masters.iter().filter(|(_, master)| master.is_silent).peekable();
+        silent.peek().is_some()
+            && new.is_none_or(|new| {
+                new.ranges == self.ranges
+                    && silent
+                        .all(|(address, _)| new.masters.get(address).is_some_and(|m| m.is_silent))
+            })
+    }
+
+    fn master(&mut self, slot: u16) -> Option<&mut Master> {
+        let range = self.ranges.get(self.ranges.partition_point(|range| range.last < slot))?;
+        self.masters.get_mut(&range.master).filter(|_| range.first <= slot)
+    }
+}
+
+/// Parses one entry of a `CLUSTER SLOTS` reply.
+fn range(entry: &Value) -> Option<Range> {
+    let [first, last, master, ..] = entry.as_sequence()? else { return None };
+    let [host, port, ..] = master.as_sequence()? else { return None };
+    let master = (parse(host).unwrap_or_default(), parse(port)?);
+    Some(Range { first: parse(first)?, last: parse(last)?, master })
+}
+
+fn parse<T: FromRedisValue>(value: &Value) -> Option<T> {
+    T::from_redis_value_ref(value).ok()
+}

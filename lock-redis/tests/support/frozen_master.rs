@@ -1,0 +1,42 @@
+//! A cluster in which one master freezes while a client renews locks on all of them.
+
+use std::time::Duration;
+
+use lock_core::registry::ProviderRegistry;
+use lock_harness::redis::Cluster;
+use tokio::task::JoinSet;
+
+use super::soon;
+
+/// Checks that a client with default settings keeps every lock on the healthy masters.
+pub(crate) async fn keeps_the_healthy_locks(count: usize, ttl: Duration) {
+    // The node timeout is so long that no replica takes over.
+    let cluster = Cluster::start(600_000);
+    let registry = ProviderRegistry::new().register(lock_redis::factory()).unwrap();
+    let locks = registry.connect(&cluster.url()).await.unwrap();
+    let keys: Vec<_> = (0..count).map(|number| format!("k{number}")).collect();
+    let is_frozen: Vec<_> = keys.iter().map(|key| cluster.home(key) == 0).collect();
+    let free = |frozen| {
+        let mut keys = (0..).map(|number| format!("free{number}"));
+        keys.find(|key| (cluster.home(key) == 0) == frozen).unwrap()
+    };
+    let (free_healthy, free_frozen) = (free(false), free(true));
+    let acquire = |(key, is_frozen)| {
+        let acquiring = locks.lock(key).ttl(ttl).auto_renew().acquire();
+        async move { (acquiring.await.unwrap(), is_frozen) }
+    };
+    let guards = keys.iter().zip(is_frozen).map(acquire).collect::<JoinSet<_>>().join_all().await;
+    let (frozen, healthy): (Vec<_>, Vec<_>) = guards.into_iter().partition(|(_, frozen)| *frozen);
+
+    cluster.servers[0].freeze();
+    tokio::time::sleep(ttl * 3 / 4).await;
+    let acquired = locks.lock(&free_healthy).wait_at_most(ttl / 2).acquire().await;
+    tokio::time::sleep(ttl / 2).await;
+    let lost = healthy.iter().filter(|(guard, _)| !guard.is_held()).count();
+    assert_eq!(lost, 0, "lost {lost} of {} locks on healthy masters", healthy.len());
+    drop(acquired.expect("a healthy master should grant locks"));
+    assert!(frozen.iter().all(|(guard, _)| !guard.is_held()));
+
+    cluster.servers[0].thaw();
+    drop(soon(locks.lock(&free_frozen).wait_forever().acquire()).await.unwrap());
+}
