@@ -327,6 +327,10 @@ impl RenewBatch for RedisProvider {
     fn group(&self, key: &LockKey) -> u64 {
         self.store.group(key)
     }
+
+    fn shard(&self, key: &LockKey) -> u64 {
+        self.store.links.shard(|| self.store.prefix.slot(key))
+    }
 }
 
 #[async_trait]

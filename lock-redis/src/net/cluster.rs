@@ -11,7 +11,6 @@ use redis::cluster_async::ClusterConnection;
 use redis::cluster_routing::{MultipleNodeRoutingInfo, RoutingInfo, SingleNodeRoutingInfo};
 use redis::{InfoDict, RedisError, RedisResult, Value};
 use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
 use super::call::Call;
@@ -25,9 +24,7 @@ use crate::connect_error::explain_cluster;
 use crate::error::{io_kind, translate};
 use crate::keys::slot;
 
-/// How many requests may wait for silent masters, and how often they check. The rest fail
-/// immediately, so that they do not use up the client's request slots.
-const MAX_WAITING: usize = 16;
+/// How often a request checks whether its silent master is back.
 const CHECK_EVERY: Duration = Duration::from_millis(50);
 
 /// The pause between attempts to reach a silent master.
@@ -52,7 +49,6 @@ struct Inner {
     listener: Option<Arc<dyn Listener>>,
     /// Stays in use until its replacement is open.
     current: Mutex<Current>,
-    waiting: Semaphore,
     /// Held while reconnecting, so that a silent node triggers one reconnect rather than one per
     /// request.
     opening: Arc<tokio::sync::Mutex<()>>,
@@ -81,13 +77,17 @@ impl Nodes {
             replaced: Arc::clone(replaced),
             listener,
             current: Mutex::new(Current { connection, shards, generation: 0 }),
-            waiting: Semaphore::new(MAX_WAITING),
             opening: Arc::default(),
         })))
     }
 
     fn connection(&self) -> ClusterConnection {
         locked(&self.0.current).connection.clone()
+    }
+
+    /// Identifies the master that owned a slot when the connections were opened.
+    pub(crate) fn shard(&self, slot: u16) -> u64 {
+        locked(&self.0.current).shards.id(slot)
     }
 
     /// Subscribes to a sharded channel on the node that owns its slot.
@@ -159,12 +159,10 @@ impl Nodes {
 
     /// Waits while the slot's master is silent, or any master if there is no slot.
     async fn wait_for_master(&self, slot: Option<u16>) -> Result<()> {
-        let (mut permit, mut began) = (None, None);
+        let mut began = None;
         while locked(&self.0.current).shards.is_silent(slot) {
             self.reconnect(false);
-            permit = permit.or_else(|| self.0.waiting.try_acquire().ok());
-            let waited = began.get_or_insert_with(Instant::now).elapsed();
-            if permit.is_none() || waited >= Timeouts::default().response {
+            if began.get_or_insert_with(Instant::now).elapsed() >= Timeouts::default().response {
                 let message = "a master that this request needs is not responding";
                 let error = Error::new(ErrorKind::Unavailable, message);
                 return Err(error.with_effect(Effect::NotApplied));

@@ -198,6 +198,16 @@ impl Links {
         self.masters.iter().cloned().chain(single).collect()
     }
 
+    /// Identifies the cluster master that owns a slot. The slot is computed only in a cluster.
+    #[cfg_attr(not(feature = "cluster"), expect(unused_variables, reason = "there is one master"))]
+    pub(crate) fn shard(&self, slot: impl FnOnce() -> u16) -> u64 {
+        match &self.hold {
+            #[cfg(feature = "cluster")]
+            Transport::Cluster(nodes) => nodes.shard(slot()),
+            _ => 0,
+        }
+    }
+
     pub(crate) fn is_cluster(&self) -> bool {
         #[cfg(feature = "cluster")]
         return matches!(self.acquire, Transport::Cluster(_));

@@ -1,6 +1,7 @@
 //! Which cluster master owns each slot, and which masters have stopped responding.
 
 use std::collections::HashMap;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::time::Instant;
 
 use redis::cluster_async::ClusterConnection;
@@ -76,6 +77,11 @@ impl Shards {
         }
     }
 
+    /// Identifies the slot's master in a way that survives a reconnect.
+    pub(super) fn id(&self, slot: u16) -> u64 {
+        BuildHasherDefault::<DefaultHasher>::new().hash_one(owner(&self.ranges, slot))
+    }
+
     pub(super) fn record_request(&mut self, slot: u16) {
         self.waiting_since.entry(slot).or_insert_with(Instant::now);
     }
@@ -113,9 +119,13 @@ impl Shards {
     }
 
     fn master(&mut self, slot: u16) -> Option<&mut Master> {
-        let range = self.ranges.get(self.ranges.partition_point(|range| range.last < slot))?;
-        self.masters.get_mut(&range.master).filter(|_| range.first <= slot)
+        self.masters.get_mut(owner(&self.ranges, slot)?)
     }
+}
+
+fn owner(ranges: &[Range], slot: u16) -> Option<&Address> {
+    let range = ranges.get(ranges.partition_point(|range| range.last < slot))?;
+    (range.first <= slot).then_some(&range.master)
 }
 
 /// Parses one entry of a `CLUSTER SLOTS` reply.
