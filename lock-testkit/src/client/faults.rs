@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::store::{SOON, Store, Verdict, builder, ms, needs, patient, require, scaled, ttl};
 use crate::skip::{Skip, SkipKind};
 
-/// The TTL of the locks that must survive. It leaves room for one renewal to time out.
+/// The TTL of the locks that must survive for longer than one lease.
 const TTL: Duration = Duration::from_secs(10);
 
 /// A burst fills the client's pool, and then all of its connections go silent while new ones work.
@@ -18,21 +18,30 @@ const TTL: Duration = Duration::from_secs(10);
 ///
 ///
 pub(super) async fn silent_connections_cost_no_lock(store: &Store) -> Verdict {
+    /// One timeout reveals the silence. The others allow for a store that is slow to connect to.
+    const MAX_FAILURES: u32 = 4;
     let blackhole = store.server.blackhole();
     let blackhole = blackhole.ok_or_else(|| needs("`ClientSubject::blackhole_with`"))?;
-    let locks = persistent(store).await;
-    let (ttl, stalls) = (ttl(&locks, TTL), store.stalls());
-    let burst = acquire_all(100, |job| locks.lock(format!("job/{job}"))).await;
-    burst.into_iter().for_each(drop);
+    let locks = builder(store.provider().await).request_timeout(SOON).unavailable_after(3 * SOON);
+    let (locks, stalls) = (locks.build().unwrap(), store.stalls());
+    drop(acquire_all(100, |job| locks.lock(format!("job/{job}"))).await);
     locks.drain().await;
-    let guard = locks.lock("held").ttl(ttl).auto_renew().acquire().await.unwrap();
+    let (request, ttl) = (LockClient::DEFAULT_REQUEST_TIMEOUT, ttl(&locks, 2 * SOON));
+    let guard = locks.lock("held").ttl(ttl).renewal_timeout(request).acquire().await.unwrap();
+
     blackhole.await;
-    sleep(ttl + ttl / 10).await;
-    if let Err(error) = async { guard.check(ms(0)).and(guard.release().await) }.await {
-        stalls.excuse(ttl)?;
-        panic!("the client did not replace its silent connections: {error:#}");
+    let mut failures = 0;
+    while let Err(error) = guard.renew().await {
+        failures += 1;
+        if failures > MAX_FAILURES {
+            stalls.excuse(request * MAX_FAILURES)?;
+            panic!(
+                "{failures} renewals failed although new connections work, the last with: {error:#}"
+            );
+        }
     }
-    let next = locks.lock("held").wait_at_most(SOON).acquire().await;
+    guard.release().await.expect("a release should not use one of the silent connections");
+    let next = locks.lock("held").wait_at_most(3 * SOON).acquire().await;
     drop(next.expect("acquisitions should use new connections too"));
     Ok(())
 }
