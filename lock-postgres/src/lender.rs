@@ -67,8 +67,8 @@ pub(crate) struct Lender {
     reserve_returned: Notify,
     /// How many pooled connections may have been closed without the pool noticing.
     suspects: AtomicUsize,
-    /// The key of each abandoned statement that still occupies a connection.
-    abandoned: Mutex<Vec<String>>,
+    /// The key and deadline of each abandoned statement that still occupies a connection.
+    abandoned: Mutex<Vec<(String, Instant)>>,
     abandoned_ended: Notify,
 }
 
@@ -170,11 +170,13 @@ impl Lender {
     async fn wait_for_abandoned(&self, key: &str) {
         loop {
             let ended = self.abandoned_ended.notified();
-            let count = lock(&self.abandoned).iter().filter(|other| *other == key).count();
-            if count < MAX_ABANDONED_PER_KEY {
+            // An entry outlives its deadline if the runtime of its task is suspended.
+            let is_running =
+                |(other, deadline): &&(String, _)| other == key && Instant::now() < *deadline;
+            if lock(&self.abandoned).iter().filter(is_running).count() < MAX_ABANDONED_PER_KEY {
                 return;
             }
-            ended.await;
+            let _ = timeout(RESPONSE_GRACE, ended).await;
         }
     }
 
@@ -259,11 +261,13 @@ impl Drop for Lent<'_> {
         if waited >= TIMED_OUT_AFTER && !self.purpose.is_blocked {
             self.lender.close_unused_for(waited);
         }
-        let (lender, key) = (Arc::clone(self.lender), self.purpose.key.map(str::to_owned));
-        lock(&lender.abandoned).extend(key.clone());
-        let abandoned = Abandoned { connection: Some(connection), lender, key };
+        let limit = BLOCKED_AT_MOST.saturating_sub(waited).max(RESPONSE_GRACE);
+        let entry = self.purpose.key.map(|key| (key.to_owned(), Instant::now() + limit));
+        let lender = Arc::clone(self.lender);
+        lock(&lender.abandoned).extend(entry.clone());
+        let abandoned = Abandoned { connection: Some(connection), lender, entry };
         if let Ok(runtime) = Handle::try_current() {
-            runtime.spawn(abandoned.recover(self.since));
+            runtime.spawn(abandoned.recover(self.since, limit));
         }
     }
 }
@@ -273,13 +277,12 @@ impl Drop for Lent<'_> {
 struct Abandoned {
     connection: Option<Connection>,
     lender: Arc<Lender>,
-    key: Option<String>,
+    entry: Option<(String, Instant)>,
 }
 
 impl Abandoned {
-    async fn recover(mut self, sent: Instant) {
+    async fn recover(mut self, sent: Instant, limit: Duration) {
         let Some(connection) = &self.connection else { return };
-        let limit = BLOCKED_AT_MOST.saturating_sub(sent.elapsed()).max(RESPONSE_GRACE);
         // Responses arrive in order, so this one follows the pending one.
         match timeout(limit, connection.client().simple_query("")).await {
             Ok(Ok(_)) => self.connection.take().into_iter().for_each(|c| self.lender.put_back(c)),
@@ -295,7 +298,7 @@ impl Drop for Abandoned {
             connection.close();
         }
         let mut abandoned = lock(&self.lender.abandoned);
-        if let Some(index) = abandoned.iter().position(|key| Some(key) == self.key.as_ref()) {
+        if let Some(index) = abandoned.iter().position(|entry| Some(entry) == self.entry.as_ref()) {
             abandoned.swap_remove(index);
             drop(abandoned);
             self.lender.abandoned_ended.notify_waiters();
