@@ -249,7 +249,7 @@ async fn stalled(server: &Server, schema: &str) -> (Client, impl AsyncFn() -> i6
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn u1_requests_that_are_dropped_leave_the_key_free() {
     let (server, config) = part("dropped").await;
-    let locks = patient(config.connections(30)).await;
+    let locks = patient(config.connections(40)).await; // one key may use a fifth of them
     let (stalling, waiting) = stalled(&server, "dropped").await;
     let mut attempts = JoinSet::new();
     for _ in 0..8 {
@@ -318,7 +318,7 @@ async fn g5_no_session_keeps_waiting_after_its_client_has_gone() {
     let (stalling, waiting) = stalled(&server, "gone").await;
     let client = tokio::runtime::Runtime::new().unwrap();
     client.spawn({
-        let config = config.clone();
+        let config = config.clone().connections(40); // one key may use a fifth of them
         async move {
             let locks = patient(config).await;
             let mut attempts = JoinSet::new();

@@ -195,7 +195,7 @@ async fn invalid_keys_and_ttls_are_rejected_without_a_request() {
         (&*huge, Duration::from_secs(1), "the lock key has 1048576 bytes; the limit is 1024"),
         ("a\nb", Duration::from_secs(1), "the control character '\\n' at byte 1"),
         ("k", Duration::ZERO, "acquire `k` on redis: the TTL is zero; it must be at least 1ms"),
-        ("k", Duration::MAX, "the longest is 365 days"),
+        ("k", Duration::MAX, "the maximum is 365 days"),
         ("k", Duration::from_millis(1), "shorter than the safety margins; use at least 3ms"),
     ] {
         let error = expect_error(locks.lock(key).ttl(ttl).acquire()).await;
