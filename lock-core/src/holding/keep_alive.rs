@@ -10,7 +10,6 @@ use super::batch::{self, Outcome};
 use super::hold::Hold;
 use super::interval::After;
 use crate::backend::MAX_BATCH;
-use crate::error::Error;
 
 /// Starts renewing a hold, unless it is already being renewed (bug B-W16).
 pub(crate) fn keep_alive(hold: &Arc<Hold>) {
@@ -82,40 +81,30 @@ async fn renew_alone(hold: Arc<Hold>) -> bool {
 /// A failed batch may mean that the store is down, in which case thousands of individual requests
 /// would only slow its recovery. It may also mean that only batches fail, for example because one
 /// key hangs. To tell these apart, one lock is renewed alone as a probe, and if that succeeds the
-/// others are renewed individually too.
+/// others are renewed individually too. The probe may be the key that hangs, but the jitter on the
+/// retries regroups the locks, so the next probe is a different one.
 async fn renew_together(holds: Vec<Arc<Hold>>) {
-    let mut failed = Vec::new();
-    let retry_later = |hold: &Arc<Hold>, error| {
-        hold.record_failure(error);
-        schedule(hold, After::Failure);
-    };
+    let (mut failed, mut probe) = (Vec::new(), None);
     let follow_up = |hold: &Arc<Hold>, outcome| match outcome {
         Outcome::Renewed => schedule(hold, After::Renewal),
         Outcome::Unconfirmed => drop(tokio::spawn(renew_alone(Arc::clone(hold)))),
-        Outcome::Failed(error) => failed.push((Arc::clone(hold), error)),
-        Outcome::NotSent(error) => retry_later(hold, error),
+        Outcome::Failed(_) if probe.is_none() && hold.over().is_none() => {
+            probe = Some(Arc::clone(hold));
+        }
+        Outcome::Failed(error) | Outcome::NotSent(error) => {
+            hold.record_failure(error);
+            schedule(hold, After::Failure);
+            failed.push(Arc::clone(hold));
+        }
     };
     batch::renew(&holds, follow_up).await;
-    failed.retain(|(hold, _)| hold.over().is_none());
-    let Some(probe) = pick_probe(&failed) else { return };
-    let (probe, _) = failed.remove(probe);
-    for (hold, error) in &failed {
-        retry_later(hold, error.clone());
-    }
-    if Box::pin(renew_alone(probe)).await {
-        for (hold, _) in failed {
+    if let Some(probe) = probe
+        && Box::pin(renew_alone(probe)).await
+    {
+        for hold in failed {
             if let Some(cold) = &mut hold.state().cold {
                 cold.renews_alone = cold.at_risk.is_some();
             }
         }
     }
-}
-
-/// Picks a different key after each consecutive failure, since the probe may be the key that hangs.
-fn pick_probe(failed: &[(Arc<Hold>, Error)]) -> Option<usize> {
-    let holds = || failed.iter().map(|(hold, _)| hold);
-    let by_key: BTreeMap<_, _> = holds().map(|hold| hold.bound.key().as_str()).zip(0..).collect();
-    let failures = holds().filter_map(|hold| Some(hold.state().at_risk()?.failures)).max();
-    let round = (failures.unwrap_or(0) as usize).checked_rem(by_key.len())?;
-    by_key.into_values().nth(round)
 }

@@ -170,17 +170,17 @@ async fn stuck_key_with_many_holders_and_contenders_delays_no_other_key() {
 
 /// Covers G3.
 #[tokio::test(start_paused = true)]
-async fn retries_of_many_stuck_keys_cost_no_other_lock() {
+async fn retries_of_many_stuck_keys_delay_no_other_key() {
     let (store, locks) = Store::new(Kind::Skipping, 10);
-    let mut healthy = Vec::new();
+    let healthy = hold(&locks, "k", 100, TTL).await;
     let mut stuck = Vec::new();
-    // Interleaved, so that some stuck keys are always more urgent than a healthy one.
-    for round in 0..20 {
-        stuck.extend(hold(&locks, &format!("row{round}-"), 2, (round + 20) * SECOND).await);
-        healthy.extend(hold(&locks, &format!("k{round}-"), 5, TTL).await);
+    for number in 0..200 {
+        let lock = locks.lock(format!("row{number}")).ttl(5 * TTL).renew_every(SECOND);
+        stuck.push(lock.acquire().await.unwrap());
     }
     store.freeze("row");
-    sleep(2 * TTL).await;
+    sleep(45 * SECOND).await; // until each has failed once
+    assert!(slowest_acquisition(&locks, "free").await < 10 * LATENCY);
     release(healthy).await;
 }
 
@@ -189,8 +189,9 @@ async fn retries_of_many_stuck_keys_cost_no_other_lock() {
 /// Covers G3, T3.
 #[tokio::test(start_paused = true)]
 async fn probe_of_the_stuck_key_does_not_doom_its_batch() {
-    let (store, locks) = Store::new(Kind::Naive, 100);
-    let (_stuck, healthy) = (readers(&locks, "a", 600).await, hold(&locks, "k", 20, TTL).await);
+    let (store, locks) = Store::new(Kind::Naive, 1_000);
+    let _stuck = readers(&locks, "a", 1_500).await; // so that most probes are stuck
+    let healthy = hold(&locks, "k", 50, TTL).await;
     store.freeze("a");
     sleep(2 * TTL).await;
     release(healthy).await;
