@@ -185,6 +185,11 @@ impl RenewBatch for Quorum {
     fn group(&self, key: &LockKey) -> u64 {
         batch::group(&self.members, key)
     }
+
+    /// A quorum does not wait for a node that hangs, so there is nothing to isolate.
+    fn shard(&self, _: &LockKey) -> u64 {
+        0
+    }
 }
 
 impl fmt::Debug for Quorum {

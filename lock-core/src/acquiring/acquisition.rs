@@ -1,6 +1,7 @@
 //! The attempt-and-wait loop of an acquisition, and its cleanup.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tracing::Level;
 
@@ -27,8 +28,9 @@ pub(crate) struct Acquisition {
     pub(super) waiter: Option<Waiter>,
     pub(super) listener: Listener,
     pub(super) attempts: u32,
-    /// When the attempt of an acquisition that does not wait must end.
-    pub(super) no_wait_deadline: Moment,
+    /// How long an acquisition without a wait was held up by its own client. This counts towards
+    /// the timeout of its only attempt, since the key may be stuck.
+    pub(super) waited_for_release: Duration,
     /// When the acquisition started using its current owner token.
     pub(super) owner_since: Moment,
     pub(super) observed: Observations,
@@ -78,7 +80,7 @@ impl Acquisition {
             waiter: None,
             listener: Listener::default(),
             attempts: 0,
-            no_wait_deadline: Moment::NEVER,
+            waited_for_release: Duration::ZERO,
             owner_since: now,
             observed: Observations::default(),
             undo_state: UndoState::default(),
@@ -172,9 +174,9 @@ impl Acquisition {
             () = own.wait_for_release(self.bound.key()) => {}
             () = clock.sleep(max) => {}
         }
-        // If the key is stuck, the attempt must not add a second timeout to this one.
-        let soonest = clock.now().after(*request_timeout / 10);
-        self.no_wait_deadline = self.schedule.started.after(*request_timeout).max(soonest);
+        if self.settings.wait == Wait::No {
+            self.waited_for_release = clock.now().since(self.schedule.started);
+        }
     }
 
     /// Waits out the quiet period on a contested key that this client has just released.

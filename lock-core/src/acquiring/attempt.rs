@@ -13,7 +13,7 @@ use crate::engine::wait_queue::{Message, Received, Waiter};
 use crate::error::{Effect, Error, ErrorKind, Result};
 use crate::fairness::Fairness;
 use crate::holding::Hold;
-use crate::limiter::{Demand, Priority, Slot};
+use crate::limiter::{Demand, Priority, Slot, rest_of};
 
 /// An acquisition switches to a fresh owner token after this long without a response.
 const OWNER_ROTATION_TIMEOUT: Duration = Duration::from_secs(2);
@@ -46,7 +46,8 @@ impl Acquisition {
         };
         let sent = self.now();
         let ttl = self.bound.claim.ttl().as_duration();
-        let whole = slot.timeout().min(ttl);
+        let whole =
+            slot.timeout().min(rest_of(engine.request_timeout, self.waited_for_release)).min(ttl);
         let limit = whole.min(self.time_left(sent));
         self.update_queue_state(|state| {
             (state.next_request, state.in_flight) = (sent.after(limit), true);
@@ -76,7 +77,8 @@ impl Acquisition {
     /// Waits for a request slot. A holder in this client may hand the key over in the meantime.
     async fn enter<'a>(&mut self, engine: &'a Engine) -> Result<Entered<'a>> {
         let is_retry = self.observed.failing_since.is_some();
-        let demand = Demand { is_retry, ..Demand::new(Priority::Other, self.bound.key()) };
+        let since = (!self.waited_for_release.is_zero()).then_some(self.schedule.started);
+        let demand = Demand { is_retry, since, ..Demand::new(Priority::Other, self.bound.key()) };
         let ticket = match engine.try_enter(demand) {
             Ok(slot) => return Ok(Entered::Admitted(slot)),
             Err(ticket) => ticket,
@@ -120,7 +122,7 @@ impl Acquisition {
     /// (guarantee W1).
     fn time_left(&self, now: Moment) -> Duration {
         match self.settings.wait {
-            Wait::No => self.no_wait_deadline.since(now),
+            Wait::No => Duration::MAX,
             Wait::AtMost(_) | Wait::Forever => {
                 self.schedule.deadline.since(now).saturating_add(self.bound.engine.latency.grace())
             }

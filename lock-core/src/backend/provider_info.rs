@@ -187,10 +187,10 @@ impl ProviderInfo {
     /// | requests | share |
     /// |---|---|
     /// | all except renewals and releases | four fifths |
-    /// | renewals and releases of one key | a fifth |
-    /// | other requests for one key | a fifth |
-    /// | retries of failed renewals | a half |
-    /// | other retries | a fifth |
+    /// | the renewals of one key; its releases; its other requests | a fifth each, growing while they get responses |
+    /// | retries of failed requests | one less than four fifths |
+    ///
+    /// With a limit below 5, these shares are too coarse to isolate a key that hangs.
     #[must_use]
     pub fn with_max_requests(mut self, max: usize) -> Self {
         self.limiter = Some(Arc::new(RequestLimiter::new(max)));

@@ -154,8 +154,8 @@ impl Acquire {
 
     /// Like [`run`](Acquire::run), for work that blocks its thread.
     ///
-    /// The work runs on tokio's [blocking thread pool](tokio::task::spawn_blocking), so it cannot
-    /// delay renewals. Blocking code cannot be interrupted, which has three consequences:
+    /// The work runs on tokio's [blocking thread pool](tokio::task::spawn_blocking), so renewals
+    /// continue. Don't exhaust that pool, because the SQLite store needs it too. Blocking code cannot be interrupted, which has three consequences:
     ///
     /// * If the lock is lost, the work keeps running and this call waits for it. Check
     ///   [`Lease::is_held`] between steps, and send the fencing token with every write.
@@ -175,7 +175,8 @@ impl Acquire {
     /// # Cancel safety
     ///
     /// If the future is dropped after the lock was acquired, the work still runs to completion. The
-    /// lock stays held and renewed until then, and is released in the background.
+    /// lock stays held and renewed until then, and is released in the background. If the runtime
+    /// shuts down, renewals stop although the work continues.
     ///
     /// # Examples
     ///

@@ -45,7 +45,7 @@ async fn request(holds: &[Arc<Hold>], mut report: impl FnMut(&Arc<Hold>, Outcome
         return holds.iter().for_each(|hold| report(hold, Outcome::Unconfirmed));
     };
     let is_retry = holds.iter().all(|hold| hold.state().at_risk().is_some());
-    let demand = Demand { is_batch: true, is_retry, ..urgent.renewal_demand() };
+    let demand = Demand { is_batch: true, is_retry, ..urgent.renewal_demand(None) };
     let mut slot = match engine.enter(demand).await {
         Ok(slot) => slot,
         Err(error) => {

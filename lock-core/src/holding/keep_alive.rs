@@ -13,6 +13,7 @@ use crate::backend::MAX_BATCH;
 
 /// Starts renewing a hold, unless it is already being renewed (bug B-W16).
 pub(crate) fn keep_alive(hold: &Arc<Hold>) {
+    hold.stop_if_due(); // a lease that ran out before this call is not blamed on the runtime
     if !std::mem::replace(&mut hold.state().auto_renewing, true) {
         schedule(hold, After::Grant);
     }

@@ -10,7 +10,7 @@ use super::validity::{Sent, Validity};
 use crate::backend::{Renewal, Verb};
 use crate::clock::Moment;
 use crate::error::{Effect, Error, Operation, Result};
-use crate::limiter::{Demand, Priority};
+use crate::limiter::{Demand, Priority, rest_of};
 use crate::loss::{AtRisk, Loss};
 use crate::observe::{EventKind, HoldOutcome};
 use crate::value::Ttl;
@@ -66,18 +66,20 @@ impl Hold {
         let engine = &self.bound.engine;
         let nothing_sent = |error: Error| error.with_effect(Effect::NotApplied);
         let _change = self.begin_change(engine.request_timeout).await.map_err(nothing_sent)?;
+        let rest = since.map(|since| rest_of(engine.request_timeout, self.now().since(since)));
         self.stop_if_due();
         if self.over().is_some() {
             return Err(self.lost_error());
         }
         let mut slot = tokio::select! {
             biased;
-            slot = engine.enter(Demand { since, ..self.renewal_demand() }) => {
+            slot = engine.enter(self.renewal_demand(since)) => {
                 slot.map_err(|error| self.record_failure(error))?
             }
             _ = self.wait_for_end() => return Err(self.lost_error()),
         };
-        let limit = self.renewal_timeout().min(since.map_or(Duration::MAX, |_| slot.timeout()));
+        let limit =
+            self.renewal_timeout().min(rest.map_or(Duration::MAX, |rest| rest.min(slot.timeout())));
         let ttl = ttl.unwrap_or_else(|| self.ttl());
         let mut sent = None;
         let send = |_| {
@@ -118,10 +120,14 @@ impl Hold {
         }
     }
 
-    /// Describes this lock's renewal to the request limiter.
-    pub(super) fn renewal_demand(&self) -> Demand<'_> {
-        let is_retry = self.state().at_risk().is_some();
-        Demand { is_retry, ..Demand::new(Priority::Renewal(self.stop_at()), self.bound.key()) }
+    /// Describes this lock's renewal to the request limiter. A caller's request is never a retry.
+    pub(super) fn renewal_demand(&self, since: Option<Moment>) -> Demand<'_> {
+        let is_retry = since.is_none() && self.state().at_risk().is_some();
+        Demand {
+            is_retry,
+            since,
+            ..Demand::new(Priority::Renewal(self.stop_at()), self.bound.key())
+        }
     }
 
     /// Returns the timeout for a renewal sent now, chosen to leave time for a retry if it hangs.

@@ -77,9 +77,10 @@ impl RenewalQueues {
         let mut timer = None;
         let mut queues = mutex::lock(&self.by_runtime);
         let queue = queues.entry(runtime.id()).or_insert_with(|| {
-            if has_workers(runtime) && !self.is_watched.swap(true, Relaxed) {
+            if has_workers(runtime) && !self.is_watched.load(Relaxed) {
                 let queues = Arc::downgrade(self);
-                watchdog::watch(move || queues.upgrade().is_some_and(|queues| queues.nudge()));
+                let nudge = move || queues.upgrade().is_some_and(|queues| queues.nudge());
+                self.is_watched.store(watchdog::watch(nudge), Relaxed);
             }
             let queue = RenewalQueue::new(runtime.clone(), Arc::clone(&engine.clock), renew);
             timer = Some(Timer {

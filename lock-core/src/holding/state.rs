@@ -14,6 +14,9 @@ use crate::engine::wait_queue::HandOverChain;
 use crate::loss::{AtRisk, Loss};
 use crate::observe::HoldOutcome;
 
+/// How late a timer may fire on a runtime that is not blocked.
+const TIMER_SLACK: Duration = Duration::from_millis(100);
+
 /// The caller's settings for holding a lock.
 #[derive(Clone, Debug)]
 pub(crate) struct HoldSettings {
@@ -124,9 +127,10 @@ impl State {
             return Loss::MaxHold;
         }
         let cause = self.at_risk().map(|risk| risk.cause.clone());
-        // A renewal that keeps being polled notices the stop time, which precedes the deadline.
-        let was_polled = self.renewal_started && now < self.deadline();
-        Loss::Expired { stalled: self.auto_renewing && cause.is_none() && !was_polled, cause }
+        let was_attempted = self.renewal_started || cause.is_some();
+        // A renewal that keeps being polled notices the loss by the deadline.
+        let is_overdue = now > self.deadline().after(TIMER_SLACK);
+        Loss::Expired { stalled: self.auto_renewing && (!was_attempted || is_overdue), cause }
     }
 
     pub(super) fn at_risk(&self) -> Option<&AtRisk> {

@@ -20,16 +20,18 @@ static ADDED: Mutex<Option<Vec<Tick>>> = Mutex::new(None);
 
 /// Calls `tick` periodically on the watchdog thread until it returns `false`.
 ///
-/// The process has one such thread, which exits when it has nothing left to call.
-pub(super) fn watch(tick: impl FnMut() -> bool + Send + 'static) {
+/// The process has one such thread, which exits when it has nothing left to call. Returns
+/// `false` if it could not be started.
+pub(super) fn watch(tick: impl FnMut() -> bool + Send + 'static) -> bool {
     let mut added = mutex::lock(&ADDED);
     if added.is_none()
         && let Err(error) = thread::Builder::new().name("lock-watchdog".into()).spawn(run)
     {
         tracing::warn!(%error, "failed to start the watchdog; a blocking task may stop renewals");
-        return;
+        return false;
     }
     added.get_or_insert_default().push(Box::new(tick));
+    true
 }
 
 fn run() {

@@ -11,6 +11,7 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Mutex;
 use std::time::Duration;
 
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::oneshot;
 
 use self::shard::{Admission, Entry, Lane, Position, Request, Shard};
@@ -48,6 +49,12 @@ impl<'a> Demand<'a> {
     }
 }
 
+/// Returns what is left of a timeout after some waiting. At least a tenth remains, so that the
+/// request can still succeed.
+pub(crate) fn rest_of(timeout: Duration, waited: Duration) -> Duration {
+    timeout.saturating_sub(waited).max(timeout / 10)
+}
+
 /// Caps the number of requests in flight to each shard of a provider.
 pub(crate) struct RequestLimiter {
     max: usize,
@@ -72,9 +79,10 @@ impl RequestLimiter {
         timeout: Duration,
         clock: &'a dyn Clock,
     ) -> Result<Slot<'a>, Box<Ticket<'a>>> {
-        let request = Request { priority: demand.priority, lanes: self.lanes(demand), timeout };
+        let Demand { priority, is_retry, since, .. } = demand;
+        let request = Request { priority, lanes: self.lanes(demand), timeout, since };
         let now = clock.now();
-        let caller = Caller { limiter: self, clock, shard, since: demand.since.unwrap_or(now) };
+        let caller = Caller { limiter: self, clock, shard, since: since.unwrap_or(now), is_retry };
         let entered = caller.with_shard(|shard| {
             shard.try_enter(request, now).ok_or_else(|| {
                 let (sender, admitted) = oneshot::channel();
@@ -91,12 +99,12 @@ impl RequestLimiter {
 
     fn lanes(&self, demand: Demand<'_>) -> [Option<Lane>; 2] {
         let key = demand.key.filter(|_| !demand.is_batch).map(|key| self.hasher.hash_one(key));
-        let (key, retries) = match demand.priority {
-            Priority::Renewal(_) => (key.map(Lane::Holders), Lane::RenewalRetries),
-            Priority::Release => (key.map(Lane::Holders), Lane::Retries),
-            Priority::Other => (key.map(Lane::Contenders), Lane::Retries),
+        let lane = match demand.priority {
+            Priority::Renewal(_) => Lane::Renewals,
+            Priority::Release => Lane::Releases,
+            Priority::Other => Lane::Others,
         };
-        [key, demand.is_retry.then_some(retries)]
+        [key.map(lane), demand.is_retry.then_some(Lane::Retries)]
     }
 }
 
@@ -113,6 +121,7 @@ struct Caller<'a> {
     clock: &'a dyn Clock,
     shard: u64,
     since: Moment,
+    is_retry: bool,
 }
 
 impl Caller<'_> {
@@ -172,7 +181,7 @@ impl Drop for Ticket<'_> {
         self.admitted.close();
         let (unused, now) = (self.admitted.try_recv(), self.caller.clock.now());
         self.caller.with_shard(|shard| match unused {
-            Ok((entry, _)) => shard.leave(entry, false, now),
+            Ok((entry, _)) => drop(shard.leave(entry, false, now)),
             Err(_) => shard.cancel(self.position),
         });
     }
@@ -194,12 +203,12 @@ impl<'a> Slot<'a> {
     fn new(caller: Caller<'a>, admission: Admission, timeout: Duration, now: Moment) -> Self {
         let (entry, last_response) = admission;
         let silence = now.since(last_response.max(caller.since));
-        let timeout = timeout.saturating_sub(silence).max(timeout / 10);
+        // Retries have always waited in a backlog, and could never clear it with short timeouts.
+        let timeout = if caller.is_retry { timeout } else { rest_of(timeout, silence) };
         Self { taken: Some((caller, entry)), timeout, responded: false }
     }
 
     /// Returns the request timeout, less the time already spent waiting for an unresponsive store.
-    /// At least a tenth of it remains, so that the request can still succeed.
     pub(crate) fn timeout(&self) -> Duration {
         self.timeout
     }
@@ -219,7 +228,14 @@ impl Drop for Slot<'_> {
     fn drop(&mut self) {
         if let Some((caller, entry)) = self.taken {
             let now = caller.clock.now();
-            caller.with_shard(|shard| shard.leave(entry, self.responded, now));
+            if caller.with_shard(|shard| shard.leave(entry, self.responded, now))
+                && let Ok(runtime) = Handle::try_current()
+                && runtime.runtime_flavor() == RuntimeFlavor::MultiThread
+            {
+                // The renewal's task is now in this worker's LIFO slot, where it would be stuck if
+                // the caller went on to block. Spawning moves it to a queue that others steal from.
+                runtime.spawn(async {});
+            }
         }
     }
 }

@@ -15,14 +15,13 @@ pub(super) const ABANDON_AFTER_TIMEOUTS: u32 = 3;
 /// A set of requests that tend to hang together, and so may use only part of the slots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Lane {
-    /// The renewals and releases of the key with this hash.
-    Holders(u64),
+    /// The renewals of the key with this hash.
+    Renewals(u64),
+    /// The releases of the key with this hash.
+    Releases(u64),
     /// The other requests for the key with this hash.
-    Contenders(u64),
-    /// Renewals whose previous try failed. This lane and the next contain the damage when many keys
-    /// are stuck at once.
-    RenewalRetries,
-    /// Other requests whose previous try failed.
+    Others(u64),
+    /// Requests whose previous try failed. This lane contains the damage when many keys are stuck.
     Retries,
 }
 
@@ -32,6 +31,8 @@ pub(super) struct Request {
     pub(super) priority: Priority,
     pub(super) lanes: [Option<Lane>; 2],
     pub(super) timeout: Duration,
+    /// When the caller started waiting for an earlier request for the same key, if it did.
+    pub(super) since: Option<Moment>,
 }
 
 /// An in-flight request: the time at which it counts as abandoned, and its sequence number.
@@ -48,13 +49,21 @@ struct Queue {
     waiting: BTreeMap<Position, (Request, oneshot::Sender<Admission>)>,
     /// When the store last responded to one of the requests that this queue waits for.
     last_response: Moment,
+    /// How many of those requests in a row got a response.
+    responses: usize,
+}
+
+/// A lane that has requests in flight.
+struct Usage {
+    in_flight: usize,
+    /// When the lane last got a response, or else when the wait for one began.
+    last_response: Moment,
 }
 
 pub(super) struct Shard {
     max: usize,
     in_flight: BTreeMap<Entry, [Option<Lane>; 2]>,
-    /// The number of in-flight requests in each lane that has any.
-    usage: HashMap<Lane, usize>,
+    usage: HashMap<Lane, Usage>,
     /// The requests that wait for a slot.
     queue: Queue,
     /// The requests that wait for room in a lane. They never delay the requests in other lanes.
@@ -106,22 +115,31 @@ impl Shard {
         lane.unwrap_or(&self.queue).last_response
     }
 
-    /// Frees a slot.
-    pub(super) fn leave(&mut self, entry: Entry, responded: bool, now: Moment) {
-        let lanes = self.end(entry);
-        if responded {
-            self.queue.last_response = now;
-            for lane in lanes.iter().flatten() {
-                if let Some(queue) = self.blocked.get_mut(lane) {
-                    queue.last_response = now;
-                }
+    /// Frees a slot. Returns whether a renewal was admitted in its place.
+    pub(super) fn leave(&mut self, entry: Entry, responded: bool, now: Moment) -> bool {
+        for lane in self.end(entry).iter().flatten() {
+            if let Some(queue) = self.blocked.get_mut(lane) {
+                queue.responses = if responded { queue.responses + 1 } else { 0 };
+            }
+            if let Some(usage) = self.usage.get_mut(lane).filter(|_| responded) {
+                usage.last_response = now;
             }
         }
-        self.admit(now);
+        if responded {
+            self.queue.last_response = now;
+            // A lane that has room got this response, or is only waiting for a slot.
+            let open: Vec<_> = self.open_lanes().map(|(lane, _)| lane).collect();
+            for lane in open {
+                self.blocked.entry(lane).and_modify(|queue| queue.last_response = now);
+            }
+        }
+        self.admit(now)
     }
 
     /// Admits waiting requests in order of priority, passing over those whose lane is full.
-    pub(super) fn admit(&mut self, now: Moment) {
+    /// Returns whether one of them was a renewal.
+    pub(super) fn admit(&mut self, now: Moment) -> bool {
+        let mut has_renewal = false;
         while let Some((&entry @ (abandoned, _), _)) = self.in_flight.first_key_value()
             && abandoned <= now
         {
@@ -130,24 +148,34 @@ impl Shard {
         while let Some((from, position, request)) = self.next() {
             let full = self.full_lane(request);
             if full.is_none() && !self.has_free_slot(request.priority) {
-                return;
+                break;
             }
-            let Some((admitted, last_response)) = self.take(from, position) else { return };
+            let Some((admitted, last_response)) = self.take(from, position) else { break };
             if let Some(lane) = full {
-                let new = || Queue { waiting: BTreeMap::new(), last_response };
+                let last_response = self.usage.get(&lane).map_or(now, |usage| usage.last_response);
+                let new = || Queue { last_response, ..Queue::default() };
                 let queue = self.blocked.entry(lane).or_insert_with(new);
                 queue.waiting.insert(position, (request, admitted));
             } else if let Err((entry, _)) = admitted.send((self.begin(request, now), last_response))
             {
                 self.end(entry);
+            } else {
+                has_renewal |= matches!(request.priority, Priority::Renewal(_));
             }
         }
+        has_renewal
+    }
+
+    /// Iterates over the lanes that have both waiting requests and room for one.
+    fn open_lanes(&self) -> impl Iterator<Item = (Lane, &Queue)> {
+        let lanes = self.blocked.iter().map(|(lane, queue)| (*lane, queue));
+        lanes.filter(|(lane, _)| !self.is_full(*lane))
     }
 
     /// Finds the first waiting request, ignoring the queues of full lanes.
     fn next(&self) -> Option<(Option<Lane>, Position, Request)> {
-        let open = self.blocked.iter().filter(|(lane, _)| !self.is_full(**lane));
-        let queues = open.map(|(lane, queue)| (Some(*lane), queue)).chain([(None, &self.queue)]);
+        let queues =
+            self.open_lanes().map(|(lane, queue)| (Some(lane), queue)).chain([(None, &self.queue)]);
         let heads = queues.filter_map(|(lane, queue)| {
             let (position, (request, _)) = queue.waiting.first_key_value()?;
             Some((lane, *position, *request))
@@ -180,9 +208,15 @@ impl Shard {
         request.lanes.into_iter().flatten().find(|lane| self.is_full(*lane))
     }
 
+    /// A key starts with a fifth of the slots, and gains one with each response until a request
+    /// fails. Every lane leaves one slot that is not reserved.
     fn is_full(&self, lane: Lane) -> bool {
-        let share = if lane == Lane::RenewalRetries { 2 } else { 5 };
-        self.usage.get(&lane).is_some_and(|used| *used >= self.max.div_ceil(share))
+        let widest = self.max.saturating_sub(self.max.div_ceil(5) + 1).max(1);
+        let responses = || self.blocked.get(&lane).map_or(0, |queue| queue.responses);
+        self.usage.get(&lane).is_some_and(|Usage { in_flight, .. }| {
+            *in_flight >= widest
+                || lane != Lane::Retries && *in_flight >= (self.max / 5).max(1) + responses()
+        })
     }
 
     fn begin(&mut self, request: Request, now: Moment) -> Entry {
@@ -190,7 +224,8 @@ impl Shard {
         let entry = (now.after(request.timeout.saturating_mul(ABANDON_AFTER_TIMEOUTS)), self.last);
         self.in_flight.insert(entry, request.lanes);
         for lane in request.lanes.into_iter().flatten() {
-            *self.usage.entry(lane).or_default() += 1;
+            let unused = Usage { in_flight: 0, last_response: request.since.unwrap_or(now) };
+            self.usage.entry(lane).or_insert(unused).in_flight += 1;
         }
         entry
     }
@@ -200,7 +235,7 @@ impl Shard {
         let lanes = self.in_flight.remove(&entry).unwrap_or_default();
         for lane in lanes.into_iter().flatten() {
             match self.usage.get_mut(&lane) {
-                Some(used) if *used > 1 => *used -= 1,
+                Some(usage) if usage.in_flight > 1 => usage.in_flight -= 1,
                 _ => drop(self.usage.remove(&lane)),
             }
         }

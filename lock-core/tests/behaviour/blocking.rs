@@ -1,11 +1,12 @@
 //! Work that blocks its thread.
 
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
+use lock_core::backend::{Claim, ProviderInfo};
 use lock_core::loss::Loss;
-use lock_core::{Lease, LockClient};
-use lock_memory::{Fault, Faults, ManualClock, MemoryProvider, Verb};
+use lock_core::{Lease, Lock, LockClient, LockProvider};
+use lock_memory::{Fault, Faults, Faulty, ManualClock, MemoryProvider, Verb};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
@@ -42,6 +43,33 @@ async fn renewals_continue_while_one_worker_is_blocked() {
         });
         assert!(tokio::spawn(work).await.unwrap().unwrap(), "sleeps first: {sleeps_first}");
     }
+}
+
+/// A provider that allows only one request in flight.
+#[derive(Debug)]
+struct OneAtATime(Faulty<MemoryProvider>, ProviderInfo);
+
+impl LockProvider for OneAtATime {
+    fn info(&self) -> &ProviderInfo {
+        &self.1
+    }
+
+    fn lock(&self, claim: Claim) -> Arc<dyn Lock> {
+        self.0.lock(claim)
+    }
+}
+
+/// Freeing the acquisition's slot wakes the queued renewal on the worker that is about to block.
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn renewal_that_waited_for_the_blocking_task_continues() {
+    let faults = Faults::new();
+    let store = faults.around(MemoryProvider::new());
+    let info = store.info().clone().with_max_requests(1);
+    let locks = LockClient::new(OneAtATime(store, info));
+    let _renewed = locks.lock("renewed").renew_every(TICK).acquire().await.unwrap();
+    faults.next(Verb::TryAcquire, 1, Fault::DelayAnswer(20 * TICK));
+    let work = locks.lock("k").no_renewal().run(async move |_| block_until_renewed(&faults));
+    assert!(tokio::spawn(work).await.unwrap().unwrap());
 }
 
 #[tokio::test]

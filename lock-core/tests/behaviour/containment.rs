@@ -10,7 +10,7 @@ use lock_core::{Lock, LockClient, LockGuard, LockKey, LockProvider, Result};
 use lock_memory::MemoryProvider;
 use lock_testkit::internals::batching::{TTL, hold, release};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 const SECOND: Duration = Duration::from_secs(1);
 const LATENCY: Duration = Duration::from_millis(2);
@@ -23,6 +23,8 @@ enum Kind {
     Sharded,
     /// Like a SQL server, whose batches skip locked rows.
     Skipping,
+    /// Like a contended record: batches confirm nothing.
+    Unbatched,
     /// A batch hangs if any of its keys does.
     Naive,
 }
@@ -34,13 +36,15 @@ struct Store {
     info: ProviderInfo,
     kind: Kind,
     stuck: Arc<Mutex<Option<&'static str>>>,
+    latency: Arc<Mutex<Duration>>,
 }
 
 impl Store {
     fn new(kind: Kind, max_requests: usize) -> (Self, LockClient) {
         let memory = MemoryProvider::new();
         let info = memory.info().clone().with_max_requests(max_requests);
-        let store = Self { memory, info, kind, stuck: Arc::default() };
+        let store =
+            Self { memory, info, kind, stuck: Arc::default(), latency: Arc::new(LATENCY.into()) };
         (store.clone(), LockClient::new(store))
     }
 
@@ -48,12 +52,18 @@ impl Store {
         *self.stuck.lock().unwrap() = Some(prefix);
     }
 
+    fn thaw(&self, latency: Duration) {
+        *self.stuck.lock().unwrap() = None;
+        *self.latency.lock().unwrap() = latency;
+    }
+
     fn is_stuck(&self, key: &LockKey) -> bool {
         self.stuck.lock().unwrap().is_some_and(|prefix| key.as_str().starts_with(prefix))
     }
 
     async fn reach(&self, key: &LockKey) {
-        sleep(if self.is_stuck(key) { 100 * TTL } else { LATENCY }).await;
+        let latency = *self.latency.lock().unwrap();
+        sleep(if self.is_stuck(key) { 100 * TTL } else { latency }).await;
     }
 }
 
@@ -74,6 +84,9 @@ impl LockProvider for Store {
 #[async_trait]
 impl RenewBatch for Store {
     async fn renew_batch(&self, claims: &[Claim]) -> Result<Vec<Option<Grant>>> {
+        if self.kind == Kind::Unbatched {
+            return Ok(vec![None; claims.len()]);
+        }
         let stuck = claims.iter().find(|claim| self.is_stuck(claim.key()));
         if let Some(claim) = stuck.filter(|_| self.kind != Kind::Skipping) {
             self.reach(claim.key()).await;
@@ -220,4 +233,64 @@ async fn calls_to_a_frozen_store_end_within_the_timeout() {
     for (call, (has_failed, took)) in calls.join_all().await.into_iter().flatten() {
         assert!(has_failed && took <= BOUND + LATENCY, "{call} took {took:?}");
     }
+}
+
+/// These readers need six requests in flight, which is more than a key starts with.
+///
+/// Covers G3, G4, M2.
+#[tokio::test(start_paused = true)]
+async fn busy_key_that_responds_gets_the_slots_it_needs() {
+    let (store, locks) = Store::new(Kind::Unbatched, 10);
+    let guards = readers(&locks, "k", 300).await;
+    store.thaw(SECOND / 5);
+    sleep(3 * TTL).await;
+    for guard in guards {
+        timeout(SECOND, guard.release()).await.expect("waited behind renewals").unwrap();
+    }
+}
+
+/// Covers G5.
+#[tokio::test(start_paused = true)]
+async fn backlog_of_retries_clears_on_a_distant_store() {
+    let (store, locks) = Store::new(Kind::Naive, 10);
+    let guards = hold(&locks, "k", 200, 10 * TTL).await;
+    let keys: Vec<_> = guards.iter().map(|guard| guard.key().clone()).collect();
+    store.freeze("");
+    drop(guards);
+    sleep(5 * SECOND).await;
+    store.thaw(SECOND / 2);
+    locks.drain().await;
+    for key in keys {
+        assert!(store.memory.as_inspect().unwrap().inspect(&key).await.unwrap().is_free());
+    }
+}
+
+/// Covers G3.
+#[tokio::test(start_paused = true)]
+async fn retries_of_a_stuck_key_leave_room_for_those_of_others() {
+    let (store, locks) = Store::new(Kind::Skipping, 10);
+    let stuck = readers(&locks, "row", 30).await;
+    store.freeze("");
+    drop(stuck);
+    let (acquired, ()) = tokio::join!(locks.lock("free").acquire(), async {
+        sleep(SECOND).await;
+        store.freeze("row");
+    });
+    acquired.unwrap().release().await.unwrap();
+}
+
+/// Covers W1.
+#[tokio::test(start_paused = true)]
+async fn calls_outwait_a_burst_while_the_store_responds() {
+    let (store, locks) = Store::new(Kind::Naive, 10);
+    let guards = hold(&locks, "k", 2_000, TTL).await;
+    store.thaw(10 * LATENCY);
+    let mut calls = JoinSet::new();
+    for _ in 0..5 {
+        calls.spawn(locks.lock("shared").shared().try_acquire());
+    }
+    sleep(LATENCY).await;
+    drop(guards); // four seconds of releases
+    calls.spawn(locks.lock("k1999").try_acquire());
+    calls.join_all().await.into_iter().for_each(|guard| guard.unwrap().forget());
 }
