@@ -7,7 +7,7 @@ use crate::error::misconfigured;
 
 #[cfg(not(feature = "tls"))]
 pub(crate) fn tls(_: &Certificates) -> Result<tokio_postgres::NoTls> {
-    Err(misconfigured("TLS needs the feature `tls` of the crate `lock-postgres`"))
+    Err(misconfigured("TLS requires the `tls` feature of `leasehold` or `lock-postgres`"))
 }
 
 #[cfg(feature = "tls")]

@@ -77,7 +77,7 @@ impl Acquire {
     /// | if | then |
     /// |---|---|
     /// | the lock is lost | the work is dropped at its next await point, after its [`grace`](Acquire::grace) period |
-    /// | the [token](Acquire::cancelled_by) is cancelled | the work is dropped in the same way, and the lock is released |
+    /// | the [token](Acquire::cancelled_by) is cancelled | the work is dropped in the same way, or never started, and the lock is released |
     /// | the work panics | the lock is released, and the panic propagates to the caller |
     /// | the release is not confirmed | the output is still returned, and the release is retried in the background; at worst the key expires with its TTL |
     ///
@@ -135,7 +135,11 @@ impl Acquire {
         async {
             let guard = plan.acquire().await?;
             let lease = guard.lease();
-            let stopped = run_until_stopped(work(guard.lease()), &lease, cancelled, grace).await;
+            // The grant may have arrived together with the cancellation.
+            let stopped = match cancelled {
+                Some(token) if token.is_cancelled() => None,
+                _ => run_until_stopped(work(guard.lease()), &lease, cancelled, grace).await,
+            };
             let Some(output) = stopped else {
                 if !lease.is_held() {
                     return Err(lease.lost_error());

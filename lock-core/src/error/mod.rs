@@ -373,6 +373,14 @@ impl StdError for Error {
     }
 }
 
+/// Lets `?` and the recipes work in functions that return [`std::io::Result`]. The original error
+/// is available through [`std::io::Error::downcast`].
+impl From<Error> for std::io::Error {
+    fn from(error: Error) -> Self {
+        Self::other(error)
+    }
+}
+
 impl From<std::convert::Infallible> for Error {
     fn from(never: std::convert::Infallible) -> Self {
         match never {}

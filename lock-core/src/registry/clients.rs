@@ -118,7 +118,7 @@ pub(super) fn no_default<'a>(names: impl Iterator<Item = &'a str>) -> Error {
 
 fn no_provider() -> Error {
     Error::misconfigured(
-        "no provider is configured; set a variable such as `LOCK_JOBS_URL`, whose provider is named \
-         `jobs`, or add a provider to the configuration file",
+        "no provider is configured; set a variable of the form `LOCK_<NAME>_URL` with a name of \
+         your choice, such as `LOCK_JOBS_URL`, or add a provider to the configuration",
     )
 }

@@ -155,7 +155,10 @@ impl LocksConfig {
             {
                 if !self.providers.contains_key(&name) {
                     let unknown = unknown_name(&name, self.providers.keys());
-                    let message = format!("{unknown}; see the environment variable LOCK_DEFAULT");
+                    let message = format!(
+                        "{unknown}; the environment variable LOCK_DEFAULT must be the `<NAME>` of a \
+                         `LOCK_<NAME>_URL`"
+                    );
                     return Err(Error::misconfigured(message));
                 }
                 self.default = Some(name);

@@ -289,6 +289,6 @@ impl RedisConfig {
 fn no_tls<T>() -> Result<T> {
     Err(lock_core::Error::new(
         ErrorKind::Unsupported,
-        "TLS requires the `tls` feature of `lock-redis`; there is no plaintext fallback",
+        "TLS requires the `tls` feature of `leasehold` or `lock-redis`; there is no plaintext fallback",
     ))
 }
