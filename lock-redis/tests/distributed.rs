@@ -18,6 +18,7 @@ use lock_harness::redis::{Cluster, PASSWORD, REDLOCK_ACL, Server};
 use lock_redis::{RedisProvider, RedlockConfig};
 use lock_testkit::conformance;
 use support::Connect as _;
+use support::frozen_master::{Outage, keeps_the_healthy_locks};
 use support::hooks::{Servers, subject, with_hooks};
 
 static CLUSTER: Shared<Cluster> = Shared::new();
@@ -55,6 +56,5 @@ conformance!(redlock_of_3, || async {
 /// Covers R-13, T3.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn frozen_master_costs_none_of_2000_locks_on_the_others() {
-    support::frozen_master::keeps_the_healthy_locks(2_000, lock_core::LockClient::DEFAULT_TTL)
-        .await;
+    keeps_the_healthy_locks(Outage::Frozen, 2_000, lock_core::LockClient::DEFAULT_TTL).await;
 }

@@ -8,7 +8,7 @@ use lock_harness::{Proxy, wait_until};
 use lock_redis::{RedisConfig, RedisProvider};
 use lock_testkit::{ClientSubject, Outcome, Pace, client};
 
-use crate::support::frozen_master::keeps_the_healthy_locks;
+use crate::support::frozen_master::{Outage, keeps_the_healthy_locks};
 use crate::support::{Connect as _, released, soon, until};
 
 const TTL: Duration = Duration::from_secs(600);
@@ -91,7 +91,15 @@ async fn silent_subscription_is_replaced_along_with_the_other_connections() {
 /// Covers R-13, T3.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn frozen_master_costs_no_lock_on_the_others() {
-    keeps_the_healthy_locks(900, Duration::from_secs(15)).await;
+    keeps_the_healthy_locks(Outage::Frozen, 900, Duration::from_secs(15)).await;
+}
+
+/// Each request for the dead master makes the driver refresh its slot map.
+///
+/// Covers T3.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn dead_master_costs_no_lock_on_the_others() {
+    keeps_the_healthy_locks(Outage::Killed, 900, Duration::from_secs(15)).await;
 }
 
 /// The driver leaves out nodes that it could not connect to.

@@ -1,4 +1,4 @@
-//! A cluster in which one master freezes while a client renews locks on all of them.
+//! A cluster in which one master freezes or dies while a client renews locks on all of them.
 
 use std::time::Duration;
 
@@ -8,10 +8,17 @@ use tokio::task::JoinSet;
 
 use super::soon;
 
+/// How the master fails.
+#[derive(Clone, Copy)]
+pub(crate) enum Outage {
+    Frozen,
+    Killed,
+}
+
 /// Checks that a client with default settings keeps every lock on the healthy masters.
-pub(crate) async fn keeps_the_healthy_locks(count: usize, ttl: Duration) {
+pub(crate) async fn keeps_the_healthy_locks(outage: Outage, count: usize, ttl: Duration) {
     // The node timeout is so long that no replica takes over.
-    let cluster = Cluster::start(600_000);
+    let mut cluster = Cluster::start(600_000);
     let registry = ProviderRegistry::new().register(lock_redis::factory()).unwrap();
     let locks = registry.connect(&cluster.url()).await.unwrap();
     let keys: Vec<_> = (0..count).map(|number| format!("k{number}")).collect();
@@ -28,7 +35,10 @@ pub(crate) async fn keeps_the_healthy_locks(count: usize, ttl: Duration) {
     let guards = keys.iter().zip(is_frozen).map(acquire).collect::<JoinSet<_>>().join_all().await;
     let (frozen, healthy): (Vec<_>, Vec<_>) = guards.into_iter().partition(|(_, frozen)| *frozen);
 
-    cluster.servers[0].freeze();
+    match outage {
+        Outage::Frozen => cluster.servers[0].freeze(),
+        Outage::Killed => cluster.servers[0].kill(),
+    }
     tokio::time::sleep(ttl * 3 / 4).await;
     let acquired = locks.lock(&free_healthy).wait_at_most(ttl / 2).acquire().await;
     tokio::time::sleep(ttl / 2).await;
@@ -37,6 +47,8 @@ pub(crate) async fn keeps_the_healthy_locks(count: usize, ttl: Duration) {
     drop(acquired.expect("a healthy master should grant locks"));
     assert!(frozen.iter().all(|(guard, _)| !guard.is_held()));
 
-    cluster.servers[0].thaw();
-    drop(soon(locks.lock(&free_frozen).wait_forever().acquire()).await.unwrap());
+    if let Outage::Frozen = outage {
+        cluster.servers[0].thaw();
+        drop(soon(locks.lock(&free_frozen).wait_forever().acquire()).await.unwrap());
+    }
 }
