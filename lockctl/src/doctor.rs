@@ -185,6 +185,7 @@ async fn check_locks(locks: &LockClient, limit: Duration) -> leasehold::Result<V
 }
 
 #[cfg(test)]
+#[cfg(feature = "redis")]
 mod tests {
     use lock_harness::redis::Server;
 

@@ -102,6 +102,29 @@ async fn dead_master_costs_no_lock_on_the_others() {
     keeps_the_healthy_locks(Outage::Killed, 900, Duration::from_secs(15)).await;
 }
 
+/// The driver has no connection to the frozen master, so a request for it would make the driver
+/// hold back all others for a connect timeout.
+///
+///
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn requests_for_an_unreachable_master_delay_no_others() {
+    let cluster = Cluster::start(600_000);
+    assert_ne!(cluster.home("{a}"), cluster.home("{b}"));
+    let frozen = &cluster.servers[cluster.home("{a}")];
+    frozen.freeze();
+    let config = cluster.config().connect_timeout(Duration::from_secs(6));
+    let locks = LockClient::builder(RedisProvider::connect(config).await.unwrap());
+    let locks = locks.request_timeout(TTL).unavailable_after(TTL).build().unwrap();
+    let stuck = tokio::spawn(locks.lock("{a}").wait_forever().acquire());
+    for _ in 0..20 {
+        locks.lock("{b}").try_acquire().await.unwrap().release().await.unwrap();
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    assert!(!stuck.is_finished());
+    frozen.thaw();
+    released(soon(stuck).await.unwrap().unwrap()).await;
+}
+
 /// The driver leaves out nodes that it could not connect to.
 ///
 ///
