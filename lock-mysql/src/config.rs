@@ -12,8 +12,8 @@ use mysql_async::{Opts, Pool};
 /// ```
 /// use lock_mysql::{MysqlConfig, mysql_async::OptsBuilder};
 ///
-/// let server = OptsBuilder::default().ip_or_hostname("db-1").user(Some("app")).db_name(Some("app"));
-/// let config = MysqlConfig::new(server).migrate(true);
+/// let server = OptsBuilder::default().ip_or_hostname("db-1").user(Some("app"));
+/// let config = MysqlConfig::new(server.db_name(Some("app"))).migrate(true);
 /// ```
 #[derive(Clone)]
 pub struct MysqlConfig {

@@ -252,7 +252,7 @@ impl Checkout {
             Ok(output) => Ok(output),
             Err(error) if is_broken(&error) => {
                 self.discard();
-                // The client resends immediately after a disconnect, and may then reach the new primary.
+                // The client resends after a disconnect, and may then reach the new primary.
                 let should_resend = self.is_reused && is_read_only(&error);
                 let error = translate(error);
                 Err(if should_resend { error.with_disconnected(true) } else { error })

@@ -291,8 +291,8 @@ impl Sweep<u64> for Table {
 
     async fn sample(&self) -> Result<Option<String>> {
         // Every client does this when it connects, so the cost must not grow with the table.
-        let sql = "SELECT name FROM (SELECT name FROM lock_records ORDER BY name LIMIT 10000) AS head \
-                   ORDER BY RAND() LIMIT 1";
+        let sql = "SELECT name FROM (SELECT name FROM lock_records ORDER BY name LIMIT 10000) \
+                   AS head ORDER BY RAND() LIMIT 1";
         let response = self.connections.execute(Statement::new(sql, vec![])).await?;
         let name: Option<Vec<u8>> = response.decode()?.pop();
         Ok(name.map(|name| String::from_utf8_lossy(&name).into_owned()))
