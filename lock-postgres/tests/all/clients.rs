@@ -81,6 +81,7 @@ client_conformance!(
 );
 
 /// Runs one case on an application's pool, whose sessions lack the provider's own settings.
+#[allow(clippy::print_stderr, reason = "a skip must not be silent")]
 fn check_with_a_shared_pool(case: &'static str, recycling: fn() -> RecyclingMethod) {
     let connect = async move |server| {
         let config = ManagerConfig { recycling_method: recycling() };

@@ -13,6 +13,7 @@ use crate::support::{Connect as _, released, soon, until};
 
 const TTL: Duration = Duration::from_secs(600);
 
+#[allow(clippy::print_stderr, reason = "a skip must not be silent")]
 fn check_silent_connections<S: 'static>(subject: ClientSubject<S>) {
     let outcome = client::check("", Pace::Real, "silent_connections_cost_no_lock", subject);
     if let Outcome::NotShown(why) = outcome.unwrap() {
