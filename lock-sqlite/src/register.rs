@@ -271,6 +271,21 @@ mod tests {
         lock_testkit::register::compare_cycles(file).await;
     }
 
+    /// Covers M2.
+    #[tokio::test]
+    async fn exclusive_update_blocks_other_writers_while_it_decides() {
+        let (directory, file) = open();
+        let other = rusqlite::Connection::open(directory.path().join("locks.db")).unwrap();
+        other.busy_timeout(Duration::ZERO).unwrap();
+        let change = Change::new(move |_| {
+            let error = other.execute_batch("BEGIN IMMEDIATE; COMMIT").unwrap_err();
+            assert_eq!(error.sqlite_error_code(), Some(rusqlite::ErrorCode::DatabaseBusy));
+            Some(NewRecord::new(b"{}".to_vec(), 1, Duration::ZERO))
+        });
+        assert!(file.update_exclusive("k", change).await.unwrap());
+        assert!(file.read("k").await.unwrap().record.is_some());
+    }
+
     /// A power failure cannot be simulated here, so this checks which writes ask for a flush.
     #[tokio::test]
     async fn only_long_leases_are_flushed() {

@@ -13,6 +13,10 @@ use tokio::task::JoinSet;
 use crate::running::{CaseReport, report};
 use crate::skip::{Pins, Skip, SkipKind};
 
+mod cycles;
+
+pub use cycles::compare_cycles;
+
 const CASE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The number of rounds in which the writers race.
@@ -63,6 +67,8 @@ macro_rules! register_conformance {
                 the_longest_names_are_told_apart,
                 one_of_many_writers_wins,
                 an_update_is_lost_to_none,
+                exclusive_and_plain_updates_do_not_overwrite_each_other,
+                only_idle_unchanged_records_are_deleted,
                 if_there_are_batches_they_replace_only_what_is_unchanged,
                 the_clocks_go_on,
                 a_lock_can_be_held_and_released,
@@ -304,6 +310,18 @@ pub async fn one_of_many_writers_wins<R: Register>(one: R, other: R) {
 }
 
 pub async fn an_update_is_lost_to_none<R: Register>(one: R, other: R) {
+    count_concurrently(one, other, 0).await;
+}
+
+pub async fn exclusive_and_plain_updates_do_not_overwrite_each_other<R: Register>(
+    one: R,
+    other: R,
+) {
+    count_concurrently(one, other, WRITERS / 2).await;
+}
+
+/// Increments one record from many writers, the first `exclusive` of which use `update_exclusive`.
+async fn count_concurrently<R: Register>(one: R, other: R, exclusive: usize) {
     let registers = [std::sync::Arc::new(one), std::sync::Arc::new(other)];
     let name = fresh_name(40);
     let count = |found: Found<R::Version>| {
@@ -325,9 +343,13 @@ pub async fn an_update_is_lost_to_none<R: Register>(one: R, other: R) {
                         RETENTION,
                     ))
                 });
-                let updated = register.update(&name, change).await;
+                let updated = if writer < exclusive {
+                    register.update_exclusive(&name, change).await
+                } else {
+                    register.update(&name, change).await
+                };
                 written += u64::from(
-                    updated.expect("`update` should not return an error under contention"),
+                    updated.expect("an update should not return an error under contention"),
                 );
             }
             written
@@ -338,9 +360,44 @@ pub async fn an_update_is_lost_to_none<R: Register>(one: R, other: R) {
     expect_record(&*registers[0], &name, &written.to_string()).await;
     let nothing =
         Change::new(|found: Found<R::Version>| found.record.is_none().then(|| unreachable!()));
-    let done = registers[1].update(&name, nothing).await.unwrap();
-    assert!(done, "`update` should return `true` if there is nothing to write");
+    let done = if exclusive > 0 {
+        registers[1].update_exclusive(&name, nothing).await
+    } else {
+        registers[1].update(&name, nothing).await
+    };
+    assert!(done.unwrap(), "an update should return `true` if there is nothing to write");
     expect_record(&*registers[1], &name, &written.to_string()).await;
+}
+
+/// Checks that a record in use is kept, and that [`Sweep`](lock_register::Sweep), if the register
+/// has it, finds and deletes the right ones.
+pub async fn only_idle_unchanged_records_are_deleted<R: Register>(one: R, other: R) {
+    let prefix = fresh_name(40);
+    let [idle, in_use, reused] = ["a", "b", "c"].map(|suffix| format!("{prefix}{suffix}"));
+    for (name, keep) in [(&idle, Duration::ZERO), (&in_use, RETENTION), (&reused, Duration::ZERO)] {
+        let created = one.swap(name, None, Write::new(b"1", fastrand::u64(..), keep)).await;
+        assert!(created.unwrap(), "`swap` should create a record");
+    }
+    let error = one.read(&in_use).await.unwrap().time.error();
+    tokio::time::sleep(Duration::from_millis(20) + error).await;
+
+    if let Some(sweep) = other.as_sweep() {
+        let scanned = sweep.scan(&prefix, 3).await.unwrap();
+        let found: Vec<_> = scanned.idle.iter().map(|(name, _, bytes)| (name, &**bytes)).collect();
+        let expected = [(&idle, &b"1"[..]), (&reused, b"1")];
+        assert_eq!(found, expected, "`scan` should return the records whose `keep` has elapsed");
+        assert_eq!(scanned.next.as_ref(), Some(&reused), "`next` should be the last name examined");
+
+        let version = expect_record(&one, &reused, "1").await;
+        assert!(write(&one, &reused, Some(&version), "2").await.unwrap());
+        let versions = scanned.idle.into_iter().map(|(name, version, _)| (name, version));
+        sweep.delete(versions.collect()).await.unwrap();
+        let is_gone = one.read(&idle).await.unwrap().record.is_none();
+        assert!(is_gone, "`delete` should delete an unchanged record");
+        let is_kept = one.read(&reused).await.unwrap().record.is_some();
+        assert!(is_kept, "`delete` should spare a record that was written after the scan");
+    }
+    expect_record(&one, &in_use, "1").await;
 }
 
 pub async fn the_clocks_go_on<R: Register>(one: R, other: R) {
@@ -397,57 +454,4 @@ pub async fn a_lock_can_be_held_and_released<R: Register>(one: R, other: R) {
         "the second owner should be granted the key once the first has released it"
     );
     assert_eq!(second.release().await.unwrap(), Release::Released);
-}
-
-/// Benchmarks a client's acquire-and-release cycle against the same four requests sent directly to
-/// the register, and prints the medians and their ratio.
-///
-/// Call it from an ignored test in a release build.
-#[allow(clippy::print_stdout, reason = "prints the benchmark results")]
-pub async fn compare_cycles<R: Register>(register: R) {
-    const ROUNDS: usize = 100;
-    const CYCLES: usize = 100;
-    let register = std::sync::Arc::new(register);
-    let provider = RegisterProvider::new(register.clone(), ProviderInfo::new("register"));
-    let (locks, name) = (lock_core::LockClient::new(provider.clone()), fresh_name(24));
-    // Capture the two records that the client alternates between.
-    let mut records = Vec::new();
-    let guard = locks.lock(&*name).acquire().await.unwrap();
-    records.push(register.read(&name).await.unwrap().record.unwrap().1);
-    guard.release().await.unwrap();
-    records.push(register.read(&name).await.unwrap().record.unwrap().1);
-    let other = fresh_name(24);
-    assert!(write(&*register, &other, None, "").await.unwrap());
-    let (mut raw, mut backend, mut client) = (Vec::new(), Vec::new(), Vec::new());
-    for _ in 0..ROUNDS {
-        for _ in 0..CYCLES {
-            let began = std::time::Instant::now();
-            for record in &records {
-                let (version, _) = register.read(&other).await.unwrap().record.unwrap();
-                let new = Write::new(record, fastrand::u64(..), RETENTION);
-                assert!(register.swap(&other, Some(&version), new).await.unwrap());
-            }
-            raw.push(began.elapsed());
-        }
-        for _ in 0..CYCLES {
-            let began = std::time::Instant::now();
-            let lock = provider.lock(Claim::mint(&*name, RETENTION).unwrap());
-            let _ = (lock.try_acquire().await.unwrap(), lock.release().await.unwrap());
-            backend.push(began.elapsed());
-        }
-        for _ in 0..CYCLES {
-            let began = std::time::Instant::now();
-            locks.lock(&*name).acquire().await.unwrap().release().await.unwrap();
-            client.push(began.elapsed());
-        }
-    }
-    let [raw, backend, client] = [raw, backend, client].map(|mut times| {
-        times.sort_unstable();
-        times[times.len() / 2]
-    });
-    let ratio = client.as_secs_f64() / raw.as_secs_f64();
-    println!(
-        "p50 of a cycle: {raw:.1?} raw, {backend:.1?} backend only, {client:.1?} with a client, \
-         {ratio:.2} times"
-    );
 }
