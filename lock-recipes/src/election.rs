@@ -11,8 +11,9 @@ use lock_core::{
 };
 use tokio::sync::watch;
 
+use crate::denials::Denials;
 use crate::leadership::{Leadership, View};
-use crate::memory::check_time;
+use crate::markers::check_ttl;
 
 /// The longest pause after a lost term, before the candidate stands again.
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
@@ -64,6 +65,7 @@ pub struct Election {
     ttl: Duration,
     interval: Duration,
     grace: Duration,
+    shutdown: Option<CancellationToken>,
 }
 
 impl Election {
@@ -75,6 +77,7 @@ impl Election {
             ttl: Duration::from_secs(10),
             interval: Duration::from_secs(1),
             grace: Duration::from_secs(5),
+            shutdown: None,
         }
     }
 
@@ -88,6 +91,13 @@ impl Election {
     /// Sets how long the work has to end when this candidate is stopped. The default is 5 seconds.
     pub fn grace(mut self, limit: Duration) -> Self {
         self.grace = limit;
+        self
+    }
+
+    /// Stops the candidate when the application's token is cancelled. Cancelling the candidate's own
+    /// [`stop_token`](Candidate::stop_token) does not affect this token.
+    pub fn cancelled_by(mut self, token: CancellationToken) -> Self {
+        self.shutdown = Some(token);
         self
     }
 
@@ -107,10 +117,10 @@ impl Election {
     /// [`Capability::Fencing`], [`Capability::Inspect`] or [`Capability::Metadata`].
     pub fn candidate(self, name: impl AsRef<str>) -> Result<Candidate> {
         self.locks.require([Capability::Fencing, Capability::Metadata])?;
-        check_time(&self.locks, self.ttl)?;
+        check_ttl(&self.locks, self.ttl)?;
         let key = self.key?;
         let view = View::new(&self.locks, key.clone())?;
-        let stop = CancellationToken::new();
+        let stop = self.shutdown.map(|token| token.child_token()).unwrap_or_default();
         let lock = self.locks.lock(key).metadata(Metadata::new(name.as_ref())?);
         let lock = lock.ttl(self.ttl).wait_forever().grace(self.grace).cancelled_by(stop.clone());
         Ok(Candidate {
@@ -177,7 +187,25 @@ impl Candidate {
     ///
     /// # Errors
     ///
-    /// What standing again would not change, such as a password that the store refuses.
+    /// Fails if retrying would not help. A rejected login is retried for five minutes, unless it was
+    /// the first request of this call.
+    ///
+    /// # Examples
+    ///
+    /// The closure is called once per term, so it must clone anything that its future takes
+    /// ownership of:
+    ///
+    /// ```
+    /// use std::sync::Arc;
+    ///
+    /// async fn lead(candidate: lock_recipes::Candidate, state: Arc<String>) -> lock_core::Result<()> {
+    ///     let work = move |term: lock_recipes::Term| {
+    ///         let state = Arc::clone(&state);
+    ///         async move { println!("{state} in term {}", term.number()) }
+    ///     };
+    ///     candidate.run(work).await.map(drop)
+    /// }
+    /// ```
     ///
     /// # Cancel safety
     ///
@@ -187,6 +215,7 @@ impl Candidate {
         W: FnMut(Term) -> F,
         F: Future<Output = T>,
     {
+        let mut denials = Denials::default();
         loop {
             let turn = self.lock.clone().run(|lease| {
                 self.view.change(Leadership::Leading(lease.clone()));
@@ -202,7 +231,9 @@ impl Candidate {
             match ended {
                 Ok(output) => return Ok(Some(output)),
                 Err(_) if self.stop.is_cancelled() => return Ok(None),
-                Err(error) if is_passing(&error) => {}
+                Err(error)
+                    if denials.tolerates(&error, self.locks.clock().now())
+                        || is_passing(&error) => {}
                 Err(error) => return Err(error),
             }
             let pause = LONGEST_PAUSE.mul_f64(fastrand::f64());

@@ -9,11 +9,18 @@ use lock_core::{
     Result,
 };
 
-use crate::memory::{Memory, check_time, with_note};
+use crate::denials::Denials;
+use crate::markers::{Marker, as_marker, check_ttl, max_ttl};
 use crate::occurrence::Occurrence;
-use crate::once::{Run, Skipped, unless_held};
+use crate::outcome::{Ended, Finished, Run, Skipped, Success};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// The default for `remember`, which covers a local day that daylight saving time has lengthened.
+const LONG_DAY: Duration = Duration::from_secs(26 * 60 * 60);
+
+/// The most that is added to a long lease to allow for differences between clocks.
+const MAX_CLOCK_MARGIN: Duration = Duration::from_secs(60);
 
 /// A pause that is shorter is waited for. No store has to keep a lease for such a time.
 const SHORT: Duration = Duration::from_secs(1);
@@ -62,7 +69,7 @@ pub struct Job {
     /// Is locked for the shortest time between two runs.
     pause: Acquire,
     name: String,
-    memory: Memory,
+    remember: Duration,
     wait: Duration,
     at_least: Duration,
     at_most: Option<Duration>,
@@ -110,7 +117,7 @@ impl Job {
             lock: locks.lock(&*name),
             locks: locks.clone(),
             name,
-            remember: DAY,
+            remember: max_ttl(locks).clamp(DAY, LONG_DAY),
             wait: None,
             ttl: None,
             at_least: Duration::ZERO,
@@ -125,34 +132,71 @@ impl Job {
     /// # Errors
     ///
     /// That of the work, and those of [`Acquire::run`]. A run that took longer than
-    /// [`at_most`](JobBuilder::at_most) is [`ErrorKind::Lost`]. If the store could not remember the
-    /// occurrence, the error says so.
+    /// [`at_most`](JobBuilder::at_most) is [`ErrorKind::Lost`]. A login that is rejected while this
+    /// call waits is retried for five minutes.
+    ///
+    /// Also fails if the work succeeded but could not be recorded, or outlived the lock. Use
+    /// [`run_detailed`](Self::run_detailed) to get its output in those cases.
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future gives up waiting, or drops the work. Then another replica does it again,
-    /// even if only the last step was missing.
+    /// Dropping the future gives up waiting, or drops unfinished work, which another replica then
+    /// runs again. Work that has already succeeded is still recorded.
     pub async fn run<T, E, W, F>(&self, occurrence: Occurrence, work: W) -> Result<Run<T>, E>
     where
         W: FnOnce(Lease) -> F,
         F: Future<Output = Result<T, E>>,
         E: From<Error>,
     {
-        let (clock, mut work) = (self.locks.clock(), Some(work));
-        let (note, end) =
-            (format!("{}/done/{occurrence}", self.name), clock.now().after(self.wait));
+        Ok(self.run_detailed(occurrence, work).await?.checked()?)
+    }
+
+    /// Like [`run`](Self::run), but always returns the output of work that succeeded.
+    ///
+    /// Recording a success is retried for a minute, even if the lock is lost in the meantime.
+    /// [`Finished`] says whether it worked.
+    ///
+    /// # Errors
+    ///
+    /// Fails only if the work failed, was interrupted or never started.
+    ///
+    /// # Cancel safety
+    ///
+    /// See [`run`](Self::run).
+    pub async fn run_detailed<T, E, W, F>(
+        &self,
+        occurrence: Occurrence,
+        work: W,
+    ) -> Result<Run<Finished<T>>, E>
+    where
+        W: FnOnce(Lease) -> F,
+        F: Future<Output = Result<T, E>>,
+        E: From<Error>,
+    {
+        let (clock, mut work, mut success) = (self.locks.clock(), Some(work), Success::none());
+        let (end, mut denials) = (clock.now().after(self.wait), Denials::default());
         loop {
             let lock = self.lock.clone().wait_at_most(end.since(clock.now()));
-            let run = lock.run(|lease| self.work(lease, Some(&note), end, &mut work)).await;
-            match run {
-                // This replica has to be there if the one that works dies.
-                Err(error) if error.is_unavailable() && work.is_some() && clock.now() < end => {
-                    let pause = Duration::from_secs(1).mul_f64(fastrand::f64());
-                    clock.sleep_until(clock.now().after(pause)).await;
-                }
-                run => return unless_held(run),
+            let due = Some(&occurrence);
+            let run = lock.run(|lease| self.work(lease, due, end, &mut work, &mut success)).await;
+            // Keep waiting, so that this replica can take over if the active one dies.
+            let is_transient = run.as_ref().is_err_and(|error| {
+                denials.tolerates(error, clock.now()) || error.is_unavailable()
+            });
+            if !is_transient || work.is_none() || clock.now() >= end {
+                return success.conclude(run).await;
             }
+            drop(run);
+            let pause = Duration::from_secs(1).mul_f64(fastrand::f64());
+            clock.sleep_until(clock.now().after(pause)).await;
         }
+    }
+
+    /// Returns the marker of an occurrence, which lasts at least until the next one is due.
+    fn marker(&self, occurrence: &Occurrence) -> Marker {
+        let left = occurrence.time_left();
+        let ttl = with_clock_margin(left).min(max_ttl(&self.locks)).max(self.remember);
+        Marker { locks: self.locks.clone(), key: format!("{}/done/{occurrence}", self.name), ttl }
     }
 
     /// Does the job now, if no replica is doing it. Nothing is remembered.
@@ -174,8 +218,9 @@ impl Job {
         E: From<Error>,
     {
         let (now, mut work) = (self.locks.clock().now(), Some(work));
-        let lock = self.lock.clone().no_wait();
-        unless_held(lock.run(|lease| self.work(lease, None, now, &mut work)).await)
+        let (lock, mut success) = (self.lock.clone().no_wait(), Success::none());
+        let run = lock.run(|lease| self.work(lease, None, now, &mut work, &mut success)).await;
+        Ok(success.conclude(run).await?.checked()?)
     }
 
     /// Does the work of one run, while this replica has the lock. Waits until `end` for the
@@ -183,19 +228,24 @@ impl Job {
     async fn work<T, E, W, F>(
         &self,
         lease: Lease,
-        note: Option<&str>,
+        occurrence: Option<&Occurrence>,
         end: Moment,
         work: &mut Option<W>,
-    ) -> Result<Run<T>, E>
+        success: &mut Success<T>,
+    ) -> Ended<E>
     where
         W: FnOnce(Lease) -> F,
         F: Future<Output = Result<T, E>>,
         E: From<Error>,
     {
-        if let Some(note) = note
-            && self.memory.has(note).await?
-        {
-            return Ok(Run::Skipped(Skipped::DoneAlready));
+        if let Some(occurrence) = occurrence {
+            if self.marker(occurrence).exists().await? {
+                return Ok(Some(Skipped::DoneAlready));
+            }
+            // The missing tenth allows for differences between the replicas' clocks.
+            if occurrence.is_older_than(self.remember - self.remember / 10) {
+                return Ok(Some(Skipped::TooOld));
+            }
         }
         let clock = self.locks.clock();
         let mut pause = None;
@@ -208,28 +258,30 @@ impl Job {
             match pauses.acquire().await {
                 Ok(guard) => pause = Some(guard),
                 Err(error) if error.is_held_by_another() => {
-                    return Ok(Run::Skipped(Skipped::TooSoon));
+                    return Ok(Some(Skipped::TooSoon));
                 }
                 Err(error) => return Err(error.into()),
             }
         }
         // Each call has work for one run.
-        let Some(work) = work.take() else { return Ok(Run::Skipped(Skipped::DoneAlready)) };
+        let Some(work) = work.take() else { return Ok(Some(Skipped::DoneAlready)) };
         let began = clock.now();
         let output = tokio::select! {
             biased;
-            output = work(lease) => output,
+            output = work(lease.clone()) => output,
             error = self.too_long(began) => Err(error.into()),
         };
-        let noted = match (&output, note) {
-            (Ok(_), Some(note)) => self.memory.note(note).await,
-            _ => Ok(()),
+        let ended = match output {
+            Ok(output) => {
+                success.record(output, lease, occurrence.map(|one| self.marker(one))).await;
+                Ok(None)
+            }
+            Err(error) => Err(error),
         };
         if let Some(pause) = pause {
             self.keep(pause, began.after(self.at_least)).await;
         }
-        noted?;
-        output.map(Run::Done)
+        ended
     }
 
     /// Waits until a run has taken too long.
@@ -253,7 +305,7 @@ impl Job {
                 return;
             }
             // The clock of the store may be faster than that of this replica.
-            match pause.renew_to(rest + rest / 100).await {
+            match pause.renew_to(with_clock_margin(rest)).await {
                 Ok(()) => return pause.forget(),
                 Err(error) if error.is_lost() => return,
                 Err(_) => clock.sleep_until(clock.now().after(SHORT / 10)).await,
@@ -262,11 +314,23 @@ impl Job {
     }
 }
 
+/// Lengthens a time, so that it does not end early on a clock that is faster or ahead.
+fn with_clock_margin(time: Duration) -> Duration {
+    time.saturating_add((time / 100).min(MAX_CLOCK_MARGIN))
+}
+
 impl JobBuilder {
-    /// Sets for how long an occurrence is remembered. The default is a day.
+    /// Sets how long a successful occurrence is recorded. The default is 26 hours, or a day if the
+    /// store supports no more.
     ///
-    /// Choose more than the clocks and timers of the replicas differ, and more than the longest
-    /// run. An occurrence that a replica asks for later is done again.
+    /// Choose a time longer than the longest run, and than any difference between the replicas'
+    /// clocks and timers. What happens to an occurrence that is requested later depends on its
+    /// source:
+    ///
+    /// * One from [`Occurrence::at`] or [`Occurrence::named`] runs again.
+    /// * One from a [`Schedule`](crate::Schedule) or [`Occurrence::every`] is recorded at least
+    ///   until the next one is due. After that, it is skipped as [`TooOld`](Skipped::TooOld) once
+    ///   its age reaches nine tenths of this time.
     pub fn remember(mut self, time: Duration) -> Self {
         self.remember = time;
         self
@@ -275,7 +339,8 @@ impl JobBuilder {
     /// Sets the shortest time from the beginning of one run to that of the next. [`run`](Job::run)
     /// waits until it is over, and [`run_now`](Job::run_now) skips a run that comes earlier.
     ///
-    /// Choose less than the time between two occurrences. It also applies after work that fails,
+    /// The wait is 1% longer, up to a minute, to allow for clock drift, so leave that much room
+    /// before the next occurrence. It also applies after work that fails,
     /// and not after a replica that dies.
     pub fn at_least(mut self, time: Duration) -> Self {
         self.at_least = time;
@@ -336,9 +401,9 @@ impl JobBuilder {
         let Self { locks, mut lock, name, remember, wait, ttl, at_least, at_most } = self;
         LockKey::new(&name)?;
         let longest = format!("{name}/done/1970-01-01T00:00:00.000000000Z");
-        let memory = Memory::new(&locks, remember, &longest)?;
+        Marker { locks: locks.clone(), key: longest, ttl: remember }.check()?;
         if !at_least.is_zero() {
-            check_time(&locks, at_least + at_least / 100)?;
+            check_ttl(&locks, with_clock_margin(at_least))?;
         }
         if at_most.is_some_and(|limit| limit.is_zero()) {
             return Err(Error::new(
@@ -346,9 +411,9 @@ impl JobBuilder {
                 "`at_most` is zero, so no run could end; choose a longer time",
             ));
         }
-        let mut pause = with_note(&locks, locks.lock(format!("{name}/pause"))).auto_renew();
+        let mut pause = as_marker(&locks, locks.lock(format!("{name}/pause"))).auto_renew();
         if let Some(ttl) = ttl {
-            check_time(&locks, ttl)?;
+            check_ttl(&locks, ttl)?;
             // Whoever takes over waits for both.
             (lock, pause) = (lock.ttl(ttl), pause.ttl(ttl));
         }
@@ -357,7 +422,7 @@ impl JobBuilder {
             lock,
             pause,
             name,
-            memory,
+            remember,
             wait: wait.unwrap_or(remember),
             at_least,
             at_most,

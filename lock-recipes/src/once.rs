@@ -3,50 +3,10 @@
 use std::future::Future;
 use std::time::Duration;
 
-use lock_core::{Error, Lease, LockClient, Result};
+use lock_core::{Error, ErrorKind, Lease, LockClient, Result};
 
-use crate::memory::Memory;
-
-/// What became of a run.
-///
-/// # Examples
-///
-/// ```
-/// use lock_recipes::{Run, Skipped};
-///
-/// assert_eq!(Run::Done(42).output(), Some(42));
-/// assert_eq!(Run::<()>::Skipped(Skipped::TooSoon).output(), None);
-/// ```
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[must_use = "the run may have been skipped"]
-pub enum Run<T> {
-    /// The work was done, and this is its output.
-    Done(T),
-    /// The work did not begin.
-    Skipped(Skipped),
-}
-
-impl<T> Run<T> {
-    /// Returns the output of the work, unless it was skipped.
-    pub fn output(self) -> Option<T> {
-        match self {
-            Self::Done(output) => Some(output),
-            Self::Skipped(_) => None,
-        }
-    }
-}
-
-/// Why a run was skipped. This is no error.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
-pub enum Skipped {
-    /// Another process is doing it.
-    RunningElsewhere,
-    /// It was done before, and is still remembered.
-    DoneAlready,
-    /// The run before began a shorter time ago than [`at_least`](crate::JobBuilder::at_least).
-    TooSoon,
-}
+use crate::markers::Marker;
+use crate::outcome::{Finished, Run, Skipped, Success};
 
 /// Does work once for each key, such as the id of a payment: an idempotency key.
 ///
@@ -84,7 +44,7 @@ pub enum Skipped {
 pub struct Once {
     locks: LockClient,
     name: String,
-    memory: Memory,
+    remember: Duration,
 }
 
 impl Once {
@@ -95,9 +55,14 @@ impl Once {
     /// Those for which no work could be remembered: the store lacks a capability, or keeps no lease
     /// for so long.
     pub fn new(locks: &LockClient, name: impl Into<String>, remember: Duration) -> Result<Self> {
-        let name = name.into();
-        let memory = Memory::new(locks, remember, &format!("{name}/done/1"))?;
-        Ok(Self { locks: locks.clone(), name, memory })
+        let once = Self { locks: locks.clone(), name: name.into(), remember };
+        once.marker("1").check()?;
+        Ok(once)
+    }
+
+    fn marker(&self, key: &str) -> Marker {
+        let key = format!("{}/done/{key}", self.name);
+        Marker { locks: self.locks.clone(), key, ttl: self.remember }
     }
 
     /// Does the work for this key, unless it was done before or is being done.
@@ -106,40 +71,69 @@ impl Once {
     ///
     /// # Errors
     ///
-    /// That of the work, and those of [`run`](lock_core::Acquire::run). If the store could not
-    /// remember the work, the error says so.
+    /// Returns the work's error, any error from [`Acquire::run`](lock_core::Acquire::run), or
+    /// [`ErrorKind::Invalid`] if the key is empty.
+    ///
+    /// Also fails if the work succeeded but could not be recorded, or outlived the lock. Use
+    /// [`run_detailed`](Self::run_detailed) to get its output in those cases.
     ///
     /// # Cancel safety
     ///
-    /// **Dropping the future drops the work, and the next call does it again**, even if only the
-    /// last step was missing. A web framework drops the handler when its client disconnects, so
-    /// call this in a task of its own there.
+    /// **Dropping the future drops unfinished work, and the next call runs it again.** Web
+    /// frameworks drop a handler when its client disconnects, so call this from a spawned task
+    /// there. Work that has already succeeded is still recorded.
     pub async fn run<T, E, W, F>(&self, key: impl AsRef<str>, work: W) -> Result<Run<T>, E>
     where
         W: FnOnce(Lease) -> F,
         F: Future<Output = Result<T, E>>,
         E: From<Error>,
     {
-        let (name, key) = (&self.name, key.as_ref());
-        // Keys come from clients, so no key may look like the note of another one.
-        let (lock, note) = (format!("{name}/run/{key}"), format!("{name}/done/{key}"));
-        let running = self.locks.lock(lock).no_wait().run(async |lease| {
-            if self.memory.has(&note).await? {
-                return Ok(Run::Skipped(Skipped::DoneAlready));
-            }
-            let output = work(lease).await?;
-            self.memory.note(&note).await?;
-            Ok(Run::Done(output))
-        });
-        unless_held(running.await)
+        Ok(self.run_detailed(key, work).await?.checked()?)
     }
-}
 
-/// Turns the refusal of a lock into a run that was skipped.
-pub(crate) fn unless_held<T, E: From<Error>>(run: Result<Result<Run<T>, E>>) -> Result<Run<T>, E> {
-    match run {
-        Ok(run) => run,
-        Err(error) if error.is_held_by_another() => Ok(Run::Skipped(Skipped::RunningElsewhere)),
-        Err(error) => Err(error.into()),
+    /// Like [`run`](Self::run), but always returns the output of work that succeeded.
+    ///
+    /// Recording a success is retried for a minute, even if the lock is lost in the meantime.
+    /// [`Finished`] says whether it worked.
+    ///
+    /// # Errors
+    ///
+    /// Fails only if the work failed, was interrupted or never started.
+    ///
+    /// # Cancel safety
+    ///
+    /// See [`run`](Self::run).
+    pub async fn run_detailed<T, E, W, F>(
+        &self,
+        key: impl AsRef<str>,
+        work: W,
+    ) -> Result<Run<Finished<T>>, E>
+    where
+        W: FnOnce(Lease) -> F,
+        F: Future<Output = Result<T, E>>,
+        E: From<Error>,
+    {
+        let key = key.as_ref();
+        if key.is_empty() {
+            let message = "the idempotency key is empty; each request needs a unique one";
+            return Err(Error::new(ErrorKind::Invalid, message).into());
+        }
+        let (marker, mut success) = (self.marker(key), Success::none());
+        // Keys come from clients, so the `run` keeps one from colliding with another's marker.
+        let lock = self.locks.lock(format!("{}/run/{key}", self.name)).no_wait();
+        let running = lock.run(async |lease| {
+            if marker.exists().await? {
+                return Ok(Some(Skipped::DoneAlready));
+            }
+            let output = work(lease.clone()).await?;
+            success.record(output, lease, Some(marker.clone())).await;
+            Ok(None)
+        });
+        let run = running.await;
+        // The lock may be held by another repeat that is only checking the marker.
+        if run.as_ref().is_err_and(Error::is_held_by_another) && marker.is_visible().await {
+            return Ok(Run::Skipped(Skipped::DoneAlready));
+        }
+        success.conclude(run).await
     }
 }

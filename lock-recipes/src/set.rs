@@ -6,7 +6,8 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{join_all, select_all};
+use futures_util::future::join_all;
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use lock_core::loss::Loss;
 use lock_core::{
     Acquire, CancellationToken, Error, ErrorKind, Lease, LockClient, LockGuard, LockKey, Result,
@@ -160,6 +161,7 @@ impl LockSet {
         let clock = Arc::clone(first.clock());
         let end = self.wait.map(|wait| clock.now().after(wait));
         let mut held = SetGuard { guards: Vec::new(), leases: SetLease(Vec::new()) };
+        let mut losses = FuturesUnordered::new();
         for (locks, key) in parts {
             let lock = (self.each)(locks.lock(key)).auto_renew();
             let lock = match end {
@@ -172,11 +174,14 @@ impl LockSet {
             };
             let next = tokio::select! {
                 biased;
-                loss = held.leases.lost(), if !held.guards.is_empty() => Err(loss.into()),
+                Some(loss) = losses.next() => Err(Error::from(loss)),
                 next = lock.acquire() => next,
             };
             match next {
-                Ok(guard) => held.add(guard),
+                Ok(guard) => {
+                    losses.push(loss_of(guard.lease()));
+                    held.add(guard);
+                }
                 Err(error) => {
                     // What cannot be released now is released in the background.
                     let _ = held.release().await;
@@ -210,7 +215,7 @@ impl LockSet {
         let ended = tokio::select! {
             biased;
             // Work that never yields can outlive its leases, so the clock decides.
-            output = work(held.leases.clone()) => held.check(Duration::ZERO).map(|()| output),
+            output = async { work(held.leases.clone()).await }, if !cancelled.is_cancelled() => held.check(Duration::ZERO).map(|()| output),
             loss = held.lost() => Err(loss.into()),
             () = cancelled.cancelled() => Err(Error::new(ErrorKind::Cancelled, "the work was stopped by its token")),
         };
@@ -326,15 +331,19 @@ impl SetLease {
     ///
     /// Dropping the future loses nothing.
     pub async fn lost(&self) -> SetLoss {
-        let losses = self.0.iter().map(|lease| {
-            Box::pin(async move {
-                match lease.lost().await {
-                    Some(loss) => SetLoss { key: lease.key().clone(), loss },
-                    None => std::future::pending().await,
-                }
-            })
-        });
-        select_all(losses).await.0
+        let mut losses: FuturesUnordered<_> = self.0.iter().cloned().map(loss_of).collect();
+        match losses.next().await {
+            Some(loss) => loss,
+            None => std::future::pending().await,
+        }
+    }
+}
+
+/// Waits until a key is lost, which never happens once it is released.
+async fn loss_of(lease: Lease) -> SetLoss {
+    match lease.lost().await {
+        Some(loss) => SetLoss { key: lease.key().clone(), loss },
+        None => std::future::pending().await,
     }
 }
 

@@ -1,0 +1,120 @@
+//! Recording completed work as a *marker*: a lock that is never released.
+
+use std::time::Duration;
+
+use lock_core::backend::{Mode, Ttl};
+use lock_core::{Acquire, Capability, Error, ErrorKind, LockClient, LockKey, Result};
+
+/// The TTL of a probe, which matters only if the process dies before releasing it.
+const PROBE_TTL: Duration = Duration::from_secs(5);
+
+/// How long writing a marker waits for its key. Anything that holds the key for longer is not a
+/// probe, but the same marker.
+const WRITE_WAIT: Duration = Duration::from_secs(20);
+
+/// The metadata of a marker, which distinguishes it from a lock that protects running work.
+pub const REMEMBERED: &str = "remembered by lock-recipes";
+
+/// How long a failing request for a marker is retried.
+const RETRY_TIME: Duration = Duration::from_secs(60);
+
+/// The record that one piece of work has succeeded.
+#[derive(Clone, Debug)]
+pub(crate) struct Marker {
+    pub(crate) locks: LockClient,
+    pub(crate) key: String,
+    pub(crate) ttl: Duration,
+}
+
+impl Marker {
+    /// Checks that the store can keep markers with this TTL and keys as long as this one.
+    pub(crate) fn check(&self) -> Result<()> {
+        self.locks.require([Capability::SharedLocks])?;
+        self.locks.info().check_key(&LockKey::new(&self.key)?)?;
+        check_ttl(&self.locks, self.ttl)
+    }
+
+    /// Returns whether the marker exists. The caller must hold the recipe's lock.
+    ///
+    /// This tries to acquire the key rather than inspecting it. In a quorum, a server that may have
+    /// lost its markers still takes part in an inspection, but grants nothing.
+    pub(crate) async fn exists(&self) -> Result<bool> {
+        let probe = self.locks.lock(&*self.key).shared().ttl(PROBE_TTL).no_wait();
+        match self.retry(Error::is_unavailable, || probe.clone().acquire()).await {
+            Ok(guard) => {
+                let _ = guard.release().await; // at worst, it expires
+                Ok(false)
+            }
+            Err(error) if error.is_held_by_another() => Ok(true),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns `true` only if the marker exists. This needs no lock, whereas a stream of probes
+    /// could keep the marker from being written.
+    pub(crate) async fn is_visible(&self) -> bool {
+        let found = self.locks.inspect(&*self.key).await;
+        found.is_ok_and(|found| found.holder().is_some_and(|one| one.mode() == Mode::Exclusive))
+    }
+
+    /// Writes the marker.
+    pub(crate) async fn write(self) -> Result<()> {
+        let lock = as_marker(&self.locks, self.locks.lock(&*self.key));
+        let lock = lock.ttl(self.ttl).wait_at_most(WRITE_WAIT);
+        // The login worked before the work started, so a password is probably being rotated.
+        let is_transient = |error: &Error| error.is_unavailable() || error.is_denied();
+        match self.retry(is_transient, || lock.clone().acquire()).await {
+            Ok(guard) => guard.forget(),
+            Err(error) if error.is_held_by_another() => {}
+            Err(error) => {
+                let message = format!(
+                    "the work succeeded, but writing its marker `{}` failed, so it may run again",
+                    self.key
+                );
+                return Err(Error::new(error.kind(), message).with_source(error));
+            }
+        }
+        Ok(())
+    }
+
+    async fn retry<T, F: Future<Output = Result<T>>>(
+        &self,
+        is_transient: fn(&Error) -> bool,
+        request: impl Fn() -> F,
+    ) -> Result<T> {
+        let clock = self.locks.clock();
+        let end = clock.now().after(RETRY_TIME);
+        loop {
+            match request().await {
+                Err(error) if is_transient(&error) && clock.now() < end => {
+                    clock.sleep_until(clock.now().after(Duration::from_millis(250))).await;
+                }
+                result => return result,
+            }
+        }
+    }
+}
+
+/// Labels a lock with [`REMEMBERED`], if the store supports metadata.
+pub(crate) fn as_marker(locks: &LockClient, lock: Acquire) -> Acquire {
+    if locks.capabilities().has(Capability::Metadata) { lock.metadata(REMEMBERED) } else { lock }
+}
+
+/// Returns the longest TTL that the store supports.
+pub(crate) fn max_ttl(locks: &LockClient) -> Duration {
+    locks.info().ttls().end().as_duration()
+}
+
+/// Checks that the store supports a TTL.
+pub(crate) fn check_ttl(locks: &LockClient, time: Duration) -> Result<()> {
+    let (ttl, max) = (Ttl::new(time)?, max_ttl(locks));
+    if ttl.as_duration() <= max {
+        return locks.info().check_ttl(ttl);
+    }
+    let message = format!(
+        "this needs a lease of {time:?}, but `{}` supports at most {max:?}; choose a shorter time \
+         or another store (on `redlock://`, the limit is the option `settle`)",
+        locks.info().name(),
+    );
+    Err(Error::new(ErrorKind::Unsupported, message))
+}
