@@ -81,6 +81,7 @@ fn reason(why: Skipped) -> &'static str {
     match why {
         Skipped::DoneAlready => "it was done already",
         Skipped::TooSoon => "the last run began a short time ago",
+        Skipped::TooOld => "its period is over",
         _ => "another host is at work",
     }
 }
