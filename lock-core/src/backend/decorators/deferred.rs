@@ -11,7 +11,6 @@ use crate::backend::{
     Release, RenewBatch, Renewal, Revoke,
 };
 use crate::error::{Error, ErrorKind, Result};
-use crate::forward;
 use crate::value::Ttl;
 
 /// A provider that connects on its first request. Because a provider's capabilities never change,

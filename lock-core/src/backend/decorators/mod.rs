@@ -1,7 +1,9 @@
 //! Providers that wrap another provider.
 
-mod deferred;
+#[macro_use]
 mod forward;
+
+mod deferred;
 mod pointers;
 mod prefixed;
 

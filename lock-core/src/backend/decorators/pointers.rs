@@ -6,7 +6,6 @@ use async_trait::async_trait;
 
 use crate::backend::{Attempt, Lock, LockProvider, Release, Renewal};
 use crate::error::Result;
-use crate::forward;
 use crate::value::Ttl;
 
 macro_rules! for_pointers {

@@ -9,7 +9,6 @@ use crate::backend::{
     ProviderInfo, Release, RenewBatch, Renewal, Revoke, Transfer,
 };
 use crate::error::{Error, ErrorKind, Result};
-use crate::forward;
 use crate::value::{FencingToken, LockKey, Ttl};
 
 /// A provider that adds a prefix to every key, so that several applications can share a store.
