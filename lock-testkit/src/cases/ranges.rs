@@ -410,9 +410,19 @@ pub async fn f1_q1_a_raise_to_the_largest_leaves_a_number(subject: &Subject) {
 
 /// Returns whether raising one key's token affects the next token of another key.
 async fn has_global_counter(subject: &Subject) -> bool {
-    let [one, other] =
-        ["one", "other"].map(|name| subject.lock(&subject.key(name), subject.long()));
-    let raised_to = above(grant(&one).await, 400_000);
-    raise(&one, raised_to).await;
-    grant(&other).await > Some(raised_to)
+    const LEAD: u64 = 400_000;
+    // Tokens that count microseconds catch up with the raised one by themselves, so a slow round
+    // proves nothing.
+    for round in 0..5 {
+        let began = std::time::Instant::now();
+        let [one, other] = ["one", "other"]
+            .map(|name| subject.lock(&subject.key(&format!("{name}{round}")), subject.long()));
+        let raised_to = above(grant(&one).await, LEAD);
+        raise(&one, raised_to).await;
+        let is_affected = grant(&other).await > Some(raised_to);
+        if !is_affected || began.elapsed().as_micros() < LEAD.into() {
+            return is_affected;
+        }
+    }
+    true
 }
