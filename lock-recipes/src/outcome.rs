@@ -119,7 +119,8 @@ impl<T> Success<T> {
             // Expiry after the work is harmless, but a key that was taken away may have been gone
             // for some time.
             Some(error) if error.is_lost() && recording.finished.held.is_ok() => {
-                if !matches!(recording.lease.lost().await, Some(Loss::Expired { .. })) {
+                let loss = recording.lease.lost().await;
+                if !matches!(loss, Some(Loss::Expired { .. })) {
                     recording.finished.held = Err(error);
                 }
             }
