@@ -1,8 +1,8 @@
 //! Measures for how long the test process was kept from running, which can explain a lost lease.
 //!
 //! Two things count: a gap in which the whole process stood still, and, on Linux, the time that a
-//! thread of the case was runnable but waited for a CPU. Neither includes time that a backend spends
-//! blocking or computing, so a slow backend cannot pass for a slow machine.
+//! thread of the case was runnable but waited for a CPU. Neither includes time that a backend
+//! spends blocking or computing, so a slow backend cannot pass for a slow machine.
 
 use std::fs;
 use std::path::{Path, PathBuf};

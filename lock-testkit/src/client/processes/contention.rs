@@ -18,12 +18,12 @@ const PROCESSES: usize = 8;
 /// A run continues until the key has been granted more often than this.
 const MIN_GRANTS: usize = 20;
 
-/// Shows mutual exclusion and the order of fencing tokens across processes (laws E1 and F1).
+/// Shows mutual exclusion and the order of fencing tokens across processes (guarantees E1 and F1).
 pub(in crate::client) fn killed_and_stopped_processes_never_share_a_key(store: &Store) -> Verdict {
     contend(store, "holder", &[])
 }
 
-/// The same for the leaders of an election (law L1).
+/// The same for the leaders of an election (guarantee L1).
 #[cfg(feature = "recipes")]
 pub(in crate::client) fn killed_and_stopped_processes_never_lead_together(
     store: &Store,

@@ -40,7 +40,8 @@ const DONE: u64 = 3;
 /// The job reported that the occurrence was already done.
 const SKIPPED: u64 = 4;
 
-/// Runs never overlap, none follows a successful one, and none is missed (laws J1, J2 and J3).
+/// Runs never overlap, none follows a successful one, and none is missed (guarantees J1, J2 and
+/// J3).
 pub(in crate::client) fn processes_with_skewed_clocks_run_each_occurrence_once(
     store: &Store,
 ) -> Verdict {

@@ -16,7 +16,7 @@ fn job(locks: &LockClient) -> JobBuilder {
     Job::builder(locks, "job").remember(remember(locks))
 }
 
-/// Five replicas are due for the same occurrences at about the same time (law J1).
+/// Five replicas are due for the same occurrences at about the same time (guarantee J1).
 pub(in crate::client) async fn each_occurrence_runs_once(store: &Store) -> Verdict {
     let locks = store.client(&[SharedLocks]).await?;
     let (job, runs) = (job(&locks).build().unwrap(), Arc::new(AtomicU32::new(0)));
@@ -52,7 +52,8 @@ pub(in crate::client) async fn each_occurrence_runs_once(store: &Store) -> Verdi
     Ok(())
 }
 
-/// A replica dies in the middle of a run, and a waiting one repeats it after one TTL (law J2).
+/// A replica dies in the middle of a run, and a waiting one repeats it after one TTL (guarantee
+/// J2).
 pub(in crate::client) async fn a_crashed_run_is_repeated(store: &Store) -> Verdict {
     let locks = store.client(&[SharedLocks]).await?;
     let (ttl, stalls, began) = (ttl(&locks, 10 * UNIT), store.stalls(), locks.clock().now());
@@ -68,7 +69,8 @@ pub(in crate::client) async fn a_crashed_run_is_repeated(store: &Store) -> Verdi
     Ok(())
 }
 
-/// The time from the start of one run to the start of the next is never below `at_least` (law J3).
+/// The time from the start of one run to the start of the next is never below `at_least` (guarantee
+/// J3).
 pub(in crate::client) async fn runs_keep_their_minimum_distance(store: &Store) -> Verdict {
     let locks = store.client(&[SharedLocks]).await?;
     let distance = ttl(&locks, 10 * UNIT);
@@ -89,7 +91,7 @@ pub(in crate::client) async fn runs_keep_their_minimum_distance(store: &Store) -
     Ok(())
 }
 
-/// Work that exceeds `at_most` is dropped before another run can begin (law J3).
+/// Work that exceeds `at_most` is dropped before another run can begin (guarantee J3).
 pub(in crate::client) async fn an_overlong_run_ends_before_the_next_begins(
     store: &Store,
 ) -> Verdict {
@@ -119,7 +121,8 @@ pub(in crate::client) async fn an_overlong_run_ends_before_the_next_begins(
     Ok(())
 }
 
-/// Of two concurrent requests and a later one with the same key, only one is processed (law J1).
+/// Of two concurrent requests and a later one with the same key, only one is processed (guarantee
+/// J1).
 pub(in crate::client) async fn an_idempotency_key_runs_once(store: &Store) -> Verdict {
     let locks = store.client(&[SharedLocks]).await?;
     let payments = Once::new(&locks, "payment", remember(&locks)).unwrap();

@@ -23,7 +23,7 @@ async fn wait_until_it_leads(candidate: &Candidate) {
     assert!(candidate.is_leader() && candidate.unknown_for().is_zero());
 }
 
-/// One of three candidates leads at a time, and stopping it makes another one lead (law L1).
+/// One of three candidates leads at a time, and stopping it makes another one lead (guarantee L1).
 pub(in crate::client) async fn one_candidate_leads_and_hands_over(store: &Store) -> Verdict {
     let locks = store.client(NEEDS).await?;
     let mut seen = observe(&locks, "leader", ms(20)).unwrap();
@@ -66,7 +66,7 @@ pub(in crate::client) async fn one_candidate_leads_and_hands_over(store: &Store)
     Ok(())
 }
 
-/// Each leader resigns as soon as an observer has seen it. Terms only increase (law L2).
+/// Each leader resigns as soon as an observer has seen it. Terms only increase (guarantee L2).
 pub(in crate::client) async fn observers_see_every_leader(store: &Store) -> Verdict {
     let locks = store.client(NEEDS).await?;
     let changes = scaled(if store.is_virtual() { 1_000 } else { 50 }) as usize;

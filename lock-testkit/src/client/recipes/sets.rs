@@ -96,8 +96,8 @@ pub(in crate::client) async fn s3_losing_a_key_ends_a_waiting_set(store: &Store)
         panic!("releasing `a` behind its back ({stolen:?}) ended the set with: {error:#}");
     }
     held.release().await.unwrap();
-    // The set abandoned its wait for `c`, which is undone in the background (law G5). Until then,
-    // a queue may still grant it the key.
+    // The set abandoned its wait for `c`, which is undone in the background (guarantee G5). Until
+    // then, a queue may still grant it the key.
     locks.drain().await;
     assert_free(&locks, &KEYS).await;
     Ok(())
@@ -122,7 +122,7 @@ pub(in crate::client) async fn s3_losing_a_key_ends_the_work_of_a_set(store: &St
     Ok(())
 }
 
-/// Sets name the same keys of two clients in opposite orders (law S2).
+/// Sets name the same keys of two clients in opposite orders (guarantee S2).
 pub(in crate::client) async fn sets_never_deadlock(store: &Store) -> Verdict {
     let client = async |name| {
         let provider = Prefixed::new(store.provider().await, name).unwrap();
@@ -162,7 +162,7 @@ pub(in crate::client) async fn a_set_reports_an_outage_as_unavailable(store: &St
     Ok(())
 }
 
-/// The other keys are released at once, and the failed one in the background (law S4).
+/// The other keys are released at once, and the failed one in the background (guarantee S4).
 pub(in crate::client) async fn a_failed_release_leaves_no_key_of_a_set_held(
     store: &Store,
 ) -> Verdict {
