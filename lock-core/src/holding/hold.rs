@@ -48,6 +48,10 @@ impl Hold {
         let Received { grant, sent, chain } = received;
         let HoldSettings { renewal_queues, max_hold, renewals } = settings;
         let validity = Validity::granted(sent, bound.claim.ttl(), bound.engine.margins);
+        let mut cold = ColdState::new(*max_hold, renewals.as_deref(), sent);
+        if chain.since != sent {
+            cold.get_or_insert_default().unbroken_since = Some(chain.since);
+        }
         Self {
             bound,
             grant,
@@ -57,12 +61,11 @@ impl Hold {
                 validity,
                 stray,
                 bypasses: chain.bypasses,
-                unbroken_since: chain.since,
                 busy: false,
                 auto_renewing: false,
                 renewal_started: false,
                 resumed: false,
-                cold: ColdState::new(*max_hold, renewals.as_deref(), sent),
+                cold,
                 over: None,
                 counted: false,
                 reported_lost: false,

@@ -119,7 +119,7 @@ impl Hold {
     async fn send_release(&self, timeout: Duration) -> Result<ReleaseOutcome> {
         let (stray, chain) = {
             let state = self.state();
-            (state.stray, state.chain())
+            (state.stray, state.chain(self.since))
         };
         let now = self.now();
         let break_is_due = now.since(chain.since) >= Transfer::LONGEST_UNBROKEN;

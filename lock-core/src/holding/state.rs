@@ -44,9 +44,8 @@ pub(super) struct State {
     pub(super) validity: Validity,
     /// An earlier attempt had an unknown outcome, so a late copy of it may still take the key.
     pub(super) stray: bool,
-    /// The two fields of [`HandOverChain`], stored separately to avoid padding.
+    /// See [`HandOverChain`].
     pub(super) bypasses: u8,
-    pub(super) unbroken_since: Moment,
     /// A request that changes the lease is in flight. Such requests never overlap.
     pub(super) busy: bool,
     /// The lease is renewed in the background.
@@ -72,6 +71,8 @@ pub(super) struct ColdState {
     pub(super) renewals: Renewals,
     /// The end of the maximum hold time. Renewals do not extend it.
     pub(super) hold_until: Option<Moment>,
+    /// When the [`HandOverChain`] began, if the lock was handed over.
+    pub(super) unbroken_since: Option<Moment>,
     /// The total number of failed renewals, never reset.
     pub(super) failures: u64,
     /// The last failure, cleared when a renewal succeeds.
@@ -106,9 +107,10 @@ impl ColdState {
 }
 
 impl State {
-    /// Returns the hand-over chain that led to this hold.
-    pub(super) fn chain(&self) -> HandOverChain {
-        HandOverChain { bypasses: self.bypasses, since: self.unbroken_since }
+    /// Returns the hand-over chain that led to this hold, which began at `since`.
+    pub(super) fn chain(&self, since: Moment) -> HandOverChain {
+        let since = self.cold.as_ref().and_then(|cold| cold.unbroken_since).unwrap_or(since);
+        HandOverChain { bypasses: self.bypasses, since }
     }
 
     /// Returns the end of the maximum hold time.
