@@ -356,7 +356,7 @@ mod tests {
         for (url, says) in [
             ("postgres://h?sslmode=prefer", "must be `disable` or `require`"),
             ("postgres://h?cert=/c.pem", "`cert` and `key` must be set together"),
-            ("postgres://a@h?user=b", "its `user` twice"),
+            ("postgres://a@h?user=b", "sets `user` twice"),
             ("postgres://h?target_session_attrs=standby", "must be `read-write`"),
             ("postgres://h?connect_timeout=0", "`connect_timeout` is zero"),
             ("postgres://h?connections=many", "must be a number"),

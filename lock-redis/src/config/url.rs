@@ -336,10 +336,10 @@ mod tests {
         assert!(why("redis://h/1?db=2").contains("its database twice"));
         assert!(why("rediss://h?cert=x").contains("must be set together"));
         assert!(why("rediss://h?ssl_cert_reqs=none").contains("always verified"));
-        assert!(why("redis://a:b@h?password=c").contains("its `password` twice"));
+        assert!(why("redis://a:b@h?password=c").contains("sets `password` twice"));
         assert!(why("redis://h?ca=x").contains("`ca` is for TLS"));
         assert!(why("redis://h?server_checks=no").contains("expected `on` or `off`"));
-        assert!(why("redis://h?connect_timeout=5").contains("not a time such as"));
+        assert!(why("redis://h?connect_timeout=5").contains("must be a duration such as"));
     }
 
     /// URLs as printed by cloud consoles, frameworks and other clients.
