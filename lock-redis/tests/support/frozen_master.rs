@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use lock_core::registry::ProviderRegistry;
 use lock_harness::redis::Cluster;
-use tokio::task::JoinSet;
 
 use super::soon;
 
@@ -28,11 +27,11 @@ pub(crate) async fn keeps_the_healthy_locks(outage: Outage, count: usize, ttl: D
         keys.find(|key| (cluster.home(key) == 0) == frozen).unwrap()
     };
     let (free_healthy, free_frozen) = (free(false), free(true));
-    let acquire = |(key, is_frozen)| {
-        let acquiring = locks.lock(key).ttl(ttl).auto_renew().acquire();
-        async move { (acquiring.await.unwrap(), is_frozen) }
-    };
-    let guards = keys.iter().zip(is_frozen).map(acquire).collect::<JoinSet<_>>().join_all().await;
+    // One at a time, since a burst of thousands can time out on a loaded machine.
+    let mut guards = Vec::new();
+    for (key, is_frozen) in keys.iter().zip(is_frozen) {
+        guards.push((locks.lock(key).ttl(ttl).auto_renew().acquire().await.unwrap(), is_frozen));
+    }
     let (frozen, healthy): (Vec<_>, Vec<_>) = guards.into_iter().partition(|(_, frozen)| *frozen);
 
     match outage {
