@@ -82,7 +82,7 @@ impl Hold {
                 let (timeout, since) = (slot.timeout(), slot.since().filter(|_| !is_retry));
                 drop(slot);
                 let change = self.begin_change(timeout).await;
-                let demand = Demand { is_retry, ..self.renewal_demand(since) };
+                let demand = Demand { is_retry, is_release: true, ..self.renewal_demand(since) };
                 (change, self.bound.engine.enter(demand).await.map_err(explain)?)
             }
         };

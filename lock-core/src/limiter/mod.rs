@@ -37,6 +37,8 @@ pub(crate) struct Demand<'a> {
     /// The request's key, or any of them for a batch.
     pub(crate) key: Option<&'a LockKey>,
     pub(crate) is_batch: bool,
+    /// A release uses the lane of releases even if it has the priority of a renewal.
+    pub(crate) is_release: bool,
     /// The previous try failed.
     pub(crate) is_retry: bool,
     /// When the caller started waiting, if that was before this request.
@@ -45,7 +47,15 @@ pub(crate) struct Demand<'a> {
 
 impl<'a> Demand<'a> {
     pub(crate) fn new(priority: Priority, key: impl Into<Option<&'a LockKey>>) -> Self {
-        Self { priority, key: key.into(), is_batch: false, is_retry: false, since: None }
+        let is_release = priority == Priority::Release;
+        Self {
+            priority,
+            key: key.into(),
+            is_batch: false,
+            is_release,
+            is_retry: false,
+            since: None,
+        }
     }
 }
 
@@ -100,9 +110,9 @@ impl RequestLimiter {
     fn lanes(&self, demand: Demand<'_>) -> [Option<Lane>; 2] {
         let key = demand.key.filter(|_| !demand.is_batch).map(|key| self.hasher.hash_one(key));
         let lane = match demand.priority {
+            _ if demand.is_release => Lane::Releases,
             Priority::Renewal(_) => Lane::Renewals,
-            Priority::Release => Lane::Releases,
-            Priority::Other => Lane::Others,
+            _ => Lane::Others,
         };
         [key.map(lane), demand.is_retry.then_some(Lane::Retries)]
     }
