@@ -9,6 +9,7 @@ mod end;
 mod group;
 mod lock;
 mod run;
+mod run_args;
 mod say;
 mod show;
 mod signals;

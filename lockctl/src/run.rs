@@ -13,10 +13,10 @@ use leasehold::{Acquire, CancellationToken, Lease, LockClient};
 use rustix::process::{Signal, getpid, kill_process};
 use tokio::sync::{Mutex, mpsc};
 
-use crate::args::{CommandArgs, LeadArgs, RunArgs};
 use crate::end::{self, Failure, Result};
 use crate::group::{Group, exit_code};
 use crate::lock::{describe, note};
+use crate::run_args::{CommandArgs, LeadArgs, RunArgs};
 use crate::say;
 use crate::signals::{Interrupt, Signals, ends, is_passed_on, stop_waiting};
 
