@@ -4,7 +4,7 @@ use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 /// The owned future returned by [`Clock::sleep`] and [`Clock::sleep_until`].
 pub type Sleep = Pin<Box<dyn Future<Output = ()> + Send>>;
@@ -74,6 +74,13 @@ pub trait Clock: fmt::Debug + Send + Sync + 'static {
     fn sleep(&self, time: Duration) -> Sleep {
         self.sleep_until(self.now().after(time))
     }
+
+    /// Returns the date and time, which can jump in either direction.
+    ///
+    /// Job schedules use this, but leases never do. The default is [`SystemTime::now`].
+    fn wall_time(&self) -> SystemTime {
+        SystemTime::now()
+    }
 }
 
 #[deny(clippy::missing_trait_methods)]
@@ -88,6 +95,10 @@ impl<C: Clock + ?Sized> Clock for Arc<C> {
 
     fn sleep_until(&self, moment: Moment) -> Sleep {
         (**self).sleep_until(moment)
+    }
+
+    fn wall_time(&self) -> SystemTime {
+        (**self).wall_time()
     }
 }
 
@@ -246,12 +257,20 @@ fn system_time() -> Duration {
 #[derive(Clone, Copy, Debug)]
 pub struct TokioClock {
     start: tokio::time::Instant,
+    /// The wall-clock time at `start`.
+    date: SystemTime,
 }
 
 impl TokioClock {
     /// Creates a clock that starts now.
     pub fn new() -> Self {
-        Self { start: tokio::time::Instant::now() }
+        Self::starting_at(SystemTime::now())
+    }
+
+    /// Creates a clock whose [wall-clock time](Clock::wall_time) starts at `date`, for testing a
+    /// schedule on a particular day.
+    pub fn starting_at(date: SystemTime) -> Self {
+        Self { start: tokio::time::Instant::now(), date }
     }
 }
 
@@ -274,6 +293,10 @@ impl Clock for TokioClock {
                 None => std::future::pending().await,
             }
         })
+    }
+
+    fn wall_time(&self) -> SystemTime {
+        self.date.checked_add(self.start.elapsed()).unwrap_or(self.date)
     }
 }
 

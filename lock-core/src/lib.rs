@@ -30,4 +30,7 @@ pub use fairness::Fairness;
 pub use retry::{Backoff, RetryStrategy};
 /// Cancels an acquisition, and reports a loss; from `tokio-util` 0.7.
 pub use tokio_util::sync::CancellationToken;
-pub use value::{FencingToken, LockKey, Metadata, OwnerFingerprint, OwnerToken};
+pub use value::{
+    FencedValue, FencingToken, LockKey, Metadata, OwnerFingerprint, OwnerToken, ValueSnapshot,
+    ValueVersion,
+};

@@ -6,7 +6,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use lock_core::clock::{Clock, Moment, Sleep};
 
@@ -157,6 +157,11 @@ impl Clock for ManualClock {
 
     fn sleep_until(&self, moment: Moment) -> Sleep {
         Box::pin(ManualSleep { clock: self.clone(), moment, id: None })
+    }
+
+    /// Starts at midnight UTC on 1 January 2000, so that schedules are deterministic.
+    fn wall_time(&self) -> SystemTime {
+        SystemTime::UNIX_EPOCH + Duration::from_secs(946_684_800) + self.now().since_start()
     }
 }
 

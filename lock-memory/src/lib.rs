@@ -7,6 +7,7 @@ mod holders;
 mod mutex;
 mod provider;
 mod store;
+mod values;
 mod waiters;
 
 pub use clock::ManualClock;

@@ -7,10 +7,14 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use async_trait::async_trait;
 use lock_core::backend::{
     Attempt, Claim, FencingFloor, Grant, HandOver, Hints, Inspect, List, Page, ProviderInfo, Queue,
-    Release, RenewBatch, Renewal, Revoke, Subscription, Transfer, Ttl, check_raise,
+    Release, RenewBatch, Renewal, Revoke, Subscription, Transfer, Ttl, ValueWrite, Values,
+    check_raise,
 };
 use lock_core::clock::{Clock, Moment, TokioClock};
-use lock_core::{Error, FencingToken, Lock, LockKey, LockProvider, Occupancy, OwnerToken, Result};
+use lock_core::{
+    Error, FencedValue, FencingToken, Lock, LockKey, LockProvider, Occupancy, OwnerToken, Result,
+    ValueSnapshot, ValueVersion,
+};
 
 use crate::mutex;
 use crate::store::Store;
@@ -187,6 +191,28 @@ impl LockProvider for MemoryProvider {
 
     fn as_revoke(&self) -> Option<&dyn Revoke> {
         Some(self)
+    }
+
+    fn as_values(&self) -> Option<&dyn Values> {
+        Some(self)
+    }
+}
+
+#[async_trait]
+impl Values for MemoryProvider {
+    async fn read_value(&self, key: &LockKey) -> Result<ValueSnapshot> {
+        let value = self.inner.apply(|store, now| store.values.read(key, now).cloned());
+        Ok(ValueSnapshot::new(value, Some(self.inner.clock.wall_time())))
+    }
+
+    async fn swap_value(
+        &self,
+        key: &LockKey,
+        expected: Option<ValueVersion>,
+        new: &FencedValue,
+        ttl: Ttl,
+    ) -> Result<ValueWrite> {
+        Ok(self.inner.apply(|store, now| store.values.swap(key, expected, new, ttl, now)))
     }
 }
 

@@ -11,6 +11,7 @@ use lock_core::clock::Moment;
 use lock_core::{FencingToken, LockKey, Occupancy, OwnerToken};
 
 use crate::holders::{Holders, Lease};
+use crate::values::ValueMap;
 use crate::waiters::{Waiters, Waiting};
 
 /// Fencing floors more than this far ahead of the clock are ignored.
@@ -27,6 +28,7 @@ pub(crate) struct Store {
     /// Tombstones: the owners that may not acquire a key, and when that ends.
     tombstones: HashMap<(LockKey, OwnerToken), Moment>,
     waiters: HashMap<LockKey, Waiters>,
+    pub(crate) values: ValueMap,
     /// The last fencing token issued for any key. It never decreases, even when keys are removed.
     last_fencing: u64,
     /// The entry count that triggers the next sweep.

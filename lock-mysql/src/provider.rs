@@ -161,6 +161,10 @@ impl LockProvider for MysqlProvider {
         self.0.as_renew_batch()
     }
 
+    fn as_values(&self) -> Option<&dyn lock_core::backend::Values> {
+        None
+    }
+
     fn as_revoke(&self) -> Option<&dyn Revoke> {
         self.0.as_revoke()
     }

@@ -130,6 +130,10 @@ impl LockProvider for Quorum {
         nodes.all(|node| node.provider.as_renew_batch().is_some()).then_some(self as _)
     }
 
+    fn as_values(&self) -> Option<&dyn lock_core::backend::Values> {
+        None
+    }
+
     fn as_revoke(&self) -> Option<&dyn Revoke> {
         self.members.revokes().then_some(self as _)
     }

@@ -50,11 +50,12 @@ pub enum Capability {
     List,
     /// A grant can be forcibly released (guarantee A1, [`Revoke`](super::Revoke)).
     Revoke,
+    /// Each key can have a [fenced value](crate::Lease::set_value) ([`Values`](super::Values)).
+    Values,
 }
 
 impl Capability {
-    /// The ten capabilities that existed in version 0.1.0. See [`KNOWN`](Self::KNOWN) for the full
-    /// list.
+    /// The ten capabilities that existed in version 0.1.0.
     ///
     /// This list never grows, so a program that requires all of it keeps working with its store.
     ///
@@ -69,9 +70,10 @@ impl Capability {
     /// ```
     pub const ALL: &[Self] = Self::KNOWN.split_at(10).0;
 
-    /// Every capability in this version, with the newest last.
+    /// [`ALL`](Self::ALL) and the three capabilities that followed it, which is everything but
+    /// [`Values`](Self::Values).
     ///
-    /// **Do not require this list**, because later versions may extend it.
+    /// This list does not grow either. [`Capabilities::iter`] lists everything that a provider has.
     ///
     /// # Examples
     ///
@@ -83,7 +85,9 @@ impl Capability {
     ///     println!("{one}: {}", Capabilities::of(&store).has(*one));
     /// }
     /// ```
-    pub const KNOWN: &[Self] = &[
+    pub const KNOWN: &[Self] = Self::EVERY.split_at(13).0;
+
+    const EVERY: &[Self] = &[
         Self::Fencing,
         Self::FencingFloor,
         Self::HandOver,
@@ -97,6 +101,7 @@ impl Capability {
         Self::CrossProcess,
         Self::List,
         Self::Revoke,
+        Self::Values,
     ];
 
     const fn bit(self) -> u64 {
@@ -120,6 +125,7 @@ impl fmt::Display for Capability {
             Self::Semaphores => "semaphores",
             Self::ServerClock => "server clock",
             Self::SharedLocks => "shared locks",
+            Self::Values => "values",
         })
     }
 }
@@ -144,9 +150,9 @@ impl Capabilities {
         self.0 & capability.bit() != 0
     }
 
-    /// Iterates over the capabilities in the set, in the order of [`Capability::KNOWN`].
+    /// Iterates over the capabilities in the set, in the order in which they are declared.
     pub fn iter(self) -> impl Iterator<Item = Capability> {
-        Capability::KNOWN.iter().copied().filter(move |one| self.has(*one))
+        Capability::EVERY.iter().copied().filter(move |one| self.has(*one))
     }
 
     /// Checks that the set contains every needed capability. `provider` is named in the error.
@@ -174,6 +180,9 @@ impl Capabilities {
             Capability::Semaphores => {
                 "; every store of this project supports it; a quorum does not, \
                  because majority votes cannot enforce a limit"
+            }
+            Capability::Values => {
+                "; every store of this project supports it, but a quorum does not"
             }
             _ => "",
         };

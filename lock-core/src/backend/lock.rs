@@ -7,7 +7,7 @@ use async_trait::async_trait;
 
 use super::{
     Attempt, Capabilities, Capability, Claim, Examine, FencingFloor, HandOver, Hints, Inspect,
-    List, ProviderInfo, Queue, Release, RenewBatch, Renewal, Revoke,
+    List, ProviderInfo, Queue, Release, RenewBatch, Renewal, Revoke, Values,
 };
 use crate::error::Result;
 use crate::value::{LockKey, OwnerToken, Ttl};
@@ -86,6 +86,11 @@ pub trait LockProvider: Debug + Send + Sync + 'static {
 
     /// Returns the [`Revoke`] implementation, if the store can forcibly release a grant.
     fn as_revoke(&self) -> Option<&dyn Revoke> {
+        None
+    }
+
+    /// Returns the [`Values`] implementation, if the store can keep a value per key.
+    fn as_values(&self) -> Option<&dyn Values> {
         None
     }
 
@@ -431,6 +436,7 @@ impl Capabilities {
             (Capability::List, provider.as_list().is_some()),
             (Capability::Queue, lock.as_queue().is_some()),
             (Capability::Revoke, provider.as_revoke().is_some()),
+            (Capability::Values, provider.as_values().is_some()),
         ];
         let found = found.into_iter().filter(|(_, has)| *has).map(|(one, _)| one);
         info.declared().iter().chain(found).collect()

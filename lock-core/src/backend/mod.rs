@@ -14,6 +14,7 @@
 //! | [`Inspect`] | report who holds a key | `inspect` is unsupported |
 //! | [`List`] | list held keys | `list` is unsupported |
 //! | [`Revoke`] | forcibly release a grant | `revoke` is unsupported |
+//! | [`Values`] | keep a small value per key | no fenced values, job records or stored responses |
 //! | [`Examine`] | check its server's configuration | `lockctl doctor` reports less |
 //! | [`RenewBatch`] | renew many leases in one request | one request per renewal |
 //! | [`Hints`] | notify waiters of releases | waiters poll |
@@ -60,6 +61,7 @@ mod renew_batch;
 mod response;
 mod revoke;
 mod subscription;
+mod values;
 mod verb;
 
 pub use call::{limited, require_runtime};
@@ -83,6 +85,7 @@ pub use renew_batch::{MAX_BATCH, RenewBatch};
 pub use response::{Attempt, Busy, Grant, Release, Renewal};
 pub use revoke::{Revoke, release_for_good};
 pub use subscription::{Signal, SignalSender, Subscription};
+pub use values::{ValueWrite, Values};
 pub use verb::Verb;
 
 /// The attribute needed to implement the async traits, re-exported from the `async-trait` crate.

@@ -22,6 +22,10 @@ pub enum Verb {
     Subscribe,
     /// [`Revoke::revoke`](super::Revoke::revoke).
     Revoke,
+    /// [`Values::read_value`](super::Values::read_value).
+    ReadValue,
+    /// [`Values::swap_value`](super::Values::swap_value).
+    WriteValue,
 }
 
 impl Verb {
@@ -35,6 +39,8 @@ impl Verb {
             Self::HandOver => "hand_over",
             Self::Inspect => "inspect",
             Self::Revoke => "revoke",
+            Self::ReadValue => "read_value",
+            Self::WriteValue => "write_value",
             Self::Subscribe => "subscribe",
         }
     }

@@ -10,7 +10,7 @@ use crate::clock::Clock;
 use crate::engine::Engine;
 use crate::error::{Error, Operation, Result};
 use crate::holding::RenewalQueues;
-use crate::observe::Counts;
+use crate::observe::{Counts, Event, EventKind, RecipeEvent};
 use crate::value::{LockKey, OwnerToken};
 
 /// A client for acquiring distributed locks in one store.
@@ -392,5 +392,17 @@ impl LockClient {
     /// ```
     pub fn clock(&self) -> &Arc<dyn Clock> {
         &self.engine.clock
+    }
+
+    /// Sends a recipe's event to this client's log and observer. `name` identifies the recipe.
+    ///
+    /// `lock-recipes` calls this, and so can your own recipes if they should appear in the same
+    /// metrics.
+    pub fn report(&self, name: &LockKey, event: RecipeEvent) {
+        let Engine { reporter, clock, source, .. } = &*self.engine;
+        let kind = EventKind::Recipe(event);
+        if reporter.is_listening(kind.level()) {
+            reporter.report(Event::new(source, clock.now(), name, None, kind));
+        }
     }
 }

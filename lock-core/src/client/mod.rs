@@ -9,6 +9,7 @@ mod lock_client;
 mod options;
 mod plan;
 mod run;
+mod values;
 
 pub use acquire::Acquire;
 pub use builder::ClientBuilder;

@@ -7,6 +7,7 @@ mod margins;
 pub(crate) mod own;
 mod request;
 mod undo;
+mod values;
 pub(crate) mod wait_queue;
 
 use std::fmt;

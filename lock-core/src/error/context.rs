@@ -57,6 +57,8 @@ pub enum Operation {
     Resume,
     List,
     Revoke,
+    ReadValue,
+    WriteValue,
 }
 
 impl fmt::Display for Operation {
@@ -70,6 +72,8 @@ impl fmt::Display for Operation {
             Self::Resume => "resume",
             Self::List => "list",
             Self::Revoke => "revoke",
+            Self::ReadValue => "read value",
+            Self::WriteValue => "write value",
         })
     }
 }

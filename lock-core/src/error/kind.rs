@@ -8,6 +8,7 @@ use std::fmt;
 /// |---|---|
 /// | try again later | [`Contended`](Self::Contended), [`TimedOut`](Self::TimedOut), [`Unavailable`](Self::Unavailable) |
 /// | fix the configuration of the service or the store | [`Misconfigured`](Self::Misconfigured), [`Denied`](Self::Denied), [`Unsupported`](Self::Unsupported) |
+/// | read the value again | [`Conflict`](Self::Conflict) |
 /// | fix the request | [`Invalid`](Self::Invalid) |
 /// | examine the data in the store | [`Foreign`](Self::Foreign), [`Corrupt`](Self::Corrupt) |
 /// | stop the work, or check what it has done | [`Lost`](Self::Lost), [`Cancelled`](Self::Cancelled) |
@@ -77,6 +78,8 @@ pub enum ErrorKind {
     Foreign,
     /// The store contains data that no lock could have written, such as a damaged counter.
     Corrupt,
+    /// A [fenced value](crate::Lease::set_value) has changed since it was read.
+    Conflict,
 }
 
 impl ErrorKind {
@@ -95,6 +98,7 @@ impl ErrorKind {
             Self::Invalid => "invalid",
             Self::Foreign => "foreign",
             Self::Corrupt => "corrupt",
+            Self::Conflict => "conflict",
         }
     }
 }
@@ -125,6 +129,7 @@ mod tests {
             ErrorKind::Invalid,
             ErrorKind::Foreign,
             ErrorKind::Corrupt,
+            ErrorKind::Conflict,
         ];
         let names: std::collections::BTreeSet<_> = kinds.map(ErrorKind::name).into();
         assert_eq!(names.len(), kinds.len());

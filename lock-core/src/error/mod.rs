@@ -311,6 +311,11 @@ impl Error {
     pub fn is_foreign(&self) -> bool {
         self.0.kind == ErrorKind::Foreign
     }
+
+    /// Returns `true` if a fenced value has changed since it was read.
+    pub fn is_conflict(&self) -> bool {
+        self.0.kind == ErrorKind::Conflict
+    }
 }
 
 impl fmt::Display for Error {

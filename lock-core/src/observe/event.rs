@@ -7,6 +7,7 @@ use std::time::Duration;
 use tracing::Level;
 
 use super::counts::{Counters, Counts};
+use super::recipe::RecipeEvent;
 use super::request::RequestOutcome;
 use crate::backend::{Mode, Release, Verb};
 use crate::clock::Moment;
@@ -183,6 +184,7 @@ impl Event {
                 let (verb, outcome) = (verb.name(), outcome.name());
                 tracing::trace!(provider, %key, owner, verb, ?took, outcome, "request");
             }
+            EventKind::Recipe(event) => event.trace(provider, key),
         }
     }
 }
@@ -209,7 +211,7 @@ impl Event {
 ///
 /// | kind | when |
 /// |---|---|
-/// | [`Request`](Self::Request) | at any time |
+/// | [`Request`](Self::Request), [`Recipe`](Self::Recipe) | at any time |
 /// | [`Undone`](Self::Undone), or [`ReleaseFailed`](Self::ReleaseFailed) in its place | at any time after an attempt that got no response, even after the acquisition has ended |
 ///
 /// An acquisition that is rejected before its first request, for example because of an invalid key,
@@ -308,6 +310,8 @@ pub enum EventKind {
         /// The store's response, or the reason there was none.
         outcome: RequestOutcome,
     },
+    /// Something happened in a job, election or other recipe.
+    Recipe(RecipeEvent),
 }
 
 impl EventKind {
@@ -326,6 +330,7 @@ impl EventKind {
             | Self::HoldEnded { .. }
             | Self::Released { .. }
             | Self::Undone => Level::DEBUG,
+            Self::Recipe(event) => event.level(),
         }
     }
 
@@ -343,6 +348,7 @@ impl EventKind {
             Self::ReleaseFailed { .. } => "release_failed",
             Self::Undone => "undone",
             Self::Request { .. } => "request",
+            Self::Recipe(event) => event.name(),
         }
     }
 }

@@ -5,7 +5,8 @@
 //!
 //! | level | what is logged |
 //! |---|---|
-//! | `WARN` | lost locks, and failed renewals and releases |
+//! | `WARN` | lost locks, failed renewals and releases, and jobs that fail or miss a run |
+//! | `INFO` | successful runs of jobs, and changes of leadership |
 //! | `DEBUG` | acquisitions with their owner's fingerprint, waits and releases |
 //!
 //! | metric | source |
@@ -17,6 +18,7 @@
 //! | holds, by outcome, and their duration | [`EventKind::HoldEnded`] |
 //! | locks lost | [`EventKind::HoldEnded`] with [`HoldOutcome::Lost`], and [`EventKind::Released`] with `lost` set |
 //! | requests to the store, by operation and outcome, and their latency | [`EventKind::Request`] |
+//! | job runs by outcome, last success, and leadership | [`EventKind::Recipe`] |
 //! | events missed by a slow observer | [`Counts::events_dropped`] |
 //!
 //! A release that undoes an attempt is reported like any other request. Its outcome is `not_held`
@@ -65,6 +67,7 @@ mod counts;
 mod event;
 mod observer;
 mod queue;
+mod recipe;
 mod request;
 
 pub use crate::error::{Effort, Operation};
@@ -74,5 +77,6 @@ pub(crate) use event::{Identity, Source};
 pub use observer::Observer;
 pub(crate) use observer::Reporter;
 pub(crate) use queue::Watched;
+pub use recipe::{RecipeEvent, Role, RunOutcome};
 pub use request::RequestOutcome;
 pub(crate) use request::Response;

@@ -1,7 +1,10 @@
 //! The outcomes of store requests.
 
-use crate::backend::{Attempt, Grant, Occupancy, Release, Renewal, Subscription, Transfer};
+use crate::backend::{
+    Attempt, Grant, Occupancy, Release, Renewal, Subscription, Transfer, ValueWrite,
+};
 use crate::error::ErrorKind;
+use crate::value::ValueSnapshot;
 
 /// The store's response to a request, or the reason there was none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,6 +107,18 @@ impl Response for Subscription {
 }
 
 impl Response for Occupancy {
+    fn outcome(&self) -> RequestOutcome {
+        RequestOutcome::Answered
+    }
+}
+
+impl Response for ValueSnapshot {
+    fn outcome(&self) -> RequestOutcome {
+        RequestOutcome::Answered
+    }
+}
+
+impl Response for ValueWrite {
     fn outcome(&self) -> RequestOutcome {
         RequestOutcome::Answered
     }

@@ -1,11 +1,13 @@
-//! Value types: keys, owner tokens, TTLs, metadata and fencing tokens.
+//! Value types: keys, owner tokens, TTLs, metadata, fencing tokens and fenced values.
 
+mod fenced;
 mod fencing;
 mod key;
 mod metadata;
 mod owner;
 mod ttl;
 
+pub use fenced::{FencedValue, ValueSnapshot, ValueVersion};
 pub use fencing::FencingToken;
 pub use key::LockKey;
 pub use metadata::Metadata;

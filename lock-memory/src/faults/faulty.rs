@@ -7,11 +7,12 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use lock_core::backend::{
     Attempt, Claim, FencingFloor, HandOver, Hints, Inspect, ProviderInfo, Queue, Release,
-    RenewBatch, Renewal, Revoke, Subscription, Transfer, Ttl, Verb,
+    RenewBatch, Renewal, Revoke, Subscription, Transfer, Ttl, ValueWrite, Values, Verb,
 };
 use lock_core::clock::{Clock, SystemClock};
 use lock_core::{
-    Error, ErrorKind, FencingToken, Lock, LockKey, LockProvider, Occupancy, Result, forward,
+    Error, ErrorKind, FencedValue, FencingToken, Lock, LockKey, LockProvider, Occupancy, Result,
+    ValueSnapshot, ValueVersion, forward,
 };
 
 use super::script::{Fault, Faults};
@@ -41,7 +42,7 @@ impl<P: LockProvider> LockProvider for Faulty<P> {
         Arc::new(FaultyLock {
             key: claim.key().clone(),
             lock: self.provider.lock(claim),
-            calls: Calls { faults: self.faults.clone(), clock: Arc::clone(&self.clock) },
+            calls: self.calls(),
         })
     }
 
@@ -52,7 +53,40 @@ impl<P: LockProvider> LockProvider for Faulty<P> {
 
     // Faults are scripted per key, and these two concern no single key.
     forward!(|this| this.provider => List, Examine);
-    forward!(|this| this.provider => intercept Inspect, Revoke);
+    forward!(|this| this.provider => intercept Inspect, Revoke, Values);
+}
+
+impl<P> Faulty<P> {
+    fn calls(&self) -> Calls {
+        Calls { faults: self.faults.clone(), clock: Arc::clone(&self.clock) }
+    }
+}
+
+#[async_trait]
+#[deny(clippy::missing_trait_methods)]
+impl<P: LockProvider> Values for Faulty<P> {
+    async fn read_value(&self, key: &LockKey) -> Result<ValueSnapshot> {
+        let (provider, owned_key) = (Arc::clone(&self.provider), key.clone());
+        let request = async move {
+            provider.as_values().ok_or_else(missing_trait)?.read_value(&owned_key).await
+        };
+        self.calls().call(Verb::ReadValue, key, request).await
+    }
+
+    async fn swap_value(
+        &self,
+        key: &LockKey,
+        expected: Option<ValueVersion>,
+        new: &FencedValue,
+        ttl: Ttl,
+    ) -> Result<ValueWrite> {
+        let (provider, owned_key, new) = (Arc::clone(&self.provider), key.clone(), new.clone());
+        let request = async move {
+            let values = provider.as_values().ok_or_else(missing_trait)?;
+            values.swap_value(&owned_key, expected, &new, ttl).await
+        };
+        self.calls().call(Verb::WriteValue, key, request).await
+    }
 }
 
 #[async_trait]
@@ -63,8 +97,7 @@ impl<P: LockProvider> Revoke for Faulty<P> {
         let request = async move {
             provider.as_revoke().ok_or_else(missing_trait)?.revoke(&owned_key, fencing).await
         };
-        let calls = Calls { faults: self.faults.clone(), clock: Arc::clone(&self.clock) };
-        calls.call(Verb::Revoke, key, request).await
+        self.calls().call(Verb::Revoke, key, request).await
     }
 }
 
@@ -77,8 +110,7 @@ impl<P: LockProvider> Inspect for Faulty<P> {
         let request = async move {
             provider.as_inspect().ok_or_else(missing_trait)?.inspect(&owned_key).await
         };
-        let calls = Calls { faults: self.faults.clone(), clock: Arc::clone(&self.clock) };
-        calls.call(Verb::Inspect, key, request).await
+        self.calls().call(Verb::Inspect, key, request).await
     }
 }
 

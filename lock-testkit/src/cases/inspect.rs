@@ -338,8 +338,10 @@ pub async fn w3_bl38_a_missing_capability_is_named_at_start_up(subject: &Subject
 /// trait would otherwise go untested.
 pub async fn bl38_capabilities_are_the_expected_ones(subject: &Subject) {
     if let Some(expected) = subject.expected() {
-        // Suites written before these two capabilities existed must keep passing.
-        let is_new = |one: Capability| matches!(one, Capability::List | Capability::Revoke);
+        // Suites written before these capabilities existed must keep passing.
+        let is_new = |one: Capability| {
+            matches!(one, Capability::List | Capability::Revoke | Capability::Values)
+        };
         let shown = |one: &Capability| {
             *one != Capability::CrossProcess && (expected.has(*one) || !is_new(*one))
         };

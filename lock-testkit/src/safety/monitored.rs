@@ -48,7 +48,7 @@ impl LockProvider for Monitored {
         })
     }
 
-    forward!(|this| this.provider => Examine);
+    forward!(|this| this.provider => Values, Examine);
     forward!(|this| this.provider => intercept Inspect, List, Revoke, RenewBatch);
 }
 

@@ -64,7 +64,7 @@ impl LockProvider for Disguised {
         Arc::new(DisguisedLock { lock: self.provider.lock(claim.with_mode(mode)), claimed, mode })
     }
 
-    forward!(|this| this.provider => Revoke);
+    forward!(|this| this.provider => Revoke, Values);
     forward!(|this| this.provider => intercept Inspect, List);
 }
 

@@ -123,8 +123,8 @@ impl Subject {
     /// because the cases for a missing capability are skipped.
     ///
     /// [`Capability::CrossProcess`] is ignored because the suite runs in one process. A provider
-    /// may have [`Capability::List`] and [`Capability::Revoke`] without declaring them, because
-    /// suites written for version 0.1.0 could not name them.
+    /// may have [`Capability::List`], [`Capability::Revoke`] and [`Capability::Values`] without
+    /// declaring them, because suites written for earlier versions could not name them.
     ///
     /// # Examples
     ///

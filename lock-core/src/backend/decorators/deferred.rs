@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use crate::backend::{
     Attempt, Capabilities, Capability, Claim, Effect, Examine, FencingFloor, Finding, HandOver,
     Hints, Inspect, List, Lock, LockProvider, ProviderFactory, ProviderInfo, ProviderUrl, Queue,
-    Release, RenewBatch, Renewal, Revoke,
+    Release, RenewBatch, Renewal, Revoke, Values,
 };
 use crate::error::{Error, ErrorKind, Result};
 use crate::value::Ttl;
@@ -103,13 +103,17 @@ impl LockProvider for Deferred {
         self.offered.has(Capability::Revoke).then_some(self)
     }
 
+    fn as_values(&self) -> Option<&dyn Values> {
+        self.offered.has(Capability::Values).then_some(self)
+    }
+
     fn as_examine(&self) -> Option<&dyn Examine> {
         Some(self)
     }
 }
 
 forward! {
-    impl Inspect, List, Revoke for Deferred:
+    impl Inspect, List, Revoke, Values for Deferred:
     |this| this.store.connected().await?, else missing_capability()
 }
 

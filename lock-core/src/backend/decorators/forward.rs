@@ -54,7 +54,7 @@
 ///         self.0.lock(claim)
 ///     }
 ///
-///     forward!(|this| this.0 => Inspect, List, Examine, RenewBatch);
+///     forward!(|this| this.0 => Inspect, List, Values, Examine, RenewBatch);
 ///     forward!(|this| this.0 => intercept Revoke);
 /// }
 ///
@@ -80,7 +80,7 @@ macro_rules! forward {
             $inner.lock(claim)
         }
 
-        $crate::forward!(|$this| $inner => Inspect, List, Revoke, Examine, RenewBatch);
+        $crate::forward!(|$this| $inner => Inspect, List, Revoke, Values, Examine, RenewBatch);
     };
     (|$this:ident| $inner:expr => intercept $($trait:ident),+ $(,)?) => {
         $($crate::__optional_trait!($trait, intercept |$this| $inner);)+
@@ -110,6 +110,17 @@ macro_rules! __optional_trait {
     (Revoke, $($form:tt)*) => {
         $crate::__optional_trait!(@Revoke as_revoke {
             revoke(key: &$crate::LockKey, token: $crate::FencingToken) -> $crate::backend::Release;
+        } $($form)*);
+    };
+    (Values, $($form:tt)*) => {
+        $crate::__optional_trait!(@Values as_values {
+            read_value(key: &$crate::LockKey) -> $crate::ValueSnapshot;
+            swap_value(
+                key: &$crate::LockKey,
+                expected: ::std::option::Option<$crate::ValueVersion>,
+                new: &$crate::FencedValue,
+                ttl: $crate::backend::Ttl
+            ) -> $crate::backend::ValueWrite;
         } $($form)*);
     };
     (Examine, $($form:tt)*) => {

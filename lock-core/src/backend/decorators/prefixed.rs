@@ -6,10 +6,10 @@ use async_trait::async_trait;
 
 use crate::backend::{
     Attempt, Claim, Grant, HandOver, Inspect, List, Lock, LockProvider, Occupancy, Page,
-    ProviderInfo, Release, RenewBatch, Renewal, Revoke, Transfer,
+    ProviderInfo, Release, RenewBatch, Renewal, Revoke, Transfer, ValueWrite, Values,
 };
 use crate::error::{Error, ErrorKind, Result};
-use crate::value::{FencingToken, LockKey, Ttl};
+use crate::value::{FencedValue, FencingToken, LockKey, Ttl, ValueSnapshot, ValueVersion};
 
 /// A provider that adds a prefix to every key, so that several applications can share a store.
 ///
@@ -146,7 +146,7 @@ impl<P: LockProvider> LockProvider for Prefixed<P> {
     }
 
     forward!(|this| this.provider => Examine);
-    forward!(|this| this.provider => intercept Inspect, List, Revoke, RenewBatch);
+    forward!(|this| this.provider => intercept Inspect, List, Revoke, Values, RenewBatch);
 }
 
 #[async_trait]
@@ -184,6 +184,26 @@ impl<P: LockProvider> Revoke for Prefixed<P> {
     async fn revoke(&self, key: &LockKey, fencing: FencingToken) -> Result<Release> {
         let revoke = self.provider.as_revoke().ok_or_else(missing_trait)?;
         revoke.revoke(&self.prefixed(key)?, fencing).await
+    }
+}
+
+#[async_trait]
+#[deny(clippy::missing_trait_methods)]
+impl<P: LockProvider> Values for Prefixed<P> {
+    async fn read_value(&self, key: &LockKey) -> Result<ValueSnapshot> {
+        let values = self.provider.as_values().ok_or_else(missing_trait)?;
+        values.read_value(&self.prefixed(key)?).await
+    }
+
+    async fn swap_value(
+        &self,
+        key: &LockKey,
+        expected: Option<ValueVersion>,
+        new: &FencedValue,
+        ttl: Ttl,
+    ) -> Result<ValueWrite> {
+        let values = self.provider.as_values().ok_or_else(missing_trait)?;
+        values.swap_value(&self.prefixed(key)?, expected, new, ttl).await
     }
 }
 
