@@ -43,6 +43,14 @@ impl Prefix {
         slot(&format!("{}{key}", self.0))
     }
 
+    /// Returns the sibling key that stores a lock's fenced value.
+    pub(crate) fn value(&self, key: &LockKey) -> String {
+        let mut text = format!("{}{key}", self.0);
+        let lock = text.len();
+        add_sibling(&mut text, lock, ["value", ""]);
+        text.split_off(lock)
+    }
+
     /// Returns a glob pattern for the fence keys of all locks whose key starts with `key_prefix`.
     pub(crate) fn fences(&self, key_prefix: &str) -> String {
         let mut pattern = String::new();
@@ -247,6 +255,10 @@ mod tests {
         Keys::new(&Prefix::new(prefix).unwrap(), &LockKey::new(key).unwrap(), &owner)
     }
 
+    fn value(prefix: &str, key: &str) -> String {
+        Prefix::new(prefix).unwrap().value(&LockKey::new(key).unwrap())
+    }
+
     /// Covers K1.
     #[test]
     fn siblings_share_the_slot_of_their_lock() {
@@ -257,7 +269,7 @@ mod tests {
                 assert_eq!(slot(fence), slot(lock), "{lock:?} {fence:?}");
                 assert_eq!(slot(tombstone), slot(lock), "{lock:?} {tombstone:?}");
                 assert_eq!(slot(queue), slot(lock), "{lock:?} {queue:?}");
-                for key in keys.for_holders() {
+                for key in keys.for_holders().into_iter().chain([value(prefix, key)]) {
                     assert_eq!(slot(&key), slot(lock), "{lock:?} {key:?}");
                 }
             }
@@ -294,7 +306,8 @@ mod tests {
         let mut seen = HashSet::new();
         for key in AWKWARD {
             let keys = keys("", key);
-            for one in keys.for_grant().map(str::to_owned).into_iter().chain(keys.for_holders()) {
+            let others = keys.for_holders().into_iter().chain([value("", key)]);
+            for one in keys.for_grant().map(str::to_owned).into_iter().chain(others) {
                 assert!(seen.insert(one.clone()), "{one:?} is used twice");
             }
         }
@@ -310,6 +323,7 @@ mod tests {
             assert!(fence.starts_with(&format!("{lock}\u{1f}fence")), "{fence:?}");
             assert!(queue.starts_with(&format!("{lock}\u{1f}queue")), "{queue:?}");
             assert!(tombstone.starts_with(&format!("{lock}\u{1f}undone")), "{tombstone:?}");
+            assert!(value("app:", key).starts_with(&format!("{lock}\u{1f}value")));
         }
     }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use lock_core::backend::{
     Claim, Examine, Grant, Inspect, List, Page, ProviderInfo, Release, RenewBatch, Revoke, Ttl,
-    require_runtime,
+    Values, require_runtime,
 };
 use lock_core::{
     Capabilities, Capability, FencingToken, Lock, LockKey, LockProvider, Occupancy, Result,
@@ -313,6 +313,10 @@ impl LockProvider for RedisProvider {
         Some(self)
     }
 
+    fn as_values(&self) -> Option<&dyn Values> {
+        Some(&*self.store)
+    }
+
     fn as_examine(&self) -> Option<&dyn Examine> {
         Some(self)
     }
@@ -368,8 +372,8 @@ const MIN_POOL_REQUESTS: usize = 32;
 
 /// Describes a configuration's provider without connecting.
 pub(crate) fn describe(config: &RedisConfig) -> (ProviderInfo, Capabilities) {
-    use Capability::{FencingFloor, HandOver, Hints, Inspect, List, Queue, Revoke};
-    let traits = [FencingFloor, HandOver, Hints, Inspect, List, Queue, Revoke];
+    use Capability::{FencingFloor, HandOver, Hints, Inspect, List, Queue, Revoke, Values};
+    let traits = [FencingFloor, HandOver, Hints, Inspect, List, Queue, Revoke, Values];
     (config.with_aliases(info()).with_resending(config.is_cluster()), traits.into_iter().collect())
 }
 

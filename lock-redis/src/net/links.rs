@@ -323,14 +323,24 @@ impl Links {
         }
     }
 
-    /// Runs a script that may grant or renew a lock.
-    ///
-    /// Returns the reply and the result of waiting for replicas. The caller should report a
-    /// replication error only if the reply is a grant or a renewal.
-    pub(crate) async fn grant(
+    /// Runs a script that may grant or renew a lock. See [`write`](Self::write).
+    pub(crate) fn grant(
         &self,
         purpose: Purpose,
         call: Call<'_>,
+    ) -> impl Future<Output = Result<(Value, Result<()>)>> {
+        self.write(purpose, call, "grant")
+    }
+
+    /// Runs a script whose write the replicas must acknowledge. `what` names the write in errors.
+    ///
+    /// Returns the reply and the result of waiting for replicas. The caller should report a
+    /// replication error only if the reply shows that the write was made.
+    pub(crate) async fn write(
+        &self,
+        purpose: Purpose,
+        call: Call<'_>,
+        what: &'static str,
     ) -> Result<(Value, Result<()>)> {
         let Some(Replicated { acquire, hold, replicas }) = &self.replicated else {
             return self.invoke(purpose, call).await.map(|reply| (reply, Ok(())));
@@ -349,7 +359,7 @@ impl Links {
             Ok(())
         } else {
             let message = format!(
-                "{acked} replicas acknowledged the grant within {limit:?}; {count} are \
+                "{acked} replicas acknowledged the {what} within {limit:?}; {count} are \
                     required"
             );
             Err(Error::new(ErrorKind::Unavailable, message).with_effect(Effect::Unknown))

@@ -8,3 +8,4 @@ mod reply;
 pub(crate) mod scripts;
 pub(crate) mod split;
 pub(crate) mod store;
+mod values;

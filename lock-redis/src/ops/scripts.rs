@@ -32,6 +32,7 @@ pub(crate) struct Scripts {
     pub(crate) hand_over: Script,
     pub(crate) inspect: Script,
     pub(crate) piece: Script,
+    pub(crate) value: Script,
     pub(crate) joint_acquire: Script,
     pub(crate) joint_renew: Script,
     pub(crate) joint_release: Script,
@@ -72,6 +73,7 @@ impl Scripts {
             hand_over: script(&[FENCE, QUEUE, include_str!("scripts/hand_over.lua")]),
             inspect: script(&[include_str!("scripts/inspect.lua")]),
             piece: script(&[FENCE, include_str!("scripts/piece.lua")]),
+            value: script(&[include_str!("scripts/value.lua")]),
             joint_acquire: script(&[
                 FENCE,
                 MARK,
