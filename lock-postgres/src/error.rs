@@ -38,8 +38,12 @@ pub(crate) fn is_lock_timeout(error: &tokio_postgres::Error) -> bool {
 
 /// Like [`is_lock_timeout`], for a translated error.
 pub(crate) fn has_waited_for_a_row(error: &Error) -> bool {
-    let source = std::error::Error::source(error).and_then(|source| source.downcast_ref());
-    source.is_some_and(is_lock_timeout)
+    server_error(error).is_some_and(|error| *error.code() == SqlState::LOCK_NOT_AVAILABLE)
+}
+
+/// Returns the server's report behind a translated error, if there is one.
+pub(crate) fn server_error(error: &Error) -> Option<&DbError> {
+    std::error::Error::source(error)?.downcast_ref::<tokio_postgres::Error>()?.as_db_error()
 }
 
 const READ_ONLY: &str = "the server does not accept writes: it is a standby, or in read-only mode, \

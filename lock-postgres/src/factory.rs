@@ -61,11 +61,11 @@ impl ProviderFactory for PostgresFactory {
     }
 
     fn describe(&self, url: &ProviderUrl) -> Result<Option<(ProviderInfo, Capabilities)>> {
-        use Capability::{FencingFloor, HandOver, Hints, Inspect, List, Queue, Revoke};
+        use Capability::{FencingFloor, HandOver, Hints, Inspect, List, Queue, Revoke, Values};
         let config = PostgresConfig::from_url(url)?;
         // Without the option, only the server shows whether a connection can listen.
         let listens = config.listen.as_ref().map(|_| [Hints, Queue]);
-        let traits = [FencingFloor, HandOver, Inspect, List, Revoke].into_iter();
+        let traits = [FencingFloor, HandOver, Inspect, List, Revoke, Values].into_iter();
         let traits = traits.chain(listens.into_iter().flatten());
         Ok(Some((with_alias(info(config.connections), &config), traits.collect())))
     }

@@ -2,7 +2,7 @@
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 // In this order, each module imports only from earlier ones: error, schema, config, url, dial, tls,
-// connect, lender, listener, store, lock, batch, provider, manage, examine, fence, factory.
+// connect, lender, listener, store, lock, batch, values, provider, manage, examine, fence, factory.
 mod batch;
 mod config;
 mod connect;
@@ -21,6 +21,7 @@ mod schema;
 mod store;
 mod tls;
 mod url;
+mod values;
 
 pub use config::PostgresConfig;
 /// The crate of the pool that [`PostgresConfig::pool`] takes, in the matching version.

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use lock_core::backend::{
-    Claim, Examine, Inspect, List, ProviderInfo, RenewBatch, Revoke, require_runtime,
+    Claim, Examine, Inspect, List, ProviderInfo, RenewBatch, Revoke, Values, require_runtime,
 };
 use lock_core::{Lock, LockProvider, Result};
 
@@ -104,6 +104,11 @@ impl LockProvider for PostgresProvider {
 
     fn as_revoke(&self) -> Option<&dyn Revoke> {
         Some(self)
+    }
+
+    fn as_values(&self) -> Option<&dyn Values> {
+        // Also on an older schema, which may be upgraded while this provider is in use.
+        Some(&*self.store)
     }
 
     fn as_examine(&self) -> Option<&dyn Examine> {

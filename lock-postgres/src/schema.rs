@@ -17,11 +17,12 @@ const SQL: &str = include_str!("schema.sql");
 /// **Any change of `schema.sql` needs a new entry here**, which raises the version. Clients upgrade
 /// only schemas of lower versions, so the change would reach no existing database otherwise. A test
 /// in `tests/all/upgrade.rs` notices that, and says what else to do.
-const FLAWS: [&str; 4] = [
+const FLAWS: [&str; 5] = [
     "stopped clients in the queue delay the others by a second each, instead of two seconds in all",
     "`REINDEX TABLE` and requests wait for each other, until the server ends one of them",
     "the function `fingerprint` is missing, by which operators find an owner in the logs",
     "each renewal needs a commit of its own, and a long transaction slows down busy keys",
+    "fenced values are missing, which store job records and idempotent responses",
 ];
 
 /// The first version that has the function `renew_batch`.

@@ -34,6 +34,7 @@ DECLARE
     name text;
     model regproc;
     grantee_name text;
+    privilege text;
 BEGIN
 
 -- Those who upgrade at the same time wait for each other. This reads the version from the catalogue, because the
@@ -83,6 +84,28 @@ IF installed IS NULL THEN
         writer bigint NOT NULL, -- of a writer
         latest bigint NOT NULL  -- of a writer or a reader
     );
+END IF;
+
+IF coalesce(installed, 0) < 6 THEN
+    -- Fenced values. They outlive the rows of `keys`, whose columns cannot change either.
+    CREATE TABLE {schema}.fenced_values (
+        key text COLLATE "C" PRIMARY KEY,
+        fencing bigint NOT NULL, -- the writer's fencing token
+        nonce bigint NOT NULL,   -- 64 random bits that identify the write
+        ends bigint NOT NULL,
+        bytes bytea NOT NULL
+    );
+    -- Values can live for a year, so a sweep must not have to read them all.
+    CREATE INDEX fenced_values_ends ON {schema}.fenced_values (ends);
+
+    -- The table gets the privileges of `keys`. The clients that are already running need them to sweep.
+    FOR grantee_name, privilege IN
+        SELECT CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END, privilege_type
+        FROM pg_catalog.pg_class, aclexplode(coalesce(relacl, acldefault('r', relowner)))
+        WHERE oid = '{schema}.keys'::regclass
+    LOOP
+        EXECUTE format('GRANT %s ON {schema}.fenced_values TO %s', privilege, grantee_name);
+    END LOOP;
 END IF;
 
 CREATE OR REPLACE FUNCTION {schema}.now() RETURNS bigint LANGUAGE sql VOLATILE AS
@@ -512,8 +535,63 @@ CREATE OR REPLACE FUNCTION {schema}.inspect(name text) RETURNS TABLE (
     LIMIT 64
 $$;
 
--- Deletes up to 10,000 expired tombstones and as many idle keys, and returns whether there may be more. A key is
--- idle if nobody has used it for `keep`, and if the clock has passed its fencing token.
+-- Returns the fenced value of a key, or nulls if it has none, along with the time.
+CREATE OR REPLACE FUNCTION {schema}.read_value(
+    name text, OUT fencing bigint, OUT nonce bigint, OUT bytes bytea, OUT present bigint
+) LANGUAGE plpgsql AS $$
+DECLARE
+    stored {schema}.fenced_values;
+BEGIN
+    -- The clock is read first. Otherwise, a value that is replaced just before it expires could seem to be absent.
+    present := {schema}.now();
+    SELECT * INTO stored FROM {schema}.fenced_values WHERE key BETWEEN name AND name ORDER BY key DESC LIMIT 1;
+    IF stored.ends > present THEN
+        fencing := stored.fencing;
+        nonce := stored.nonce;
+        bytes := stored.bytes;
+    END IF;
+END $$;
+
+-- Replaces the fenced value of a key if it has the old version, where nulls stand for no value. Also reports success if
+-- it already has the new version. Values have their own advisory locks, so that they never delay a renewal.
+CREATE OR REPLACE FUNCTION {schema}.swap_value(
+    deadline bigint, name text, old_fencing bigint, old_nonce bigint,
+    new_fencing bigint, new_nonce bigint, new_bytes bytea, ttl bigint,
+    OUT written bool, OUT present bigint
+) LANGUAGE plpgsql AS $$
+DECLARE
+    stored {schema}.fenced_values;
+BEGIN
+    PERFORM pg_advisory_xact_lock(hashtextextended(name, '{schema}.fenced_values'::regclass::oid::bigint));
+    WITH none AS (DELETE FROM {schema}.fenced_values WHERE false) -- see `open_key`
+    SELECT fencing, nonce, ends INTO stored.fencing, stored.nonce, stored.ends
+    FROM {schema}.fenced_values WHERE key BETWEEN name AND name ORDER BY key DESC LIMIT 1;
+    present := {schema}.now();
+    IF present > deadline THEN
+        RAISE EXCEPTION 'the request arrived after its deadline' USING ERRCODE = 'LK001';
+    END IF;
+    IF stored.ends <= present THEN
+        stored := NULL;
+    END IF;
+    IF current_setting('synchronous_commit') IN ('off', 'local') THEN
+        PERFORM set_config('synchronous_commit', 'on', true);
+    END IF;
+    written := true;
+    IF stored.fencing = new_fencing AND stored.nonce = new_nonce THEN
+        -- A repeat. The first commit may have been cut off while it waited for a standby, and only a write waits again.
+        UPDATE {schema}.fenced_values SET ends = ends WHERE key = name;
+    ELSIF (stored.fencing, stored.nonce) IS NOT DISTINCT FROM (old_fencing, old_nonce) THEN
+        INSERT INTO {schema}.fenced_values VALUES (name, new_fencing, new_nonce, present + ttl, new_bytes)
+        ON CONFLICT (key) DO UPDATE
+        SET fencing = excluded.fencing, nonce = excluded.nonce, ends = excluded.ends, bytes = excluded.bytes;
+    ELSE
+        written := false;
+    END IF;
+END $$;
+
+-- Deletes up to 10,000 expired tombstones, as many idle keys, and a tenth as many expired values, which can be large.
+-- Returns whether there may be more. A key is idle if nobody has used it for `keep`, and if the clock has passed its
+-- fencing token.
 --
 -- A cached plan would compare each row with 10,000 others.
 CREATE OR REPLACE FUNCTION {schema}.sweep(keep bigint) RETURNS bool
@@ -522,6 +600,7 @@ DECLARE
     most CONSTANT int := 10000;
     present bigint := {schema}.now();
     tombstones int;
+    expired int;
     keys int;
     latest bigint;
 BEGIN
@@ -529,6 +608,10 @@ BEGIN
     IF NOT pg_try_advisory_xact_lock(hashtextextended('', '{schema}.keys'::regclass::oid::bigint)) THEN
         RETURN false; -- another client is sweeping
     END IF;
+    DELETE FROM {schema}.fenced_values WHERE ctid = ANY (ARRAY(
+        SELECT ctid FROM {schema}.fenced_values WHERE ends < present LIMIT most / 10 FOR UPDATE SKIP LOCKED
+    ));
+    GET DIAGNOSTICS expired = ROW_COUNT;
     DELETE FROM {schema}.tombstones WHERE ctid = ANY (ARRAY(
         SELECT ctid FROM {schema}.tombstones WHERE ends < present LIMIT most FOR UPDATE SKIP LOCKED
     ));
@@ -544,7 +627,7 @@ BEGIN
     )
     SELECT count(*), max(fencing) INTO keys, latest FROM deleted;
     UPDATE {schema}.swept SET fencing = latest WHERE fencing < latest;
-    RETURN greatest(tombstones, keys) = most;
+    RETURN greatest(tombstones, keys, expired * 10) = most;
 END $$;
 
 -- Checks and records the fencing token of a writer or a reader, in the transaction that uses the resource. A stale
@@ -580,7 +663,9 @@ END $$;
 -- A function that is new in this database gets the privileges of an older one. The default ones are not in the catalogue.
 FOR name, model IN
     SELECT added.function, '{schema}.' || added.beside
-    FROM (VALUES (4, 'fingerprint', 'inspect'), (5, 'renew_batch', 'renew')) added (version, function, beside)
+    FROM (VALUES
+        (4, 'fingerprint', 'inspect'), (5, 'renew_batch', 'renew'), (6, 'read_value', 'acquire'), (6, 'swap_value', 'acquire')
+    ) added (version, function, beside)
     WHERE added.version > coalesce(installed, 0)
 LOOP
     IF (SELECT proacl IS NOT NULL FROM pg_catalog.pg_proc WHERE oid = model) THEN
@@ -601,7 +686,9 @@ END LOOP;
 -- `enable_seqscan`: a plan that was cached while a table was small would read all of it later.
 -- `jit`: without `enable_seqscan`, even the scan of a table with one row seems so expensive that the server would
 -- compile it, which takes longer than any verb.
-FOREACH name IN ARRAY '{acquire, renew, renew_batch, release, hand_over, inspect, fingerprint, sweep, fence}'::text[] LOOP
+FOREACH name IN ARRAY '{
+    acquire, renew, renew_batch, release, hand_over, inspect, fingerprint, read_value, swap_value, sweep, fence
+}'::text[] LOOP
     EXECUTE format('ALTER FUNCTION {schema}.%I
         SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off', name);
 END LOOP;

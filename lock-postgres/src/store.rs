@@ -228,7 +228,7 @@ impl Store {
     }
 }
 
-fn only_row(rows: Vec<Row>) -> Result<Row> {
+pub(crate) fn only_row(rows: Vec<Row>) -> Result<Row> {
     rows.into_iter().next().ok_or_else(|| {
         lock_core::Error::new(lock_core::ErrorKind::Corrupt, "the server's answer has no row")
     })

@@ -10,19 +10,20 @@ use lock_postgres::{PostgresConfig, PostgresProvider, fence, schema_sql, upgrade
 
 use crate::support::contest::Contest;
 use crate::support::{
-    Database, connect, inspected, patient, privileges, released, run, soon, until,
+    Database, PATIENCE, connect, inspected, patient, privileges, released, run, soon, until,
 };
 
 /// The SQL of version 1, as it was released.
-const FIRST: &str = include_str!("../released/v1.sql");
+pub(crate) const FIRST: &str = include_str!("../released/v1.sql");
 
 /// The hash of the SQL of each version, the newest last.
-const HASHES: [u64; 5] = [
+const HASHES: [u64; 6] = [
     0x4279_e92d_bc19_cdc2,
     0x7cb5_2ce2_90c0_319b,
     0xdc4f_9c97_c48c_8924,
     0x150b_0ae6_8845_7ff9,
     0xe1ff_80f2_98c3_70c9,
+    0x7b31_1443_0435_4801,
 ];
 
 /// The version that this crate creates.
@@ -51,19 +52,20 @@ fn a_change_of_the_sql_raises_the_version() {
 }
 
 /// Creates a database with a schema of version 1.
-async fn old_database(schema: &str) -> Database {
+pub(crate) async fn old_database(schema: &str) -> Database {
     let database = Database::create().await;
     let sql = FIRST.replace("{schema}", schema);
     database.run(&format!("CREATE SCHEMA {schema}; {sql}")).await;
     database
 }
 
-/// Replaces the functions by those of version 1.
+/// Replaces the functions by those of version 1, and drops the table that it lacks.
 async fn downgrade(admin: &Client) {
     let sql = FIRST.replace("{schema}", "locks");
     let functions = &sql[sql.find("CREATE FUNCTION").unwrap()..];
     let functions = functions.replace("CREATE FUNCTION", "CREATE OR REPLACE FUNCTION");
     admin.batch_execute(&functions).await.unwrap();
+    admin.batch_execute("DROP TABLE locks.fenced_values CASCADE").await.unwrap();
 }
 
 async fn version(admin: &Client) -> usize {
@@ -187,14 +189,20 @@ async fn granted_privileges_survive_an_upgrade() {
     let before = strings(&admin, privileges).await;
     admin.batch_execute(&schema_sql("locks").unwrap()).await.unwrap();
     assert_eq!(version(&admin).await, NEWEST);
-    let (new, old) = strings(&admin, privileges).await.into_iter().partition::<Vec<_>, _>(|one| {
-        one.starts_with("fingerprint ") || one.starts_with("renew_batch ")
-    });
+    let after = strings(&admin, privileges).await;
+    let (old, new): (Vec<_>, Vec<_>) = after.into_iter().partition(|one| before.contains(one));
     assert_eq!(old, before);
     let granted = |name| format!("{name} {{postgres=X/postgres,granted=X/postgres}}");
-    assert_eq!(new, ["fingerprint", "renew_batch"].map(granted));
+    let keys = before.iter().find(|one| one.starts_with("keys ")).unwrap();
+    assert!(keys.contains("reader=r/") && keys.contains("granted=arwd/"), "{keys}");
+    let table = [keys.replace("keys", "fenced_values")];
+    let indexes = ["fenced_values_ends", "fenced_values_pkey"].map(str::to_owned);
+    let functions = ["fingerprint", "read_value", "renew_batch", "swap_value"].map(granted);
+    assert_eq!(new, [&table[..], &indexes, &functions].concat());
     let locks = patient(PostgresConfig::new(config.user("granted").clone())).await;
-    released(locks.lock("k").acquire().await.unwrap()).await;
+    let guard = locks.lock("k").acquire().await.unwrap();
+    guard.set_value(&guard.value().await.unwrap(), "page 1", PATIENCE).await.unwrap();
+    released(guard).await;
 }
 
 /// What all tests of this process have logged as warnings.
@@ -225,7 +233,9 @@ static LOG: LazyLock<Log> = LazyLock::new(|| {
     let writer = log.clone();
     let subscriber = tracing_subscriber::fmt().with_max_level(tracing::Level::WARN);
     // The digits of a time could be those that a test looks for.
-    subscriber.without_time().with_ansi(false).with_writer(move || writer.clone()).init();
+    let subscriber = subscriber.without_time().with_ansi(false).with_writer(move || writer.clone());
+    // Unlike `init`, this leaves the logger of the `log` crate to the tests of values.
+    tracing::subscriber::set_global_default(subscriber.finish()).unwrap();
     // Other tests may have reached a place that logs, which is then remembered as unobserved.
     tracing::callsite::rebuild_interest_cache();
     log
