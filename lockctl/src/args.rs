@@ -1,154 +1,176 @@
-//! The arguments.
+//! The command-line arguments. The doc comments here are the help text.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Parser, Subcommand, ValueEnum};
+use clap::{ArgAction, Args, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
 
+pub(crate) use crate::duration::{positive_time, time, timeout};
 use crate::run_args::{LeadArgs, RunArgs};
 
-/// Runs commands under a lock that all machines respect, and shows and frees such locks.
+/// Run commands under a distributed lock, and inspect and free locks.
 ///
-/// Without `--url` and `--provider`, the locks are in a file of this user. Then they exclude
-/// the processes of this user on this host.
+/// The store is selected by `--url`, `--provider` or the variable `LOCK_DEFAULT`. Otherwise, locks
+/// are kept in `~/.local/state/lockctl/locks.db`, which only excludes this user's processes on this
+/// host.
 ///
-/// A command that is run under a lock ends before somebody else can have the lock, and so does all
-/// that it has started. If lockctl itself is killed by SIGKILL or stopped by SIGSTOP, the command
-/// goes on. The variable `LOCK_HELD_FENCING_TOKEN` helps then. Let the command send it with every
-/// write, and let the resource refuse smaller ones.
+/// A command that loses its lock is stopped with SIGTERM, followed by SIGKILL. A paused host cannot
+/// stop anything, so have the command send `LOCK_HELD_FENCING_TOKEN` with every write, and have the
+/// resource reject smaller tokens.
 #[derive(Debug, Parser)]
 #[command(name = "lockctl", version, max_term_width = 100, after_help = EXIT_CODES)]
 pub(crate) struct Cli {
     #[command(flatten)]
     pub(crate) store: StoreArgs,
-    /// Print JSON, one value per line.
-    #[arg(long, global = true)]
+    /// Print results as JSON, one value per line.
+    #[arg(long, global = true, help_heading = GLOBAL)]
     pub(crate) json: bool,
-    /// Print no remarks, such as that a run is skipped. Errors are printed.
-    #[arg(long, short, global = true)]
+    /// Hide notices, such as that a run was skipped. Errors and warnings are still printed.
+    #[arg(long, short, global = true, help_heading = GLOBAL)]
     pub(crate) quiet: bool,
+    /// Log the selected store and each lock event. Repeat to log every request.
+    #[arg(long, short, global = true, help_heading = GLOBAL, action = ArgAction::Count)]
+    pub(crate) verbose: u8,
     #[command(subcommand)]
     pub(crate) command: Command,
 }
 
+const GLOBAL: &str = "Global options";
+
 const EXIT_CODES: &str = "\
-Exit codes: that of the command, or 128 + the signal that ended it
-   64  wrong arguments                    76  the lock was lost, and the command was stopped
-   69  the store does not answer          77  the store refuses this user
-   75  somebody else has the lock         78  wrong settings
-  126  the command cannot be executed    127  there is no such command";
+Exit codes: the command's own, or 128 + the signal that terminated it. Otherwise:
+    1  key is free, nothing was changed, or a check failed
+   64  invalid arguments               75  another owner holds the lock
+   65  stored data is not a lock       76  lock lost, or `--at-most` exceeded
+   69  store unavailable               77  store denied access
+   71  system call failed              78  invalid configuration
+   74  failed to write the output     126  command not executable
+                                      127  command not found";
 
 #[derive(Args, Clone, Debug)]
 pub(crate) struct StoreArgs {
-    /// The store, such as `redis://db-1` or `postgres://app@db-1/app`.
+    /// Use the store at this URL, such as `redis://db-1` or `postgres://app@db-1/app`.
     ///
-    /// Other users of this host can see the arguments. So put a URL with a password into the
-    /// variable `LOCK_<NAME>_URL`, and use `--provider NAME`.
-    #[arg(long, global = true, conflicts_with = "provider")]
+    /// Other users of the host can see command-line arguments. If the URL has a password, put it in
+    /// `LOCK_<NAME>_URL` and use `--provider`.
+    #[arg(long, global = true, help_heading = GLOBAL)]
     pub(crate) url: Option<String>,
-    /// The name of a store in the variables `LOCK_<NAME>_URL`, as the services use it.
-    #[arg(long, global = true, value_name = "NAME")]
+    /// Use the store in `LOCK_<NAME>_URL`. [default: the value of `LOCK_DEFAULT`]
+    #[arg(long, global = true, help_heading = GLOBAL, value_name = "NAME")]
     pub(crate) provider: Option<String>,
+    /// Use this user's local file, even if other stores are configured.
+    #[arg(long, global = true, help_heading = GLOBAL)]
+    pub(crate) local: bool,
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Run a command while holding a lock.
     Run(RunArgs),
-    /// Run a command as the leader. Whoever loses the lead waits and runs it again.
+    /// Run a command as the leader. After losing leadership, wait and run it again.
     Lead(LeadArgs),
-    /// Acquire a lock, and keep it until `release` or the end of its ttl.
+    /// Acquire a lock and keep it until `release`, or until its TTL runs out.
     Acquire(AcquireArgs),
-    /// Give a lock of `acquire` its whole ttl again.
+    /// Renew a lock taken with `acquire`.
     Renew(RenewArgs),
-    /// Release a lock of `acquire`, or end that of somebody else with `--force`.
+    /// Release a lock taken with `acquire`, or revoke another owner's with `--force`.
     Release(ReleaseArgs),
-    /// Show who holds a key. The exit code is 1 if nobody does.
+    /// Show who holds a key. Exits with 1 if it is free.
     Inspect(KeyArgs),
-    /// List the keys that are held.
+    /// List the held keys.
     List(ListArgs),
-    /// Print a line whenever the holder of a key changes.
+    /// Check a key every second, and print a line when its holders change.
     Watch(KeyArgs),
-    /// Try everything that locks need from the store, and say what is wrong and what to do.
+    /// Check the store's settings and permissions, and suggest fixes.
     Doctor,
-    /// Measure what locks cost on the store.
+    /// Print the SQL that creates or upgrades a store's tables, without connecting.
+    Schema(SchemaArgs),
+    /// Create or upgrade the store's tables. Safe to repeat, and to run concurrently.
+    Migrate,
+    /// Measure the latency and throughput of locks on the store.
     Bench(BenchArgs),
-    /// Test whether the store keeps the laws of locks. It takes minutes, and many connections.
+    /// Run the conformance suite against the store. Takes minutes, and opens many connections.
     ///
-    /// The keys of the tests begin with `lockctl/conformance/`, and end by themselves.
+    /// The suite uses keys that start with `lockctl/conformance/`, which expire by themselves.
     #[cfg(feature = "conformance")]
     Conformance(ConformanceArgs),
-    /// Print completions for a shell.
+    /// Print shell completions.
     Completions {
         /// The shell.
         shell: Shell,
     },
-    /// Print the manual page of lockctl, or of one of its commands.
+    /// Print the man page of lockctl or one of its subcommands.
     Man {
-        /// The command, such as `run`.
+        /// The subcommand, such as `run`.
         command: Option<String>,
     },
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct KeyArgs {
-    /// The key of the lock.
+    /// The lock's key.
     pub(crate) key: String,
 }
 
-/// How a lock is acquired.
+/// The settings of a lease.
 #[derive(Args, Debug)]
 pub(crate) struct LockArgs {
-    /// After this time, others can have the lock if this host dies. `run` and `lead` renew it.
-    /// [default: 30s]
-    #[arg(long, value_parser = time, value_name = "TIME")]
+    /// How long the lock lasts without renewal. It is renewed while a command runs. [default: 30s]
+    #[arg(long, value_parser = positive_time, value_name = "TIME")]
     pub(crate) ttl: Option<Duration>,
-    /// A note that others see. [default: the host and the process, with the user if USER is set]
+    /// A description of the holder, shown by `list` and `inspect`. [default: user, host and PID]
     #[arg(long, value_name = "TEXT")]
     pub(crate) note: Option<String>,
 }
 
+/// The mode of a lock, and how to wait for it. The short options and aliases are `flock`'s.
 #[derive(Args, Debug)]
 pub(crate) struct WaitArgs {
-    /// Give up after this time. [default: 60s]
-    #[arg(long, value_parser = time, value_name = "TIME", group = "waiting")]
+    /// Give up after this long, such as `5m`. A plain number means seconds. [default: 60s]
+    #[arg(short, long, visible_alias = "timeout", group = "waiting")]
+    #[arg(value_parser = timeout, value_name = "TIME")]
     pub(crate) wait: Option<Duration>,
-    /// Give up at once if somebody else has the lock.
-    #[arg(long, group = "waiting")]
+    /// Give up immediately if the lock is held.
+    #[arg(short, long, aliases = ["nb", "nonblock", "nonblocking"], group = "waiting")]
     pub(crate) no_wait: bool,
-    /// Wait for as long as it takes.
+    /// Wait indefinitely.
     #[arg(long, group = "waiting")]
     pub(crate) forever: bool,
-    /// Who comes first when several wait. The default is the best that the store can do.
+    /// The order in which waiters get the lock. [default: the best that the store supports]
     #[arg(long, value_enum)]
     pub(crate) fairness: Option<Fair>,
-    /// Share the lock with others that use `--shared`, such as readers.
-    #[arg(long, conflicts_with = "permits")]
+    /// Take a shared (read) lock, which only excludes exclusive holders.
+    #[arg(short, long, group = "mode")]
     pub(crate) shared: bool,
-    /// Let this many hold the lock at the same time.
-    #[arg(long, value_name = "N")]
+    /// Take an exclusive (write) lock. This is the default.
+    #[arg(short = 'x', long, short_alias = 'e', group = "mode")]
+    exclusive: bool,
+    /// Allow up to N concurrent holders.
+    #[arg(long, value_name = "N", group = "mode")]
     pub(crate) permits: Option<u32>,
-    /// The exit code if somebody else has the lock.
-    #[arg(short = 'E', long, value_name = "CODE", default_value_t = 75)]
+    /// The exit code if the lock is held by another owner.
+    #[arg(short = 'E', long, alias = "conflict-exit-code")]
+    #[arg(value_name = "CODE", default_value_t = 75)]
     pub(crate) busy_code: u8,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(crate) enum Fair {
-    /// Hosts take turns.
+    /// Clients take turns.
     Turns,
-    /// The order of arrival.
+    /// First come, first served.
     Fifo,
-    /// Whoever is fastest.
+    /// The fastest waiter wins.
     Race,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct AcquireArgs {
-    /// The key of the lock.
+    /// The lock's key.
     pub(crate) key: String,
-    /// A new or empty file for the secret by which `renew` and `release` know the lock.
+    /// Where to save the secret that `renew` and `release` need. The file must be new, empty, or
+    /// left over from a lock that has expired.
     #[arg(long, value_name = "FILE")]
     pub(crate) token_file: PathBuf,
     #[command(flatten)]
@@ -159,67 +181,77 @@ pub(crate) struct AcquireArgs {
 
 #[derive(Args, Debug)]
 pub(crate) struct RenewArgs {
-    /// The key of the lock.
+    /// The lock's key.
     pub(crate) key: String,
-    /// The file that `acquire` has written.
+    /// The file that `acquire` wrote.
     #[arg(long, value_name = "FILE")]
     pub(crate) token_file: PathBuf,
-    /// The new ttl. [default: that of `acquire`]
-    #[arg(long, value_parser = time, value_name = "TIME")]
+    /// The new TTL. [default: the one passed to `acquire`]
+    #[arg(long, value_parser = positive_time, value_name = "TIME")]
     pub(crate) ttl: Option<Duration>,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct ReleaseArgs {
-    /// The key of the lock.
+    /// The lock's key.
     pub(crate) key: String,
-    /// The file that `acquire` has written. It is deleted.
+    /// The file that `acquire` wrote, which is then deleted.
     #[arg(long, value_name = "FILE", conflicts_with = "force")]
     pub(crate) token_file: Option<PathBuf>,
-    /// End the lock of somebody else. Its command may still be at work.
+    /// Revoke another owner's lock, even though its command may still be running.
     #[arg(long, requires = "fencing_token")]
     pub(crate) force: bool,
-    /// The token of the holder, as `inspect` shows it. If the lock has passed on, nothing happens.
+    /// The holder's token, from `inspect`. Nothing happens if the lock has since changed hands.
     #[arg(long, value_name = "TOKEN", requires = "force")]
     pub(crate) fencing_token: Option<u64>,
-    /// Do not ask.
+    /// Do not ask for confirmation.
     #[arg(long, requires = "force")]
     pub(crate) yes: bool,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct ListArgs {
-    /// How the keys begin.
-    #[arg(default_value = "")]
+    /// Only list keys that start with this text. It is not a pattern.
+    #[arg(default_value = "", hide_default_value = true)]
     pub(crate) prefix: String,
-    /// Also list keys by which jobs remember what is done. Nobody is at work under them.
+    /// Include job markers, the keys that record completed runs.
     #[arg(long)]
     pub(crate) all: bool,
-    /// Leave out locks that are held for a shorter time.
+    /// Only list locks that have been held for at least this long.
     #[arg(long, value_parser = time, value_name = "TIME")]
     pub(crate) held_longer_than: Option<Duration>,
 }
 
 #[derive(Args, Debug)]
+pub(crate) struct SchemaArgs {
+    /// The kind of database. [default: taken from the selected store's URL]
+    #[arg(value_enum)]
+    pub(crate) database: Option<Database>,
+    /// The name of the PostgreSQL schema. [default: the URL's `schema` option, or `locks`]
+    #[arg(long, value_name = "NAME")]
+    pub(crate) schema: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Database {
+    #[value(alias = "postgresql")]
+    Postgres,
+    #[value(alias = "mariadb")]
+    Mysql,
+}
+
+#[derive(Args, Debug)]
 pub(crate) struct BenchArgs {
-    /// How long each of the three measurements takes.
-    #[arg(long, value_parser = time, value_name = "TIME", default_value = "5s")]
+    /// The duration of each of the three measurements.
+    #[arg(long, value_parser = positive_time, value_name = "TIME", default_value = "5s")]
     pub(crate) time: Duration,
 }
 
 #[cfg(feature = "conformance")]
 #[derive(Args, Debug)]
 pub(crate) struct ConformanceArgs {
-    /// Run only the cases with this in their names, such as `e1` for one law.
+    /// Only run cases whose name contains this text, such as `e1` for guarantee E1.
     pub(crate) case: Option<String>,
-}
-
-/// Reads a time such as `250ms`, `30s` or `1h 30m`.
-pub(crate) fn time(text: &str) -> Result<Duration, String> {
-    if text.split(|c: char| !c.is_alphabetic()).any(|unit| unit == "M") {
-        return Err("the unit `M` could be minutes or months; write `m` or `months`".into());
-    }
-    humantime::parse_duration(text).map_err(|error| format!("{error}; write a time such as `30s`"))
 }
 
 #[cfg(test)]
@@ -229,7 +261,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_arguments_do_not_contradict_each_other() {
+    fn argument_definitions_are_consistent() {
         Cli::command().debug_assert();
     }
 }

@@ -1,4 +1,4 @@
-//! Measures what locks cost on a store.
+//! Measuring the latency and throughput of locks on a store.
 
 use std::time::{Duration, Instant};
 
@@ -7,22 +7,31 @@ use serde_json::json;
 
 use crate::args::BenchArgs;
 use crate::end::Result;
-use crate::say;
+use crate::store::Store;
+use crate::{drain, say};
 
-/// How many tasks work at the same time in the second measurement.
+/// How many tasks run concurrently in the second measurement.
 const TASKS: usize = 32;
 
-/// `lockctl bench`, with two clients, because one hands its locks over by itself
-pub(crate) async fn bench(
+/// `lockctl bench`
+pub(crate) async fn bench(store: &Store, args: &BenchArgs, json: bool) -> Result<u8> {
+    // Within one client, a lock would be handed over without waiting on the store.
+    let (locks, other) = (store.connect().await?, store.connect().await?);
+    drain(&locks, measure(&locks, &other, args, json)).await
+}
+
+async fn measure(
     locks: &LockClient,
     other: &LockClient,
     args: &BenchArgs,
     json: bool,
 ) -> Result<u8> {
     let key = format!("lockctl/bench/{}", OwnerToken::mint()?.fingerprint());
+    let started = Instant::now();
     let alone = cycles(locks, &key, args.time).await?;
-    tell("acquire and release", &alone, args.time, json);
+    report("acquire and release", alone, started, json);
 
+    let started = Instant::now();
     let tasks = (0..TASKS).map(|task| {
         let (locks, key) = (locks.clone(), format!("{key}/{task}"));
         let time = args.time;
@@ -32,13 +41,13 @@ pub(crate) async fn bench(
     for task in tasks.collect::<Vec<_>>() {
         all.extend(task.await.unwrap_or_else(|_| Ok(Vec::new()))?);
     }
-    tell(&format!("the same, {TASKS} keys at a time"), &all, args.time, json);
+    report(&format!("the same, {TASKS} keys at a time"), all, started, json);
 
-    let (began, mut handed) = (Instant::now(), Vec::new());
-    let [mut holds, mut waits] = [locks, other];
-    let mut guard = holds.lock(&*key).acquire().await?;
-    while began.elapsed() < args.time {
-        let waiting = waits.lock(&*key).acquire();
+    let (started, mut hand_overs) = (Instant::now(), Vec::new());
+    let [mut holder, mut waiter] = [locks, other];
+    let mut guard = holder.lock(&*key).acquire().await?;
+    while started.elapsed() < args.time {
+        let waiting = waiter.lock(&*key).acquire();
         let release = async {
             tokio::time::sleep(Duration::from_millis(10)).await;
             let now = Instant::now();
@@ -47,19 +56,19 @@ pub(crate) async fn bench(
         let (next, released) =
             tokio::join!(async { waiting.await.map(|guard| (guard, Instant::now())) }, release);
         let (next, got) = next?;
-        handed.push(got.saturating_duration_since(released?));
+        hand_overs.push(got.saturating_duration_since(released?));
         guard = next;
-        std::mem::swap(&mut holds, &mut waits);
+        std::mem::swap(&mut holder, &mut waiter);
     }
     guard.release().await?;
-    tell("from the release of one client to the grant of the next", &handed, args.time, json);
+    report("from the release of one client to the grant of the next", hand_overs, started, json);
     Ok(0)
 }
 
-/// Acquires and releases a key again and again, and returns how long each time took.
+/// Acquires and releases a key in a loop, and returns the duration of each cycle.
 async fn cycles(locks: &LockClient, key: &str, time: Duration) -> leasehold::Result<Vec<Duration>> {
-    let (began, mut times) = (Instant::now(), Vec::new());
-    while began.elapsed() < time {
+    let (started, mut times) = (Instant::now(), Vec::new());
+    while started.elapsed() < time {
         let now = Instant::now();
         locks.lock(key).acquire().await?.release().await?;
         times.push(now.elapsed());
@@ -67,19 +76,16 @@ async fn cycles(locks: &LockClient, key: &str, time: Duration) -> leasehold::Res
     Ok(times)
 }
 
-fn tell(what: &str, times: &[Duration], during: Duration, json: bool) {
-    let mut times = times.to_vec();
+/// Prints one measurement. Scripts select it by `what`, so those texts must stay as they are.
+fn report(what: &str, mut times: Vec<Duration>, started: Instant, json: bool) {
+    let per_second = times.len() as f64 / started.elapsed().as_secs_f64();
     times.sort_unstable();
-    let at = |part: usize| times.get(times.len() * part / 100).copied().unwrap_or_default();
-    let (half, most, count) = (at(50), at(99), times.len());
-    let per_second = count as f64 / during.as_secs_f64();
+    let percentile = |n: usize| times.get(times.len() * n / 100).copied().unwrap_or_default();
+    let (p50, p99) = (percentile(50), percentile(99));
     if json {
-        let seconds = |time: Duration| time.as_secs_f64();
-        let line = json!({ "what": what, "per_second": per_second, "p50_s": seconds(half), "p99_s": seconds(most) });
-        say::line(&line.to_string());
+        let (p50, p99) = (p50.as_secs_f64(), p99.as_secs_f64());
+        say::json(&json!({ "what": what, "per_second": per_second, "p50_s": p50, "p99_s": p99 }));
     } else {
-        say::line(&format!(
-            "{what}: half take {half:.1?}, 99 % take {most:.1?}; {per_second:.0} per second"
-        ));
+        say::line(&format!("{what}: p50 {p50:.1?}, p99 {p99:.1?}, {per_second:.0} per second"));
     }
 }

@@ -1,7 +1,7 @@
-//! Runs the conformance suite on a store.
+//! Running the conformance suite against a store.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
 use leasehold::OwnerToken;
@@ -11,20 +11,26 @@ use serde_json::json;
 
 use crate::args::{ConformanceArgs, StoreArgs};
 use crate::end::{Failure, Result};
-use crate::{say, store};
+use crate::store::Store;
+use crate::{block_on, say, text};
 
 /// How many cases run concurrently. They spend most of their time waiting.
 const CONCURRENCY: usize = 8;
 
 /// `lockctl conformance`
 pub(crate) fn conformance(args: &StoreArgs, only: &ConformanceArgs, json: bool) -> Result<u8> {
-    let (prefix, began) =
+    let (prefix, started) =
         (format!("lockctl/conformance/{}/", OwnerToken::mint()?.fingerprint()), Instant::now());
     let mut cases = cases::all();
     cases.retain(|case| only.case.as_ref().is_none_or(|part| case.name.contains(&**part)));
     if cases.is_empty() {
-        return Err(Failure::usage("no case has this in its name"));
+        return Err(Failure::usage(
+            "no case name contains this text; try a guarantee such as `e1`",
+        ));
     }
+    let store = Store::select(args)?;
+    // Otherwise an unreachable store would be reported as violating every guarantee.
+    block_on(async { store.eager().connect().await.map(drop) })?;
     let (count, cases) = (cases.len(), Mutex::new(cases));
     let [passed, skipped, failed, reruns] = [const { AtomicUsize::new(0) }; 4];
     // Failures are printed below.
@@ -34,9 +40,9 @@ pub(crate) fn conformance(args: &StoreArgs, only: &ConformanceArgs, json: bool) 
             scope.spawn(|| {
                 loop {
                     let next = cases.lock().unwrap_or_else(PoisonError::into_inner).pop();
-                    let Some(case) = next else { return };
-                    let (args, prefix) = (Arc::new(args.clone()), prefix.clone());
-                    let subject = move || subject(Arc::clone(&args), prefix.clone());
+                    let Some(case) = next.filter(|_| say::is_open()) else { return };
+                    let (store, prefix) = (store.clone(), prefix.clone());
+                    let subject = move || subject(store.clone(), prefix.clone());
                     let report = check_in_detail("lockctl", Pace::Real, case, subject);
                     let counter = match report.result {
                         Ok(None) => &passed,
@@ -52,24 +58,25 @@ pub(crate) fn conformance(args: &StoreArgs, only: &ConformanceArgs, json: bool) 
     });
     let [passed, skipped, failed, reruns] =
         [passed, skipped, failed, reruns].map(AtomicUsize::into_inner);
-    let text = format!(
+    let summary = format!(
         "{count} cases in {}: {passed} passed, {skipped} skipped, {failed} failed; reruns: {reruns}",
-        say::brief(began.elapsed())
+        say::brief(started.elapsed())
     );
-    if failed > 0 {
-        return Err(Failure::new(1, text));
+    // Cases are left over if the output was closed.
+    if failed > 0 || passed + skipped < count {
+        return Err(Failure::new(1, summary));
     }
     if !json {
-        say::line(&text);
+        say::line(&summary);
     }
     Ok(0)
 }
 
 /// Connects twice, like two processes would.
 #[allow(clippy::panic, reason = "a case fails by panicking")]
-async fn subject(args: Arc<StoreArgs>, prefix: String) -> Subject {
+async fn subject(store: Store, prefix: String) -> Subject {
     let connect =
-        async || -> Result<_> { Ok(Prefixed::new(store::provider(&args).await?, &prefix)?) };
+        async || -> Result<_> { Ok(Prefixed::new(store.connect_provider().await?, &prefix)?) };
     let connect = async || connect().await.unwrap_or_else(|failure| panic!("{failure}"));
     Subject::new(connect().await).another(connect().await)
 }
@@ -77,7 +84,8 @@ async fn subject(args: Arc<StoreArgs>, prefix: String) -> Subject {
 /// Prints what deserves attention: reruns, failures, and skips caused by a slow machine or store.
 fn print(case: &str, report: &CaseReport) {
     let entry = |label: &str, why: &str| {
-        say::line(&format!("{label:<7} {case}\n        {}", why.replace('\n', "\n        ")));
+        let lines = why.lines().map(|line| format!("        {}\n", text::escape(line)));
+        say::raw(format!("{label:<7} {case}\n{}", lines.collect::<String>()).as_bytes());
     };
     report.reruns.iter().for_each(|why| entry("rerun", why));
     match &report.result {
@@ -96,7 +104,7 @@ fn print_json(case: &str, report: &CaseReport) {
     let reruns = &report.reruns;
     let line =
         json!({ "case": case, "outcome": outcome, "why": why, "skip": skip, "reruns": reruns });
-    say::line(&line.to_string());
+    say::json(&line);
 }
 
 fn message(panic: &(dyn std::any::Any + Send)) -> &str {

@@ -1,140 +1,135 @@
-//! Tries everything that a lock needs, and says what is wrong and what to do.
+//! Checking a store's settings, and trying each operation that locks need.
 
-use std::io::{IsTerminal as _, stdout};
 use std::time::{Duration, Instant, SystemTime};
 
 use leasehold::backend::Finding;
-use leasehold::recipes::REMEMBERED;
-use leasehold::{Capability, Error, Holder, LockClient, OwnerToken};
+use leasehold::{Capability, Error, LockClient, OwnerToken};
 use serde_json::json;
 
 use crate::end::{Failure, Result};
-use crate::say;
+use crate::show::is_marker;
+use crate::store::Store;
+use crate::{drain, say, text};
 
-/// A round trip that is longer costs a lot of time when many wait.
-const SLOW: Duration = Duration::from_millis(50);
+/// A slower acquisition adds up noticeably when many clients wait.
+const MAX_LATENCY: Duration = Duration::from_millis(50);
 
-/// Clocks that differ by more confuse people who read times.
-const SKEW: Duration = Duration::from_secs(5);
+/// A larger difference between the clocks makes the displayed times misleading.
+const MAX_SKEW: Duration = Duration::from_secs(5);
 
-/// How long a waiter that is notified needs at most to get a free lock.
-const NOTIFIED: Duration = Duration::from_millis(500);
+/// A waiter that takes longer to get a released lock is polling rather than being notified.
+const MAX_HAND_OVER: Duration = Duration::from_millis(500);
 
 /// How long to spend counting locks. A page may be empty however many locks follow, because stores
 /// scan past idle keys and other data.
 const COUNT_FOR: Duration = Duration::from_secs(20);
 
-/// `lockctl doctor`, with two clients, because one hands its locks over by itself
-pub(crate) async fn doctor(locks: &LockClient, other: &LockClient, json: bool) -> Result<u8> {
-    let mut is_well = true;
-    let mut tell = |finding: Finding| {
-        is_well &= finding.advice.is_none();
-        if json {
-            say::line(&json!({ "what": finding.what, "advice": finding.advice }).to_string());
-        } else {
-            show(&finding);
+/// `lockctl doctor`
+pub(crate) async fn doctor(store: &Store, json: bool) -> Result<u8> {
+    let created = if store.is_missing() { ", which did not exist and was created" } else { "" };
+    let store = store.eager();
+    // Within one client, a lock would be handed over without waiting on the store.
+    let (locks, other) = (store.connect().await?, store.connect().await?);
+    let mut problems = 0;
+    let mut report = |findings: Vec<Finding>| {
+        for finding in findings {
+            problems += usize::from(finding.advice.is_some());
+            print(&finding, json);
         }
     };
-    let capabilities = locks.capabilities();
-    tell(Finding::fine(format!("connected to {}, which has {capabilities}", locks.info().name())));
+    let (kind, capabilities) = (locks.info().name(), locks.capabilities());
+    report(vec![
+        Finding::fine(format!("connected to {store}{created}")),
+        Finding::fine(format!("{kind} supports {capabilities}")),
+    ]);
     if !capabilities.has(Capability::CrossProcess) {
-        tell(Finding::problem(
-            "the locks are seen by one process alone",
+        report(vec![Finding::problem(
+            "the locks are visible to only one process",
             "Replicas of a service exclude each other only on a store such as Redis or PostgreSQL.",
-        ));
+        )]);
     }
-    locks
-        .examine()
-        .await
-        .unwrap_or_else(failed("the settings of the server"))
-        .into_iter()
-        .for_each(&mut tell);
+    report(locks.examine().await.unwrap_or_else(failed("read the server's settings")));
     let key = format!("lockctl/doctor/{}", OwnerToken::mint()?.fingerprint());
-    for findings in [
-        try_verbs(locks, &key).await.unwrap_or_else(failed("acquiring, renewing and releasing")),
-        try_waiting(locks, other, &key).await.unwrap_or_else(failed("waiting for a lock")),
-        check_locks(locks, COUNT_FOR).await.unwrap_or_else(failed("listing locks")),
-    ] {
-        findings.into_iter().for_each(&mut tell);
-    }
-    if is_well { Ok(0) } else { Err(Failure::new(1, "something can be improved")) }
+    drain(&locks, async {
+        report(try_lock(&locks, &key).await.unwrap_or_else(failed("use a test lock")));
+        report(try_waiting(&locks, &other, &key).await.unwrap_or_else(failed("wait for a lock")));
+        report(check_locks(&locks, COUNT_FOR).await.unwrap_or_else(failed("list the locks")));
+    })
+    .await;
+    if problems == 0 { Ok(0) } else { Err(Failure::new(1, format!("problems found: {problems}"))) }
 }
 
-fn show(finding: &Finding) {
-    let has_colours = stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none();
-    let colour = |text: &str, code| {
-        if has_colours { format!("\x1b[{code}m{text}\x1b[0m") } else { text.to_owned() }
-    };
-    match &finding.advice {
-        None => say::line(&format!("{}  {}", colour("ok  ", 32), finding.what)),
-        Some(advice) => {
-            say::line(&format!("{}  {}", colour("look", 31), finding.what));
-            say::line(&format!("      {advice}"));
-        }
+fn print(finding: &Finding, json: bool) {
+    if json {
+        return say::json(&json!({ "what": finding.what, "advice": finding.advice }));
+    }
+    let (label, color) = if finding.advice.is_some() { ("warn", 31) } else { ("ok  ", 32) };
+    say::raw(
+        format!("{}  {}\n", say::styled(label, color), text::escape(&finding.what)).as_bytes(),
+    );
+    if let Some(advice) = &finding.advice {
+        say::line(&format!("      {advice}"));
     }
 }
 
-fn failed(what: &'static str) -> impl FnOnce(Error) -> Vec<Finding> {
+fn failed(action: &'static str) -> impl FnOnce(Error) -> Vec<Finding> {
     move |error| {
         let advice = if error.is_denied() {
-            "The user of this URL lacks a permission. The README of the store lists them."
+            "The user lacks a permission. The store's page in the manual lists the required ones."
         } else {
-            "Without it, some of what the store can do is missing."
+            "Features that depend on this will not work."
         };
-        vec![Finding::problem(format!("{what} fails: {error:#}"), advice)]
+        vec![Finding::problem(format!("failed to {action}: {error:#}"), advice)]
     }
 }
 
-/// Takes a lock through its life.
-async fn try_verbs(locks: &LockClient, key: &str) -> leasehold::Result<Vec<Finding>> {
+/// Acquires, renews, inspects and releases a lock, and checks the latency and the store's clock.
+async fn try_lock(locks: &LockClient, key: &str) -> leasehold::Result<Vec<Finding>> {
     let mut times = Vec::new();
-    let mut skew = None;
+    let mut store_time = None;
     for _ in 0..10 {
-        let began = Instant::now();
+        let started = Instant::now();
         let guard = locks.lock(key).try_acquire().await?;
-        times.push(began.elapsed());
-        skew = guard.fencing_token().map(|token| Duration::from_micros(token.as_u64()));
+        times.push(started.elapsed());
+        store_time = guard.fencing_token().map(|token| Duration::from_micros(token.as_u64()));
         guard.renew().await?;
         locks.inspect(key).await?;
         guard.release().await?;
     }
     times.sort_unstable();
-    let (half, most) = (times[times.len() / 2], times[times.len() - 1]);
-    let took = format!("acquiring takes {half:.1?}, and {most:.1?} at most");
-    let mut all = vec![
+    let (median, max) = (times[times.len() / 2], times[times.len() - 1]);
+    let latency = format!("acquiring takes {median:.1?} (median), and at most {max:.1?}");
+    let mut findings = vec![
         Finding::fine("locks can be acquired, renewed, inspected and released"),
-        if half < SLOW {
-            Finding::fine(took)
+        if median < MAX_LATENCY {
+            Finding::fine(latency)
         } else {
-            Finding::problem(
-                took,
-                "The store is far away or busy. Each change of the holder takes longer by that.",
-            )
+            Finding::problem(latency, "The store is distant or busy, which delays every hand-over.")
         },
     ];
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    if let Some(theirs) = skew {
-        let skew = theirs.abs_diff(now);
-        all.push(if skew < SKEW {
-            Finding::fine("the clocks of the store and of this host agree")
+    if let Some(skew) = store_time.map(|time| time.abs_diff(now)) {
+        findings.push(if skew < MAX_SKEW {
+            Finding::fine("the store's clock agrees with this host's")
         } else {
             Finding::problem(
-                format!("the clocks of the store and of this host differ by {}", say::brief(skew)),
-                "Locks do not depend on it, but the times that people read do. Set the clocks by NTP.",
+                format!("the store's clock differs from this host's by {}", say::brief(skew)),
+                "Locks do not depend on this, but the displayed times do. Synchronize both clocks \
+                 with NTP.",
             )
         });
     }
-    Ok(all)
+    Ok(findings)
 }
 
-/// Lets one wait for another.
+/// Measures how soon a waiting client gets a lock that another one releases.
 async fn try_waiting(
     locks: &LockClient,
     other: &LockClient,
     key: &str,
 ) -> leasehold::Result<Vec<Finding>> {
     let guard = locks.lock(key).acquire().await?;
-    let released = async {
+    let holder = async {
         tokio::time::sleep(Duration::from_millis(1_500)).await;
         let now = Instant::now();
         guard.release().await.map(|()| now)
@@ -144,44 +139,44 @@ async fn try_waiting(
         let now = Instant::now();
         guard.release().await.map(|()| now)
     };
-    let (released, got) = tokio::join!(released, waiter);
-    let took = got?.saturating_duration_since(released?);
-    let what = format!("a waiter gets a free lock after {took:.1?}");
-    Ok(vec![if took < NOTIFIED {
+    let (released, acquired) = tokio::join!(holder, waiter);
+    let delay = acquired?.saturating_duration_since(released?);
+    let what = format!("a waiter gets a released lock after {delay:.1?}");
+    Ok(vec![if delay < MAX_HAND_OVER {
         Finding::fine(what)
     } else {
-        Finding::problem(what, "Waiters poll, because this store or this user cannot be notified.")
+        Finding::problem(what, "Waiters poll, because this store or user has no notifications.")
     }])
 }
 
 /// Counts the held locks for up to `limit`, and reports semaphores with conflicting limits.
 async fn check_locks(locks: &LockClient, limit: Duration) -> leasehold::Result<Vec<Finding>> {
-    let (mut listing, mut held, mut all) = (locks.list(""), 0, Vec::new());
-    let began = Instant::now();
+    let (mut listing, mut held, mut findings) = (locks.list(""), 0, Vec::new());
+    let started = Instant::now();
     while let Some(page) = listing.next_page().await? {
-        if began.elapsed() >= limit {
-            all.push(Finding::fine(format!(
+        if started.elapsed() >= limit {
+            findings.push(Finding::fine(format!(
                 "locks that are held now: at least {held} (stopped counting after {}; `lockctl \
                  list` shows all)",
                 say::brief(limit)
             )));
-            return Ok(all);
+            return Ok(findings);
         }
         for (key, occupancy) in page {
-            let is_note = |one: &Holder| one.metadata().as_bytes() == REMEMBERED.as_bytes();
-            held += usize::from(!occupancy.holders().iter().all(is_note));
+            held += usize::from(!is_marker(&key, &occupancy));
             let limits = occupancy.limits();
             if limits.len() > 1 {
                 let limits: Vec<_> = limits.iter().map(|limit| limit.get().to_string()).collect();
-                all.push(Finding::problem(
+                findings.push(Finding::problem(
                     format!("the holders of `{key}` have different limits: {}", limits.join(", ")),
-                    "Clients disagree how many may hold it, as during a deployment. Give all of them the same limit.",
+                    "Clients disagree on the number of permits, as can happen during a deployment. \
+                     Configure the same limit everywhere.",
                 ));
             }
         }
     }
-    all.push(Finding::fine(format!("locks that are held now: {held}")));
-    Ok(all)
+    findings.push(Finding::fine(format!("locks that are held now: {held}")));
+    Ok(findings)
 }
 
 #[cfg(test)]

@@ -1,23 +1,25 @@
-//! How the program ends.
+//! Exit codes, which follow `sysexits.h`, and the failures that carry them.
 
 use std::fmt;
 
 use leasehold::{Error, ErrorKind};
 
 pub(crate) const USAGE: u8 = 64;
-pub(crate) const LOST: u8 = 76;
 const DATA: u8 = 65;
 pub(crate) const UNAVAILABLE: u8 = 69;
+pub(crate) const OS: u8 = 71;
+pub(crate) const IO: u8 = 74;
 const BUSY: u8 = 75;
+pub(crate) const LOST: u8 = 76;
 const DENIED: u8 = 77;
 const CONFIG: u8 = 78;
 
-/// Ends the program with a message and an exit code.
+/// An error message and the exit code that goes with it.
 #[derive(Debug)]
 pub(crate) struct Failure {
     pub(crate) message: String,
     pub(crate) code: u8,
-    /// Somebody else has the lock.
+    /// Whether the cause is that another owner holds the lock.
     pub(crate) is_busy: bool,
 }
 
@@ -28,6 +30,10 @@ impl Failure {
 
     pub(crate) fn usage(message: impl Into<String>) -> Self {
         Self::new(USAGE, message)
+    }
+
+    pub(crate) fn config(message: impl Into<String>) -> Self {
+        Self::new(CONFIG, message)
     }
 }
 

@@ -1,36 +1,35 @@
-//! Locks as the arguments describe them, and locks that outlive this process.
+//! Turning arguments into an acquisition, and the subcommands whose locks outlive the process.
 
-use std::fs::{self, OpenOptions};
-use std::io::{ErrorKind as Io, Write as _};
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::convert::Infallible;
+use std::fs;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use leasehold::{Acquire, Error, Fairness, LockClient, OwnerToken};
-use rustix::process::{Pid, getpid, getppid};
-use serde_json::{Value, json};
+use leasehold::{Acquire, Error, Fairness, LockClient, LockGuard, OwnerToken};
+use rustix::process::{Pid, Signal, getpid, getppid, kill_process};
+use serde_json::json;
 
-use crate::LAST_REQUESTS;
 use crate::args::{AcquireArgs, Fair, LockArgs, RenewArgs, StoreArgs, WaitArgs};
-use crate::end::{Failure, Result};
-use crate::say;
+use crate::end::{self, Failure, Result};
 use crate::signals::{Signals, ends, stop_waiting};
-use crate::store::label;
+use crate::store::Store;
+use crate::token_file::Token;
+use crate::{LAST_REQUESTS, drain, say};
 
 impl WaitArgs {
-    /// Returns how long to wait, if the arguments say so.
+    /// Returns the timeout, if the arguments set one.
     pub(crate) fn time(&self) -> Option<Duration> {
         if self.no_wait { Some(Duration::ZERO) } else { self.wait }
     }
 
-    /// Gives a failure the exit code that was asked for, if somebody else has the lock.
+    /// Applies `--busy-code` to a failure.
     pub(crate) fn recode(&self, failure: Failure) -> Failure {
         let code = if failure.is_busy { self.busy_code } else { failure.code };
         Failure { code, ..failure }
     }
 }
 
-/// Returns what others see of this holder, which has this process.
+/// Returns the holder's note, which by default names the user, the host and `process`.
 pub(crate) fn note(args: &LockArgs, process: Pid) -> String {
     args.note.clone().unwrap_or_else(|| {
         let user = std::env::var("USER").or_else(|_| std::env::var("LOGNAME"));
@@ -40,7 +39,7 @@ pub(crate) fn note(args: &LockArgs, process: Pid) -> String {
     })
 }
 
-/// Describes an acquisition.
+/// Builds the acquisition that the arguments ask for.
 pub(crate) fn describe(
     locks: &LockClient,
     key: &str,
@@ -48,7 +47,7 @@ pub(crate) fn describe(
     wait: &WaitArgs,
 ) -> Result<Acquire> {
     let mut acquire = match wait.permits {
-        Some(0) => return Err(Failure::usage("`--permits` is 0; at least one has to be allowed")),
+        Some(0) => return Err(Failure::usage("`--permits` must be at least 1")),
         Some(permits) => locks.semaphore(key, permits),
         None if wait.shared => locks.lock(key).shared(),
         None => locks.lock(key),
@@ -73,149 +72,136 @@ pub(crate) fn describe(
 }
 
 /// `lockctl acquire`
-pub(crate) async fn acquire(
-    locks: &LockClient,
-    store: &StoreArgs,
-    args: &AcquireArgs,
-    json: bool,
-) -> Result<u8> {
+pub(crate) async fn acquire(store: &Store, args: &AcquireArgs, json: bool) -> Result<u8> {
+    let locks = store.connect().await?;
     let owner = OwnerToken::mint()?;
-    let acquire = describe(locks, &args.key, &args.lock, &args.wait)?.owner_token(owner);
-    // This process ends at once. The lock is that of the script around it.
+    let acquire = describe(&locks, &args.key, &args.lock, &args.wait)?.owner_token(owner);
+    // This process is about to exit, so the note names the script that called it.
     let acquire = acquire.metadata(note(&args.lock, getppid().unwrap_or_else(getpid)));
-    let mut signals = Signals::new()
-        .map_err(|error| Failure::new(71, format!("cannot listen to signals: {error}")))?;
-    // Written first. So a lock that is held always has a file by which it can be released.
-    let secret = json!({
-        "key": args.key,
-        "store": label(store),
-        "owner": owner.expose(),
-        "shared": args.wait.shared,
-        "permits": args.wait.permits,
-        "ttl_ms": args.lock.ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)),
-    });
-    write_new(&args.token_file, &secret)?;
-    let stopped = async {
-        loop {
-            let signal = signals.next().await;
-            if ends(signal) {
-                return stop_waiting(signal);
-            }
-        }
+    let signals = Signals::new().map_err(|error| {
+        Failure::new(end::OS, format!("failed to install signal handlers: {error}"))
+    })?;
+    let token = Token {
+        key: args.key.clone(),
+        store: store.label().to_owned(),
+        location: Some(store.location()),
+        owner: owner.expose().to_owned(),
+        shared: args.wait.shared,
+        permits: args.wait.permits,
+        ttl_ms: args.lock.ttl.map(millis),
     };
+    // The file comes first, so that a held lock always has one that can release it.
+    let _file = token.write(&args.token_file, store, &locks).await?;
     let acquired = tokio::select! {
         acquired = acquire.acquire() => acquired.map_err(Failure::from),
-        failure = stopped => Err(failure),
+        failure = interrupted(signals) => Err(failure),
+        never = show_progress(&locks, &args.key) => match never {},
     };
-    let guard = match acquired {
-        Ok(guard) => guard,
-        Err(mut failure) => {
-            if tokio::time::timeout(LAST_REQUESTS, locks.drain()).await.is_ok() {
-                let _ = fs::remove_file(&args.token_file);
-            } else {
-                let file = args.token_file.display();
-                failure.message += &format!("; the lock may be held, and {file} can release it");
+    say::end_progress();
+    let mut failure = match acquired {
+        Ok(guard) => {
+            report("acquired", &args.key, &guard, json);
+            if say::write_error().is_none() {
+                let _ = guard.detach().await;
+                return Ok(0);
             }
-            return Err(args.wait.recode(failure));
+            // The caller sees a failure and will not release the lock, so dropping the guard does.
+            Failure::new(end::IO, "giving up the lock, because the result could not be printed")
         }
+        Err(failure) => failure,
     };
-    let (fencing, ttl) = (guard.fencing_token().map(|token| token.as_u64()), guard.ttl());
-    let _ = guard.detach().await;
-    if json {
-        let ttl = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
-        say::line(&json!({ "key": args.key, "fencing_token": fencing, "ttl_ms": ttl }).to_string());
+    if tokio::time::timeout(LAST_REQUESTS, locks.drain()).await.is_ok() {
+        let _ = fs::remove_file(&args.token_file);
     } else {
-        say::remark(&format!("acquired `{}` for {}", args.key, say::brief(ttl)));
+        let file = args.token_file.display();
+        failure.message += &format!("; the lock may be held, in which case {file} can release it");
     }
-    Ok(0)
+    Err(args.wait.recode(failure))
 }
 
-fn write_new(path: &Path, secret: &Value) -> Result<()> {
-    // `mktemp` makes an empty file that only its owner can read.
-    let is_fresh = fs::metadata(path).is_ok_and(|file| {
-        file.is_file() && file.len() == 0 && file.permissions().mode() & 0o077 == 0
-    });
-    let opened = OpenOptions::new().write(true).create_new(!is_fresh).mode(0o600).open(path);
-    let written = opened.and_then(|mut file| {
-        writeln!(file, "{secret}").inspect_err(|_| drop(fs::remove_file(path)))
-    });
-    written.map_err(|error| {
-        let message = match error.kind() {
-            Io::AlreadyExists => format!(
-                "the file {} exists; release the lock that it belongs to, or choose a new name",
-                path.display()
-            ),
-            _ => format!("cannot write {}: {error}", path.display()),
-        };
-        Failure::usage(message)
-    })
+/// Resolves when a signal cancels the wait.
+async fn interrupted(mut signals: Signals) -> Failure {
+    loop {
+        let signal = signals.next().await;
+        if ends(signal) {
+            return stop_waiting(signal);
+        }
+        if signal == Signal::TSTP {
+            let _ = kill_process(getpid(), Signal::STOP);
+        }
+    }
 }
 
-/// Describes the lock that a file belongs to.
-fn from_file(locks: &LockClient, store: &StoreArgs, key: &str, path: &Path) -> Result<Acquire> {
-    let text = fs::read_to_string(path)
-        .map_err(|error| Failure::usage(format!("cannot read {}: {error}", path.display())))?;
-    let is_none = || Failure::usage(format!("{} is no file of `lockctl acquire`", path.display()));
-    let secret: Value = serde_json::from_str(&text).map_err(|_| is_none())?;
-    let of = secret["key"].as_str().ok_or_else(is_none)?;
-    if of != key {
-        let message = format!("the file {} belongs to the key `{of}`", path.display());
-        return Err(Failure::usage(message));
+/// Reports who holds the key, once a second.
+async fn show_progress(locks: &LockClient, key: &str) -> Infallible {
+    let started = Instant::now();
+    loop {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        if say::wants_progress()
+            && let Ok(occupancy) = locks.inspect(key).await
+            && let Some(holder) = occupancy.holder()
+        {
+            say::progress(started.elapsed(), holder, occupancy.waiting());
+        }
     }
-    let (theirs, ours) = (secret["store"].as_str().ok_or_else(is_none)?, label(store));
-    if theirs != ours {
-        let message = format!(
-            "the lock of {} is in another store ({theirs}, and not {ours}); give the same `--url` or `--provider` as \
-             for `acquire`",
-            path.display()
-        );
-        return Err(Failure::usage(message));
+}
+
+fn report(action: &str, key: &str, guard: &LockGuard, json: bool) {
+    if json {
+        let fencing = guard.fencing_token().map(|token| token.as_u64());
+        say::json(&json!({ "key": key, "fencing_token": fencing, "ttl_ms": millis(guard.ttl()) }));
+    } else {
+        say::remark(&format!("{action} `{key}` for {}", say::brief(guard.ttl())));
     }
-    let owner = secret["owner"].as_str().ok_or_else(is_none)?;
-    let owner: OwnerToken = owner.parse().map_err(|_: Error| is_none())?;
-    let permits = secret["permits"].as_u64().and_then(|permits| u32::try_from(permits).ok());
-    let acquire = match permits {
-        Some(permits) => locks.semaphore(key, permits),
-        None if secret["shared"] == true => locks.lock(key).shared(),
-        None => locks.lock(key),
-    };
-    let acquire = acquire.owner_token(owner);
-    Ok(match secret["ttl_ms"].as_u64() {
-        Some(ttl) => acquire.ttl(Duration::from_millis(ttl)),
-        None => acquire,
-    })
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// `lockctl renew`
-pub(crate) async fn renew(locks: &LockClient, store: &StoreArgs, args: &RenewArgs) -> Result<u8> {
-    let mut acquire = from_file(locks, store, &args.key, &args.token_file)?;
-    if let Some(ttl) = args.ttl {
-        acquire = acquire.ttl(ttl);
-    }
-    let guard = acquire.resume().await?;
-    say::remark(&format!("renewed `{}` for {}", args.key, say::brief(guard.ttl())));
+pub(crate) async fn renew(store: &StoreArgs, args: &RenewArgs, json: bool) -> Result<u8> {
+    let token = Token::read(&args.token_file, &args.key)?;
+    let store = token.select_store(store, &args.token_file)?;
+    let locks = store.connect_existing().await?;
+    let lock = args.ttl.into_iter().fold(token.lock(&locks)?, Acquire::ttl);
+    let guard = lock.resume().await.map_err(|error| explain(error, &token, &store))?;
+    report("renewed", &args.key, &guard, json);
     let _ = guard.detach().await;
     Ok(0)
 }
 
-/// `lockctl release` with the file of `acquire`
-pub(crate) async fn release(
-    locks: &LockClient,
-    store: &StoreArgs,
-    key: &str,
-    path: &Path,
-) -> Result<u8> {
-    let resumed = from_file(locks, store, key, path)?.resume().await;
-    let released = match resumed {
-        Ok(guard) => guard.release().await,
-        Err(error) => Err(error),
-    };
-    match released {
-        Err(error) if !error.is_lost() => Err(error.into()),
-        released => {
-            // The file has no use any more.
-            let _ = fs::remove_file(path);
-            released.map(|()| 0).map_err(Failure::from)
-        }
+/// `lockctl release --token-file`
+pub(crate) async fn release(store: &StoreArgs, key: &str, path: &Path, json: bool) -> Result<u8> {
+    let token = Token::read(path, key)?;
+    let store = token.select_store(store, path)?;
+    let locks = store.connect_existing().await?;
+    let lock = token.lock(&locks)?;
+    let released = drain(&locks, async { lock.resume().await?.release().await }).await;
+    let is_gone = |error: &Error| error.is_lost() && token.moved_from(&store).is_none();
+    if released.as_ref().err().is_none_or(is_gone) {
+        token.delete(path);
+    }
+    released.map_err(|error| explain(error, &token, &store))?;
+    if json {
+        say::json(&json!({ "key": key, "released": true }));
+    }
+    Ok(0)
+}
+
+/// Points out that a lock that seems lost may still be held where it was acquired.
+///
+/// A changed location is not an error in itself, since a server can have several addresses.
+fn explain(error: Error, token: &Token, store: &Store) -> Failure {
+    match token.moved_from(store).filter(|_| error.is_lost()) {
+        Some(original) => Failure::new(
+            end::LOST,
+            format!(
+                "`{}` is not held in {store}, but it was acquired in {original} and may still be \
+                 held there; retry with the original URL, or delete the token file",
+                token.key
+            ),
+        ),
+        None => error.into(),
     }
 }

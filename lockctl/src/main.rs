@@ -1,117 +1,126 @@
-//! `lockctl`: runs commands under a lock, and shows and frees locks.
+//! `lockctl`: runs commands under a distributed lock, and inspects and frees locks.
 
 mod args;
 mod bench;
 #[cfg(feature = "conformance")]
 mod conformance;
 mod doctor;
+mod duration;
 mod end;
 mod group;
+mod help;
+mod input;
 mod lock;
+mod log;
+mod revoke;
 mod run;
 mod run_args;
 mod say;
+mod schema;
 mod show;
 mod signals;
 mod store;
+mod table;
 mod terminal;
+mod text;
+mod token_file;
 
-use std::io::Write as _;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use args::{Cli, Command};
-use clap::{CommandFactory as _, Parser as _};
+use clap::Parser as _;
 use end::{Failure, Result};
+use leasehold::LockClient;
+use store::Store;
 
-/// How long releases that go on in the background may take.
+/// How long to wait for background releases before exiting.
 pub(crate) const LAST_REQUESTS: Duration = Duration::from_secs(2);
 
 fn main() -> ExitCode {
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
-        Err(error) => {
-            let _ = error.print();
-            return ExitCode::from(if error.use_stderr() { end::USAGE } else { 0 });
-        }
+        Err(error) => return end(help::explain(&error)),
     };
+    say::set_quiet(cli.quiet);
+    log::init(cli.verbose);
     #[cfg(feature = "conformance")]
-    if let Command::Conformance(only) = &cli.command {
-        // Each case has a runtime of its own.
-        return end(conformance::conformance(&cli.store, only, cli.json));
+    if let Command::Conformance(args) = &cli.command {
+        // Each case starts its own runtime.
+        return end(conformance::conformance(&cli.store, args, cli.json));
     }
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    end(match runtime {
-        Ok(runtime) => {
-            let ended = tokio::task::LocalSet::new().block_on(&runtime, act(cli));
-            runtime.shutdown_background(); // a look-up of a name may go on for long
-            ended
-        }
-        Err(error) => Err(Failure::new(71, format!("cannot begin: {error}"))),
-    })
+    end(block_on(dispatch(cli)))
 }
 
-/// Ends the program with its exit code, and says what has failed.
-fn end(ended: Result<u8>) -> ExitCode {
-    let code = ended.unwrap_or_else(|failure| {
-        if !failure.message.is_empty() {
-            say::note(&failure.message);
+/// Runs a future on a new single-threaded runtime.
+pub(crate) fn block_on<T>(future: impl Future<Output = Result<T>>) -> Result<T> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime
+        .map_err(|error| Failure::new(end::OS, format!("failed to start the runtime: {error}")))?;
+    let result = tokio::task::LocalSet::new().block_on(&runtime, future);
+    runtime.shutdown_background(); // a DNS lookup may still be blocking
+    result
+}
+
+/// Reports a failure, if there was one, and returns the exit code.
+fn end(result: Result<u8>) -> ExitCode {
+    log::flush();
+    let mut code = result.unwrap_or_else(|failure| {
+        match failure.code {
+            _ if failure.message.is_empty() => {}
+            // `--busy-code 0` says that a held lock is not an error.
+            0 => say::remark(&failure.message),
+            _ => say::note(&failure.message),
         }
         failure.code
     });
+    if let Some(error) = say::write_error() {
+        say::note(&format!("failed to write to standard output: {error}"));
+        code = end::IO;
+    }
     signals::Interrupt::raise();
     ExitCode::from(code)
 }
 
-async fn act(cli: Cli) -> Result<u8> {
-    let Cli { store, json, quiet, command } = cli;
-    say::be_quiet(quiet);
-    match command {
-        Command::Completions { shell } => {
-            let mut text = Vec::new();
-            clap_complete::generate(shell, &mut Cli::command(), "lockctl", &mut text);
-            let _ = std::io::stdout().write_all(&text);
-            return Ok(0);
+async fn dispatch(cli: Cli) -> Result<u8> {
+    let json = cli.json;
+    let select = || Store::select(&cli.store);
+    match cli.command {
+        Command::Run(args) => {
+            let locks = select()?.connect().await?;
+            drain(&locks, run::run(&locks, args)).await
         }
-        Command::Man { command } => {
-            let mut all = Cli::command();
-            all.build();
-            let page = match command {
-                None => all,
-                Some(name) => all
-                    .find_subcommand(&name)
-                    .cloned()
-                    .ok_or_else(|| Failure::usage(format!("there is no command `{name}`")))?,
-            };
-            let _ = clap_mangen::Man::new(page).render(&mut std::io::stdout());
-            return Ok(0);
+        Command::Lead(args) => {
+            let locks = select()?.connect().await?;
+            drain(&locks, run::lead(&locks, args)).await
         }
-        _ => {}
-    }
-    let locks = store::connect(&store).await?;
-    let ended = match command {
-        Command::Run(args) => run::run(&locks, args).await,
-        Command::Lead(args) => run::lead(&locks, args).await,
-        Command::Acquire(args) => lock::acquire(&locks, &store, &args, json).await,
-        Command::Renew(args) => lock::renew(&locks, &store, &args).await,
+        Command::Acquire(args) => lock::acquire(&select()?, &args, json).await,
+        Command::Renew(args) => lock::renew(&cli.store, &args, json).await,
         Command::Release(args) => match &args.token_file {
-            Some(path) => lock::release(&locks, &store, &args.key, path).await,
-            None if args.force => show::force(&locks, &args).await,
+            Some(path) => lock::release(&cli.store, &args.key, path, json).await,
+            None if args.force => revoke::revoke(&select()?, &args, json).await,
             None => Err(Failure::usage(
-                "name the file of `lockctl acquire` by `--token-file`; to end the lock of somebody else, write \
-                 `--force --fencing-token TOKEN`, with the token that `lockctl inspect` shows",
+                "pass the `--token-file` that `lockctl acquire` wrote, or revoke another owner's \
+                 lock with `--force --fencing-token TOKEN`, using the token from `lockctl inspect`",
             )),
         },
-        Command::Inspect(args) => show::inspect(&locks, &args.key, json).await,
-        Command::List(args) => show::list(&locks, &args, json).await,
-        Command::Bench(args) => {
-            bench::bench(&locks, &store::connect(&store).await?, &args, json).await
-        }
-        Command::Doctor => doctor::doctor(&locks, &store::connect(&store).await?, json).await,
-        Command::Watch(args) => show::watch(&locks, &args.key, json).await,
-        // These need no store, or several.
-        _ => Ok(0),
-    };
+        Command::Inspect(args) => show::inspect(&select()?, &args.key, json).await,
+        Command::List(args) => show::list(&select()?, &args, json).await,
+        Command::Watch(args) => show::watch(&select()?, &args.key, json).await,
+        Command::Doctor => doctor::doctor(&select()?, json).await,
+        Command::Schema(args) => schema::print(&cli.store, &args, json),
+        Command::Migrate => schema::migrate(&select()?, json).await,
+        Command::Bench(args) => bench::bench(&select()?, &args, json).await,
+        #[cfg(feature = "conformance")]
+        Command::Conformance(_) => unreachable!("`main` runs the suite outside of a runtime"),
+        Command::Completions { shell } => help::completions(shell),
+        Command::Man { command } => help::man(command.as_deref()),
+    }
+}
+
+/// Runs `work`, and then gives the client's background releases time to finish.
+pub(crate) async fn drain<T>(locks: &LockClient, work: impl Future<Output = T>) -> T {
+    let result = work.await;
     let _ = tokio::time::timeout(LAST_REQUESTS, locks.drain()).await;
-    ended
+    result
 }

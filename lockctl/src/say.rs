@@ -1,88 +1,132 @@
-//! What is printed: answers to standard output, everything else to standard error.
+//! Printing results to standard output, and messages to standard error.
 
-use std::io::{IsTerminal as _, Write as _, stderr, stdout};
+use std::io::{self, IsTerminal as _, Write as _, stderr, stdout};
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use leasehold::Holder;
+use serde_json::Value;
 
-/// Whether the last line on the terminal is to be replaced.
+use crate::text;
+
+/// Whether waiting has been reported. On a terminal, the next message replaces that line.
 static HAS_PROGRESS: AtomicBool = AtomicBool::new(false);
 
-/// Whether remarks are left out.
 static IS_QUIET: AtomicBool = AtomicBool::new(false);
 
-pub(crate) fn be_quiet(quiet: bool) {
+/// The first error on standard output. `main` reports it, so no subcommand can forget to.
+static STDOUT_ERROR: OnceLock<io::Error> = OnceLock::new();
+
+pub(crate) fn set_quiet(quiet: bool) {
     IS_QUIET.store(quiet, Ordering::Relaxed);
 }
 
-/// Prints a line of the answer. Nobody may be reading it any more, which is no failure.
+/// Prints bytes as they are. After an error nothing more is printed, so the output has no gaps.
+pub(crate) fn raw(bytes: &[u8]) {
+    let mut stdout = stdout().lock();
+    if is_open()
+        && let Err(error) = stdout.write_all(bytes).and_then(|()| stdout.flush())
+    {
+        let _ = STDOUT_ERROR.set(error);
+    }
+}
+
+/// Prints one line of the result, with unprintable characters escaped.
 pub(crate) fn line(text: &str) {
-    let _ = try_line(text);
+    raw(format!("{}\n", text::escape(text)).as_bytes());
 }
 
-/// Prints a line of an endless answer. Returns whether somebody may still be reading.
-pub(crate) fn try_line(text: &str) -> bool {
-    writeln!(stdout(), "{text}").is_ok()
+/// Prints a JSON value on one line.
+pub(crate) fn json(value: &Value) {
+    raw(format!("{}\n", text::escape_json(&value.to_string())).as_bytes());
 }
 
-/// Prints a remark that is no error.
+/// Returns whether standard output still accepts output.
+pub(crate) fn is_open() -> bool {
+    STDOUT_ERROR.get().is_none()
+}
+
+/// Returns the error that cut the output short, unless a reader such as `head` had seen enough.
+pub(crate) fn write_error() -> Option<&'static io::Error> {
+    STDOUT_ERROR.get().filter(|error| error.kind() != io::ErrorKind::BrokenPipe)
+}
+
+/// Applies an SGR style such as `1` (bold), if standard output is a terminal that wants colors.
+pub(crate) fn styled(text: &str, style: u8) -> String {
+    let is_plain = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty())
+        || std::env::var_os("TERM").is_some_and(|term| term == "dumb")
+        || !stdout().is_terminal();
+    if is_plain { text.to_owned() } else { format!("\x1b[{style}m{text}\x1b[0m") }
+}
+
+/// Prints a notice, unless `--quiet` is set.
 pub(crate) fn remark(text: &str) {
     if !IS_QUIET.load(Ordering::Relaxed) {
         note(text);
     }
 }
 
-/// Prints an error, or a remark that is always important.
-pub(crate) fn note(text: &str) {
-    end_progress();
-    let _ = writeln!(stderr(), "lockctl: {text}");
+/// Prints a warning, even with `--quiet`.
+pub(crate) fn warn(text: &str) {
+    note(&format!("warning: {text}"));
 }
 
-/// Returns whether more progress would be shown.
+/// Prints a message, even with `--quiet`. It is escaped, and passwords are hidden.
+pub(crate) fn note(text: &str) {
+    end_progress();
+    // A single write keeps the lines of concurrent processes apart.
+    let line = format!("lockctl: {}\n", text::escape(&text::redact(text)));
+    let _ = stderr().write_all(line.as_bytes());
+}
+
+/// Returns whether [`progress`] would print anything.
 pub(crate) fn wants_progress() -> bool {
     !IS_QUIET.load(Ordering::Relaxed)
         && (stderr().is_terminal() || !HAS_PROGRESS.load(Ordering::Relaxed))
 }
 
-/// Says for whom the lock is waited for: in one changing line on a terminal, and once elsewhere.
+/// Reports who holds the awaited lock: on a self-updating line on a terminal, and once otherwise.
 pub(crate) fn progress(waited: Duration, holder: &Holder, waiting: Option<usize>) {
-    let others = waiting.unwrap_or_default().saturating_sub(1);
-    let others = if others == 0 { String::new() } else { format!(", {others} more are waiting") };
-    let text = format!("waiting {} for {}{others}", brief(waited), name(holder));
-    let was_there = HAS_PROGRESS.swap(true, Ordering::Relaxed);
+    let was_reported = HAS_PROGRESS.swap(true, Ordering::Relaxed);
     if stderr().is_terminal() {
-        let _ = write!(stderr(), "\r\x1b[K{text}");
-    } else if !was_there {
-        let _ = writeln!(stderr(), "lockctl: {} has the lock; waiting", name(holder));
+        let others = match waiting.unwrap_or_default().saturating_sub(1) {
+            0 => String::new(),
+            others => format!(", along with {others} more"),
+        };
+        // Line wrapping is turned off meanwhile, because only one row can be replaced.
+        let (waited, holder) = (brief(waited), name(holder));
+        let _ = write!(stderr(), "\r\x1b[K\x1b[?7lwaiting {waited} for {holder}{others}\x1b[?7h");
+    } else if !was_reported {
+        let _ = writeln!(stderr(), "lockctl: {} holds the lock; waiting", name(holder));
     }
 }
 
-/// Removes the line about waiting.
+/// Erases the progress line.
 pub(crate) fn end_progress() {
-    if HAS_PROGRESS.swap(false, Ordering::Relaxed) && stderr().is_terminal() {
+    if stderr().is_terminal() && HAS_PROGRESS.swap(false, Ordering::Relaxed) {
         let _ = write!(stderr(), "\r\x1b[K");
     }
 }
 
-/// Returns what a holder says about itself.
+/// Describes a holder by its note, or else by its owner's fingerprint.
 pub(crate) fn name(holder: &Holder) -> String {
     if holder.is_foreign() {
         "another library".to_owned()
     } else if holder.metadata().is_empty() {
         holder.owner().to_string()
     } else {
-        holder.metadata().to_string()
+        text::escape_bytes(holder.metadata().as_bytes())
     }
 }
 
-/// Writes a time with one or two units, such as `12 s` or `4 h 3 min`.
+/// Formats a duration with one or two units, such as `12 s` or `4 h 3 min`.
 pub(crate) fn brief(time: Duration) -> String {
     let seconds = time.as_secs();
     let (days, hours, minutes) = (seconds / 86_400, seconds / 3_600 % 24, seconds / 60 % 60);
-    let two = |large: u64, unit, small: u64, of| match small {
-        0 => format!("{large} {unit}"),
-        _ => format!("{large} {unit} {small} {of}"),
+    let two = |large: u64, large_unit, small: u64, small_unit| match small {
+        0 => format!("{large} {large_unit}"),
+        _ => format!("{large} {large_unit} {small} {small_unit}"),
     };
     match seconds {
         0 => format!("{} ms", time.as_millis()),
@@ -93,32 +137,12 @@ pub(crate) fn brief(time: Duration) -> String {
     }
 }
 
-/// Prints rows in columns, with bold names on a terminal.
-pub(crate) fn table(names: &[&str], rows: &[Vec<String>]) {
-    let widths: Vec<usize> = (0..names.len())
-        .map(|column| {
-            let cells = rows.iter().map(|row| row[column].chars().count());
-            cells.chain([names[column].len()]).max().unwrap_or_default()
-        })
-        .collect();
-    let write = |cells: &[&str]| {
-        let padded = cells.iter().zip(&widths).map(|(cell, width)| format!("{cell:width$}"));
-        padded.collect::<Vec<_>>().join("  ").trim_end().to_owned()
-    };
-    let has_colours = stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none();
-    let head = write(names);
-    line(&if has_colours { format!("\x1b[1m{head}\x1b[0m") } else { head });
-    for row in rows {
-        line(&write(&row.iter().map(String::as_str).collect::<Vec<_>>()));
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn times_have_two_units_at_most() {
+    fn durations_have_at_most_two_units() {
         let brief = |seconds| brief(Duration::from_secs(seconds));
         assert_eq!(brief(59), "59 s");
         assert_eq!(brief(60), "1 min");

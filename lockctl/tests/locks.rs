@@ -1,135 +1,105 @@
-//! Locks that outlive the program, and what operators see of locks.
+//! Inspecting, revoking, checking and measuring locks.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test fails by panicking")]
 
-use std::fs;
-use std::os::unix::fs::PermissionsExt as _;
-
+use lock_harness::redis::Server;
 use support::Home;
 
 mod support;
 
 #[test]
-fn a_lock_is_kept_between_two_commands() {
+fn revoking_needs_the_right_token_and_confirmation() {
     let home = Home::new();
-    let acquired = home.run("acquire deploy --token-file token --ttl 10m");
-    assert_eq!(acquired.code, Some(0), "{acquired:?}");
-    let file = home.path("token");
-    assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
-    let secret = fs::read_to_string(&file).unwrap();
-    let secret = secret.split("\"owner\":\"").nth(1).unwrap().split('"').next().unwrap();
-    assert_eq!(secret.len(), 22);
-    let shown = home.run("inspect deploy");
-    assert_eq!(shown.code, Some(0));
-    for ended in [&acquired, &shown, &home.run("inspect --json deploy"), &home.run("list --json")] {
-        assert!(!ended.out.contains(secret) && !ended.err.contains(secret), "{ended:?}");
-    }
-    assert_eq!(home.run("run deploy --no-wait -- true").code, Some(75));
-    let renewed = home.run("renew deploy --token-file token --ttl 1h");
-    assert!(renewed.code == Some(0) && renewed.err.contains("1 h"), "{renewed:?}");
-    let other = home.run("release other --token-file token");
-    assert!(other.code == Some(64) && other.err.contains("`deploy`"), "{other:?}");
-    assert_eq!(home.run("release deploy --token-file token").code, Some(0));
-    assert!(!file.exists());
-    let free = home.run("inspect deploy");
-    assert_eq!((free.code, &*free.out), (Some(1), "nobody holds `deploy`\n"));
-}
-
-#[test]
-fn a_file_is_never_overwritten_and_none_is_left_without_a_lock() {
-    let home = Home::new();
-    assert_eq!(home.run("acquire a --token-file token").code, Some(0));
-    let before = fs::read(home.path("token")).unwrap();
-    let refused = home.run("acquire b --token-file token");
-    assert!(refused.code == Some(64) && refused.err.contains("exists"), "{refused:?}");
-    assert_eq!(fs::read(home.path("token")).unwrap(), before);
-    assert_eq!(home.run("acquire a --token-file other --no-wait").code, Some(75));
-    assert!(!home.path("other").exists());
-    assert_eq!(home.run("release a --token-file missing").code, Some(64));
-}
-
-#[test]
-fn a_lock_that_is_gone_cannot_be_released() {
-    let home = Home::new();
-    assert_eq!(home.run("acquire k --token-file token").code, Some(0));
+    home.run("acquire k --ttl 10m --token-file token").assert(0, "");
     let token = home.token("k");
-    let wrong = home.run("release k --force --yes --fencing-token 7");
-    assert!(wrong.code == Some(1) && wrong.err.contains("nothing was changed"), "{wrong:?}");
-    let asked = home.run(&format!("release k --force --fencing-token {token}"));
-    assert!(asked.code == Some(64) && asked.err.contains("--yes"), "{asked:?}");
-    let freed = home.run(&format!("release k --force --yes --fencing-token {token}"));
-    assert_eq!(freed.code, Some(0), "{freed:?}");
-    assert_eq!(home.run("acquire k --token-file next").code, Some(0));
-    assert_eq!(home.run("release k --token-file token").code, Some(76));
-    assert_eq!(home.run("inspect k").code, Some(0), "the next holder still has it");
+    home.run("release k --force --yes --fencing-token 7").assert(1, "nothing was changed");
+    home.run(&format!("release k --force --fencing-token {token}")).assert(64, "--yes");
+    home.run(&format!("release k --force --yes --fencing-token {token}")).assert(0, "");
+    home.run("acquire k --ttl 10m --token-file next").assert(0, "");
+    home.run("release k --token-file token").assert(76, "");
+    assert_eq!(home.run("inspect k").code, Some(0), "the next holder keeps its lock");
 }
 
 #[test]
-fn locks_are_listed() {
+fn list_filters_by_prefix_and_age() {
     let home = Home::new();
     for (key, file) in [("jobs/b", "1"), ("jobs/a", "2"), ("other", "3")] {
-        let acquired = home.run(&format!("acquire {key} --token-file {file} --note host-{file}"));
-        assert_eq!(acquired.code, Some(0));
+        let args = format!("acquire {key} --ttl 10m --token-file {file} --note host-{file}");
+        home.run(&args).assert(0, "");
     }
     let listed = home.run("list jobs/");
     let lines: Vec<_> = listed.out.lines().collect();
     assert!(lines.len() == 3 && lines[0].starts_with("KEY"), "{listed:?}");
     assert!(lines[1].starts_with("jobs/a  host-2") && lines[2].starts_with("jobs/b  host-1"));
-    assert_eq!(home.run("list --json").out.lines().count(), 3);
-    assert_eq!(home.run("list --held-longer-than 1h").out, "");
+    assert_eq!(home.run("list --json").json().len(), 3);
+    assert_eq!(home.run("list --held-longer-than 1h").assert(0, "no matching lock").out, "");
+    home.run("list jobs/*").assert(0, "not a wildcard");
 }
 
 #[test]
-fn a_store_is_found_by_its_name() {
+fn list_hides_job_markers_but_no_other_lock() {
     let home = Home::new();
-    let url = format!("sqlite://{}", home.path("jobs.db").display());
-    let list = |args: &[&str]| {
-        let mut command = home.lockctl(args);
-        command.env("LOCK_JOBS_URL", &url).env("LOCK_BROKEN_URL", "redis://127.0.0.1:1");
-        command.output().unwrap().status.code()
-    };
-    assert_eq!(list(&["--provider", "jobs", "acquire", "k", "--token-file", "token"]), Some(0));
-    assert_eq!(list(&["--url", &url, "inspect", "k"]), Some(0));
-    assert_eq!(list(&["inspect", "k"]), Some(1), "the file of the user is another store");
+    home.run("run nightly --once-per 7d -- true").assert(0, "");
+    let note = leasehold::recipes::REMEMBERED;
+    home.bash(&format!("lockctl acquire k --ttl 10m --token-file t --note '{note}'")).assert(0, "");
+    let listed = home.run("list");
+    assert!(listed.out.contains("\nk ") && !listed.out.contains("nightly"), "{listed:?}");
+    listed.assert(0, "--all");
+    assert!(home.run("list --all").out.contains("nightly/done/"));
+}
+
+/// Stores report only the first 64 holders of a key.
+#[tokio::test]
+async fn unlisted_holders_are_counted_and_can_be_revoked() {
+    let home = Home::new();
+    let url = home.url("locks.db");
+    let locks = leasehold::connect(&url).await.unwrap();
+    let mut tokens = Vec::new();
+    for _ in 0..70 {
+        let lock = locks.lock("k").shared().ttl(std::time::Duration::from_secs(600));
+        let guard = lock.acquire().await.unwrap();
+        tokens.push(guard.fencing_token().unwrap().to_string());
+        guard.forget();
+    }
+    let listed = home.run(&format!("--url {url} list")).out;
+    let unlisted = tokens.iter().find(|token| !listed.contains(*token)).unwrap();
+    let revoke = format!("--url {url} release k --force --yes --fencing-token {unlisted}");
+    home.run(&revoke).assert(0, "");
+    assert_eq!(locks.inspect("k").await.unwrap().live(), 69);
+    home.run(&revoke).assert(1, "nothing was changed");
+    assert!(listed.contains("and 6 more holders"), "{listed}");
 }
 
 #[test]
-fn the_manual_and_completions_are_printed() {
-    let home = Home::new();
-    assert!(home.run("man").out.contains("SIGKILL"));
-    assert!(home.run("completions bash").out.contains("lockctl"));
+fn doctor_counts_locks_among_other_keys() {
+    let (home, server) = (Home::new(), Server::start());
+    server.send(&["EVAL", "for n = 1, 100000 do redis.call('SET', n, '') end", "0"]);
+    let url = format!("{}?connect_timeout=60s", server.url());
+    for key in 0..8 {
+        home.run(&format!("--url {url} acquire k{key} --ttl 10m --token-file {key}")).assert(0, "");
+    }
+    let report = home.run(&format!("--url {url} doctor"));
+    assert!(report.out.contains("held now: 8\n") || report.out.contains("stopped"), "{report:?}");
 }
 
 #[test]
-fn a_file_belongs_to_one_store() {
+fn store_can_be_tested_and_measured() {
     let home = Home::new();
-    let url = format!("sqlite://{}", home.path("jobs.db").display());
-    assert_eq!(home.run(&format!("--url {url} acquire k --token-file token")).code, Some(0));
-    let other = home.run("release k --token-file token");
-    assert!(other.code == Some(64) && other.err.contains("another store"), "{other:?}");
-    assert_eq!(home.run(&format!("--url {url} release k --token-file token")).code, Some(0));
-}
-
-#[test]
-fn a_signal_ends_the_wait_and_leaves_no_file() {
-    let home = Home::new();
-    assert_eq!(home.run("acquire k --token-file token").code, Some(0));
-    let mut command = home.lockctl(["acquire", "k", "--token-file", "other", "--forever"]);
-    let waiter = support::Running(command.spawn().unwrap());
-    support::wait("it has written its file", || home.path("other").exists());
-    waiter.signal("-TERM");
-    assert_eq!(waiter.end().code, Some(143));
-    assert!(!home.path("other").exists());
-}
-
-#[test]
-fn a_store_can_be_tested_and_measured() {
-    let home = Home::new();
-    let tested = home.run("conformance e1_one_of_two_owners");
-    assert!(tested.code == Some(0) && tested.out.contains("1 cases in"), "{tested:?}");
+    let tested = home.run("conformance e1_one_of_two_owners").assert(0, "");
+    assert!(tested.out.contains("1 cases in"), "{tested:?}");
     assert!(tested.out.contains("1 passed, 0 skipped, 0 failed"), "{tested:?}");
-    let measured = home.run("bench --time 100ms --json");
-    assert!(measured.code == Some(0) && measured.out.lines().count() == 3, "{measured:?}");
-    assert_eq!(home.run("list lockctl/bench --all --json").out, "", "nothing is left");
-    assert_eq!(home.run("doctor").code, Some(0));
+    assert_eq!(home.run("bench --time 100ms --json").assert(0, "").json().len(), 3);
+    assert_eq!(home.run("list lockctl/bench --all --json").out, "", "nothing is left behind");
+    home.run("doctor").assert(0, "");
+}
+
+#[test]
+fn checks_report_an_unreachable_store_once() {
+    let (home, port) = (Home::new(), lock_harness::Port::reserve());
+    for options in ["", "?connect=lazy"] {
+        for check in ["conformance e1_one_of_two_owners", "doctor", "migrate"] {
+            let args = format!("--url redis://127.0.0.1:{}{options} {check}", port.number());
+            assert_eq!(home.run(&args).assert(69, "").out, "", "{args}");
+        }
+    }
 }

@@ -4,7 +4,7 @@
 
 // The URL in the fixture goes through `/proc`.
 #![cfg(all(feature = "sqlite", target_os = "linux"))]
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::path::Path;
@@ -12,12 +12,14 @@ use std::process::Command;
 
 use serde_json::Value;
 
+mod support;
+
 const URL: &str = "sqlite:///proc/self/cwd/lockctl/locks.db";
 
 /// Runs `lockctl` in `home`, checks its exit code, and returns its output.
 #[track_caller]
 fn lockctl(home: &Path, args: &str, code: i32) -> String {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_lockctl"));
+    let mut command = Command::new(support::binary());
     command.current_dir(home).env_clear().env("XDG_STATE_HOME", home).env("LOCK_JOBS_URL", URL);
     let output = command.args(args.split_whitespace()).output().unwrap();
     let errors = String::from_utf8_lossy(&output.stderr);

@@ -52,7 +52,7 @@ fn excludes(url: &str) {
         let text = std::fs::read_to_string(home.path().join(file)).ok()?;
         text.strip_suffix('\n')?.parse::<u64>().ok()
     };
-    // Fails with lockctl's own message if the store is out of reach.
+    // Fails with lockctl's own message if the store is unreachable.
     exits_with(0, run(&["k"], "true"));
 
     let (input, hold) = std::io::pipe().unwrap();

@@ -1,0 +1,25 @@
+//! Reading small, hand-written values from files and variables.
+
+use std::io::{self, Read};
+
+/// The size limit for a URL file or token file. A wrong path could be a device that never ends.
+const MAX_FILE_SIZE: u64 = 64 * 1024;
+
+/// Reads a small text file, skipping a byte order mark.
+pub(crate) fn read_small(file: impl Read) -> io::Result<String> {
+    let invalid = |message| io::Error::new(io::ErrorKind::InvalidData, message);
+    let mut bytes = Vec::new();
+    if file.take(MAX_FILE_SIZE + 1).read_to_end(&mut bytes)? as u64 > MAX_FILE_SIZE {
+        return Err(invalid("the file is larger than 64 KiB"));
+    }
+    let text = String::from_utf8(bytes).map_err(|_| invalid("the file is not UTF-8 text"))?;
+    Ok(text.trim_start_matches('\u{feff}').to_owned())
+}
+
+/// Removes the whitespace and quotes around a value, as the library does for its variables.
+pub(crate) fn tidy(text: &str) -> &str {
+    let is_blank = |c: char| c.is_whitespace() || c == '\u{feff}';
+    let text = text.trim_matches(is_blank);
+    let unquoted = |quote| text.strip_prefix(quote)?.strip_suffix(quote);
+    unquoted('"').or_else(|| unquoted('\'')).unwrap_or(text).trim_matches(is_blank)
+}

@@ -1,0 +1,61 @@
+//! Revoking another owner's lock.
+
+use std::io::{IsTerminal as _, Write as _, stderr, stdin};
+
+use leasehold::FencingToken;
+use serde_json::json;
+
+use crate::args::ReleaseArgs;
+use crate::end::{Failure, Result};
+use crate::store::Store;
+use crate::{say, text};
+
+/// `lockctl release --force`
+pub(crate) async fn revoke(store: &Store, args: &ReleaseArgs, json: bool) -> Result<u8> {
+    let token = args.fencing_token.and_then(FencingToken::new);
+    let token = token.ok_or_else(|| {
+        Failure::usage("invalid `--fencing-token`; use the one that `lockctl inspect` shows")
+    })?;
+    let key = &args.key;
+    let not_held = || {
+        let holder = format!("no holder of `{key}` in {store} has the fencing token {token}");
+        Failure::new(1, format!("{holder}; nothing was changed"))
+    };
+    let locks = store.connect_existing().await?;
+    let occupancy = locks.inspect(key).await?;
+    let holder = match occupancy.holders().iter().find(|holder| holder.fencing() == Some(token)) {
+        Some(holder) => say::name(holder),
+        // A store reports only so many holders, but can revoke any of them.
+        None if occupancy.live() > occupancy.holders().len() => format!("token {token}"),
+        None => return Err(not_held()),
+    };
+    if !args.yes {
+        confirm(key, &holder)?;
+    }
+    if !locks.revoke(key, token).await? {
+        return Err(not_held());
+    }
+    if json {
+        say::json(&json!({ "key": key, "released": true }));
+    } else {
+        say::remark(&format!("revoked the lock on `{key}` held by {holder}"));
+    }
+    Ok(0)
+}
+
+fn confirm(key: &str, holder: &str) -> Result<()> {
+    if !stdin().is_terminal() {
+        return Err(Failure::usage("cannot ask for confirmation without a terminal; add `--yes`"));
+    }
+    let question = format!(
+        "`{key}` is held by {holder}, which may still be running when the next holder starts. \
+         Revoke it? [y/N] "
+    );
+    let _ = write!(stderr(), "{}", text::escape(&question));
+    let mut reply = String::new();
+    let _ = stdin().read_line(&mut reply);
+    if matches!(&*reply.trim().to_lowercase(), "y" | "yes") {
+        return Ok(());
+    }
+    Err(Failure::new(1, "nothing was changed"))
+}

@@ -1,0 +1,77 @@
+//! Printing and applying the SQL that creates a store's tables.
+
+use serde_json::json;
+
+use crate::args::{Database, SchemaArgs, StoreArgs};
+use crate::end::{Failure, Result};
+use crate::say;
+use crate::store::Store;
+
+/// `lockctl schema`
+pub(crate) fn print(store: &StoreArgs, args: &SchemaArgs, json: bool) -> Result<u8> {
+    let is_selected = store.url.is_some() || store.provider.is_some();
+    let schema = args.schema.as_deref();
+    let sql = match args.database.filter(|_| !is_selected) {
+        Some(database) => sql(database, schema)?,
+        None => {
+            let store = Store::select(store)?;
+            let database = store.database().ok_or_else(|| {
+                Failure::usage(format!(
+                    "{store} needs no SQL; select a SQL server, or run `lockctl schema postgres` \
+                     or `lockctl schema mysql` without a store"
+                ))
+            })?;
+            if args.database.is_some_and(|asked| asked != database) {
+                return Err(Failure::usage(format!("{store} is another kind of database")));
+            }
+            sql(database, schema.or_else(|| store.option("schema")))?
+        }
+    };
+    if json {
+        say::json(&json!({ "sql": sql }));
+    } else {
+        say::raw(sql.as_bytes());
+    }
+    Ok(0)
+}
+
+fn sql(database: Database, schema: Option<&str>) -> Result<String> {
+    match (database, schema) {
+        #[cfg(feature = "postgres")]
+        (Database::Postgres, _) => Ok(leasehold::postgres::schema_sql(schema.unwrap_or("locks"))?),
+        (Database::Mysql, Some(_)) => Err(Failure::usage(
+            "only PostgreSQL has a schema name; MySQL's tables are created in the current database",
+        )),
+        #[cfg(feature = "mysql")]
+        (Database::Mysql, None) => Ok(format!("{};\n", leasehold::mysql::SCHEMA)),
+        #[cfg(not(all(feature = "mysql", feature = "postgres")))]
+        _ => {
+            let feature = format!("{database:?}").to_lowercase();
+            Err(Failure::config(format!("this program was built without the `{feature}` feature")))
+        }
+    }
+}
+
+/// `lockctl migrate`
+pub(crate) async fn migrate(store: &Store, json: bool) -> Result<u8> {
+    let store = match store.database() {
+        Some(_) => store.eager().with_option("migrate", Some("on")),
+        None => store.eager(),
+    };
+    let locks = store.connect().await?;
+    // A client works with an old PostgreSQL schema, so it connects even if the upgrade failed. It
+    // has logged the reason.
+    if store.database() == Some(Database::Postgres) {
+        let mut findings = locks.examine().await?.into_iter();
+        if findings.any(|finding| finding.advice.is_some() && finding.what.contains("schema")) {
+            let message = format!("failed to upgrade {store}; run this as the schema's owner");
+            return Err(Failure::new(1, message));
+        }
+    }
+    if json {
+        say::json(&json!({ "store": store.location(), "up_to_date": true }));
+    } else {
+        say::remark(&format!("{store} is up to date"));
+    }
+    Ok(0)
+}

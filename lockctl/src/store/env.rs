@@ -1,0 +1,126 @@
+//! The stores that `LOCK_*` variables define.
+//!
+//! A service rejects its whole configuration if one variable is wrong. `lockctl` uses a single
+//! store, and often runs as a user who cannot read the others' secrets, so it passes only that
+//! store's variables to the library.
+
+use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::path::Path;
+
+use leasehold::registry::{LocksConfig, ProviderConfig};
+
+use crate::end::{Failure, Result};
+use crate::input::{read_small, tidy};
+use crate::say;
+
+/// Returns the variables that start with `LOCK_`, by the rest of their name in lower case.
+fn variables() -> impl Iterator<Item = (String, OsString)> {
+    std::env::vars_os().filter_map(|(name, value)| {
+        Some((name.to_str()?.strip_prefix("LOCK_")?.to_lowercase(), value))
+    })
+}
+
+/// Returns a variable's value, unless it is unset or blank.
+fn value_of(name: &str) -> Option<String> {
+    let (_, value) = variables().find(|(other, _)| other == name)?;
+    Some(tidy(&value.to_string_lossy()).to_owned()).filter(|value| !value.is_empty())
+}
+
+fn provider_names() -> BTreeSet<String> {
+    let name = |variable: &str| {
+        let name = variable.strip_suffix("_url_file").or_else(|| variable.strip_suffix("_url"))?;
+        (!name.is_empty()).then(|| name.to_owned())
+    };
+    variables().filter_map(|(variable, _)| name(&variable)).collect()
+}
+
+fn listed(names: &BTreeSet<String>) -> String {
+    if names.is_empty() {
+        "none".to_owned()
+    } else {
+        Vec::from_iter(names.iter().cloned()).join(", ")
+    }
+}
+
+pub(super) fn default_name() -> Option<String> {
+    value_of("default")
+}
+
+/// Warns that the local file is being used although the environment defines stores.
+pub(super) fn warn_if_configured(path: &Path) {
+    let (names, path) = (provider_names(), path.display());
+    if !names.is_empty() {
+        say::warn(&format!(
+            "no store is selected, so using the local file {path}; set LOCK_DEFAULT or pass \
+             `--provider` to use a configured one ({}), or pass `--local`",
+            listed(&names)
+        ));
+    } else if value_of("url").is_some() {
+        say::warn(&format!(
+            "LOCK_URL is ignored, so using the local file {path}; set LOCK_APP_URL and \
+             LOCK_DEFAULT=app instead, or pass `--local`"
+        ));
+    }
+}
+
+/// Returns a provider's normalized name and its configuration. `origin` is what asked for it.
+pub(super) fn provider(given: &str, origin: &str) -> Result<(String, ProviderConfig)> {
+    let name = given.to_lowercase().replace('-', "_");
+    // Anything else may be a URL with a password, so it is not repeated.
+    if name.is_empty() || !name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_') {
+        return Err(Failure::config(format!(
+            "{origin} must name a provider, such as `jobs` for LOCK_JOBS_URL; to pass a URL, use \
+             `--url`"
+        )));
+    }
+    let names = provider_names();
+    let config = LocksConfig::from_vars(variables_of(&name, &names)?)?;
+    match config.get(&name) {
+        Some(provider) => Ok((name, provider.clone())),
+        None => Err(Failure::config(format!(
+            "{origin} names the provider `{name}`, but LOCK_{}_URL is not set; available: {}",
+            name.to_uppercase(),
+            listed(&names)
+        ))),
+    }
+}
+
+/// Returns the variables of one provider, with a URL file replaced by its contents.
+fn variables_of(name: &str, names: &BTreeSet<String>) -> Result<Vec<(String, String)>> {
+    // As in the library, `LOCK_A_B_URL` belongs to `a_b` rather than to `a`.
+    let owner = |variable: &str| {
+        let is_prefix = |name: &&String| variable.starts_with(&format!("{name}_"));
+        names.iter().filter(is_prefix).max_by_key(|name| name.len())
+    };
+    let (url, url_file) = (format!("{name}_url"), format!("{name}_url_file"));
+    let spelled = |variable: &str| format!("LOCK_{}", variable.to_uppercase());
+    let mut own = Vec::new();
+    for (variable, value) in variables() {
+        if variable == url || variable == url_file {
+            let value = value.into_string().map_err(|_| {
+                Failure::config(format!("{} is not valid Unicode", spelled(&variable)))
+            })?;
+            own.push((spelled(&variable), value));
+        } else if owner(&variable).is_some_and(|owner| owner == name) {
+            own.push((spelled(&variable), value.to_string_lossy().into_owned()));
+        }
+    }
+    // The library explains the other combinations, but would read a file of any size.
+    if let (None, Some(path)) = (value_of(&url), value_of(&url_file))
+        && !path.contains("://")
+    {
+        let (url, url_file) = (spelled(&url), spelled(&url_file));
+        let failure = |why: String| {
+            Failure::config(format!("failed to read `{path}`, named by {url_file}: {why}"))
+        };
+        let text = std::fs::File::open(&path).and_then(read_small);
+        let text = text.map_err(|error| failure(error.to_string()))?;
+        if tidy(&text).is_empty() {
+            return Err(failure("the file is empty".into()));
+        }
+        own.retain(|(variable, _)| *variable != url && *variable != url_file);
+        own.push((url, text));
+    }
+    Ok(own)
+}

@@ -1,0 +1,242 @@
+//! Selecting the store, and connecting to it.
+
+mod env;
+mod local;
+mod url;
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Once};
+
+use leasehold::memory::MemoryProvider;
+use leasehold::registry::{LocksConfig, ProviderConfig, ProviderRegistry};
+use leasehold::{LockClient, LockProvider, OwnerToken};
+
+use self::url::Url;
+use crate::args::{Database, StoreArgs};
+use crate::end::{Failure, Result};
+use crate::say;
+
+/// The label of the local file. Token files contain it, so it cannot be reworded.
+const LOCAL_LABEL: &str = "the file of this user";
+
+/// A selected store. Its `Display` output has no credentials.
+#[derive(Clone)]
+pub(crate) struct Store {
+    source: Source,
+    label: String,
+}
+
+#[derive(Clone)]
+enum Source {
+    Url(Url),
+    Provider { name: String, url: Url, config: ProviderConfig },
+    Local { path: PathBuf, is_fallback: bool },
+}
+
+impl Store {
+    /// Selects the store given by the arguments, or else by `LOCK_DEFAULT`, or else the local file.
+    pub(crate) fn select(args: &StoreArgs) -> Result<Self> {
+        let store = match Self::from_args(args)? {
+            Some(store) => store,
+            None => match env::default_name() {
+                Some(name) => Self::provider(&name, "LOCK_DEFAULT")?,
+                None => {
+                    let path = local::path()?;
+                    env::warn_if_configured(&path);
+                    local::warn_if_cron_differs(&path);
+                    Self::local(path, true)
+                }
+            },
+        };
+        tracing::debug!("using {store}");
+        Ok(store)
+    }
+
+    /// Selects the store that a token file was written for, given its label and location.
+    ///
+    /// `LOCK_DEFAULT` is ignored, since it may have changed in the meantime. Returns `None` if the
+    /// arguments select another store, or if the store can only be found through `--url`.
+    pub(crate) fn recall(
+        args: &StoreArgs,
+        label: &str,
+        location: Option<&str>,
+    ) -> Result<Option<Self>> {
+        let store = if label == LOCAL_LABEL && args.url.is_none() && args.provider.is_none() {
+            let recorded = location.map(PathBuf::from).filter(|path| path.is_file());
+            Some(Self::local(recorded.map_or_else(local::path, Ok)?, false))
+        } else if let Some(store) = Self::from_args(args)? {
+            store.has_label(label).then_some(store)
+        } else {
+            let name = label.strip_prefix("provider ");
+            name.map(|name| Self::provider(name, "the token file")).transpose()?
+        };
+        Ok(store.inspect(|store| tracing::debug!("using {store}")))
+    }
+
+    fn from_args(args: &StoreArgs) -> Result<Option<Self>> {
+        // clap would miss a conflict between options before and after the subcommand.
+        Ok(Some(match (&args.url, &args.provider, args.local) {
+            (None, None, false) => return Ok(None),
+            (Some(url), None, false) => Self {
+                source: Source::Url(Url::parse(url, "`--url`")?),
+                label: format!("url {}", OwnerToken::from_text(url).fingerprint()),
+            },
+            (None, Some(name), false) => Self::provider(name, "`--provider`")?,
+            (None, None, true) => Self::local(local::path()?, false),
+            _ => return Err(Failure::usage("use only one of `--url`, `--provider` and `--local`")),
+        }))
+    }
+
+    fn provider(given: &str, origin: &str) -> Result<Self> {
+        let (name, config) = env::provider(given, origin)?;
+        let url = Url::parse(config.url(), &format!("the provider `{name}`"))?;
+        let label = format!("provider {}", given.to_lowercase());
+        Ok(Self { source: Source::Provider { name, url, config }, label })
+    }
+
+    fn local(path: PathBuf, is_fallback: bool) -> Self {
+        Self { source: Source::Local { path, is_fallback }, label: LOCAL_LABEL.to_owned() }
+    }
+
+    /// Returns how the store was selected, in the form that token files record.
+    pub(crate) fn label(&self) -> &str {
+        &self.label
+    }
+
+    pub(crate) fn has_label(&self, label: &str) -> bool {
+        self.label.replace('-', "_") == label.replace('-', "_")
+    }
+
+    /// Returns where the locks are kept: a URL without credentials, or the local file's path.
+    pub(crate) fn location(&self) -> String {
+        match &self.source {
+            Source::Url(url) | Source::Provider { url, .. } => url.location(),
+            Source::Local { path, .. } => path.display().to_string(),
+        }
+    }
+
+    fn url(&self) -> Option<&Url> {
+        match &self.source {
+            Source::Url(url) | Source::Provider { url, .. } => Some(url),
+            Source::Local { .. } => None,
+        }
+    }
+
+    /// Returns the kind of SQL server, if the store is one.
+    pub(crate) fn database(&self) -> Option<Database> {
+        self.url()?.database()
+    }
+
+    /// Returns the value of one of the URL's options.
+    pub(crate) fn option(&self, name: &str) -> Option<&str> {
+        self.url()?.option(name)
+    }
+
+    /// Sets or removes one of the URL's options.
+    pub(crate) fn with_option(&self, name: &str, value: Option<&str>) -> Self {
+        let mut store = self.clone();
+        if let Source::Url(url) | Source::Provider { url, .. } = &mut store.source {
+            url.set_option(name, value);
+        }
+        store
+    }
+
+    /// Removes `connect=lazy`, so that connecting succeeds only if the store is reachable.
+    pub(crate) fn eager(&self) -> Self {
+        match self.option("connect") {
+            Some("lazy") => self.with_option("connect", None),
+            _ => self.clone(),
+        }
+    }
+
+    /// Returns whether the store is a SQLite file that does not exist yet.
+    pub(crate) fn is_missing(&self) -> bool {
+        let is_missing = |path: &Path| path.try_exists().is_ok_and(|exists| !exists);
+        match &self.source {
+            Source::Local { path, .. } => is_missing(path),
+            _ => self.url().and_then(Url::file).is_some_and(|path| is_missing(&path)),
+        }
+    }
+
+    /// Connects to the store, creating its file if it is SQLite.
+    pub(crate) async fn connect(&self) -> Result<LockClient> {
+        let locks = match &self.source {
+            Source::Url(url) => registry().connect(&url.expose()).await?,
+            Source::Provider { name, url, config } => {
+                let mut own = ProviderConfig::new(url.expose());
+                own = config.ttl().into_iter().fold(own, ProviderConfig::with_ttl);
+                own = config.wait().into_iter().fold(own, ProviderConfig::with_wait);
+                registry().connect_default(&LocksConfig::new().with(name, own)).await?
+            }
+            Source::Local { .. } => LockClient::new(self.connect_provider().await?),
+        };
+        self.warn_if_nested(&locks).await;
+        Ok(locks)
+    }
+
+    /// Connects without creating a SQLite file, for subcommands that only deal with existing locks.
+    ///
+    /// A local file that has never been used is an empty store. A missing file in a URL is an
+    /// error, because it is probably a typo.
+    pub(crate) async fn connect_existing(&self) -> Result<LockClient> {
+        if !self.is_missing() {
+            return self.connect().await;
+        }
+        if self.url().is_some() {
+            return Err(Failure::config(format!(
+                "the file of {self} does not exist; check the path, or create the file with \
+                 `lockctl migrate`"
+            )));
+        }
+        let empty = LockClient::new(MemoryProvider::new());
+        self.warn_if_nested(&empty).await;
+        Ok(empty)
+    }
+
+    /// Connects to the store without wrapping it in a client.
+    pub(crate) async fn connect_provider(&self) -> Result<Arc<dyn LockProvider>> {
+        match &self.source {
+            Source::Url(url) | Source::Provider { url, .. } => {
+                Ok(registry().provider(&url.expose()).await?)
+            }
+            Source::Local { path, .. } => local::open(path).await,
+        }
+    }
+
+    /// Warns if this process fell back to the local file while running under a `lockctl` whose lock
+    /// is elsewhere. It is easy to assume that the outer one's `--url` is inherited.
+    async fn warn_if_nested(&self, locks: &LockClient) {
+        static WARNED: Once = Once::new();
+        if let Source::Local { is_fallback: true, .. } = self.source
+            && let Ok(key) = std::env::var("LOCK_HELD_KEY")
+            && let Ok(owner) = std::env::var("LOCK_HELD_OWNER")
+            && let Ok(found) = locks.inspect(&*key).await
+            && found.live() == found.holders().len()
+            && found.holders().iter().all(|holder| holder.owner().to_string() != owner)
+        {
+            WARNED.call_once(|| {
+                say::warn(&format!(
+                    "using {self}, although the enclosing lock `{key}` is not held there; the \
+                     store is not inherited, so pass `--url`, `--provider` or `--local`"
+                ));
+            });
+        }
+    }
+}
+
+impl fmt::Display for Store {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let location = self.location();
+        match &self.source {
+            Source::Url(_) => f.write_str(&location),
+            Source::Provider { name, .. } => write!(f, "provider `{name}` ({location})"),
+            Source::Local { .. } => write!(f, "the local file {location}"),
+        }
+    }
+}
+
+fn registry() -> ProviderRegistry {
+    let reason = "its locks would not exclude any other process; use `sqlite:///path` on one host";
+    leasehold::registry().disable(&["memory"], reason)
+}
