@@ -2,9 +2,10 @@
 
 use std::future::Future;
 use std::ops::Deref;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use lock_core::observe::{RecipeEvent, Role};
 use lock_core::{
     Acquire, CancellationToken, Capability, Error, FencingToken, Lease, LockClient, LockKey,
     Metadata, Result,
@@ -215,9 +216,10 @@ impl Candidate {
         W: FnMut(Term) -> F,
         F: Future<Output = T>,
     {
-        let mut denials = Denials::default();
+        let (mut denials, role) = (Denials::default(), Reported::standby(self));
         loop {
             let turn = self.lock.clone().run(|lease| {
+                role.set(Role::Leader);
                 self.view.change(Leadership::Leading(lease.clone()));
                 work(Term { lease, stop: self.stop.clone() })
             });
@@ -233,9 +235,10 @@ impl Candidate {
                 Err(_) if self.stop.is_cancelled() => return Ok(None),
                 Err(error)
                     if denials.tolerates(&error, self.locks.clock().now())
-                        || is_passing(&error) => {}
+                        || is_transient(&error) => {}
                 Err(error) => return Err(error),
             }
+            role.set(Role::Standby);
             let pause = LONGEST_PAUSE.mul_f64(fastrand::f64());
             let until = self.locks.clock().now().after(pause);
             tokio::select! {
@@ -269,6 +272,30 @@ impl Candidate {
     }
 }
 
+/// Reports each change of a candidate's role, and that it has stopped when this is dropped.
+struct Reported<'a>(&'a Candidate, Mutex<Role>);
+
+impl<'a> Reported<'a> {
+    fn standby(candidate: &'a Candidate) -> Self {
+        let reported = Self(candidate, Mutex::new(Role::Stopped));
+        reported.set(Role::Standby);
+        reported
+    }
+
+    fn set(&self, role: Role) {
+        let mut last = self.1.lock().unwrap_or_else(PoisonError::into_inner);
+        if std::mem::replace(&mut *last, role) != role {
+            self.0.locks.report(&self.0.view.key, RecipeEvent::Election(role));
+        }
+    }
+}
+
+impl Drop for Reported<'_> {
+    fn drop(&mut self) {
+        self.set(Role::Stopped);
+    }
+}
+
 /// Tells those who watch that this candidate does not lead any more.
 struct Ended<'a>(&'a View);
 
@@ -279,7 +306,7 @@ impl Drop for Ended<'_> {
 }
 
 /// Returns whether standing again may help.
-fn is_passing(error: &Error) -> bool {
+fn is_transient(error: &Error) -> bool {
     error.is_lost() || error.is_unavailable() || error.is_held_by_another()
 }
 

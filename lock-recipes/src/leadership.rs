@@ -118,7 +118,7 @@ pub fn observe(
 /// What is known of an election.
 #[derive(Debug)]
 pub(crate) struct View {
-    key: LockKey,
+    pub(crate) key: LockKey,
     pub(crate) states: watch::Sender<Leadership>,
     /// When the store has told last who leads.
     known: watch::Sender<Moment>,

@@ -9,8 +9,11 @@ mod markers;
 mod occurrence;
 mod once;
 mod outcome;
+mod record;
 mod schedule;
+mod serve;
 mod set;
+mod status;
 
 pub use election::{Candidate, Election, Term};
 pub use job::{Job, JobBuilder};
@@ -20,4 +23,6 @@ pub use occurrence::Occurrence;
 pub use once::Once;
 pub use outcome::{Finished, Run, Skipped};
 pub use schedule::Schedule;
+pub use serve::{CatchUp, JobRun};
 pub use set::{LockSet, SetGuard, SetLease, SetLoss};
+pub use status::{JobStatus, RunRecord};

@@ -83,12 +83,12 @@ impl Occurrence {
         // Schedulers aim for the start of a period, and sometimes fire just before it. Half a
         // second keeps the boundary as far as possible from all ticks on a whole second.
         let tolerance = (period / 10).min(Duration::from_millis(500));
-        Self::periodic(period_start(clock.now() + tolerance, period), period, clock)
+        let start = period_start(clock.now() + tolerance, period);
+        Self::at(SystemTime::UNIX_EPOCH + start).in_period(start, period, clock)
     }
 
-    pub(crate) fn periodic(start: Duration, length: Duration, clock: WallClock) -> Self {
-        let period = Some(Period { start, length, clock });
-        Self { period, ..Self::at(SystemTime::UNIX_EPOCH + start) }
+    pub(crate) fn in_period(self, start: Duration, length: Duration, clock: WallClock) -> Self {
+        Self { period: Some(Period { start, length, clock }), ..self }
     }
 
     /// Returns the time until the next occurrence, or zero if that is unknown.

@@ -1,55 +1,112 @@
-//! A source of occurrences at fixed intervals.
+//! The times at which a job is due.
 
+#[cfg(feature = "cron")]
+mod cron;
+
+use std::fmt;
 use std::time::{Duration, SystemTime};
 
 use crate::occurrence::{Occurrence, WallClock, period_start};
 
-/// Yields the times at which a job is due, in order.
+/// The times at which a job is due: at a fixed interval, or by a cron expression.
 ///
-/// A schedule starts with the next period, so a time that passes while no replica is running is
-/// never yielded.
+/// Pass a schedule to [`Job::serve`](crate::Job::serve), or call [`next`](Self::next) in your own
+/// loop.
 ///
 /// # Examples
 ///
-/// ```no_run
-/// use std::time::Duration;
+/// ```
+/// use std::time::{Duration, SystemTime};
 ///
-/// use lock_core::{Error, Result};
-/// use lock_recipes::{Job, Schedule};
-///
-/// async fn clean_up(job: Job) -> Result<()> {
-///     let mut schedule = Schedule::every(Duration::from_secs(60)).skip_missed();
-///     loop {
-///         let due = schedule.next().await;
-///         let run = job.run(due.clone(), async |_| Ok::<_, Error>("3 files")).await?;
-///         println!("{due}: {run:?}");
-///     }
-/// }
+/// let hourly = lock_recipes::Schedule::every(Duration::from_secs(60 * 60));
+/// let half_past_midnight = SystemTime::UNIX_EPOCH + Duration::from_secs(30 * 60);
+/// let one_o_clock = SystemTime::UNIX_EPOCH + Duration::from_secs(60 * 60);
+/// assert_eq!(hourly.after(half_past_midnight), Some(one_o_clock));
 /// ```
 #[derive(Clone, Debug)]
 pub struct Schedule {
-    period: Duration,
-    /// The start of the next period, as a Unix time.
-    next: Duration,
+    times: Times,
+    name: fn(SystemTime) -> Occurrence,
+    /// The Unix time after which `next` continues.
+    last: Duration,
     skips_missed: bool,
     clock: WallClock,
 }
 
+#[derive(Clone, Debug)]
+enum Times {
+    /// A whole number of milliseconds.
+    Every(Duration),
+    #[cfg(feature = "cron")]
+    Cron(std::sync::Arc<cron::Cron>),
+}
+
+/// The end of the year 9999 as a Unix time. No schedule has an occurrence after that.
+const END: Duration = Duration::from_secs(253_402_300_800);
+
 impl Schedule {
-    /// How far a schedule catches up after a long pause.
+    /// How far [`next`](Self::next) catches up after a long pause.
     const OLDEST: Duration = Duration::from_secs(24 * 60 * 60);
 
     /// Creates a schedule that is due at the start of each period, counted from the Unix epoch.
+    /// Days therefore start at midnight UTC, and weeks on Thursday.
     ///
-    /// A period shorter than a millisecond is treated as one millisecond.
+    /// The period is rounded down to whole milliseconds, and is at least one millisecond.
     pub fn every(period: Duration) -> Self {
-        let period = period.max(Duration::from_millis(1));
-        let schedule =
-            Self { period, next: Duration::ZERO, skips_missed: false, clock: WallClock::System };
-        schedule.restart()
+        let millis = u64::try_from(period.as_millis()).unwrap_or(u64::MAX);
+        Self::new(Times::Every(Duration::from_millis(millis.max(1))))
     }
 
-    /// Yields only the latest of several times that are due, instead of catching up on each.
+    /// Creates a schedule from a cron expression, in an IANA time zone such as `Europe/Berlin` or
+    /// `UTC`.
+    ///
+    /// The five fields are the minute, hour, day of the month, month and weekday, as in a crontab.
+    /// Sunday is 0 or 7, and if both day fields are restricted, either may match. An optional sixth
+    /// field at the start gives the second. Names such as `MON` and `JAN`, nicknames such as
+    /// `@daily`, `L` for the last day of the month and `FRI#2` for the second Friday work too.
+    ///
+    /// When the clocks change, a local time that is skipped is due right after the gap, and one
+    /// that is repeated is due once. An expression that matches every hour follows real time
+    /// instead.
+    ///
+    /// The zone's rules are loaded once, from the system's database or else from a bundled copy.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ErrorKind::Invalid`](lock_core::ErrorKind::Invalid) if the expression is invalid
+    /// or never matches, or if the zone is unknown.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use lock_recipes::Schedule;
+    ///
+    /// let nightly = Schedule::cron("30 2 * * *", "Europe/Berlin")?;
+    /// let office_hours = Schedule::cron("*/15 9-17 * * MON-FRI", "America/New_York")?;
+    /// # Ok::<(), lock_core::Error>(())
+    /// ```
+    #[cfg(feature = "cron")]
+    pub fn cron(expression: &str, zone: &str) -> lock_core::Result<Self> {
+        Ok(Self::new(Times::Cron(cron::Cron::new(expression, zone)?.into())))
+    }
+
+    fn new(times: Times) -> Self {
+        let clock = WallClock::System;
+        Self { times, name: Occurrence::at, last: clock.now(), skips_missed: false, clock }
+    }
+
+    /// Sets the function that names the occurrence for a scheduled time. The default is
+    /// [`Occurrence::at`].
+    ///
+    /// Use this to keep the names that replicas with your previous scheduler pass to
+    /// [`Job::run`](crate::Job::run), since different names would both run during the rollout.
+    #[must_use]
+    pub fn named_by(mut self, name: fn(SystemTime) -> Occurrence) -> Self {
+        self.name = name;
+        self
+    }
+
+    /// Makes [`next`](Self::next) yield only the latest of several times that are due.
     ///
     /// Use this when one run makes up for those that were missed. A job that is slower than its
     /// period then does not fall behind, and a clock that briefly jumps ahead causes only one early
@@ -61,47 +118,124 @@ impl Schedule {
     }
 
     /// Replaces the system's clock with one that starts at `now` and advances with tokio's, so that
-    /// the schedule works in tests with [paused time](https://docs.rs/tokio/1/tokio/time/fn.pause.html).
+    /// [`next`](Self::next) works in tests with [paused
+    /// time](https://docs.rs/tokio/1/tokio/time/fn.pause.html).
+    ///
+    /// [`Job::serve`](crate::Job::serve) honors this but does not need it, because it follows the
+    /// [client's clock](lock_core::clock::Clock::wall_time).
     #[must_use]
     pub fn simulated_from(mut self, now: SystemTime) -> Self {
         self.clock = WallClock::Simulated(now, tokio::time::Instant::now());
-        self.restart()
+        self.last = self.clock.now();
+        self
     }
 
-    fn restart(mut self) -> Self {
-        self.next = period_start(self.clock.now(), self.period).saturating_add(self.period);
-        self
+    /// Returns the first scheduled time after `time`, if there is one.
+    pub fn after(&self, time: SystemTime) -> Option<SystemTime> {
+        let time = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        SystemTime::UNIX_EPOCH.checked_add(self.time_after(time)?)
     }
 
     /// Waits until the job is due, by this replica's clock.
     ///
     /// If that happened while the caller was busy, this returns immediately. After a pause of more
-    /// than a day, it resumes with the times of the last day.
+    /// than a day, it resumes with the times of the last day. **A time that passed before the
+    /// schedule was created is never returned**, so a deployment can lose a run.
     ///
     /// # Cancel safety
     ///
     /// This method is cancel safe: dropping the future skips no time.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// use std::time::Duration;
+    ///
+    /// use lock_core::{Error, Result};
+    /// use lock_recipes::{Job, Schedule};
+    ///
+    /// async fn clean_up(job: Job) -> Result<()> {
+    ///     let mut schedule = Schedule::every(Duration::from_secs(60)).skip_missed();
+    ///     loop {
+    ///         let due = schedule.next().await;
+    ///         let run = job.run(due.clone(), async |_| Ok::<_, Error>("3 files")).await?;
+    ///         println!("{due}: {run:?}");
+    ///     }
+    /// }
+    /// ```
     pub async fn next(&mut self) -> Occurrence {
+        let just_before = |time: Option<Duration>| {
+            time.unwrap_or_default().saturating_sub(Duration::from_millis(1))
+        };
         loop {
             let now = self.clock.now();
-            self.next = if self.skips_missed {
-                // The upper bound recovers from a clock that was ahead.
-                let current = period_start(now, self.period);
-                self.next.clamp(current, current.saturating_add(self.period.saturating_mul(2)))
-            } else {
-                self.next.max(period_start(now.saturating_sub(Self::OLDEST), self.period))
-            };
-            match self.next.checked_sub(now) {
-                // The clock may be set in the meantime.
-                Some(rest) if !rest.is_zero() => {
-                    tokio::time::sleep(rest.min(Duration::from_secs(1))).await;
-                }
-                _ => {
-                    let due = self.next;
-                    self.next = due.saturating_add(self.period);
-                    return Occurrence::periodic(due, self.period, self.clock);
-                }
+            let oldest = if self.skips_missed { now } else { now.saturating_sub(Self::OLDEST) };
+            self.last = self.last.max(just_before(self.time_at_or_before(oldest)));
+            if self.skips_missed {
+                // Recover from a clock that was ahead.
+                self.last = self.last.min(self.time_after(now).unwrap_or(END));
             }
+            let due = self.time_after(self.last).unwrap_or(Duration::MAX);
+            if due <= now {
+                self.last = due;
+                let length = self.time_after(due).unwrap_or(END).saturating_sub(due);
+                return self.occurrence(due).in_period(due, length, self.clock);
+            }
+            // The clock may be set in the meantime.
+            tokio::time::sleep((due - now).min(Duration::from_secs(1))).await;
+        }
+    }
+
+    pub(crate) fn occurrence(&self, time: Duration) -> Occurrence {
+        (self.name)(SystemTime::UNIX_EPOCH + time)
+    }
+
+    pub(crate) fn simulated_time(&self) -> Option<Duration> {
+        matches!(self.clock, WallClock::Simulated(..)).then(|| self.clock.now())
+    }
+
+    pub(crate) fn time_after(&self, time: Duration) -> Option<Duration> {
+        let next = match &self.times {
+            Times::Every(period) => period_start(time, *period).checked_add(*period),
+            #[cfg(feature = "cron")]
+            Times::Cron(cron) => cron.after(time),
+        };
+        next.filter(|next| *next < END)
+    }
+
+    pub(crate) fn time_at_or_before(&self, time: Duration) -> Option<Duration> {
+        match &self.times {
+            Times::Every(period) => Some(period_start(time, *period)),
+            #[cfg(feature = "cron")]
+            Times::Cron(cron) => cron.at_or_before(time),
+        }
+    }
+
+    /// Counts the scheduled times after `after`, up to and including `last`.
+    pub(crate) fn count(&self, after: Duration, last: Duration) -> u64 {
+        let count = match &self.times {
+            Times::Every(period) => {
+                let index = |time: Duration| time.as_millis() / period.as_millis();
+                index(last).saturating_sub(index(after))
+            }
+            // The limit keeps this from blocking the thread after a very long outage.
+            #[cfg(feature = "cron")]
+            Times::Cron(cron) => std::iter::successors(cron.after(after), |time| cron.after(*time))
+                .take_while(|time| *time <= last)
+                .take(100_000)
+                .count() as u128,
+        };
+        count.try_into().unwrap_or(u64::MAX)
+    }
+}
+
+impl fmt::Display for Schedule {
+    /// Writes the schedule as in `every 1h` or `30 2 * * * Europe/Berlin`.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.times {
+            Times::Every(period) => write!(f, "every {}", humantime::format_duration(*period)),
+            #[cfg(feature = "cron")]
+            Times::Cron(cron) => f.write_str(&cron.text),
         }
     }
 }
@@ -152,7 +286,7 @@ mod tests {
 
     #[test]
     fn extreme_periods_do_not_panic() {
-        assert_eq!(Schedule::every(Duration::ZERO).period, Duration::from_millis(1));
-        assert_eq!(Schedule::every(Duration::MAX).next, Duration::MAX);
+        assert_eq!(Schedule::every(Duration::ZERO).to_string(), "every 1ms");
+        assert_eq!(Schedule::every(Duration::MAX).after(SystemTime::now()), None);
     }
 }

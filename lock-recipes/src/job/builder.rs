@@ -1,0 +1,294 @@
+//! The settings of a job.
+
+use std::time::{Duration, SystemTime};
+
+use lock_core::{
+    Acquire, CancellationToken, Capability, Error, ErrorKind, LockClient, LockKey, Metadata, Result,
+};
+
+use super::{Job, with_clock_margin};
+use crate::markers::{Marker, as_marker, check_ttl, max_ttl};
+use crate::record::{RECORD_TTL, unix_millis};
+use crate::serve::{CatchUp, Policy};
+
+const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// The default for `remember`, which covers a local day that daylight saving time has lengthened.
+const LONG_DAY: Duration = Duration::from_secs(26 * 60 * 60);
+
+/// A builder for a [`Job`].
+///
+/// # Examples
+///
+/// ```
+/// use std::time::Duration;
+///
+/// use lock_core::LockClient;
+/// use lock_memory::MemoryProvider;
+/// use lock_recipes::Job;
+///
+/// const HOUR: Duration = Duration::from_secs(60 * 60);
+///
+/// let locks = LockClient::new(MemoryProvider::new());
+/// let weekly = Job::builder(&locks, "weekly")
+///     .remember(7 * 24 * HOUR) // catch up after an outage of several days
+///     .at_most(2 * HOUR) // stop a run that hangs
+///     .attempts(5)
+///     .build()?;
+/// # Ok::<(), lock_core::Error>(())
+/// ```
+#[derive(Clone, Debug)]
+#[must_use = "builders do nothing until `build` is called"]
+pub struct JobBuilder {
+    locks: LockClient,
+    lock: Acquire,
+    name: String,
+    remember: Duration,
+    wait: Option<Duration>,
+    ttl: Option<Duration>,
+    at_least: Duration,
+    at_most: Option<Duration>,
+    shutdown: Option<CancellationToken>,
+    grace: Duration,
+    records_runs: bool,
+    attempts: Option<u32>,
+    backoff: Option<(Duration, Duration)>,
+    catch_up: Option<CatchUp>,
+    start_within: Option<Duration>,
+    starting_at: Option<SystemTime>,
+}
+
+impl JobBuilder {
+    pub(super) fn new(locks: &LockClient, name: String) -> Self {
+        Self {
+            lock: locks.lock(&*name),
+            locks: locks.clone(),
+            name,
+            remember: max_ttl(locks).clamp(DAY, LONG_DAY),
+            wait: None,
+            ttl: None,
+            at_least: Duration::ZERO,
+            at_most: None,
+            shutdown: None,
+            grace: Duration::ZERO,
+            records_runs: false,
+            attempts: None,
+            backoff: None,
+            catch_up: None,
+            start_within: None,
+            starting_at: None,
+        }
+    }
+
+    /// Sets how long the store remembers that an occurrence succeeded. The default is 26 hours, or
+    /// a day if the store supports no more.
+    ///
+    /// Choose a time longer than the longest run, and than any difference between the replicas'
+    /// clocks and timers. What happens to an older occurrence depends on its source:
+    ///
+    /// * [`serve`](Job::serve) starts no attempt later than nine tenths of this time after its
+    ///   scheduled time. Raise it if you want to catch up after longer outages.
+    /// * One from [`Occurrence::at`](crate::Occurrence::at) or
+    ///   [`named`](crate::Occurrence::named) runs again.
+    /// * One from [`Schedule::next`](crate::Schedule::next) or
+    ///   [`Occurrence::every`](crate::Occurrence::every) is remembered at least until the next one
+    ///   is due. After that, it is skipped as [`TooOld`](crate::Skipped::TooOld) once its age
+    ///   reaches nine tenths of this time.
+    pub fn remember(mut self, time: Duration) -> Self {
+        self.remember = time;
+        self
+    }
+
+    /// Sets the minimum time between the starts of two runs. [`serve`](Job::serve) and
+    /// [`run`](Job::run) wait for it, whereas [`run_now`](Job::run_now) skips the run.
+    ///
+    /// The wait is 1% longer, up to a minute, to allow for clock drift, so leave that much room
+    /// before the next occurrence. It applies after a failure too, but not after a crash.
+    pub fn at_least(mut self, time: Duration) -> Self {
+        self.at_least = time;
+        self
+    }
+
+    /// Sets a timeout for each run. Work that takes longer is dropped at its next await point,
+    /// before another run can start.
+    ///
+    /// **This does not stop tasks and threads that the work has spawned.** They must check the
+    /// lease themselves.
+    pub fn at_most(mut self, time: Duration) -> Self {
+        self.at_most = Some(time);
+        self
+    }
+
+    /// Sets how long [`run`](Job::run) waits for a run on another replica. The default is the
+    /// [`remember`](Self::remember) time.
+    ///
+    /// **A call that does not wait cannot take over** if that replica dies.
+    pub fn wait_at_most(mut self, time: Duration) -> Self {
+        self.wait = Some(time);
+        self
+    }
+
+    /// Sets the TTL of the job's lock, which is how long a crashed replica blocks the job. The lock
+    /// is renewed during a run. The default is the client's TTL.
+    pub fn ttl(mut self, ttl: Duration) -> Self {
+        self.ttl = Some(ttl);
+        self
+    }
+
+    /// Sets the [metadata](Acquire::metadata) of the job's lock, which also identifies this replica
+    /// in the job's [status](Job::status).
+    pub fn note<M>(mut self, note: M) -> Self
+    where
+        M: TryInto<Metadata>,
+        Error: From<M::Error>,
+    {
+        self.lock = self.lock.metadata(note);
+        self
+    }
+
+    /// Stops the job on this replica when `token` is cancelled. Work that is running then has
+    /// `grace` to finish before it is dropped.
+    pub fn cancelled_by(mut self, token: CancellationToken, grace: Duration) -> Self {
+        (self.shutdown, self.grace) = (Some(token), grace);
+        self
+    }
+
+    /// Makes [`run`](Job::run) and [`run_now`](Job::run_now) add each run that ends to the job's
+    /// [status](Job::status), at the cost of two requests. [`serve`](Job::serve) always does.
+    pub fn record_runs(mut self) -> Self {
+        self.records_runs = true;
+        self
+    }
+
+    /// Sets how often [`serve`](Job::serve) attempts each occurrence, across all replicas. The
+    /// default is 3.
+    ///
+    /// An attempt is counted in the store before the work starts, so crashes count too. One that is
+    /// stopped by a shutdown does not, unless the limit is 1, which means **at most once**.
+    pub fn attempts(mut self, attempts: u32) -> Self {
+        self.attempts = Some(attempts);
+        self
+    }
+
+    /// Sets how long [`serve`](Job::serve) waits after a failed attempt. The delay starts at `min`
+    /// and doubles up to `max`. The defaults are 10 seconds and 6 minutes.
+    ///
+    /// After an outage, `min` is also the time that a replica has to record work that it finished
+    /// in the meantime, before another one repeats it.
+    pub fn backoff(mut self, min: Duration, max: Duration) -> Self {
+        self.backoff = Some((min, max));
+        self
+    }
+
+    /// Sets which occurrences [`serve`](Job::serve) runs when several are due. The default is
+    /// [`CatchUp::Latest`].
+    pub fn catch_up(mut self, catch_up: CatchUp) -> Self {
+        self.catch_up = Some(catch_up);
+        self
+    }
+
+    /// Makes [`serve`](Job::serve) count an occurrence as missed if its first attempt cannot start
+    /// within this time. Use it for work that must not run late, such as a nightly restart.
+    ///
+    /// The default and maximum is nine tenths of [`remember`](Self::remember).
+    pub fn start_within(mut self, time: Duration) -> Self {
+        self.start_within = Some(time);
+        self
+    }
+
+    /// Sets the time from which [`serve`](Job::serve) owes runs. By default, that is when a replica
+    /// first serves the schedule.
+    ///
+    /// A time in the past makes the first deployment catch up, and one in the future lets the job
+    /// take over from another scheduler at an agreed moment.
+    pub fn starting_at(mut self, time: SystemTime) -> Self {
+        self.starting_at = Some(time);
+        self
+    }
+
+    /// Creates the job.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the name or a setting is invalid, or if the store lacks a capability that the
+    /// settings need or cannot keep a lease for the [`remember`](Self::remember) time.
+    pub fn build(self) -> Result<Job> {
+        let name = LockKey::new(&self.name)?;
+        let longest = format!("{name}/done/1970-01-01T00:00:00.000000000Z");
+        Marker { locks: self.locks.clone(), key: longest, ttl: self.remember }.check()?;
+        let policy = self.policy()?;
+        let Self { locks, mut lock, remember, at_least, at_most, grace, .. } = self;
+        if at_most.is_some_and(|limit| limit.is_zero()) {
+            return Err(invalid("`at_most` is zero, so no run could finish; choose a longer time"));
+        }
+        let mut pause = None;
+        if !at_least.is_zero() {
+            check_ttl(&locks, with_clock_margin(at_least))?;
+            pause = Some(as_marker(&locks, locks.lock(format!("{name}/pause"))).auto_renew());
+        }
+        if let Some(ttl) = self.ttl {
+            check_ttl(&locks, ttl)?;
+            // A replica that takes over has to wait for both.
+            (lock, pause) = (lock.ttl(ttl), pause.map(|pause| pause.ttl(ttl)));
+        }
+        Ok(Job {
+            locks,
+            lock: lock.grace(grace),
+            pause,
+            name,
+            remember,
+            wait: self.wait.unwrap_or(remember),
+            at_least,
+            at_most,
+            shutdown: self.shutdown,
+            grace,
+            records_runs: self.records_runs,
+            policy,
+        })
+    }
+
+    /// Checks the settings that need the job's record.
+    fn policy(&self) -> Result<Policy> {
+        let Self { attempts, backoff, catch_up, start_within, starting_at, .. } = *self;
+        if self.records_runs
+            || (attempts, backoff, catch_up, start_within, starting_at) != Default::default()
+        {
+            self.locks.require([Capability::Fencing, Capability::Values])?;
+        }
+        let (min_backoff, max_backoff) =
+            backoff.unwrap_or((Duration::from_secs(10), Duration::from_secs(6 * 60)));
+        // The missing tenth allows for differences between the replicas' clocks.
+        let window = self.remember - self.remember / 10;
+        if attempts == Some(0) {
+            return Err(invalid("`attempts` is zero, so the job could never run; use 1 or more"));
+        }
+        if min_backoff.is_zero() || min_backoff > max_backoff || max_backoff > RECORD_TTL {
+            return Err(invalid(format!(
+                "the backoff goes from {min_backoff:?} to {max_backoff:?}; it must start above \
+                 zero and end at its start or later, within a year"
+            )));
+        }
+        if let Some(time) = start_within.filter(|time| *time < MIN_START_WITHIN || *time > window) {
+            return Err(invalid(format!(
+                "`start_within` is {time:?}; it must be between {MIN_START_WITHIN:?} and \
+                 {window:?}, which is nine tenths of `remember`"
+            )));
+        }
+        Ok(Policy {
+            attempts: attempts.unwrap_or(3),
+            min_backoff,
+            max_backoff,
+            catch_up: catch_up.unwrap_or_default(),
+            window,
+            start_within: start_within.unwrap_or(window),
+            starting_at: starting_at.map(unix_millis),
+        })
+    }
+}
+
+/// Starting a run takes several requests, so anything shorter would miss runs at random.
+const MIN_START_WITHIN: Duration = Duration::from_secs(1);
+
+fn invalid(message: impl Into<String>) -> Error {
+    Error::new(ErrorKind::Invalid, message.into())
+}

@@ -1,0 +1,246 @@
+//! Serving a job: the loop that each replica runs for the life of the service.
+
+mod attempt;
+mod plan;
+mod turn;
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use lock_core::clock::Moment;
+use lock_core::observe::RecipeEvent;
+use lock_core::{CancellationToken, Capability, Error, ErrorKind, Result, ValueSnapshot};
+
+pub use self::attempt::JobRun;
+use self::attempt::Recording;
+pub use self::plan::CatchUp;
+pub(crate) use self::plan::Policy;
+use self::plan::{Now, Plan, Step};
+use crate::job::Job;
+use crate::record::{Millis, Record, millis, system_time, unix_millis};
+use crate::schedule::Schedule;
+
+/// The longest time between two reads of the record, since any clock may be set in the meantime.
+/// It is also the shortest time between two reports of an error.
+const MINUTE: Duration = Duration::from_secs(60);
+
+impl Job {
+    /// Runs `work` once per occurrence of `schedule`, across all replicas that serve this job.
+    ///
+    /// This returns only after the [cancellation token](crate::JobBuilder::cancelled_by) was
+    /// cancelled, or if it cannot start.
+    ///
+    /// | event | effect |
+    /// |---|---|
+    /// | no replica is running at the scheduled time, or the store is down | the latest occurrence is [caught up](crate::JobBuilder::catch_up) |
+    /// | a run takes longer than the period | the latest occurrence follows it, and the others are missed |
+    /// | the work fails, panics or exceeds [`at_most`](crate::JobBuilder::at_most) | it is retried after a backoff, up to three [attempts](crate::JobBuilder::attempts) |
+    /// | the replica crashes or loses the lock | the same, on any replica |
+    /// | the replica shuts down | the work gets its grace period, after which another replica starts it again |
+    /// | the job is deployed for the first time | it starts with the next occurrence |
+    ///
+    /// **The work can run twice** if the replica crashes or loses the lock between finishing it and
+    /// recording that. Make it idempotent, or allow only one attempt.
+    ///
+    /// The work's output is discarded. Its error is logged, and stored for [`status`](Self::status)
+    /// where anyone who can read the store can see it.
+    ///
+    /// # Errors
+    ///
+    /// Fails at the start if the store lacks [`Capability::Values`], rejects the login, or has
+    /// something other than a job's record under the job's name. An unavailable store is waited
+    /// for. Once the job is being served, every error is reported as [`RecipeEvent::Retrying`] and
+    /// retried.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future drops the work, which counts as a crash. Work that has already succeeded
+    /// is still recorded.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use std::time::Duration;
+    ///
+    /// use lock_core::{CancellationToken, LockClient};
+    /// use lock_recipes::{Job, Schedule};
+    ///
+    /// async fn clean_up(locks: &LockClient, shutdown: CancellationToken) -> lock_core::Result<()> {
+    ///     let grace = Duration::from_secs(20);
+    ///     let job = Job::builder(locks, "clean-up").cancelled_by(shutdown, grace).build()?;
+    ///     let hourly = Schedule::every(Duration::from_secs(60 * 60));
+    ///     job.serve(hourly, async |run| {
+    ///         println!("cleaning up for {}", run.occurrence());
+    ///         std::io::Result::Ok(())
+    ///     })
+    ///     .await
+    /// }
+    /// ```
+    pub async fn serve<T, E, W, F>(&self, schedule: Schedule, mut work: W) -> Result<()>
+    where
+        W: FnMut(JobRun) -> F,
+        F: Future<Output = Result<T, E>>,
+        E: Display,
+    {
+        self.locks.require([Capability::Fencing, Capability::Values])?;
+        let (mut server, mut is_serving) = (Server::new(self, schedule), false);
+        while !server.shutdown.is_cancelled() {
+            let wait = match server.cycle(&mut work).await {
+                Ok(wait) => {
+                    is_serving = true;
+                    wait
+                }
+                Err(error) if is_serving || is_transient(&error) => {
+                    server.report_error(error);
+                    server.poll_interval()
+                }
+                Err(error) => {
+                    // The caller has probably spawned this call, and may never see the result.
+                    tracing::error!(name = %self.name, %error, "failed to start serving the job");
+                    return Err(error);
+                }
+            };
+            let sleep = self.locks.clock().sleep(wait.min(MINUTE));
+            server.shutdown.run_until_cancelled(sleep).await;
+        }
+        Ok(())
+    }
+}
+
+fn is_transient(error: &Error) -> bool {
+    error.is_unavailable() || error.is_lost() || error.is_conflict()
+}
+
+/// One replica's state while it serves a job.
+struct Server<'a> {
+    job: &'a Job,
+    plan: Plan,
+    shutdown: CancellationToken,
+    /// When this call began, until its schedule has been registered in the record.
+    unregistered_since: Option<Moment>,
+    /// The latest record that this replica knows, which is restored if the store loses it.
+    copy: Option<Record>,
+    /// The task that records the end of an attempt, which outlives the lock.
+    recording: Option<Recording>,
+    next_error_report: Moment,
+}
+
+/// The record as it was last read or written.
+struct View {
+    snapshot: ValueSnapshot,
+    record: Record,
+    /// The store's time, and when this replica received it.
+    store_time: Option<(Millis, Moment)>,
+    /// Whether the store has no record, or one that lacks this replica's schedule.
+    needs_registration: bool,
+}
+
+impl<'a> Server<'a> {
+    fn new(job: &'a Job, schedule: Schedule) -> Self {
+        Self {
+            plan: Plan { name: schedule.to_string(), schedule, policy: job.policy },
+            shutdown: job.shutdown.clone().unwrap_or_default(),
+            unregistered_since: Some(job.locks.clock().now()),
+            copy: None,
+            recording: None,
+            next_error_report: Moment::default(),
+            job,
+        }
+    }
+
+    /// Does what is due, and returns how long to wait before the next cycle.
+    async fn cycle<T, E, W, F>(&mut self, work: &mut W) -> Result<Duration>
+    where
+        W: FnMut(JobRun) -> F,
+        F: Future<Output = Result<T, E>>,
+        E: Display,
+    {
+        let view = self.read().await?;
+        let now = self.now(&view);
+        self.report_state(&view.record);
+        self.check_clock(&view.record, now);
+        if !view.needs_registration
+            && let Step::Wait(wait) = self.plan.step(&view.record, now)
+        {
+            return Ok(wait);
+        }
+        // Shutdown is handled inside, so that the attempt is recorded before the lock is released.
+        let lock = self.job.lock.clone().no_wait();
+        let turn = lock.run(|lease| self.turn(lease, work)).await;
+        self.finish_recording().await;
+        match turn {
+            Err(error) if error.is_held_by_another() => {
+                let next = self.plan.after(now.due).unwrap_or(Millis::MAX);
+                Ok(self.poll_interval().min(Duration::from_millis(next.saturating_sub(now.due))))
+            }
+            turn => turn?,
+        }
+    }
+
+    async fn read(&mut self) -> Result<View> {
+        let snapshot = self.job.locks.value(&self.job.name).await?;
+        let stored = Record::decode(self.job.name.as_str(), &snapshot)?;
+        let position = stored.as_ref().and_then(|record| self.plan.position(record));
+        if position == Some(0) {
+            self.unregistered_since = None;
+        }
+        if stored.is_some() {
+            self.copy = stored;
+        }
+        Ok(View {
+            record: self.copy.clone().unwrap_or_default(),
+            store_time: snapshot.now.map(|now| (unix_millis(now), self.job.locks.clock().now())),
+            needs_registration: position.is_none() || self.unregistered_since.is_some(),
+            snapshot,
+        })
+    }
+
+    fn now(&self, view: &View) -> Now {
+        if let Some(now) = self.plan.schedule.simulated_time().map(millis) {
+            return Now { shared: now, due: now };
+        }
+        let clock = self.job.locks.clock();
+        let own = unix_millis(clock.wall_time());
+        let advanced = |(time, at): (Millis, _)| time.saturating_add(millis(clock.now().since(at)));
+        let shared = view.store_time.map_or(own, advanced);
+        Now { shared, due: shared.min(own) }
+    }
+
+    /// Reports a record from the future, which would otherwise silence the job without a trace.
+    fn check_clock(&mut self, record: &Record, now: Now) {
+        let ahead = Duration::from_secs(record.settled.saturating_sub(now.shared) / 1000);
+        if ahead > MINUTE {
+            let message = format!(
+                "the job has already run for a time {} from now, so a clock is or was wrong; it \
+                 will not run until then, unless it is reset",
+                humantime::format_duration(ahead)
+            );
+            self.report_error(Error::new(ErrorKind::Corrupt, message));
+        }
+    }
+
+    /// Returns how long to wait for a lock that is held, or for a store that is failing.
+    fn poll_interval(&self) -> Duration {
+        let interval = self.plan.policy.min_backoff / 2;
+        let interval = interval.clamp(Duration::from_millis(100), Duration::from_secs(5));
+        interval.mul_f64(0.5 + fastrand::f64() / 2.0)
+    }
+
+    fn report(&self, event: RecipeEvent) {
+        self.job.locks.report(&self.job.name, event);
+    }
+
+    fn report_state(&self, record: &Record) {
+        let last_success = record.last_success.as_ref().and_then(|run| run.ended).map(system_time);
+        let deadline = record.deadline().map(system_time);
+        self.report(RecipeEvent::JobState { last_success, deadline });
+    }
+
+    fn report_error(&mut self, error: Error) {
+        let now = self.job.locks.clock().now();
+        if now >= self.next_error_report {
+            self.next_error_report = now.after(MINUTE);
+            self.report(RecipeEvent::Retrying(error));
+        }
+    }
+}
