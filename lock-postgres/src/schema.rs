@@ -35,11 +35,11 @@ const VERSION: usize = 1 + FLAWS.len();
 ///
 /// Run it as the owner of the schema, or as a user who may create it. You may run it again, and
 /// while clients are working. If the schema is up to date or newer, nothing changes. `migrate=on`
-/// runs the same SQL.
+/// runs the same SQL. Several sessions can run it concurrently at the default isolation level.
 ///
-/// There are two statements. The second one contains semicolons between dollar quotes. The first
-/// one needs the privilege `CREATE` on the database, even if the schema exists. [`upgrade_sql`]
-/// returns only the second one.
+/// There are two statements. The first one creates the schema if it is missing, and ends at the
+/// first semicolon. The second one contains semicolons between dollar quotes, and is all that
+/// [`upgrade_sql`] returns.
 ///
 /// # Errors
 ///
@@ -50,12 +50,23 @@ const VERSION: usize = 1 + FLAWS.len();
 ///
 /// ```
 /// let sql = lock_postgres::schema_sql("locks")?;
-/// assert!(sql.starts_with("CREATE SCHEMA IF NOT EXISTS \"locks\";"));
+/// assert!(sql.contains("CREATE SCHEMA IF NOT EXISTS \"locks\""));
 /// # Ok::<(), lock_core::Error>(())
 /// ```
 pub fn schema_sql(schema: &str) -> Result<String> {
     let upgrade = upgrade_sql(schema)?;
-    Ok(format!("CREATE SCHEMA IF NOT EXISTS \"{schema}\";\n\n{upgrade}"))
+    // `IF NOT EXISTS` alone fails if two sessions race, and needs a privilege even if the schema
+    // exists. The semicolons are escaped because callers may split the SQL at the first one.
+    Ok(format!(
+        r#"DO E'BEGIN
+    PERFORM pg_advisory_xact_lock(hashtext(''lock-postgres {schema}''))\x3B
+    IF NOT EXISTS (SELECT FROM pg_catalog.pg_namespace WHERE nspname = ''{schema}'') THEN
+        CREATE SCHEMA IF NOT EXISTS "{schema}"\x3B
+    END IF\x3B
+END';
+
+{upgrade}"#
+    ))
 }
 
 /// Returns the second statement of [`schema_sql`], for a schema that exists.

@@ -43,6 +43,37 @@ fn migrate_and_printed_sql_prepare_postgres() {
 }
 
 #[test]
+fn replicas_can_apply_the_printed_sql_concurrently() {
+    let (home, server) = (Home::new(), postgres::Server::start());
+    let sql = home.run("schema postgres").assert(0, "").out;
+    // The first replica commits only once the second one is blocked behind it.
+    let first = format!(
+        "SET statement_timeout = '60s'; BEGIN; {sql} DO $$ BEGIN
+             WHILE NOT EXISTS (SELECT FROM pg_locks WHERE NOT granted) LOOP
+                 PERFORM pg_sleep(0.05);
+             END LOOP;
+         END $$; COMMIT"
+    );
+    std::thread::scope(|scope| {
+        scope.spawn(|| server.psql(&first));
+        let is_sleeping = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
+        support::wait("the first replica has run the SQL", || {
+            server.psql(is_sleeping).trim() == "1"
+        });
+        // Like `psql -f`, the second one commits after each statement.
+        let (create, upgrade) = sql.split_once(';').unwrap();
+        server.psql(create);
+        server.psql(upgrade);
+    });
+    home.run(&format!("--url {}?{PATIENT} run k -- true", server.url())).assert(0, "");
+
+    // The owner of an existing schema needs no privilege on the database.
+    let sql = home.run("schema postgres --schema owned").out;
+    server.psql("CREATE ROLE owner; CREATE SCHEMA owned AUTHORIZATION owner");
+    server.psql(&format!("SET ROLE owner; {sql}"));
+}
+
+#[test]
 fn migrate_fails_if_the_user_cannot_upgrade_the_schema() {
     let (home, server) = (Home::new(), postgres::Server::start());
     let old =
