@@ -129,7 +129,7 @@ pub(crate) struct LockArgs {
 pub(crate) struct WaitArgs {
     /// Give up after this long, such as `5m`. A plain number means seconds. [default: 60s]
     #[arg(short, long, visible_alias = "timeout", group = "waiting")]
-    #[arg(value_parser = timeout, value_name = "TIME")]
+    #[arg(value_parser = timeout, allow_negative_numbers = true, value_name = "TIME")]
     pub(crate) wait: Option<Duration>,
     /// Give up immediately if the lock is held.
     #[arg(short, long, aliases = ["nb", "nonblock", "nonblocking"], group = "waiting")]

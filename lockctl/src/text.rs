@@ -79,14 +79,17 @@ pub(crate) fn arguments() -> impl Iterator<Item = String> {
     std::env::args_os().skip(1).map(|argument| argument.to_string_lossy().into_owned())
 }
 
-/// Hides the credentials of any URL in a message.
+/// Hides the credentials of any URL from the command line that a message repeats.
 ///
 /// The libraries never print a store's password, but a URL in the wrong position is taken for a
 /// key, a file or a command, and errors quote those.
 pub(crate) fn redact(message: &str) -> String {
-    // Only the arguments show where a password with spaces ends.
-    let sources = arguments().chain(message.split([' ', '`', '"']).map(str::to_owned));
-    sources.fold(message.to_owned(), |message, source| redact_from(&source, message))
+    arguments().fold(message.to_owned(), |message, argument| redact_from(&argument, message))
+}
+
+/// Hides the credentials in a value from another source, in case it is a URL.
+pub(crate) fn redact_value(value: &str) -> String {
+    redact_from(value, value.to_owned())
 }
 
 fn redact_from(source: &str, mut message: String) -> String {

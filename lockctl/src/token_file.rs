@@ -15,6 +15,7 @@ use crate::args::StoreArgs;
 use crate::end::{Failure, Result};
 use crate::input::read_small;
 use crate::store::Store;
+use crate::text::redact_value;
 
 /// The contents of a token file. Other versions read it too, so fields can only be added.
 #[derive(Deserialize, PartialEq, Serialize)]
@@ -43,7 +44,8 @@ impl Token {
             Failure::usage(format!("{shown} is not a token file written by `lockctl acquire`"))
         })?;
         if token.key != key {
-            let message = format!("the token file {shown} belongs to the key `{}`", token.key);
+            let key = redact_value(&token.key);
+            let message = format!("the token file {shown} belongs to the key `{key}`");
             return Err(Failure::usage(message));
         }
         Ok(token)
@@ -133,7 +135,7 @@ impl Token {
             if !old.has_expired(store, locks).await? {
                 return Err(taken(&format!(
                     "its lock `{}` may still be held; release it, or choose another path",
-                    old.key
+                    redact_value(&old.key)
                 )));
             }
         }

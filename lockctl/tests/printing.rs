@@ -151,6 +151,8 @@ fn misplaced_url_does_not_reveal_its_password() {
             assert!(!ended.err.contains("s3cret"), "{ended:?}");
         }
     }
+    // An example in a message is not a secret.
+    home.run("--url host=db list").assert(78, "scheme://user:password@host");
 }
 
 #[test]
