@@ -29,7 +29,16 @@ fn lockctl(home: &Path, args: &str, code: i32) -> String {
 
 #[test]
 fn released_token_files_renew_and_release_their_locks() {
-    let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released/04e528e");
+    renew_and_release("04e528e");
+}
+
+#[test]
+fn token_files_with_a_location_renew_and_release_their_locks() {
+    renew_and_release("16cd0d2");
+}
+
+fn renew_and_release(commit: &str) {
+    let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released").join(commit);
     let dir = tempfile::tempdir().unwrap();
     let home = dir.path();
     fs::create_dir(home.join("lockctl")).unwrap();
@@ -42,6 +51,10 @@ fn released_token_files_renew_and_release_their_locks() {
         ("shared", "--provider jobs".to_owned(), 3000.0..=3600.0),
         ("permit", String::new(), 0.0..=30.0),
     ] {
+        // A record with an anchor expires by the wall clock, so make it look recent.
+        let refresh = "UPDATE lock_records
+            SET record = json_replace(record, '$.anchor.day', unixepoch() * 1000000)";
+        database.execute(refresh, []).unwrap();
         fs::copy(fixture.join(format!("{key}.json")), home.join(key)).unwrap();
         lockctl(home, &format!("{store} renew {key} --token-file {key}"), 0);
 

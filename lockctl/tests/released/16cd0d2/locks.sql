@@ -1,0 +1,14 @@
+-- Written by 16cd0d2 at 1798252266034532
+PRAGMA journal_mode = wal;
+CREATE TABLE lock_records (
+        id INTEGER PRIMARY KEY,
+        name TEXT NOT NULL UNIQUE,
+        version INTEGER NOT NULL,
+        record TEXT NOT NULL,
+        boot TEXT NOT NULL,
+        written INTEGER NOT NULL,
+        keep INTEGER NOT NULL
+    );
+INSERT INTO lock_records VALUES (1, 'permit', 6802376759597720221, '{"format":1,"key":"permit","nonce":6802376759597720221,"fencing":1798252265924804,"era":"00000000-0000-4000-8000-000000000000","holders":[{"owner":"XBI7QBVYZntF3zbmdTYXTg","mode":{"permit":2},"seat":0,"fencing":1798252265924804,"ttl":30000000,"ends":25850825749,"note":"ZGVwbG95LnNo"}],"anchor":{"nonce":6802376759597720221,"lease":25820825749,"day":1798252265924804}}', '00000000-0000-4000-8000-000000000000', 25820825817, 86429999999);
+INSERT INTO lock_records VALUES (2, 'shared', 5850940014241443501, '{"format":1,"key":"shared","nonce":5850940014241443501,"fencing":1798252265969328,"era":"00000000-0000-4000-8000-000000000000","holders":[{"owner":"-cWnk_2L2rVh5MVq1JCiOw","mode":"shared","fencing":1798252265969328,"ttl":3600000000,"ends":29420870273,"note":"ZGVwbG95LnNo"}],"anchor":{"nonce":5850940014241443501,"lease":25820870273,"day":1798252265969328}}', '00000000-0000-4000-8000-000000000000', 25820870325, 89999999999);
+INSERT INTO lock_records VALUES (3, 'exclusive', -1689458214092741335, '{"format":1,"key":"exclusive","nonce":16757285859616810281,"fencing":1798252266007228,"era":"00000000-0000-4000-8000-000000000000","holders":[{"owner":"O09iwIDiI-mGb4PRpxkP5A","mode":"exclusive","fencing":1798252266007228,"ttl":3600000000,"ends":29420908174,"note":"ZGVwbG95LnNo"}],"anchor":{"nonce":16757285859616810281,"lease":25820908174,"day":1798252266007228}}', '00000000-0000-4000-8000-000000000000', 25820908210, 89999999999);
