@@ -30,5 +30,6 @@ mod sentinel;
 mod smoke;
 #[path = "../support/mod.rs"]
 mod support;
+mod values;
 mod waiting;
 mod wire;

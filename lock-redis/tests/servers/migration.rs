@@ -3,16 +3,17 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use lock_core::{LockClient, LockGuard};
+use lock_core::backend::{Ttl, ValueWrite};
+use lock_core::{LockClient, LockGuard, LockKey, LockProvider as _};
 use lock_harness::redis::{Cluster, PASSWORD, Server};
 use lock_redis::RedisProvider;
 
-use crate::support::{Connect as _, released};
+use crate::support::{Connect as _, released, value};
 
 const TTL: Duration = Duration::from_secs(10);
 
-/// The suffixes of the Redis keys that a held lock can have.
-const PARTS: [&str; 4] = ["", "\u{1f}fence", "\u{1f}ends", "\u{1f}records"];
+/// The suffixes of the Redis keys that a held lock can have, and that of its value.
+const PARTS: [&str; 5] = ["", "\u{1f}fence", "\u{1f}ends", "\u{1f}records", "\u{1f}value"];
 
 /// A cluster that migrates the slot of the hash tag `{t}`.
 struct Migration {
@@ -30,10 +31,13 @@ impl Migration {
     }
 
     /// Connects as the user with the minimal ACL.
-    async fn client(&self) -> LockClient {
+    async fn provider(&self) -> RedisProvider {
         let config = self.cluster.config().user("locks").password(PASSWORD).prefix("app:{t}");
-        let locks = LockClient::builder(RedisProvider::connect(config).await.unwrap());
-        locks.request_timeout(TTL).build().unwrap()
+        RedisProvider::connect(config).await.unwrap()
+    }
+
+    async fn client(&self) -> LockClient {
+        LockClient::builder(self.provider().await).request_timeout(TTL).build().unwrap()
     }
 
     fn source(&self) -> &Server {
@@ -129,4 +133,36 @@ async fn renewal_of_a_split_lock_notices_any_missing_part() {
         let error = guard.renew().await.unwrap_err();
         assert!(error.is_lost(), "{error:#}");
     }
+}
+
+/// The requests run concurrently, because that is when the driver loses its own `ASKING`.
+///
+/// Covers V1, R-28.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn values_work_on_both_sides_of_a_stalled_migration() {
+    let migration = Migration::prepare();
+    let provider = migration.provider().await;
+    // Replaces version `nonce - 1` of the first `count` keys, or creates those from `new` on.
+    let write = async |count: u64, new: u64, nonce: u64| {
+        let mut tasks = tokio::task::JoinSet::new();
+        for number in 0..count {
+            let (provider, key) = (provider.clone(), LockKey::new(format!("k{number}")).unwrap());
+            tasks.spawn(async move {
+                let values = provider.as_values().unwrap();
+                let old = (number < new).then(|| value(nonce - 1).version);
+                assert_eq!(values.read_value(&key).await.unwrap().version(), old, "{key}");
+                let write = values.swap_value(&key, old, &value(nonce), Ttl::MAX).await;
+                assert_eq!(write.unwrap(), ValueWrite::Written, "{key}");
+            });
+        }
+        tasks.join_all().await;
+    };
+    let move_value = |number| migration.move_parts(&format!("k{number}"), 1 << 4);
+    write(12, 0, 1).await;
+    migration.begin();
+    (0..12).step_by(2).for_each(move_value);
+    write(16, 12, 2).await;
+    (0..16).for_each(move_value);
+    migration.finish();
+    write(16, 16, 3).await;
 }

@@ -18,7 +18,7 @@ fn ms(millis: u64) -> Duration {
 }
 
 /// Starts a master and a synchronized replica.
-fn pair() -> (Server, Server) {
+pub(crate) fn pair() -> (Server, Server) {
     let master = Server::with(&["--repl-diskless-sync-delay", "0"]);
     let replica = Server::with(&["--replicaof", "127.0.0.1", &master.port.to_string()]);
     wait_until(|| master.command("INFO replication").contains("state=online"));

@@ -16,7 +16,7 @@ pub(crate) mod hooks;
 
 use std::time::Duration;
 
-use lock_core::LockClient;
+use lock_core::{FencedValue, FencingToken, LockClient, ValueVersion};
 use lock_harness::redis::{Cluster, Sentinels, Server};
 use lock_redis::{RedisConfig, RedisProvider};
 
@@ -81,4 +81,9 @@ pub(crate) async fn released(guard: lock_core::LockGuard) {
         assert!(!failed.is_lost(), "{failed}");
         releasing = failed.into_guard().unwrap().release_or_keep().await;
     }
+}
+
+/// Returns a fenced value with the fencing token 7.
+pub(crate) fn value(nonce: u64) -> FencedValue {
+    FencedValue::new(ValueVersion::new(FencingToken::new(7).unwrap(), nonce), "secret")
 }
