@@ -6,11 +6,12 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use leasehold::{Acquire, Error, Fairness, LockClient, LockGuard, OwnerToken};
-use rustix::process::{Pid, Signal, getpid, getppid, kill_process};
+use rustix::process::{Pid, getpid, getppid};
 use serde_json::json;
 
 use crate::args::{AcquireArgs, Fair, LockArgs, RenewArgs, StoreArgs, WaitArgs};
 use crate::end::{self, Failure, Result};
+use crate::outage::Patience;
 use crate::signals::{Signals, ends, stop_waiting};
 use crate::store::Store;
 use crate::token_file::Token;
@@ -73,9 +74,11 @@ pub(crate) fn describe(
 
 /// `lockctl acquire`
 pub(crate) async fn acquire(store: &Store, args: &AcquireArgs, json: bool) -> Result<u8> {
-    let locks = store.connect().await?;
+    let patience = Patience::start(&args.wait, Duration::ZERO);
+    let locks = patience.retry(async || store.connect().await).await?;
     let owner = OwnerToken::mint()?;
     let acquire = describe(&locks, &args.key, &args.lock, &args.wait)?.owner_token(owner);
+    let acquire = patience.shorten(&args.wait, acquire);
     // This process is about to exit, so the note names the script that called it.
     let acquire = acquire.metadata(note(&args.lock, getppid().unwrap_or_else(getpid)));
     let signals = Signals::new().map_err(|error| {
@@ -125,9 +128,6 @@ async fn interrupted(mut signals: Signals) -> Failure {
         let signal = signals.next().await;
         if ends(signal) {
             return stop_waiting(signal);
-        }
-        if signal == Signal::TSTP {
-            let _ = kill_process(getpid(), Signal::STOP);
         }
     }
 }

@@ -7,11 +7,13 @@ mod conformance;
 mod doctor;
 mod duration;
 mod end;
-mod group;
+mod guardian;
 mod help;
 mod input;
+mod job;
 mod lock;
 mod log;
+mod outage;
 mod revoke;
 mod run;
 mod run_args;
@@ -20,6 +22,7 @@ mod schema;
 mod show;
 mod signals;
 mod store;
+mod supervisor;
 mod table;
 mod terminal;
 mod text;
@@ -38,6 +41,10 @@ use store::Store;
 pub(crate) const LAST_REQUESTS: Duration = Duration::from_secs(2);
 
 fn main() -> ExitCode {
+    if let Some(code) = guardian::run_if_requested() {
+        return code;
+    }
+    signals::act_as_init();
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
         Err(error) => return end(help::explain(&error)),
@@ -78,7 +85,7 @@ fn end(result: Result<u8>) -> ExitCode {
         say::note(&format!("failed to write to standard output: {error}"));
         code = end::IO;
     }
-    signals::Interrupt::raise();
+    signals::exit_by_signal(code);
     ExitCode::from(code)
 }
 
@@ -86,14 +93,8 @@ async fn dispatch(cli: Cli) -> Result<u8> {
     let json = cli.json;
     let select = || Store::select(&cli.store);
     match cli.command {
-        Command::Run(args) => {
-            let locks = select()?.connect().await?;
-            drain(&locks, run::run(&locks, args)).await
-        }
-        Command::Lead(args) => {
-            let locks = select()?.connect().await?;
-            drain(&locks, run::lead(&locks, args)).await
-        }
+        Command::Run(args) => run::run(&select()?, &args).await,
+        Command::Lead(args) => run::lead(&select()?, &args).await,
         Command::Acquire(args) => lock::acquire(&select()?, &args, json).await,
         Command::Renew(args) => lock::renew(&cli.store, &args, json).await,
         Command::Release(args) => match &args.token_file {

@@ -3,52 +3,72 @@
 use std::ffi::OsString;
 use std::time::Duration;
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 
-use crate::args::{LockArgs, WaitArgs, time};
+use crate::args::{LockArgs, WaitArgs};
+use crate::duration::{positive_time, time};
+use crate::job::JobArgs;
 
-/// What is run.
+/// The command, and how to start and stop it.
 #[derive(Args, Debug)]
 pub(crate) struct CommandArgs {
-    /// How long the command may take to end after SIGTERM, before it gets SIGKILL. If the lock is
-    /// about to be lost, this can only shorten the time.
+    /// How long the command has to exit after SIGTERM, before it receives SIGKILL. A lease that is
+    /// about to expire cuts this short. [default: 10s, but unlimited after a forwarded signal]
     #[arg(long, value_parser = time, value_name = "TIME")]
     pub(crate) grace: Option<Duration>,
-    /// Run this text by `sh -c`.
+    /// Which processes receive a SIGTERM, SIGINT or SIGQUIT that is sent to lockctl.
+    #[arg(long, value_enum, value_name = "WHOM", default_value = "all")]
+    pub(crate) signal_to: SignalTo,
+    /// Remove `LOCK_*_URL` and `LOCK_*_URL_FILE`, which may reveal passwords, from the command's
+    /// environment.
+    #[arg(long)]
+    pub(crate) unset_urls: bool,
+    /// Run this text with `sh -c`.
     #[arg(short = 'c', value_name = "TEXT", conflicts_with = "command")]
     pub(crate) shell: Option<OsString>,
-    /// The command and its arguments, after `--`. No shell reads them.
+    /// The command and its arguments, after `--`. They are not interpreted by a shell.
     #[arg(last = true, required_unless_present = "shell", value_name = "COMMAND")]
     pub(crate) command: Vec<OsString>,
 }
 
+impl CommandArgs {
+    /// Returns the program, followed by its arguments.
+    pub(crate) fn command_line(&self) -> Vec<OsString> {
+        match &self.shell {
+            Some(text) => vec!["sh".into(), "-c".into(), text.clone()],
+            None => self.command.clone(),
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub(crate) enum SignalTo {
+    /// The command and all its descendants.
+    All,
+    /// Only the command, for a server that shuts down its own workers.
+    Command,
+}
+
 #[derive(Args, Debug)]
 pub(crate) struct RunArgs {
-    /// The key of the lock.
+    /// The key to lock.
     pub(crate) key: String,
     #[command(flatten)]
     pub(crate) lock: LockArgs,
     #[command(flatten)]
     pub(crate) wait: WaitArgs,
-    /// Skip the command if it began less than this time ago, on any host. It does not wait for a
-    /// run elsewhere. With `--once-per`, it waits for the rest of this time.
-    #[arg(long, value_parser = time, value_name = "TIME", conflicts_with_all = ["shared", "permits", "fairness"])]
-    pub(crate) at_least: Option<Duration>,
-    /// Stop a command that takes longer.
-    #[arg(long, value_parser = time, value_name = "TIME")]
+    #[command(flatten)]
+    pub(crate) job: JobArgs,
+    /// Stop the command if it runs for longer than this.
+    #[arg(long, value_parser = positive_time, value_name = "TIME")]
     pub(crate) at_most: Option<Duration>,
-    /// Run the command once in each period on all hosts together, such as `1h`. Periods begin in
-    /// UTC. The others wait until it is done, however long that takes, because one of them has to
-    /// take over if the host dies.
-    #[arg(long, value_parser = time, value_name = "PERIOD", conflicts_with_all = ["shared", "permits", "fairness"])]
-    pub(crate) once_per: Option<Duration>,
     #[command(flatten)]
     pub(crate) command: CommandArgs,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct LeadArgs {
-    /// The key of the election.
+    /// The key that the candidates compete for.
     pub(crate) key: String,
     #[command(flatten)]
     pub(crate) lock: LockArgs,

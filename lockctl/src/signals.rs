@@ -1,111 +1,178 @@
-//! The signals that this process gets.
+//! Receiving signals, exiting by one, and the duties of PID 1.
+//!
+//! Only the signals that are forwarded have handlers. Job control signals keep their default
+//! action, as they do in `flock`. So do the other fatal signals, after which the guardian kills the
+//! command.
 
 use std::io;
-use std::os::unix::process::CommandExt as _;
-use std::process::Command;
-use std::sync::OnceLock;
-use std::task::Poll;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock};
+use std::thread;
 
-use rustix::process::{Signal, kill_current_process_group};
-use tokio::signal::unix::{SignalKind, signal};
+use nix::libc::siginfo_t;
+use nix::sys::signal::SigSet;
+use rustix::process::{Signal, WaitOptions, wait};
+use signal_hook::iterator::SignalsInfo;
+use signal_hook::iterator::exfiltrator::WithRawSiginfo;
+use tokio::sync::mpsc;
 
 use crate::end::Failure;
+use crate::terminal;
 
-/// The signals that are passed on to a command.
-const PASSED_ON: [Signal; 7] = [
-    Signal::INT,
-    Signal::TERM,
-    Signal::HUP,
-    Signal::QUIT,
-    Signal::USR1,
-    Signal::USR2,
-    Signal::WINCH,
-];
+/// The signals that end a wait for a lock.
+const ENDING: [Signal; 4] = [Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT];
 
-/// The signals that are heard for other reasons: the command has ended or stopped, the user stops
-/// this process, or another part of a pipe wants the terminal, which must not stop this process.
-const OTHERS: [Signal; 4] = [Signal::CHILD, Signal::TSTP, Signal::TTIN, Signal::TTOU];
+/// The other signals that are forwarded to a command.
+const OTHERS: [Signal; 3] = [Signal::USR1, Signal::USR2, Signal::WINCH];
 
-pub(crate) fn is_passed_on(signal: Signal) -> bool {
-    PASSED_ON.contains(&signal)
-}
+/// Whether each of [`ENDING`] has arrived. The handler sets these, so they are never out of date.
+static RECEIVED: LazyLock<[Arc<AtomicBool>; 4]> = LazyLock::new(Default::default);
 
-/// Returns whether a signal ends a program that does not care.
+/// Whether no [`Signals`] has taken over the handling of [`ENDING`].
+static IS_UNHANDLED: LazyLock<Arc<AtomicBool>> = LazyLock::new(|| Arc::new(true.into()));
+
+/// Returns whether a signal ends a wait for a lock.
 pub(crate) fn ends(signal: Signal) -> bool {
-    [Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT].contains(&signal)
+    ENDING.contains(&signal)
 }
 
-/// Returns how this process ends after a signal has ended its wait for a lock.
+/// Returns whether this process has received a signal that [`ends`] a wait.
+pub(crate) fn was_received(signal: Signal) -> bool {
+    let mut flags = ENDING.iter().zip(&*RECEIVED);
+    flags.any(|(ending, received)| *ending == signal && received.load(Ordering::SeqCst))
+}
+
+/// Returns the exit code that a shell reports for a process that a signal has terminated.
+pub(crate) fn exit_code(signal: i32) -> u8 {
+    u8::try_from(128 + signal).unwrap_or(u8::MAX)
+}
+
+/// Returns the failure for a wait that a signal has ended.
 pub(crate) fn stop_waiting(signal: Signal) -> Failure {
-    if signal == Signal::INT {
-        Interrupt::OfThisProcess.record();
-    }
-    let code = u8::try_from(128 + signal.as_raw()).unwrap_or(u8::MAX);
-    Failure::new(code, "stopped while waiting for the lock")
+    Failure::new(exit_code(signal.as_raw()), "stopped while waiting for the lock")
 }
 
-/// A SIGINT, as Ctrl-C sends it, that has ended the command or the wait.
+/// Terminates this process with the signal that `code` stands for, if it has received that signal.
 ///
-/// Bash ends a script only if the signal reaches Bash and also kills the running program. If that
-/// program exits with code 130 instead, the script goes on.
-#[derive(Debug)]
-pub(crate) enum Interrupt {
-    /// This process got the signal. A terminal sends it to the calling script as well.
-    OfThisProcess,
-    /// The command had the terminal, so nobody else has got the signal.
-    OfTheCommand,
-}
-
-static INTERRUPT: OnceLock<Interrupt> = OnceLock::new();
-
-impl Interrupt {
-    /// Records the signal for [`raise`](Self::raise), which runs after the release.
-    pub(crate) fn record(self) {
-        let _ = INTERRUPT.set(self);
-    }
-
-    /// Ends this process by the signal, if one was recorded.
-    pub(crate) fn raise() {
-        let Some(interrupt) = INTERRUPT.get() else { return };
-        if matches!(interrupt, Self::OfTheCommand) {
-            let _ = kill_current_process_group(Signal::INT);
+/// A shell reports the same code either way, but other parents can tell the difference: systemd
+/// counts exit code 143 as a failure, and Bash continues a script after exit code 130. SIGQUIT is
+/// left out because it would dump core.
+pub(crate) fn exit_by_signal(code: u8) {
+    for signal in [Signal::INT, Signal::TERM, Signal::HUP] {
+        if code == exit_code(signal.as_raw()) && was_received(signal) && !is_init() {
+            let _ = signal_hook::low_level::emulate_default_handler(signal.as_raw());
         }
-        // `exec` removes our handler without unsafe code. `exit` is for the first process of a
-        // container, which survives the signal.
-        let _ = Command::new("sh").args(["-c", "kill -INT $$; exit 130"]).exec();
     }
 }
 
-/// Hears the signals from its beginning on. Before that, they would end this process, and leave a
-/// command behind.
+fn is_init() -> bool {
+    std::process::id() == 1
+}
+
+/// If this is PID 1, as in a container, reaps orphans and lets signals end the process. The kernel
+/// discards any signal for which PID 1 has no handler.
+pub(crate) fn act_as_init() {
+    if is_init() {
+        let _ = reap_children();
+        for signal in ENDING.map(Signal::as_raw) {
+            let (code, condition) = (exit_code(signal).into(), Arc::clone(&IS_UNHANDLED));
+            let _ = signal_hook::flag::register_conditional_shutdown(signal, code, condition);
+        }
+    }
+}
+
+/// Reaps every child of this process from now on, including adopted ones.
+///
+/// The handler also replaces an inherited "ignore" for SIGCHLD, under which the guardian could not
+/// learn the command's exit status.
+pub(crate) fn reap_children() -> io::Result<()> {
+    static IS_REAPING: AtomicBool = AtomicBool::new(false);
+    if IS_REAPING.load(Ordering::Relaxed) {
+        return Ok(());
+    }
+    let mut exits = signal_hook::iterator::Signals::new([Signal::CHILD.as_raw()])?;
+    thread::Builder::new().spawn(move || {
+        let _ = SigSet::from(nix::sys::signal::SIGCHLD).thread_unblock();
+        loop {
+            while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {}
+            exits.forever().next();
+        }
+    })?;
+    IS_REAPING.store(true, Ordering::Relaxed);
+    Ok(())
+}
+
+/// A signal that has arrived.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Delivery {
+    pub(crate) signal: Signal,
+    /// The terminal sent the signal to the whole process group, for example after Ctrl-C.
+    pub(crate) from_terminal: bool,
+}
+
+/// The signals that have arrived since this was created, which no longer have their default action.
 #[derive(Debug)]
-pub(crate) struct Signals(Vec<(Signal, tokio::signal::unix::Signal)>);
+pub(crate) struct Signals(mpsc::UnboundedReceiver<Delivery>);
 
 impl Signals {
     pub(crate) fn new() -> io::Result<Self> {
+        // A signal that `nohup` or a shell has set to be ignored stays ignored in the command.
         let ignored = ignored();
-        let hear = |one: Signal| Ok((one, signal(SignalKind::from_raw(one.as_raw()))?));
-        // What `nohup` or a shell has told us to ignore, the command has to ignore too.
-        let passed_on = PASSED_ON.into_iter().filter(|one| ignored >> (one.as_raw() - 1) & 1 == 0);
-        passed_on.chain(OTHERS).map(hear).collect::<io::Result<_>>().map(Self)
-    }
+        let is_handled = |signal: &i32| ignored >> (signal - 1) & 1 == 0;
+        let handled = ENDING.into_iter().chain(OTHERS).map(Signal::as_raw).filter(is_handled);
+        let mut signals = SignalsInfo::<WithRawSiginfo>::new([0; 0])?;
+        SigSet::all().thread_block()?;
+        for signal in handled {
+            // Registering installs the handler, so a signal that arrived between these two calls
+            // would be lost if this thread did not block it.
+            if let Some(index) = ENDING.iter().position(|ending| ending.as_raw() == signal) {
+                signal_hook::flag::register(signal, Arc::clone(&RECEIVED[index]))?;
+            }
+            signals.add_signal(signal)?;
+        }
+        IS_UNHANDLED.store(false, Ordering::SeqCst);
+        // This also unblocks any signals that the parent left blocked.
+        SigSet::empty().thread_set_mask()?;
 
-    /// Waits for the next signal.
-    pub(crate) async fn next(&mut self) -> Signal {
-        std::future::poll_fn(|context| {
-            for (one, stream) in &mut self.0 {
-                if let Poll::Ready(Some(())) = stream.poll_recv(context) {
-                    return Poll::Ready(*one);
+        let (sender, receiver) = mpsc::unbounded_channel();
+        thread::Builder::new().spawn(move || {
+            for info in &mut signals {
+                if let Some(signal) = Signal::from_named_raw(info.si_signo) {
+                    let from_terminal = is_from_terminal(signal, &info);
+                    let _ = sender.send(Delivery { signal, from_terminal });
                 }
             }
-            Poll::Pending
-        })
-        .await
+        })?;
+        Ok(Self(receiver))
+    }
+
+    /// Waits for the next signal. This method is cancel safe.
+    pub(crate) async fn next(&mut self) -> Signal {
+        self.next_delivery().await.signal
+    }
+
+    /// Like [`next`](Self::next), but also returns where the signal came from.
+    pub(crate) async fn next_delivery(&mut self) -> Delivery {
+        match self.0.recv().await {
+            Some(delivery) => delivery,
+            None => std::future::pending().await,
+        }
     }
 }
 
-/// Returns the signals that this process ignores, one bit for each. On other systems than Linux,
-/// none is known.
+#[cfg(target_os = "linux")]
+fn is_from_terminal(signal: Signal, info: &siginfo_t) -> bool {
+    info.si_code == nix::libc::SI_KERNEL
+        && !(signal == Signal::HUP && terminal::is_session_leader())
+}
+
+/// Guesses, because other systems do not reliably identify the sender.
+#[cfg(not(target_os = "linux"))]
+fn is_from_terminal(signal: Signal, _: &siginfo_t) -> bool {
+    [Signal::INT, Signal::QUIT, Signal::WINCH].contains(&signal) && terminal::is_in_foreground()
+}
+
+/// Returns a bit mask of the signals that this process ignores. Without `/proc`, it is empty.
 fn ignored() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));

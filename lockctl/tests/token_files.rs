@@ -85,7 +85,7 @@ fn waiter_keeps_its_file_until_a_signal_cancels_the_wait() {
     home.run("acquire k --token-file other --no-wait").assert(64, "exists");
     assert_eq!(home.read("other"), before);
     waiter.signal("-TERM");
-    assert_eq!(waiter.end().code, Some(143));
+    assert_eq!(waiter.end().code, None, "it terminates by the signal");
     assert!(!home.path("other").exists());
 }
 

@@ -1,0 +1,166 @@
+//! The side of `lockctl`: starting a guardian, talking to it, and standing in if it dies.
+
+use std::ffi::OsString;
+use std::io::{self, BufRead as _, BufReader};
+use std::net::Shutdown;
+use std::os::fd::AsRawFd as _;
+use std::os::unix::ffi::OsStringExt as _;
+use std::os::unix::net::UnixStream;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use nix::sys::signal::{SigSet, Signal, kill};
+use nix::unistd::Pid;
+use rustix::process::{WaitId, WaitIdOptions, waitid};
+use tokio::io::Interest;
+
+use super::descendants::Descendants;
+use super::process_table::has_proc;
+use super::protocol::{self, Deadlines, Instruction, Report, Scope, Start};
+use super::spawn::Spawn;
+use crate::{say, signals, terminal};
+
+/// How long dropping a [`Guardian`] blocks for processes that SIGKILL has not ended.
+const KILL_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A running guardian and its command. Dropping it kills the command and all its descendants, and
+/// blocks until they are gone.
+#[derive(Debug)]
+pub(crate) struct Guardian {
+    id: Pid,
+    socket: BufReader<UnixStream>,
+    /// The same socket, registered with the runtime. `Drop` has to read without it.
+    readiness: tokio::net::UnixStream,
+    /// The part of the next report that has arrived.
+    line: Vec<u8>,
+    /// Used only if the guardian dies.
+    descendants: Descendants,
+    shares_group: bool,
+    /// Whether the last report has arrived.
+    is_finished: bool,
+}
+
+impl Guardian {
+    /// Starts a guardian, which starts `command` with exactly this environment.
+    pub(crate) fn start(
+        command: Vec<OsString>,
+        environment: &[(OsString, OsString)],
+        lease: Deadlines,
+    ) -> io::Result<Self> {
+        let mut descendants = Descendants::track();
+        if has_children() {
+            descendants.exclude_current_children();
+        }
+        signals::reap_children()?;
+
+        // Job control works only within the caller's group. Without a terminal a separate group is
+        // better, since a signal to the caller's group then reaches the command only once.
+        let shares_group = terminal::is_present();
+        let (socket, theirs) = UnixStream::pair()?;
+        // Unlike the descriptors that `std` creates, this one stays open across `exec`.
+        let stdin = rustix::io::dup(io::stdin())?;
+        socket.set_nonblocking(true)?;
+        let readiness = tokio::net::UnixStream::from_std(socket.try_clone()?)?;
+        let spawn = Spawn {
+            environment,
+            stdin: theirs.as_raw_fd(),
+            blocked: SigSet::all(),
+            new_group: !shares_group,
+        };
+        let arguments = [OsString::from_vec(super::NAME.to_bytes().into()), super::ARGUMENT.into()];
+        let id = spawn.start(&executable(), &arguments)?;
+        drop(theirs);
+
+        let start = Start { command, stdin: stdin.as_raw_fd(), shares_group, lease };
+        let (socket, line) = (BufReader::new(socket), Vec::new());
+        let guardian =
+            Self { id, socket, readiness, line, descendants, shares_group, is_finished: false };
+        // This is the only message that may exceed the socket's buffer.
+        guardian.socket.get_ref().set_nonblocking(false)?;
+        let sent = protocol::send(guardian.socket.get_ref(), &start);
+        guardian.socket.get_ref().set_nonblocking(true)?;
+        sent.map(|()| guardian)
+    }
+
+    /// Sends an instruction. If that fails, the guardian is gone or keeps its earlier deadlines.
+    pub(crate) fn send(&self, instruction: Instruction) {
+        if protocol::send(self.socket.get_ref(), &instruction).is_ok() {
+            self.resume();
+        }
+    }
+
+    /// Waits for the next report. Returns `None` if the guardian has died.
+    ///
+    /// This method is cancel safe.
+    pub(crate) async fn next(&mut self) -> Option<Report> {
+        let read = || read_report(&mut self.socket, &mut self.line);
+        let report = self.readiness.async_io(Interest::READABLE, read).await.ok()?;
+        self.note(report);
+        Some(report)
+    }
+
+    fn note(&mut self, report: Report) {
+        match report {
+            Report::Started(id) => self.descendants.add_command(id, !self.shares_group),
+            Report::Failed(_) | Report::Done => self.is_finished = true,
+            Report::Expired | Report::Exited(_) => {}
+        }
+    }
+
+    /// Undoes a SIGSTOP, which would keep the guardian from doing its job.
+    fn resume(&self) {
+        let _ = kill(self.id, Signal::SIGCONT);
+    }
+}
+
+impl Drop for Guardian {
+    fn drop(&mut self) {
+        if self.is_finished {
+            return;
+        }
+        let began = Instant::now();
+        self.resume();
+        let _ = self.socket.get_ref().shutdown(Shutdown::Write);
+        while !self.is_finished {
+            match read_report(&mut self.socket, &mut self.line) {
+                Ok(report) => {
+                    self.note(report);
+                    continue;
+                }
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                // The guardian has died, and this process has adopted its children.
+                Err(_) => {
+                    self.descendants.signal(Signal::SIGKILL, Scope::All, None);
+                    if !self.descendants.any_alive(Scope::All) {
+                        return;
+                    }
+                }
+            }
+            if began.elapsed() > KILL_TIMEOUT {
+                return say::note("some of the command's processes survived SIGKILL");
+            }
+            thread::sleep(Duration::from_millis(1));
+        }
+    }
+}
+
+/// Reads a report without blocking. `line` keeps an incomplete one for the next call.
+fn read_report(socket: &mut BufReader<UnixStream>, line: &mut Vec<u8>) -> io::Result<Report> {
+    socket.read_until(b'\n', line)?;
+    Ok(serde_json::from_slice(&std::mem::take(line))?)
+}
+
+/// Returns whether this process has children, such as a daemon that an earlier command left behind.
+fn has_children() -> bool {
+    let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+    waitid(WaitId::All, options).is_ok()
+}
+
+fn executable() -> OsString {
+    if has_proc() {
+        // This is the running version, even after an upgrade has replaced or deleted the file.
+        return "/proc/self/exe".into();
+    }
+    let path = std::env::current_exe().map(OsString::from).ok();
+    path.or_else(|| std::env::args_os().next()).unwrap_or_default()
+}

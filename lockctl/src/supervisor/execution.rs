@@ -1,0 +1,201 @@
+//! One run of the command: decides which processes must end and when, and tells the guardian.
+
+use std::ffi::OsString;
+use std::io;
+use std::os::unix::process::ExitStatusExt as _;
+use std::process::ExitStatus;
+use std::time::Duration;
+
+use leasehold::clock::Moment;
+use leasehold::loss::Loss;
+use leasehold::{Lease, LockClient};
+use rustix::process::Signal;
+use tokio::sync::mpsc::UnboundedReceiver;
+
+use crate::end::{self, Failure, Result};
+use crate::guardian::{Deadlines, Guardian, Instruction, Recipients, Report, Scope};
+use crate::run_args::{CommandArgs, SignalTo};
+use crate::signals::{self, Delivery};
+
+/// The default time between SIGTERM and SIGKILL, after `--at-most` and for leftover processes.
+const DEFAULT_GRACE: Duration = Duration::from_secs(10);
+
+/// How long leftover processes may take to exit by themselves, for example to flush a log, or to
+/// start their own session.
+const SETTLE_TIME: Duration = Duration::from_millis(500);
+
+const NEVER: Duration = Duration::MAX;
+
+/// The signals that ask the command to end, as opposed to reloading or reporting.
+const STOP_SIGNALS: [Signal; 3] = [Signal::INT, Signal::TERM, Signal::QUIT];
+
+pub(super) struct Execution<'a> {
+    locks: &'a LockClient,
+    lease: &'a Lease,
+    args: &'a CommandArgs,
+    guardian: Guardian,
+    /// The end of the lease that the guardian knows about.
+    announced: Option<Moment>,
+    has_started: bool,
+    status: Option<ExitStatus>,
+    /// Why the command is being stopped, if that overrides its exit code.
+    failure: Option<Failure>,
+}
+
+impl<'a> Execution<'a> {
+    pub(super) fn start(
+        locks: &'a LockClient,
+        lease: &'a Lease,
+        args: &'a CommandArgs,
+        environment: &[(OsString, OsString)],
+    ) -> Result<Self> {
+        let announced = lease.held_until();
+        let guardian = Guardian::start(args.command_line(), environment, deadlines(locks, lease));
+        let guardian = guardian.map_err(|error| {
+            Failure::new(end::OS, format!("failed to start the guardian process: {error}"))
+        })?;
+        let (has_started, status, failure) = (false, None, None);
+        Ok(Self { locks, lease, args, guardian, announced, has_started, status, failure })
+    }
+
+    /// Waits until the command and its leftovers have ended, and returns the command's exit code.
+    ///
+    /// Nothing is printed until then, because printing can block indefinitely.
+    pub(super) async fn finish(
+        mut self,
+        at_most: Option<Duration>,
+        signals: &mut UnboundedReceiver<Delivery>,
+    ) -> Result<u8> {
+        let time_limit = tokio::time::sleep(at_most.unwrap_or(NEVER));
+        tokio::pin!(time_limit);
+        // A lease does not announce its renewals, so poll it many times per TTL.
+        let interval = (self.lease.ttl() / 50).min(Duration::from_millis(500));
+        let mut is_lost = false;
+        loop {
+            self.announce_renewal();
+            tokio::select! {
+                biased;
+                report = self.guardian.next() => {
+                    if let Some(result) = self.handle(report) {
+                        return result;
+                    }
+                }
+                loss = self.lease.lost(), if !is_lost => {
+                    is_lost = true;
+                    self.failure = Some(lost(loss.as_ref()));
+                    // The guardian shortens this to what is left of the lease.
+                    self.end(Scope::All, Duration::ZERO, self.args.grace.unwrap_or(NEVER));
+                }
+                () = &mut time_limit, if self.failure.is_none() && self.status.is_none() => {
+                    let message = "the command was stopped because it exceeded `--at-most`";
+                    self.failure = Some(Failure::new(end::LOST, message));
+                    self.end(Scope::All, Duration::ZERO, self.args.grace.unwrap_or(DEFAULT_GRACE));
+                }
+                Some(delivery) = signals.recv() => self.forward(delivery),
+                () = tokio::time::sleep(interval) => {}
+            }
+        }
+    }
+
+    fn announce_renewal(&mut self) {
+        let held_until = self.lease.held_until();
+        if held_until.is_some() && held_until != self.announced {
+            self.announced = held_until;
+            self.guardian.send(Instruction::Renewed(deadlines(self.locks, self.lease)));
+        }
+    }
+
+    /// Handles a report, and returns the result of the run if it was the last one.
+    fn handle(&mut self, report: Option<Report>) -> Option<Result<u8>> {
+        match report {
+            Some(Report::Started(_)) => self.has_started = true,
+            Some(Report::Expired) => drop(self.failure.get_or_insert_with(|| lost(None))),
+            Some(Report::Exited(status)) => self.end_leftovers(ExitStatus::from_raw(status)),
+            Some(Report::Failed(errno)) => {
+                let error = io::Error::from_raw_os_error(errno);
+                let code = if error.kind() == io::ErrorKind::NotFound { 127 } else { 126 };
+                let program = self.args.command_line().into_iter().next().unwrap_or_default();
+                let message = format!("cannot run {}: {error}", program.to_string_lossy());
+                return Some(Err(Failure::new(code, message)));
+            }
+            Some(Report::Done) => {
+                return Some(match (self.failure.take(), self.status) {
+                    (None, Some(status)) => Ok(exit_code(status)),
+                    (failure, _) => Err(failure.unwrap_or_else(|| lost(None))),
+                });
+            }
+            None => {
+                let message = "the guardian process died, so the command was killed";
+                return Some(Err(Failure::new(end::OS, message)));
+            }
+        }
+        None
+    }
+
+    /// Ends what the command has left behind, so that it cannot overlap with the next holder.
+    fn end_leftovers(&mut self, status: ExitStatus) {
+        self.status = Some(status);
+        // Only a command that has finished normally can have meant to leave a daemon running.
+        let was_stopped =
+            status.signal().is_some() || STOP_SIGNALS.into_iter().any(signals::was_received);
+        let scope = if was_stopped { Scope::All } else { Scope::Session };
+        let grace = self.args.grace.unwrap_or(DEFAULT_GRACE);
+        self.end(scope, SETTLE_TIME, SETTLE_TIME.saturating_add(grace));
+    }
+
+    fn forward(&self, Delivery { signal, from_terminal }: Delivery) {
+        let is_stop = STOP_SIGNALS.contains(&signal);
+        let to = match self.args.signal_to {
+            // The terminal misses descendants in other groups, such as those under `timeout`.
+            _ if is_stop && from_terminal => Recipients::Descendants(Scope::Session),
+            SignalTo::All if is_stop => Recipients::Descendants(Scope::All),
+            _ => Recipients::Command,
+        };
+        // An interactive program may well carry on after Ctrl-C, so that starts no grace period.
+        if is_stop && !from_terminal {
+            self.end(Scope::All, NEVER, self.args.grace.unwrap_or(NEVER));
+        }
+        // The command may not have existed yet when the terminal sent the signal.
+        let from_terminal = from_terminal && self.has_started;
+        self.guardian.send(Instruction::Forward { signal: signal.as_raw(), to, from_terminal });
+    }
+
+    fn end(&self, scope: Scope, terminate: Duration, kill: Duration) {
+        self.guardian.send(Instruction::End(scope, Deadlines::after(terminate, kill)));
+    }
+}
+
+/// Returns when the command must be ended unless the lease is renewed again.
+fn deadlines(locks: &LockClient, lease: &Lease) -> Deadlines {
+    // The guardian's clock is read first, so that a pause here can only shorten the time.
+    let now = Deadlines::after(Duration::ZERO, Duration::ZERO).kill;
+    let left = lease.held_until().map(|until| until.since(locks.clock().now()));
+    let end = now.saturating_add(left.unwrap_or_default());
+    // SIGTERM coincides with the library's stop margin. SIGKILL leaves time to take effect.
+    Deadlines {
+        terminate: end.saturating_sub((lease.ttl() / 10).min(Duration::from_secs(5))),
+        kill: end.saturating_sub((lease.ttl() / 20).min(Duration::from_millis(500))),
+    }
+}
+
+/// Returns the failure for a lost lock. `None` means that the guardian noticed it first.
+pub(crate) fn lost(loss: Option<&Loss>) -> Failure {
+    let reason = match loss {
+        None | Some(Loss::Expired { stalled: true, .. }) => {
+            "the lease was not renewed in time".to_owned()
+        }
+        Some(loss) => match loss.cause() {
+            Some(cause) => format!("{loss}: {cause:#}"),
+            None => loss.to_string(),
+        },
+    };
+    Failure::new(end::LOST, format!("the lock was lost: {reason}"))
+}
+
+/// Returns the exit code that a shell would report.
+fn exit_code(status: ExitStatus) -> u8 {
+    match status.signal() {
+        Some(signal) => signals::exit_code(signal),
+        None => status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(u8::MAX),
+    }
+}

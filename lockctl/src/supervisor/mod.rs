@@ -1,0 +1,227 @@
+//! Runs a command under a lease, any number of times, and handles signals in between.
+//!
+//! A subcommand creates a [`Supervisor`], connects through [`with_store`](Supervisor::with_store),
+//! and wraps whatever acquires the lock in [`attend`](Supervisor::attend). Inside that, it calls
+//! [`run_command`](Supervisor::run_command) whenever it has a lease.
+
+mod environment;
+mod execution;
+
+use std::cell::Cell;
+use std::convert::Infallible;
+use std::time::{Duration, Instant};
+
+use leasehold::{CancellationToken, Lease, LockClient};
+use rustix::process::Signal;
+use tokio::sync::{Mutex, mpsc};
+
+use self::execution::Execution;
+pub(crate) use self::execution::lost;
+use crate::end::{self, Failure, Result};
+use crate::outage::Patience;
+use crate::run_args::CommandArgs;
+use crate::signals::{self, Delivery, Signals, stop_waiting};
+use crate::store::Store;
+use crate::{drain, say, terminal};
+
+/// The grace period to give to the library. The supervisor enforces `--grace` itself, so the library
+/// should drop the work only when the lease runs out.
+pub(crate) const LIBRARY_GRACE: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+
+/// How long the store has to record a finished command and release its lock during a shutdown.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Phase {
+    /// No command has started in the current call to `attend`.
+    Waiting,
+    Running,
+    /// The last command has ended.
+    Finished,
+}
+
+/// A command, and the signals that this process receives on its behalf.
+pub(crate) struct Supervisor<'a> {
+    key: &'a str,
+    command: &'a CommandArgs,
+    at_most: Option<Duration>,
+    had_terminal: bool,
+    phase: Cell<Phase>,
+    /// The last signal that asked this process to end.
+    ended_by: Cell<Option<Signal>>,
+    shutdown: CancellationToken,
+    signals: Mutex<Signals>,
+    forward: mpsc::UnboundedSender<Delivery>,
+    forwarded: Mutex<mpsc::UnboundedReceiver<Delivery>>,
+}
+
+impl<'a> Supervisor<'a> {
+    /// Takes over signal handling. `at_most` limits each run of the command.
+    pub(crate) fn new(
+        key: &'a str,
+        command: &'a CommandArgs,
+        at_most: Option<Duration>,
+    ) -> Result<Self> {
+        let signals = Signals::new().map_err(|error| {
+            Failure::new(end::OS, format!("failed to install signal handlers: {error}"))
+        })?;
+        let (forward, forwarded) = mpsc::unbounded_channel();
+        Ok(Self {
+            key,
+            command,
+            at_most,
+            had_terminal: terminal::is_present(),
+            phase: Cell::new(Phase::Waiting),
+            ended_by: Cell::new(None),
+            shutdown: CancellationToken::new(),
+            signals: Mutex::new(signals),
+            forward,
+            forwarded: Mutex::new(forwarded),
+        })
+    }
+
+    /// Returns a token that is cancelled when a signal asks this process to end. Signals are only
+    /// noticed within [`attend`](Self::attend).
+    pub(crate) fn shutdown(&self) -> CancellationToken {
+        self.shutdown.child_token()
+    }
+
+    /// Connects, retrying for as long as `patience` allows, and calls `body` with the client.
+    /// Afterwards, it lets releases that continue in the background finish.
+    pub(crate) async fn with_store<T>(
+        &self,
+        store: &Store,
+        patience: Patience,
+        body: impl AsyncFnOnce(&LockClient) -> Result<T>,
+    ) -> Result<T> {
+        let locks = self.handle_signals(patience.retry(async || store.connect().await)).await?;
+        drain(&locks, body(&locks)).await
+    }
+
+    /// Drives `work`, while handling signals and showing who holds the lock.
+    ///
+    /// Signals go to the command while one is running. If a signal asks this process to end, `work`
+    /// is dropped: immediately if it has not started a command, and otherwise a few seconds after
+    /// the command has ended. The failure then has the signal's exit code.
+    pub(crate) async fn attend<T>(
+        &self,
+        locks: &LockClient,
+        work: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
+        let result = tokio::select! {
+            biased;
+            result = self.handle_signals(work) => result,
+            never = self.show_progress(locks) => match never {},
+        };
+        say::end_progress();
+        result
+    }
+
+    /// Runs the command with these extra variables, and returns its exit code once it and whatever
+    /// it left behind have ended. Call this within [`attend`](Self::attend), one call at a time.
+    ///
+    /// Fails if the command cannot be started, exceeds its time limit or loses the lock, or if a
+    /// signal has already asked this process to end. Dropping the future kills the command and all
+    /// its descendants.
+    pub(crate) async fn run_command(
+        &self,
+        locks: &LockClient,
+        lease: Lease,
+        variables: &[(&str, &str)],
+    ) -> Result<u8> {
+        if let Some(signal) = self.ended_by.get() {
+            return Err(stop_waiting(signal));
+        }
+        let mut forwarded = self.forwarded.lock().await;
+        while forwarded.try_recv().is_ok() {} // these were meant for an earlier command
+        let _running = Running::enter(&self.phase);
+        say::end_progress();
+        let environment = environment::build(locks, &lease, self.command, variables);
+        let execution = Execution::start(locks, &lease, self.command, &environment)?;
+        execution.finish(self.at_most, &mut forwarded).await
+    }
+
+    async fn handle_signals<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
+        self.phase.set(Phase::Waiting);
+        tokio::select! {
+            biased;
+            failure = self.until_shutdown() => Err(failure),
+            result = work => result,
+        }
+    }
+
+    /// Handles signals until one has asked this process to end and nothing is left to wait for.
+    async fn until_shutdown(&self) -> Failure {
+        const TICK: Duration = Duration::from_millis(100);
+        let mut signals = self.signals.lock().await;
+        let mut finished_at = None;
+        loop {
+            match (self.ended_by.get(), self.phase.get()) {
+                (Some(signal), Phase::Waiting) => return stop_waiting(signal),
+                (Some(signal), Phase::Finished)
+                    if finished_at.get_or_insert_with(Instant::now).elapsed()
+                        > SHUTDOWN_TIMEOUT =>
+                {
+                    let message = "stopped before the store had recorded the end of the command";
+                    return Failure::new(signals::exit_code(signal.as_raw()), message);
+                }
+                _ => {}
+            }
+            tokio::select! {
+                delivery = signals.next_delivery() => self.receive(delivery),
+                () = tokio::time::sleep(TICK), if self.shutdown.is_cancelled() => {}
+            }
+        }
+    }
+
+    fn receive(&self, delivery: Delivery) {
+        let is_running = self.phase.get() == Phase::Running;
+        let is_shutdown = match delivery.signal {
+            // Without a terminal, SIGHUP asks for a reload, which must not end a standby. With one,
+            // it is a reload only if there is a command to reload and the terminal still exists.
+            Signal::HUP => self.had_terminal && !(is_running && terminal::is_present()),
+            signal => signals::ends(signal),
+        };
+        if is_shutdown {
+            self.ended_by.set(Some(delivery.signal));
+            self.shutdown.cancel();
+        }
+        if is_running {
+            let _ = self.forward.send(delivery);
+        }
+    }
+
+    /// Periodically shows who holds the lock, until the first command starts.
+    async fn show_progress(&self, locks: &LockClient) -> Infallible {
+        let began = Instant::now();
+        let is_waiting = || self.phase.get() == Phase::Waiting;
+        while is_waiting() {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            if is_waiting()
+                && say::wants_progress()
+                && let Ok(occupancy) = locks.inspect(self.key).await
+                && is_waiting()
+                && let Some(holder) = occupancy.holder()
+            {
+                say::progress(began.elapsed(), holder, occupancy.waiting());
+            }
+        }
+        std::future::pending().await
+    }
+}
+
+/// Keeps the phase at [`Phase::Running`] until it is dropped.
+struct Running<'a>(&'a Cell<Phase>);
+
+impl<'a> Running<'a> {
+    fn enter(phase: &'a Cell<Phase>) -> Self {
+        phase.set(Phase::Running);
+        Self(phase)
+    }
+}
+
+impl Drop for Running<'_> {
+    fn drop(&mut self) {
+        self.0.set(Phase::Finished);
+    }
+}
