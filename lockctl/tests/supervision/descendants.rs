@@ -105,8 +105,7 @@ fn command_ends_before_the_lease_of_a_stopped_lockctl_expires() {
     host.run(&on_redis(NEXT_HOLDER), 0);
     holder.process().signal(SIGCONT);
     let output = holder.exits_with(76);
-    assert!(output.contains("the lease was not renewed in time"), "{output}");
-    assert!(!output.contains("run_blocking"), "{output}");
+    assert!(output.contains("the lock was lost: the lease was not renewed in time\n"), "{output}");
 }
 
 #[test]
