@@ -31,6 +31,7 @@ mod running;
 mod safety;
 mod schedules;
 mod skip;
+mod slot;
 mod steps;
 mod subject;
 

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use lock_core::LockKey;
 use lock_core::backend::Claim;
 
 /// A case that sends this many requests without sleeping is assumed to be in an infinite loop.
@@ -40,6 +41,8 @@ struct Step {
 pub(crate) enum Action {
     /// A request, with the name of the operation.
     Request(&'static str, Arc<Claim>),
+    /// A request for a key's value, with the name of the operation.
+    Value(&'static str, LockKey),
     Pass(Duration),
 }
 
@@ -150,6 +153,7 @@ impl fmt::Display for Action {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Request(operation, claim) => write!(f, "`{operation}` by {}", Owner(claim)),
+            Self::Value(operation, key) => write!(f, "`{operation}` for `{key}`"),
             Self::Pass(time) => write!(f, "sleeping for {time:?}"),
         }
     }

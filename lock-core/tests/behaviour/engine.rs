@@ -25,8 +25,8 @@ fn pointers_and_decorators_preserve_capabilities() {
     let store = MemoryProvider::builder().as_stand_in().build();
     let all = Capabilities::of(&store);
     assert_eq!(
-        all.iter().count(),
-        Capability::KNOWN.len(),
+        all,
+        Capability::KNOWN.iter().copied().chain([Capability::Values]).collect(),
         "the fake should have every capability"
     );
     assert_eq!(Capabilities::of(&Arc::new(store.clone())), all);

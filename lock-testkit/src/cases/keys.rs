@@ -10,7 +10,7 @@ use super::{
 };
 use crate::Subject;
 
-const AWKWARD: &[&str] = &[
+pub(super) const AWKWARD: &[&str] = &[
     "a",
     "A",
     "a ",

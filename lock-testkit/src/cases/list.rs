@@ -160,6 +160,25 @@ macro_rules! __cases {
                 a1_e3_a_late_revocation_never_hits_a_successor,
                 w3_bl38_listing_and_revoking_are_refused_where_they_are_missing,
             }
+            values {
+                v1_a_swap_needs_the_stored_version,
+                v1_a_repeated_swap_is_recognized_by_its_version,
+                v1_versions_keep_every_bit,
+                v1_any_bytes_round_trip,
+                v1_k1_every_key_has_its_own_value,
+                v1_one_of_many_racing_swaps_wins,
+                v2_a_later_holders_write_shuts_out_earlier_leases,
+                w3_bl38_values_are_rejected_where_they_are_missing,
+            }
+            value_lifetime {
+                v3_a_value_outlives_its_lock,
+                v3_a_value_outlives_the_cleanup_of_its_key,
+                v3_i1_i2_a_value_is_not_a_lock,
+                v3_a_value_expires_after_its_ttl,
+                v3_each_write_sets_the_ttl,
+                v3_a_read_reports_the_wall_clock_time_or_none,
+                v3_contents_are_never_shown,
+            }
             hints {
                 n1_a_release_wakes_a_waiter_that_listens,
                 n1_bp2_a_waiter_that_tries_at_every_signal_is_served,

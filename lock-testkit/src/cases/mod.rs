@@ -43,6 +43,8 @@ pub mod shared;
 pub mod turns;
 pub mod undo;
 mod until;
+pub mod value_lifetime;
+pub mod values;
 pub mod waiting;
 
 use std::future::Future;

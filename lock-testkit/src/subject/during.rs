@@ -16,6 +16,7 @@ use super::state::RunState;
 use crate::Pace;
 use crate::handle::Handle;
 use crate::skip::{Pins, Skip, SkipKind};
+use crate::slot::Slot;
 use crate::steps::{Action, StepTracker};
 
 /// The longest TTL that cases use, in units. The unit shrinks if the provider does not support it.
@@ -321,6 +322,18 @@ impl Subject {
     /// Returns the lock for a claim from the given provider.
     pub(crate) fn bind_at(&self, provider: &Arc<dyn LockProvider>, claim: Claim) -> Handle {
         Handle::new([provider, provider], &self.during.steps, claim)
+    }
+
+    /// Returns the value of a key.
+    pub(crate) fn slot(&self, key: &LockKey) -> Slot {
+        // The monitor does not see these requests, and so cannot rule out a timeout.
+        self.during.uses_time.store(true, Ordering::Relaxed);
+        Slot::new(self.next_providers().into(), &self.during.steps, key)
+    }
+
+    /// Returns the value of a key in the given provider.
+    pub(crate) fn slot_at(&self, provider: &Arc<dyn LockProvider>, key: &LockKey) -> Slot {
+        Slot::new([provider, provider], &self.during.steps, key)
     }
 
     /// Returns the provider for the next lock, followed by the other provider.

@@ -233,6 +233,11 @@ impl Subject {
         self.hooks.lose_data.as_ref()
     }
 
+    /// Returns the hooks that make requests fail, if the subject has any.
+    pub(crate) fn failure_hooks(&self) -> impl Iterator<Item = &Hook<bool>> {
+        [&self.hooks.deny, &self.hooks.refuse].into_iter().flatten()
+    }
+
     pub(super) fn given<T>(&self, name: &str, hook: Option<T>) -> Option<T> {
         if hook.is_none() {
             self.unsupported(format!("it needs `Subject::{name}`"));

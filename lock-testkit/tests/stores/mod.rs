@@ -7,6 +7,7 @@ pub(crate) mod exclusive_lock_mutants;
 pub(crate) mod matrix;
 pub(crate) mod shared_lock_mutants;
 pub(crate) mod unusual;
+pub(crate) mod value_mutants;
 
 use std::fmt::Debug;
 use std::future::ready;
@@ -84,6 +85,7 @@ fn matrix_of_all_mutants_and_cases() {
     let bugs = shared_lock_mutants::bugs();
     matrix::write_matrix("Shared locks and semaphores", &bugs, shared_lock_mutants::subject);
     matrix::write_matrix("Batch renewal", &batch_mutants::bugs(), batch_mutants::subject);
+    matrix::write_matrix("Fenced values", &value_mutants::bugs(), value_mutants::subject);
     let (bugs, title) = (blind_mutants::caught::BUGS, "Blind mutants: exclusive locks");
     matrix::write_matrix(title, bugs, blind_mutants::subject);
     let (bugs, title) =

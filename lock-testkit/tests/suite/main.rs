@@ -31,7 +31,7 @@ fn the_reference_store_passes_every_case() {
         let (store, other) = (MemoryProvider::new(), MemoryProvider::new());
         let expiring = store.clone();
         Subject::new(store.clone())
-            .expects(Capability::KNOWN.iter().copied())
+            .expects(Capability::KNOWN.iter().copied().chain([Capability::Values]))
             .another(store)
             .neighbour(other)
             .expire_with(move |key| {

@@ -32,7 +32,7 @@ pub(crate) enum Quirk {
     RoundsDown(Duration),
     /// It counts all holders, but lists at most this many.
     ListsFew(usize),
-    /// It never reports the remaining time.
+    /// It never reports the remaining time, nor its own time with a value.
     NoRemainingTime,
     /// It remembers every owner that has released, whether or not that owner held the key.
     TombstoneAlways,

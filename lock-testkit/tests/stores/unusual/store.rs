@@ -8,11 +8,12 @@ use async_trait::async_trait;
 use lock_core::backend::{
     Attempt, Claim, FencingFloor, Grant, HandOver, Hints, Inspect, List, Lock, LockProvider, Mode,
     Page, ProviderInfo, Queue, Release, RenewBatch, Renewal, Revoke, Subscription, Transfer, Ttl,
+    ValueWrite, Values,
 };
 use lock_core::clock::Clock;
 use lock_core::{
-    Capabilities, Capability, FencingToken, Holder, LockKey, Metadata, Occupancy, OwnerToken,
-    Result,
+    Capabilities, Capability, FencedValue, FencingToken, Holder, LockKey, Metadata, Occupancy,
+    OwnerToken, Result, ValueSnapshot, ValueVersion,
 };
 
 use super::Quirk;
@@ -161,8 +162,33 @@ impl LockProvider for Unusual {
         self.has(Capability::Revoke).then_some(self)
     }
 
+    fn as_values(&self) -> Option<&dyn Values> {
+        self.has(Capability::Values).then_some(self)
+    }
+
     fn as_renew_batch(&self) -> Option<&dyn RenewBatch> {
         self.store.as_renew_batch().filter(|_| !self.is(Quirk::NoBatches)).map(|_| self as _)
+    }
+}
+
+#[async_trait]
+impl Values for Unusual {
+    async fn read_value(&self, key: &LockKey) -> Result<ValueSnapshot> {
+        let request = self.store.as_values().unwrap().read_value(key);
+        let mut found = self.network.send(Some(key), request).await?;
+        found.now = found.now.filter(|_| !self.is(Quirk::NoRemainingTime));
+        Ok(found)
+    }
+
+    async fn swap_value(
+        &self,
+        key: &LockKey,
+        expected: Option<ValueVersion>,
+        new: &FencedValue,
+        ttl: Ttl,
+    ) -> Result<ValueWrite> {
+        let request = self.store.as_values().unwrap().swap_value(key, expected, new, self.ttl(ttl));
+        self.network.send(Some(key), request).await
     }
 }
 
