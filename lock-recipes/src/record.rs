@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use lock_core::backend::Ttl;
 use lock_core::observe::RunOutcome;
-use lock_core::{Error, ErrorKind, Lease, Result, ValueSnapshot};
+use lock_core::{Error, ErrorKind, Lease, LockClient, Result, ValueSnapshot};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -16,6 +16,9 @@ const FORMAT: u64 = 1;
 
 /// How long a record is kept after its last write.
 pub(crate) const RECORD_TTL: Duration = Ttl::MAX.as_duration();
+
+/// How long a write is retried. The lock is held meanwhile, which shuts out healthier replicas.
+const WRITE_TIME: Duration = Duration::from_secs(20);
 
 /// How many bytes of an error message or a runner's name are stored.
 const MAX_TEXT: usize = 1024;
@@ -62,6 +65,9 @@ pub(crate) struct Current {
     pub(crate) scheduled: Millis,
     /// The number of attempts that count towards the limit.
     pub(crate) attempts: u32,
+    /// The number of attempts that were not counted, because a shutdown stopped them.
+    #[serde(default)]
+    pub(crate) refunds: u32,
     /// When the next attempt may start, or `None` while one is running.
     pub(crate) retry_at: Option<Millis>,
     /// The latest attempt.
@@ -151,33 +157,36 @@ impl Record {
 
     /// Replaces `seen` with this record, and returns the snapshot for the next write.
     ///
-    /// A write without a response may have taken effect, so this finds out by reading. As long as
-    /// the store is unavailable, it awaits `retry`, and gives up if that returns `false`.
-    pub(crate) async fn write<F: Future<Output = bool>>(
+    /// A write without a response may have taken effect, so this finds out by reading.
+    pub(crate) async fn write(
         &mut self,
+        locks: &LockClient,
         lease: &Lease,
         seen: &ValueSnapshot,
         now: Millis,
-        retry: impl Fn() -> F,
     ) -> Result<ValueSnapshot> {
-        let bytes = self.encode(now)?;
+        let (bytes, clock, mut seen) = (self.encode(now)?, locks.clock(), seen.clone());
+        let end = clock.now().after(WRITE_TIME);
         loop {
-            let error = match lease.set_value(seen, bytes.as_slice(), RECORD_TTL).await {
+            let error = match lease.set_value(&seen, bytes.as_slice(), RECORD_TTL).await {
                 Err(error) if error.is_unavailable() || error.is_conflict() => error,
                 result => return result,
             };
             if let Ok(found) = lease.value().await {
-                let writer = found.version().map(|version| version.token);
-                if writer == lease.fencing_token() && found.bytes() == Some(&bytes) {
+                let is_own = found.version().map(|version| version.token) == lease.fencing_token();
+                if is_own && found.bytes() == Some(&bytes) {
                     return Ok(found);
-                }
-                if error.is_conflict() {
+                } else if is_own {
+                    // The work may have used this lease to store something else.
+                    seen = found;
+                } else if error.is_conflict() {
                     return Err(error);
                 }
             }
-            if !retry().await {
+            if clock.now() >= end {
                 return Err(error);
             }
+            clock.sleep(Duration::from_millis(250)).await;
         }
     }
 

@@ -60,9 +60,10 @@ impl Schedule {
     /// Creates a schedule from a cron expression, in an IANA time zone such as `Europe/Berlin` or
     /// `UTC`.
     ///
-    /// The five fields are the minute, hour, day of the month, month and weekday, as in a crontab.
-    /// Sunday is 0 or 7, and if both day fields are restricted, either may match. An optional sixth
-    /// field at the start gives the second. Names such as `MON` and `JAN`, nicknames such as
+    /// The five fields are the minute, hour, day of the month, month and weekday. Sunday is 0 or 7,
+    /// not 1 as in Quartz. If neither day field is a plain `*`, either may match. An optional sixth
+    /// field at the start gives the second.
+    /// Names such as `MON` and `JAN`, nicknames such as
     /// `@daily`, `L` for the last day of the month and `FRI#2` for the second Friday work too.
     ///
     /// When the clocks change, a local time that is skipped is due right after the gap, and one

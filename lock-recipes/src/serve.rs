@@ -5,11 +5,14 @@ mod plan;
 mod turn;
 
 use std::fmt::Display;
+use std::sync::Arc;
 use std::time::Duration;
 
-use lock_core::clock::Moment;
+use lock_core::clock::{Clock, Moment};
 use lock_core::observe::RecipeEvent;
-use lock_core::{CancellationToken, Capability, Error, ErrorKind, Result, ValueSnapshot};
+use lock_core::{
+    CancellationToken, Capability, Error, ErrorKind, Result, ValueSnapshot, ValueVersion,
+};
 
 pub use self::attempt::JobRun;
 use self::attempt::Recording;
@@ -32,12 +35,12 @@ impl Job {
     ///
     /// | event | effect |
     /// |---|---|
-    /// | no replica is running at the scheduled time, or the store is down | the latest occurrence is [caught up](crate::JobBuilder::catch_up) |
+    /// | no replica is running at the scheduled time, or the store is down | the latest occurrence is [caught up](crate::JobBuilder::catch_up), if it is less than [about a day](crate::JobBuilder::remember) old |
     /// | a run takes longer than the period | the latest occurrence follows it, and the others are missed |
     /// | the work fails, panics or exceeds [`at_most`](crate::JobBuilder::at_most) | it is retried after a backoff, up to three [attempts](crate::JobBuilder::attempts) |
     /// | the replica crashes or loses the lock | the same, on any replica |
     /// | the replica shuts down | the work gets its grace period, after which another replica starts it again |
-    /// | the job is deployed for the first time | it starts with the next occurrence |
+    /// | the job is new, or its schedule has changed | it starts with the next occurrence |
     ///
     /// **The work can run twice** if the replica crashes or loses the lock between finishing it and
     /// recording that. Make it idempotent, or allow only one attempt.
@@ -58,6 +61,10 @@ impl Job {
     /// is still recorded.
     ///
     /// # Examples
+    ///
+    /// The work is called once per attempt, so it can borrow what it needs, but an `async move`
+    /// block must be given clones. Its error type has to be known, which is simplest if it ends in
+    /// a function call.
     ///
     /// ```
     /// use std::time::Duration;
@@ -107,6 +114,12 @@ impl Job {
     }
 }
 
+/// Waits until `delay` after a shutdown has been noticed.
+async fn after(shutdown: &CancellationToken, clock: &Arc<dyn Clock>, delay: Duration) {
+    shutdown.cancelled().await;
+    clock.sleep(delay).await;
+}
+
 fn is_transient(error: &Error) -> bool {
     error.is_unavailable() || error.is_lost() || error.is_conflict()
 }
@@ -118,8 +131,9 @@ struct Server<'a> {
     shutdown: CancellationToken,
     /// When this call began, until its schedule has been registered in the record.
     unregistered_since: Option<Moment>,
-    /// The latest record that this replica knows, which is restored if the store loses it.
-    copy: Option<Record>,
+    /// The latest record that this replica knows, which is restored if the store loses it, and its
+    /// version if it has been stored.
+    copy: Option<(Record, Option<ValueVersion>)>,
     /// The task that records the end of an attempt, which outlives the lock.
     recording: Option<Recording>,
     next_error_report: Moment,
@@ -157,7 +171,7 @@ impl<'a> Server<'a> {
     {
         let view = self.read().await?;
         let now = self.now(&view);
-        self.report_state(&view.record);
+        self.report_state(&view);
         self.check_clock(&view.record, now);
         if !view.needs_registration
             && let Step::Wait(wait) = self.plan.step(&view.record, now)
@@ -179,16 +193,19 @@ impl<'a> Server<'a> {
 
     async fn read(&mut self) -> Result<View> {
         let snapshot = self.job.locks.value(&self.job.name).await?;
-        let stored = Record::decode(self.job.name.as_str(), &snapshot)?;
-        let position = stored.as_ref().and_then(|record| self.plan.position(record));
+        let version = snapshot.version();
+        let mut is_stored =
+            self.copy.as_ref().is_some_and(|copy| version.is_some() && copy.1 == version);
+        if !is_stored && let Some(record) = Record::decode(self.job.name.as_str(), &snapshot)? {
+            (self.copy, is_stored) = (Some((record, version)), true);
+        }
+        let record = self.copy.as_ref().map(|(record, _)| record.clone()).unwrap_or_default();
+        let position = self.plan.position(&record).filter(|_| is_stored);
         if position == Some(0) {
             self.unregistered_since = None;
         }
-        if stored.is_some() {
-            self.copy = stored;
-        }
         Ok(View {
-            record: self.copy.clone().unwrap_or_default(),
+            record,
             store_time: snapshot.now.map(|now| (unix_millis(now), self.job.locks.clock().now())),
             needs_registration: position.is_none() || self.unregistered_since.is_some(),
             snapshot,
@@ -206,12 +223,19 @@ impl<'a> Server<'a> {
         Now { shared, due: shared.min(own) }
     }
 
+    /// Returns when this call began, unless its schedule has been registered since.
+    fn began(&self, view: &View) -> Option<Millis> {
+        let elapsed = self.job.locks.clock().now().since(self.unregistered_since?);
+        Some(self.now(view).shared.saturating_sub(millis(elapsed)))
+    }
+
     /// Reports a record from the future, which would otherwise silence the job without a trace.
     fn check_clock(&mut self, record: &Record, now: Now) {
-        let ahead = Duration::from_secs(record.settled.saturating_sub(now.shared) / 1000);
+        let ahead =
+            Duration::from_secs(self.plan.reached(record).saturating_sub(now.shared) / 1000);
         if ahead > MINUTE {
             let message = format!(
-                "the job has already run for a time {} from now, so a clock is or was wrong; it \
+                "the job has already reached a time {} from now, so a clock is or was wrong; it \
                  will not run until then, unless it is reset",
                 humantime::format_duration(ahead)
             );
@@ -230,9 +254,12 @@ impl<'a> Server<'a> {
         self.job.locks.report(&self.job.name, event);
     }
 
-    fn report_state(&self, record: &Record) {
+    fn report_state(&self, view: &View) {
+        let record = &view.record;
         let last_success = record.last_success.as_ref().and_then(|run| run.ended).map(system_time);
-        let deadline = record.deadline().map(system_time);
+        // A job that never gets its lock, and so has no record, must become overdue too.
+        let deadline = record.deadline().or_else(|| self.plan.after(self.began(view)?));
+        let deadline = deadline.map(system_time);
         self.report(RecipeEvent::JobState { last_success, deadline });
     }
 

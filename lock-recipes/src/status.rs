@@ -34,7 +34,8 @@ pub struct JobStatus {
     pub succeeded: u64,
     /// The number of served occurrences that were attempted and then given up.
     pub failed: u64,
-    /// The number of served occurrences that were never attempted.
+    /// The number of served occurrences that were never attempted. For a cron schedule, one outage
+    /// adds at most 100,000.
     pub missed: u64,
 }
 
@@ -163,7 +164,7 @@ impl Job {
                 snapshot = lease.value().await?;
             }
             // Replicas would restore a record that was only deleted.
-            Record::default().write(&lease, &snapshot, now, async || false).await.map(drop)
+            Record::default().write(&self.locks, &lease, &snapshot, now).await.map(drop)
         });
         reset.await?
     }
@@ -184,7 +185,7 @@ impl Job {
             let mut run = Entry::start(lease, occurrence, started);
             run.end(outcome, None, unix_millis(now));
             record.log(run);
-            record.write(lease, &snapshot, unix_millis(now), async || false).await
+            record.write(&self.locks, lease, &snapshot, unix_millis(now)).await
         };
         if let Err(error) = write.await {
             tracing::warn!(name = %self.name, %error, "failed to add a run to the job's record");

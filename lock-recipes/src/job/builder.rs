@@ -103,7 +103,8 @@ impl JobBuilder {
     /// [`run`](Job::run) wait for it, whereas [`run_now`](Job::run_now) skips the run.
     ///
     /// The wait is 1% longer, up to a minute, to allow for clock drift, so leave that much room
-    /// before the next occurrence. It applies after a failure too, but not after a crash.
+    /// before the next occurrence. It also delays the retry of a run that failed or was stopped by
+    /// a shutdown, but not of one that crashed.
     pub fn at_least(mut self, time: Duration) -> Self {
         self.at_least = time;
         self
@@ -164,7 +165,8 @@ impl JobBuilder {
     /// default is 3.
     ///
     /// An attempt is counted in the store before the work starts, so crashes count too. One that is
-    /// stopped by a shutdown does not, unless the limit is 1, which means **at most once**.
+    /// stopped by a shutdown does not, up to ten times, unless the limit is 1, which means **at
+    /// most once**.
     pub fn attempts(mut self, attempts: u32) -> Self {
         self.attempts = Some(attempts);
         self
@@ -189,6 +191,7 @@ impl JobBuilder {
 
     /// Makes [`serve`](Job::serve) count an occurrence as missed if its first attempt cannot start
     /// within this time. Use it for work that must not run late, such as a nightly restart.
+    /// Retries are not limited by it, so consider allowing only one attempt.
     ///
     /// The default and maximum is nine tenths of [`remember`](Self::remember).
     pub fn start_within(mut self, time: Duration) -> Self {
@@ -197,7 +200,7 @@ impl JobBuilder {
     }
 
     /// Sets the time from which [`serve`](Job::serve) owes runs. By default, that is when a replica
-    /// first serves the schedule.
+    /// first serves the job.
     ///
     /// A time in the past makes the first deployment catch up, and one in the future lets the job
     /// take over from another scheduler at an agreed moment.

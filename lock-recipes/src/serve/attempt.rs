@@ -2,29 +2,24 @@
 
 use std::any::Any;
 use std::fmt::Display;
-use std::ops::Deref;
 use std::panic::AssertUnwindSafe;
 use std::time::{Duration, SystemTime};
 
 use futures_util::FutureExt as _;
 use lock_core::observe::{RecipeEvent, RunOutcome};
-use lock_core::{CancellationToken, Lease, LockClient, Result};
+use lock_core::{CancellationToken, FencingToken, Lease, Result};
 use tokio::task::JoinHandle;
 use tracing::Instrument as _;
 
 use super::plan::Ending;
-use super::{Server, View};
-use crate::markers::Marker;
+use super::{Server, View, after};
 use crate::occurrence::Occurrence;
 use crate::record::system_time;
 
 /// How long a shutdown waits for the end of an attempt to be recorded.
-const LAST_WRITES: Duration = Duration::from_secs(5);
+pub(super) const LAST_WRITES: Duration = Duration::from_secs(5);
 
 /// One attempt at an occurrence, as passed to the work of [`Job::serve`](crate::Job::serve).
-///
-/// It dereferences to the [`Lease`] of the job's lock. The [value](Lease::set_value) of that lock
-/// is the job's record, so keep checkpoints under another key.
 #[derive(Clone, Debug)]
 pub struct JobRun {
     lease: Lease,
@@ -68,22 +63,27 @@ impl JobRun {
     pub async fn stopping(&self) {
         self.shutdown.run_until_cancelled(self.lease.lost()).await;
     }
-}
 
-impl Deref for JobRun {
-    type Target = Lease;
+    /// Returns the fencing token of the job's lock, which is larger for each attempt.
+    pub fn fencing_token(&self) -> Option<FencingToken> {
+        self.lease.fencing_token()
+    }
 
-    fn deref(&self) -> &Lease {
+    /// Returns the lease of the job's lock.
+    ///
+    /// **Do not set its [value](Lease::set_value)**, which is the job's record. Keep checkpoints
+    /// under a lock with another key.
+    pub fn lease(&self) -> &Lease {
         &self.lease
     }
 }
 
 /// The writes that follow an attempt.
 pub(super) struct Recording {
-    /// Returns whether a success, if there was one, has been recorded.
+    /// Returns whether the marker or the record was written.
     task: JoinHandle<bool>,
-    outcome: RunOutcome,
-    took: Duration,
+    /// How long the work took, if it succeeded.
+    success_took: Option<Duration>,
 }
 
 impl Server<'_> {
@@ -123,31 +123,27 @@ impl Server<'_> {
         E: Display,
     {
         if self.shutdown.is_cancelled() {
-            return Ending::Stopped { has_started: false };
+            return Ending::NotStarted;
         }
         let work = async { work(run).await.map(drop).map_err(|error| format!("{error:#}")) };
-        let error = tokio::select! {
+        let ending = tokio::select! {
             biased;
             output = AssertUnwindSafe(work).catch_unwind() => match output {
-                Ok(Ok(())) => return Ending::Succeeded,
-                Ok(Err(error)) => error,
-                Err(panic) => describe(&*panic),
+                Ok(Ok(())) => Ending::Succeeded,
+                // Work that is told to stop does so by failing.
+                Ok(Err(error)) if self.shutdown.is_cancelled() => Ending::Stopped(error),
+                Ok(Err(error)) => Ending::Failed(error),
+                Err(panic) => Ending::Failed(describe(&*panic)),
             },
-            error = self.job.too_long() => error.to_string(),
-            () = self.after_shutdown(self.job.grace) => "the grace period ended".into(),
+            error = self.job.too_long() => Ending::Failed(error.to_string()),
+            () = after(&self.shutdown, self.job.locks.clock(), self.job.grace) => {
+                Ending::Stopped("the grace period ended".into())
+            }
         };
-        tracing::warn!(?error, "the job's work did not succeed");
-        // Work that is told to stop does so by failing.
-        if self.shutdown.is_cancelled() {
-            Ending::Stopped { has_started: true }
-        } else {
-            Ending::Failed(error)
+        if let Ending::Failed(error) | Ending::Stopped(error) = &ending {
+            tracing::warn!(?error, "the job's work did not succeed");
         }
-    }
-
-    async fn after_shutdown(&self, delay: Duration) {
-        self.shutdown.cancelled().await;
-        self.job.locks.clock().sleep(delay).await;
+        ending
     }
 
     /// Spawns the writes, so that they continue if the lock is lost or the caller goes away.
@@ -161,80 +157,64 @@ impl Server<'_> {
         let (outcome, marker) = match ending {
             Ending::Succeeded => (RunOutcome::Succeeded, self.current_marker(&view)),
             Ending::Failed(_) => (RunOutcome::Failed, None),
-            Ending::Stopped { .. } => (RunOutcome::Interrupted, None),
+            Ending::Stopped(_) | Ending::NotStarted => (RunOutcome::Interrupted, None),
         };
         let now = self.now(&view).shared;
         let gives_up = self.plan.end(&mut view.record, ending, now);
-        self.copy = Some(view.record.clone());
+        self.copy = Some((view.record.clone(), None));
 
         let (locks, name, shutdown) =
             (self.job.locks.clone(), self.job.name.clone(), self.shutdown.clone());
         let end = locks.clock().now().after(self.plan.policy.window);
-        let writes = async move {
-            let retry = async || locks.clock().now() < end && retry_unless(&locks, &shutdown).await;
-            let report = |event| locks.report(&name, event);
-            // The marker comes first, because it stops a retry even if a later holder has written.
-            let is_marked = match marker {
-                Some(marker) => write_marker(marker, retry, report).await,
-                None => true,
-            };
-            let written = view.record.write(&lease, &view.snapshot, now, retry).await;
-            match &written {
-                Ok(_) if gives_up => {
+        let task = async move {
+            let (report, mut is_recorded) = (|event| locks.report(&name, event), false);
+            let writes = async {
+                // The marker comes first, since it stops a retry even if a later holder has written.
+                while let Some(marker) = marker.clone() {
+                    let Err(error) = marker.write().await else {
+                        is_recorded = true;
+                        break;
+                    };
+                    let is_outage = error.is_unavailable();
+                    report(RecipeEvent::Retrying(error));
+                    if !is_outage || locks.clock().now() >= end {
+                        break;
+                    }
+                }
+                match view.record.write(&locks, &lease, &view.snapshot, now).await {
+                    Ok(_) => is_recorded = true,
+                    // The next holder brings the record up to date.
+                    Err(error) if error.is_lost() || error.is_conflict() => return,
+                    Err(error) => return report(RecipeEvent::Retrying(error)),
+                }
+                if gives_up {
                     report(RecipeEvent::JobRun { outcome: RunOutcome::GaveUp, took: None });
                 }
-                Ok(_) => {}
-                // The next holder brings the record up to date.
-                Err(error) => tracing::debug!(%error, "failed to record the end of an attempt"),
+            };
+            tokio::select! {
+                biased;
+                () = writes => {}
+                () = after(&shutdown, locks.clock(), LAST_WRITES) => {}
             }
-            is_marked || written.is_ok()
+            is_recorded
         };
-        Recording { task: tokio::spawn(writes.in_current_span()), outcome, took }
+        if outcome != RunOutcome::Succeeded {
+            self.report(RecipeEvent::JobRun { outcome, took: Some(took) });
+        }
+        let success_took = (outcome == RunOutcome::Succeeded).then_some(took);
+        Recording { task: tokio::spawn(task.in_current_span()), success_took }
     }
 
-    /// Waits for the writes that follow an attempt, if there are any, and reports its outcome.
+    /// Waits for the writes that follow an attempt, if there are any, and reports a success.
     pub(super) async fn finish_recording(&mut self) {
-        let Some(recording) = &mut self.recording else { return };
-        let (shutdown, clock) = (&self.shutdown, self.job.locks.clock());
-        let timeout = async {
-            shutdown.cancelled().await;
-            clock.sleep(LAST_WRITES).await;
-        };
-        let is_recorded = tokio::select! {
-            biased;
-            is_recorded = &mut recording.task => is_recorded.unwrap_or(false),
-            () = timeout => false,
-        };
-        let outcome = match recording.outcome {
-            RunOutcome::Succeeded if !is_recorded => RunOutcome::Unrecorded,
-            outcome => outcome,
-        };
-        let took = Some(recording.took);
+        let Some(Recording { task, success_took: took }) = &mut self.recording else { return };
+        let (is_recorded, took) = (task.await.unwrap_or(false), *took);
         self.recording = None;
-        self.report(RecipeEvent::JobRun { outcome, took });
-    }
-}
-
-/// Writes a marker, waiting out an outage. Returns whether it was written.
-async fn write_marker<F: Future<Output = bool>>(
-    marker: Marker,
-    retry: impl Fn() -> F,
-    report: impl Fn(RecipeEvent),
-) -> bool {
-    loop {
-        let Err(error) = marker.clone().write().await else { return true };
-        let is_outage = error.is_unavailable();
-        report(RecipeEvent::Retrying(error));
-        if !is_outage || !retry().await {
-            return false;
+        if took.is_some() {
+            let outcome = if is_recorded { RunOutcome::Succeeded } else { RunOutcome::Unrecorded };
+            self.report(RecipeEvent::JobRun { outcome, took });
         }
     }
-}
-
-/// Pauses before a request is retried. Returns `false` if the replica is shutting down.
-pub(super) async fn retry_unless(locks: &LockClient, shutdown: &CancellationToken) -> bool {
-    let pause = locks.clock().sleep(Duration::from_millis(250));
-    shutdown.run_until_cancelled(pause).await.is_some()
 }
 
 fn describe(panic: &(dyn Any + Send)) -> String {

@@ -10,6 +10,10 @@ use crate::schedule::Schedule;
 /// How many schedules a record remembers. Several are in use during a rollout or a rollback.
 const MAX_SCHEDULES: usize = 4;
 
+/// How many attempts of an occurrence can be stopped by a shutdown without counting. The limit is
+/// for work that itself causes the shutdown.
+const MAX_REFUNDS: u32 = 10;
+
 /// Which occurrences [`Job::serve`](crate::Job::serve) runs when several are due.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -70,10 +74,10 @@ pub(super) enum Step {
 pub(super) enum Ending {
     Succeeded,
     Failed(String),
-    /// Stopped by a shutdown, possibly before the work had started.
-    Stopped {
-        has_started: bool,
-    },
+    /// Stopped by a shutdown, with this error.
+    Stopped(String),
+    /// A shutdown came before the work could start.
+    NotStarted,
 }
 
 /// A job's schedule and settings.
@@ -91,20 +95,24 @@ impl Plan {
         record.schedules.iter().position(|served| served.schedule == self.name)
     }
 
-    /// Makes this the record's latest schedule. If it is new, it owes nothing up to `since`.
+    /// Makes this the record's latest schedule, which owes nothing up to `since`.
     pub(super) fn register(&self, record: &mut Record, since: Millis) {
-        let known = self.position(record).map(|at| record.schedules.remove(at));
-        record.schedules.insert(0, known.unwrap_or(Served { schedule: self.name.clone(), since }));
+        record.schedules.retain(|served| served.schedule != self.name);
+        record.schedules.insert(0, Served { schedule: self.name.clone(), since });
         record.schedules.truncate(MAX_SCHEDULES);
         self.update_next(record);
     }
 
+    /// Returns the latest time that the record has dealt with.
+    pub(super) fn reached(&self, record: &Record) -> Millis {
+        let since = self.position(record).map_or(0, |at| record.schedules[at].since);
+        let current = record.current.as_ref().map_or(0, |current| current.scheduled);
+        record.settled.max(since).max(current)
+    }
+
     /// Returns the time after which occurrences are owed and have not been started.
     fn floor(&self, record: &Record) -> Millis {
-        let since = self.position(record).map(|at| record.schedules[at].since);
-        let current = record.current.as_ref().map(|current| current.scheduled);
-        let start = self.policy.starting_at.map(|start| start.saturating_sub(1));
-        [since, current, start].into_iter().flatten().fold(record.settled, Millis::max)
+        self.reached(record).max(self.policy.starting_at.unwrap_or(0).saturating_sub(1))
     }
 
     fn update_next(&self, record: &mut Record) {
@@ -131,8 +139,10 @@ impl Plan {
             };
         };
         let Some(retry_at) = current.retry_at else { return Step::Recover };
-        let until_superseded =
-            if self.policy.catch_up == CatchUp::Latest { until_next } else { Duration::MAX };
+        let until_superseded = match self.policy.catch_up {
+            CatchUp::Latest => until_next.max(self.time_for_late_marker(current, now)),
+            CatchUp::All => Duration::MAX,
+        };
         // The cap limits the damage from a `retry_at` that was computed with a wrong clock.
         let backoff = Duration::from_millis(retry_at.saturating_sub(now.shared));
         let is_backing_off = !backoff.is_zero() && backoff <= 2 * self.policy.max_backoff;
@@ -148,10 +158,22 @@ impl Plan {
         }
     }
 
+    /// Returns how much longer a replica that lost the lock has to write its marker.
+    fn time_for_late_marker(&self, current: &Current, now: Now) -> Duration {
+        let was_interrupted =
+            current.run.outcome.as_deref() == Some(RunOutcome::Interrupted.name());
+        // A replica that shut down has recorded its own end, with no backoff.
+        let noticed =
+            current.run.ended.filter(|at| was_interrupted && Some(*at) < current.retry_at);
+        let since = noticed.map_or(Millis::MAX, |at| at.abs_diff(now.shared));
+        self.policy.min_backoff.saturating_sub(Duration::from_millis(since))
+    }
+
     /// Chooses among the occurrences that are due, of which `first` is the earliest.
     fn choose(&self, first: Millis, now: Now) -> Step {
         let latest = self.at_or_before(now.due).unwrap_or(first).max(first);
-        let too_late = now.shared.saturating_sub(millis(self.policy.start_within));
+        let too_late = now.due.saturating_sub(millis(self.policy.start_within));
+        let too_late = too_late.max(now.shared.saturating_sub(millis(self.policy.window)));
         let chosen = match self.policy.catch_up {
             CatchUp::Latest => latest,
             CatchUp::All => self.after(too_late).unwrap_or(latest).clamp(first, latest),
@@ -180,7 +202,8 @@ impl Plan {
     pub(super) fn open(&self, record: &mut Record, scheduled: Millis, name: String) -> u64 {
         let count = self.skip(record, scheduled.saturating_sub(1));
         let run = Entry { occurrence: Some(name), ..Entry::default() };
-        record.current = Some(Current { scheduled, attempts: 0, retry_at: Some(0), run });
+        record.current =
+            Some(Current { scheduled, attempts: 0, refunds: 0, retry_at: Some(0), run });
         self.update_next(record);
         count
     }
@@ -215,13 +238,20 @@ impl Plan {
                 current.run.end(RunOutcome::Failed, Some(error), now);
                 current.retry_at = Some(now.saturating_add(self.backoff(current.attempts)));
             }
-            Ending::Stopped { has_started } => {
-                current.run.end(RunOutcome::Interrupted, Some("the replica shut down".into()), now);
+            Ending::Stopped(error) => {
+                let error = format!("the replica shut down: {error}");
+                current.run.end(RunOutcome::Interrupted, Some(error), now);
                 current.retry_at = Some(now);
                 // A deployment should not use up the attempts, but a limit of one is a promise.
-                if self.policy.attempts > 1 || !has_started {
+                if self.policy.attempts > 1 && current.refunds < MAX_REFUNDS {
                     current.attempts = current.attempts.saturating_sub(1);
+                    current.refunds += 1;
                 }
+            }
+            Ending::NotStarted => {
+                current.run.end(RunOutcome::Interrupted, Some("the replica shut down".into()), now);
+                (current.attempts, current.retry_at) =
+                    (current.attempts.saturating_sub(1), Some(now));
             }
         }
         let is_final = current.attempts >= self.policy.attempts;

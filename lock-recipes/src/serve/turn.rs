@@ -6,9 +6,9 @@ use std::time::Duration;
 use lock_core::observe::{RecipeEvent, RunOutcome};
 use lock_core::{Lease, LockGuard, Result};
 
-use super::attempt::{JobRun, retry_unless};
+use super::attempt::{JobRun, LAST_WRITES};
 use super::plan::{Plan, Step};
-use super::{Server, View};
+use super::{Server, View, after};
 use crate::markers::Marker;
 use crate::record::{Entry, Millis, millis};
 
@@ -39,14 +39,23 @@ impl Server<'_> {
         let occurrence = view.record.current.as_ref().and_then(|one| one.run.occurrence.clone());
         let run = Entry::start(&lease, occurrence, self.now(&view).shared);
         Plan::begin(&mut view.record, run);
-        self.write(&lease, &mut view, missed).await?;
-        self.report_state(&view.record);
+        let clock = self.job.locks.clock();
+        tokio::select! {
+            biased;
+            written = self.write(&lease, &mut view, missed) => written?,
+            () = after(&shutdown, clock, LAST_WRITES) => return Ok(Duration::ZERO),
+        }
+        self.report_state(&view);
         lease.check(Duration::ZERO)?;
 
-        let began = self.job.locks.clock().now();
+        let (began, has_started) = (clock.now(), !shutdown.is_cancelled());
         self.attempt(lease, view, work).await;
-        if let Some(pause) = pause {
-            self.job.keep_pause(pause, began).await;
+        if let Some(pause) = pause.filter(|_| has_started) {
+            tokio::select! {
+                biased;
+                () = self.job.keep_pause(pause, began) => {}
+                () = after(&shutdown, clock, LAST_WRITES) => {}
+            }
         }
         Ok(Duration::ZERO)
     }
@@ -60,10 +69,14 @@ impl Server<'_> {
             self.unregistered_since = None;
         }
         loop {
-            let step = self.plan.step(&view.record, self.now(&view));
+            let step = match self.plan.step(&view.record, self.now(&view)) {
+                // `Job::run` may have held the lock until it was too late, and done the work.
+                Step::Miss(last) if self.has_marker(last).await? => Step::Start(last),
+                step => step,
+            };
             let missed = match step {
                 Step::Wait(wait) => {
-                    self.report_state(&view.record);
+                    self.report_state(&view);
                     return Ok(Prepared::Wait(wait));
                 }
                 Step::Miss(last) => self.plan.miss(&mut view.record, last),
@@ -118,24 +131,34 @@ impl Server<'_> {
         Ok(Prepared::Due { view: Box::new(view), missed, pause })
     }
 
-    /// Returns the time up to which a schedule that is new to the record owes nothing.
+    /// Returns the time up to which this replica's schedule owes nothing, when it is registered.
     async fn since(&self, view: &View) -> Result<Millis> {
-        let now = self.now(view).shared;
-        let Some(began) = self.unregistered_since else { return Ok(now) };
-        let began = now.saturating_sub(millis(self.job.locks.clock().now().since(began)));
+        let record = &view.record;
+        let known = self.plan.position(record).map(|at| record.schedules[at].since);
+        let Some(began) = self.began(view) else {
+            // This replica was already serving, so the record has been lost or reset.
+            return Ok(known.unwrap_or(record.written.min(self.now(view).shared)));
+        };
+        if !record.schedules.is_empty() {
+            // A changed schedule reaches into the past only as far as the job was behind.
+            let behind_since = record.next.map_or(began, |next| next.saturating_sub(1));
+            return Ok(began.min(behind_since).max(known.unwrap_or(0)));
+        }
         if let Some(start) = self.plan.policy.starting_at {
             let oldest = began.saturating_sub(millis(self.plan.policy.start_within));
-            return Ok(start.saturating_sub(1).max(oldest));
+            return Ok(start.saturating_sub(1).clamp(oldest, began));
         }
         // If the occurrence before the latest has a marker, the job was running with `Job::run`.
         // The deployment that introduces `serve` may have interrupted the latest one.
         let latest = self.plan.at_or_before(began).and_then(|latest| latest.checked_sub(1));
-        if let Some(previous) = latest.and_then(|time| self.plan.at_or_before(time))
-            && self.job.marker(&self.occurrence_name(previous), Duration::ZERO).exists().await?
-        {
-            return Ok(previous);
+        match latest.and_then(|time| self.plan.at_or_before(time)) {
+            Some(previous) if self.has_marker(previous).await? => Ok(previous),
+            _ => Ok(began),
         }
-        Ok(began)
+    }
+
+    async fn has_marker(&self, time: Millis) -> Result<bool> {
+        self.job.marker(&self.occurrence_name(time), Duration::ZERO).exists().await
     }
 
     fn occurrence_name(&self, time: Millis) -> String {
@@ -152,9 +175,8 @@ impl Server<'_> {
     /// Writes the record, and then reports the missed occurrences that it has gained.
     async fn write(&mut self, lease: &Lease, view: &mut View, missed: u64) -> Result<()> {
         let now = self.now(view).shared;
-        let retry = || retry_unless(&self.job.locks, &self.shutdown);
-        view.snapshot = view.record.write(lease, &view.snapshot, now, retry).await?;
-        self.copy = Some(view.record.clone());
+        view.snapshot = view.record.write(&self.job.locks, lease, &view.snapshot, now).await?;
+        self.copy = Some((view.record.clone(), view.snapshot.version()));
         if missed > 0 {
             self.report(RecipeEvent::JobMissed { count: missed });
         }

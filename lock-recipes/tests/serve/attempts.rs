@@ -140,8 +140,9 @@ async fn work_stopped_by_a_shutdown_is_repeated_unless_it_must_run_at_most_once(
         };
         let first = world.replica().hourly(|job| job.attempts(limit), work);
         world.until(HOUR + SECOND).await;
+        first.faults.next(Verb::WriteValue, 1, Fault::unavailable());
         first.stop().await;
-        assert_eq!(world.now(), HOUR + SECOND);
+        assert!(world.now() < HOUR + 2 * SECOND);
         let _second = world.replica().working_for(Duration::ZERO);
         sleep(SECOND).await;
         assert_eq!((world.hours(), world.counts().await), (hours, counts));
@@ -175,4 +176,44 @@ async fn rejected_login_is_fatal_only_at_the_start() {
     assert_eq!(world.hours(), [1]);
     let reports = replica.events().await.len();
     assert!((40..=51).contains(&reports), "{reports} reports in 49 minutes");
+}
+
+/// Covers J6.
+#[tokio::test(start_paused = true)]
+async fn work_that_shuts_its_replica_down_is_not_repeated_forever() {
+    let world = World::new();
+    let work = async |_, replica: Replica| {
+        replica.shutdown.cancel();
+        Err("fatal")
+    };
+    let _replicas = [(); 20].map(|()| world.replica_with(None).hourly(|job| job, work));
+    world.until(HOUR + 30 * MINUTE).await;
+    assert_eq!((world.hours().len(), world.counts().await), (13, [0, 1, 0]));
+    assert!(world.status().await.last.unwrap().error.unwrap().ends_with("fatal"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn replica_that_cannot_write_the_record_says_so_and_makes_way() {
+    let world = World::new();
+    let [broken, healthy] = [(); 2].map(|()| world.replica().working_for(SECOND));
+    sleep(MINUTE).await;
+    broken.faults.always(Verb::WriteValue, Fault::unavailable());
+    healthy.set_skew(-1); // so that the other one gets the lock first
+    world.until(HOUR + 20 * MINUTE).await;
+    assert_eq!(world.counts().await, [1, 0, 0]);
+    assert!(broken.events().await[0].starts_with("retrying: write value"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn late_success_is_not_counted_as_failed_when_the_next_occurrence_is_due() {
+    let world = World::new();
+    let slow = world.replica().working_for(MINUTE);
+    world.until(HOUR + 59 * SECOND).await;
+    slow.disconnect();
+    world.until(2 * HOUR + MINUTE).await;
+    let _other = world.replica().working_for(SECOND);
+    sleep(2 * SECOND).await;
+    slow.faults.clear();
+    sleep(5 * MINUTE).await;
+    assert_eq!((world.hours(), world.counts().await), (vec![1, 2], [2, 0, 0]));
 }

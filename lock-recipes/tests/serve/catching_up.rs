@@ -108,16 +108,66 @@ async fn explicit_start_applies_in_the_past_and_the_future() {
     }
 }
 
+/// Serves the job with a schedule until `end`, and returns the minutes for which it ran.
+async fn deploy(world: &World, period: Duration, start: Duration, end: Duration) -> Vec<u64> {
+    let (replica, (sender, ran)) = (world.replica(), std::sync::mpsc::channel());
+    let job = replica.builder("job").starting_at(date(start)).catch_up(CatchUp::All);
+    replica.serve(job, Schedule::every(period), move |run| {
+        let time = run.scheduled().duration_since(date(Duration::ZERO)).unwrap();
+        sender.send(time.as_secs() / 60).unwrap();
+        succeed_after(SECOND)
+    });
+    world.until(end).await;
+    replica.stop().await;
+    ran.try_iter().collect()
+}
+
 #[tokio::test(start_paused = true)]
-async fn changed_schedule_owes_nothing_from_before_the_change() {
+async fn changed_or_reverted_schedule_does_not_run_retroactively() {
     let world = World::new();
-    let daily = world.replica();
-    daily.serve(daily.builder("job"), Schedule::every(DAY), |_| succeed_after(SECOND));
-    world.until(5 * HOUR + 30 * MINUTE).await;
-    let _hourly = world.replica().working_for(SECOND);
-    world.until(6 * HOUR + MINUTE).await;
-    assert_eq!((world.hours(), world.counts().await), (vec![6], [1, 0, 0]));
-    assert_eq!(world.status().await.schedule.as_deref(), Some("every 1h"));
+    assert_eq!(deploy(&world, HOUR, HOUR, 165 * MINUTE).await, [60, 120]);
+    assert_eq!(deploy(&world, HOUR / 2, HOUR, 190 * MINUTE).await, [180]);
+    assert_eq!(deploy(&world, DAY, HOUR, 400 * MINUTE).await, [0; 0]);
+    assert_eq!(deploy(&world, HOUR, HOUR, 430 * MINUTE).await, [420]);
+    assert_eq!(world.counts().await, [4, 0, 0]);
+}
+
+/// Covers J5.
+#[tokio::test(start_paused = true)]
+async fn schedule_that_changes_during_downtime_still_catches_up() {
+    let world = World::new();
+    assert_eq!(deploy(&world, HOUR, HOUR, 58 * MINUTE).await, [0; 0]);
+    world.until(65 * MINUTE).await;
+    assert_eq!(deploy(&world, HOUR / 2, HOUR, 70 * MINUTE).await, [60]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn start_that_was_set_too_late_can_be_corrected() {
+    let world = World::new();
+    assert_eq!(deploy(&world, HOUR, 999 * DAY, 40 * MINUTE).await, [0; 0]);
+    assert_eq!(deploy(&world, HOUR, HOUR, 70 * MINUTE).await, [60]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_clock_delays_a_run_without_making_it_too_late() {
+    let world = World::new();
+    let replica =
+        world.replica().hourly(|job| job.start_within(10 * SECOND), |_, _| succeed_after(SECOND));
+    replica.set_skew(-15);
+    world.until(HOUR + MINUTE).await;
+    assert_eq!(world.starts(), [(1, HOUR + 15 * SECOND)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn occurrence_that_run_is_busy_with_is_not_counted_as_missed() {
+    let world = World::new();
+    let _replica =
+        world.replica().hourly(|job| job.start_within(MINUTE), |_, _| succeed_after(DAY));
+    world.until(HOUR - SECOND).await;
+    let work = async |_| succeed_after(20 * MINUTE).await.map_err(std::io::Error::other);
+    let run = world.job().run(Occurrence::at(date(HOUR)), work).await;
+    sleep(MINUTE).await;
+    assert_eq!((run.unwrap(), world.counts().await), (Run::Done(()), [1, 0, 0]));
 }
 
 /// Covers J3.

@@ -115,6 +115,7 @@ async fn record_from_the_future_is_reported_and_can_be_reset() {
     world.until(HOUR + 5 * MINUTE).await;
     assert!(replica.events().await[0].contains("a clock is or was wrong"));
 
+    world.until(2 * HOUR - SECOND).await;
     world.job().reset().await.unwrap();
     world.until(2 * HOUR + MINUTE).await;
     assert_eq!((world.hours(), world.counts().await), (vec![2], [1, 0, 0]));
@@ -129,6 +130,19 @@ async fn live_replica_restores_a_record_that_the_store_has_lost() {
     world.store.expire_now("job/done/2027-01-01T01:00:00Z");
     world.until(2 * HOUR + MINUTE).await;
     assert_eq!((world.hours(), world.counts().await), (vec![1, 2], [2, 0, 0]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn record_survives_work_that_overwrites_it() {
+    let world = World::new();
+    let work = async |run: lock_recipes::JobRun, _| {
+        let seen = run.lease().value().await.unwrap();
+        run.lease().set_value(&seen, "page 12", DAY).await.unwrap();
+        Ok(())
+    };
+    let _replica = world.replica().hourly(|job| job, work);
+    world.until(2 * HOUR + MINUTE).await;
+    assert_eq!(world.counts().await, [2, 0, 0]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -215,3 +229,9 @@ fn settings_that_could_never_work_are_rejected() {
         assert!(error.is_invalid() && error.to_string().contains(named), "{error}");
     }
 }
+
+/// Released programs may rely on these traits, whichever features are enabled.
+const _: fn() = || {
+    fn has_auto_traits<T: Send + Sync + std::panic::UnwindSafe + std::panic::RefUnwindSafe>() {}
+    has_auto_traits::<(Schedule, Occurrence)>();
+};

@@ -72,8 +72,9 @@ impl Drop for Running {
         let Self(simulation, key, run, id, replica) = self;
         let mut ledger = simulation.ledger.lock().unwrap();
         ledger.running.remove(key.0);
-        let is_graceful =
-            replica.shutdown.is_cancelled() && run.is_held() && !ledger.cut_off.contains(id);
+        let is_graceful = replica.shutdown.is_cancelled()
+            && run.lease().is_held()
+            && !ledger.cut_off.contains(id);
         ledger.occurrences.entry(*key).or_default().attempts += u32::from(!is_graceful);
     }
 }
