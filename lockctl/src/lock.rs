@@ -178,7 +178,7 @@ pub(crate) async fn release(store: &StoreArgs, key: &str, path: &Path, json: boo
     let locks = store.connect_existing().await?;
     let lock = token.lock(&locks)?;
     let released = drain(&locks, async { lock.resume().await?.release().await }).await;
-    let is_gone = |error: &Error| error.is_lost() && token.moved_from(&store).is_none();
+    let is_gone = |error: &Error| error.is_lost() && token.belongs_to(&store);
     if released.as_ref().err().is_none_or(is_gone) {
         token.delete(path);
     }

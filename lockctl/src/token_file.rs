@@ -77,6 +77,11 @@ impl Token {
         self.location.as_deref().filter(|location| *location != store.location())
     }
 
+    /// Returns whether the lock was certainly acquired in this store, rather than in a similar one.
+    pub(crate) fn belongs_to(&self, store: &Store) -> bool {
+        store.has_label(&self.store) && self.moved_from(store).is_none()
+    }
+
     /// Describes the lock, so that it can be resumed.
     pub(crate) fn lock(&self, locks: &LockClient) -> Result<Acquire> {
         let lock = match self.permits {
@@ -155,7 +160,7 @@ impl Token {
 
     /// Returns `true` only if the lock was in this store, and is certainly no longer held.
     async fn has_expired(&self, store: &Store, locks: &LockClient) -> Result<bool> {
-        if !store.has_label(&self.store) || self.moved_from(store).is_some() {
+        if !self.belongs_to(store) {
             return Ok(false);
         }
         let (found, owner) = (locks.inspect(&self.key).await?, self.owner()?.fingerprint());

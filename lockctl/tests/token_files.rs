@@ -116,6 +116,19 @@ fn file_belongs_to_one_store() {
 }
 
 #[test]
+fn file_survives_a_password_change() {
+    let (home, server) = (Home::new(), lock_harness::redis::Server::start());
+    let url = |password: &str| {
+        format!("--url redis://app:{password}@127.0.0.1:{}?connect_timeout=60s", server.port)
+    };
+    server.ok(&["ACL", "SETUSER", "app", "on", ">old", "~*", "&*", "+@all"]);
+    home.run(&format!("{} acquire k --ttl 10m --token-file token", url("old"))).assert(0, "");
+    server.ok(&["ACL", "SETUSER", "app", "<old", ">new"]);
+    home.run(&format!("{} release k --token-file token", url("new"))).assert(0, "");
+    assert!(!home.path("token").exists());
+}
+
+#[test]
 fn file_reaches_its_store_after_the_default_has_changed() {
     let script = r#"set -e
         export LOCK_A_URL=sqlite://$PWD/a.db LOCK_B_URL=sqlite://$PWD/b.db

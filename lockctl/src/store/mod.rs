@@ -66,7 +66,8 @@ impl Store {
             let recorded = location.map(PathBuf::from).filter(|path| path.is_file());
             Some(Self::local(recorded.map_or_else(local::path, Ok)?, false))
         } else if let Some(store) = Self::from_args(args)? {
-            store.has_label(label).then_some(store)
+            // A URL's label changes with its password, but its location does not.
+            (store.has_label(label) || location == Some(&store.location())).then_some(store)
         } else {
             let name = label.strip_prefix("provider ");
             name.map(|name| Self::provider(name, "the token file")).transpose()?
