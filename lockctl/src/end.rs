@@ -48,7 +48,12 @@ impl From<Error> for Failure {
             ErrorKind::Foreign | ErrorKind::Corrupt => DATA,
             _ => UNAVAILABLE,
         };
-        Self { message: format!("{error:#}"), code, is_busy: code == BUSY }
+        let mut message = format!("{error:#}");
+        // The stores' own advice is aimed at Rust programmers.
+        if code == CONFIG && message.contains("once with `migrate=on`") {
+            message += "; `lockctl migrate` also creates them";
+        }
+        Self { message, code, is_busy: code == BUSY }
     }
 }
 

@@ -29,7 +29,7 @@ fn migrate_and_printed_sql_prepare_postgres() {
     let url = |options: &str| format!("{}?{PATIENT}&{options}", server.url());
     let run = |options: &str| home.run(&format!("--url {} run k -- true", url(options)));
 
-    run("schema=migrated").assert(78, "migrate");
+    run("schema=migrated").assert(78, "`lockctl migrate`");
     migrate_concurrently(&home, &url("schema=migrated&migrate=off&connect=lazy"));
     run("schema=migrated").assert(0, "");
 
@@ -96,7 +96,7 @@ fn migrate_and_printed_sql_prepare_mysql() {
     let (home, server) = (Home::new(), mysql::Server::start());
     let url = format!("{}?{PATIENT}", server.url());
     let run = || home.run(&format!("--url {url} run k -- true"));
-    run().assert(78, "migrate");
+    run().assert(78, "`lockctl migrate`");
     migrate_concurrently(&home, &url);
     run().assert(0, "");
 
