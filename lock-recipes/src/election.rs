@@ -1,4 +1,4 @@
-//! Candidates of which one leads.
+//! Leader election.
 
 use std::future::Future;
 use std::ops::Deref;
@@ -16,15 +16,15 @@ use crate::denials::Denials;
 use crate::leadership::{Leadership, View};
 use crate::markers::check_ttl;
 
-/// The longest pause after a lost term, before the candidate stands again.
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+/// The maximum delay before a candidate campaigns again after an error.
+const MAX_PAUSE: Duration = Duration::from_secs(1);
 
 const SMALLEST: FencingToken = match FencingToken::new(1) {
     Some(token) => token,
     None => FencingToken::MAX_RAISE,
 };
 
-/// The settings of a [`Candidate`].
+/// A builder for a [`Candidate`].
 ///
 /// # Examples
 ///
@@ -38,12 +38,12 @@ const SMALLEST: FencingToken = match FencingToken::new(1) {
 /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
 /// # async fn main() -> lock_core::Result<()> {
 /// let locks = LockClient::new(MemoryProvider::new());
-/// let candidate = Election::new(&locks, "scheduler").candidate("host-3")?; // at start-up
+/// let candidate = Election::new(&locks, "scheduler").candidate("host-3")?; // at startup
 ///
 /// let stop = candidate.stop_token();
 /// # let shutdown = stop.clone();
 /// # tokio::spawn(async move { tokio::time::sleep(Duration::from_secs(60)).await; shutdown.cancel() });
-/// // When the service gets the signal to stop, it calls `stop.cancel()`.
+/// // On a shutdown signal, the service calls `stop.cancel()`.
 /// candidate
 ///     .run(async |term| {
 ///         while !term.is_over() {
@@ -59,7 +59,7 @@ const SMALLEST: FencingToken = match FencingToken::new(1) {
 /// # }
 /// ```
 #[derive(Clone, Debug)]
-#[must_use = "this describes an election; `candidate` takes part"]
+#[must_use = "builders do nothing until `candidate` is called"]
 pub struct Election {
     locks: LockClient,
     key: Result<LockKey>,
@@ -70,7 +70,7 @@ pub struct Election {
 }
 
 impl Election {
-    /// Describes an election. All candidates give it the same key.
+    /// Creates a builder for the election with this key, which all candidates must share.
     pub fn new(locks: &LockClient, key: impl AsRef<str>) -> Self {
         Self {
             locks: locks.clone(),
@@ -82,14 +82,14 @@ impl Election {
         }
     }
 
-    /// Sets the ttl of the lock. If the leader dies, another candidate can lead when it has passed.
-    /// The default is 10 seconds.
+    /// Sets the TTL of the leader's lock, which is the failover time after a crash. The default is
+    /// 10 seconds.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = ttl;
         self
     }
 
-    /// Sets how long the work has to end when this candidate is stopped. The default is 5 seconds.
+    /// Sets how long the work has to finish once the candidate is stopped. The default is 5 seconds.
     pub fn grace(mut self, limit: Duration) -> Self {
         self.grace = limit;
         self
@@ -102,19 +102,19 @@ impl Election {
         self
     }
 
-    /// Sets how often a candidate that does not lead asks who does. The default is once per second.
+    /// Sets how often a follower polls for the current leader. The default is once per second.
     ///
-    /// It takes over without asking, so this is only for those who watch.
+    /// This affects only [`watch_leader`](Candidate::watch_leader), not the failover time.
     pub fn interval(mut self, interval: Duration) -> Self {
         self.interval = interval;
         self
     }
 
-    /// Makes a candidate with this name, which the others see when it leads.
+    /// Creates a candidate. The others see `name` while it leads.
     ///
     /// # Errors
     ///
-    /// Those for which it could never lead: the key is invalid, or the store lacks
+    /// Fails if the key, name or TTL is invalid, or if the store lacks
     /// [`Capability::Fencing`], [`Capability::Inspect`] or [`Capability::Metadata`].
     pub fn candidate(self, name: impl AsRef<str>) -> Result<Candidate> {
         self.locks.require([Capability::Fencing, Capability::Metadata])?;
@@ -134,7 +134,7 @@ impl Election {
     }
 }
 
-/// One of several processes, of which one leads.
+/// A participant in a leader election.
 ///
 /// # Examples
 ///
@@ -173,18 +173,18 @@ pub struct Candidate {
 }
 
 impl Candidate {
-    /// Does the work whenever this candidate leads, until the work returns or the candidate is
-    /// stopped.
+    /// Campaigns, and runs the work each time this candidate becomes the leader, until the work
+    /// returns or the candidate is stopped.
     ///
     /// | event | effect |
     /// |---|---|
-    /// | the work returns | another candidate leads, and this returns `Some` with the output |
-    /// | the candidate is [stopped](Self::stop_token) | the work has its grace to end; then another candidate leads. Returns `Some` if the work has ended by itself, and `None` otherwise |
-    /// | the lease is lost | the work is dropped at its next await point, before another candidate leads. This one stands again |
-    /// | the store does not answer | the candidate keeps standing |
+    /// | the work returns | the leader steps down, and this returns `Some` with the output |
+    /// | the candidate is [stopped](Self::stop_token) | the work gets its grace period, and the leader steps down; returns `Some` if the work finished in time |
+    /// | the lease is lost | the work is dropped at its next await point, before another candidate can lead, and this one campaigns again |
+    /// | the store is unavailable | the candidate keeps trying |
     ///
-    /// **A paused leader does not notice that its term is over.** Give its writes the
-    /// [term](Term::number), and let what is written to refuse smaller ones.
+    /// **A paused leader does not notice that its term is over.** Send the [term](Term::number)
+    /// with every write, and have the resource reject smaller ones.
     ///
     /// # Errors
     ///
@@ -210,7 +210,7 @@ impl Candidate {
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future drops the work and gives up the lead in the background.
+    /// Dropping the future drops the work and steps down in the background.
     pub async fn run<T, W, F>(&self, mut work: W) -> Result<Option<T>>
     where
         W: FnMut(Term) -> F,
@@ -223,7 +223,7 @@ impl Candidate {
                 self.view.change(Leadership::Leading(lease.clone()));
                 work(Term { lease, stop: self.stop.clone() })
             });
-            // Also if this future is dropped, or the work panics.
+            // A guard, in case this future is dropped or the work panics.
             let end = Ended(&self.view);
             let ended = tokio::select! {
                 ended = turn => ended,
@@ -239,7 +239,7 @@ impl Candidate {
                 Err(error) => return Err(error),
             }
             role.set(Role::Standby);
-            let pause = LONGEST_PAUSE.mul_f64(fastrand::f64());
+            let pause = MAX_PAUSE.mul_f64(fastrand::f64());
             let until = self.locks.clock().now().after(pause);
             tokio::select! {
                 () = self.locks.clock().sleep_until(until) => {}
@@ -253,20 +253,20 @@ impl Candidate {
         self.stop.clone()
     }
 
-    /// Returns whether this candidate leads now. It compares a clock, and sends no request.
+    /// Returns whether this candidate is the leader. This reads the clock and performs no I/O.
     pub fn is_leader(&self) -> bool {
         self.view.leads()
     }
 
-    /// Returns a receiver that tells who leads, while [`run`](Self::run) is running.
+    /// Returns a receiver for the current leader, which is updated while [`run`](Self::run) runs.
     pub fn watch_leader(&self) -> watch::Receiver<Leadership> {
         self.view.states.subscribe()
     }
 
-    /// Returns for how long this candidate has not known who leads, for a readiness check.
+    /// Returns the time since this candidate last knew who leads, for use in a readiness check.
     ///
-    /// It is zero for the leader, and about one [interval](Election::interval) for the others,
-    /// unless the store does not answer.
+    /// It is zero for the leader, and up to about one [interval](Election::interval) for a follower
+    /// while the store responds.
     pub fn unknown_for(&self) -> Duration {
         self.view.unknown_for(&self.locks)
     }
@@ -296,7 +296,7 @@ impl Drop for Reported<'_> {
     }
 }
 
-/// Tells those who watch that this candidate does not lead any more.
+/// Resets the watched state when a term ends.
 struct Ended<'a>(&'a View);
 
 impl Drop for Ended<'_> {
@@ -305,12 +305,12 @@ impl Drop for Ended<'_> {
     }
 }
 
-/// Returns whether standing again may help.
+/// Returns whether campaigning again may help.
 fn is_transient(error: &Error) -> bool {
     error.is_lost() || error.is_unavailable() || error.is_held_by_another()
 }
 
-/// The time for which a candidate leads.
+/// One uninterrupted period of leadership.
 #[derive(Clone, Debug)]
 pub struct Term {
     lease: Lease,
@@ -318,24 +318,23 @@ pub struct Term {
 }
 
 impl Term {
-    /// Returns the number of the term, which is a fencing token: larger than that of every term
-    /// before.
+    /// Returns the term's number, a fencing token that is larger than that of any earlier term.
     pub fn number(&self) -> FencingToken {
-        // The store has declared fencing, so each grant has a token. Otherwise the smallest is
-        // refused everywhere.
+        // The store declared fencing, so every grant has a token. If one is missing anyway, the
+        // smallest is the safest substitute.
         self.lease.fencing_token().unwrap_or(SMALLEST)
     }
 
-    /// Returns whether the work should end: the lead is lost, or this candidate is stopped.
+    /// Returns whether the work should stop, because the lease was lost or the candidate stopped.
     pub fn is_over(&self) -> bool {
         self.stop.is_cancelled() || !self.lease.is_held()
     }
 
-    /// Waits until the work should end.
+    /// Waits until the work should stop.
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future loses nothing.
+    /// This method is cancel safe.
     pub async fn over(&self) {
         tokio::select! {
             _ = self.lease.lost() => {}
@@ -344,7 +343,7 @@ impl Term {
     }
 }
 
-/// The lease of the lock by which the candidate leads.
+/// Dereferences to the lease of the leader's lock.
 impl Deref for Term {
     type Target = Lease;
 

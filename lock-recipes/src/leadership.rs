@@ -1,4 +1,4 @@
-//! Who leads, as the candidates and everybody else see it.
+//! Observing the current leader of an election.
 
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,13 +10,13 @@ use lock_core::{
 };
 use tokio::sync::watch;
 
-/// Who leads.
+/// The state of an election, as seen by one process.
 ///
-/// This is what was known last. Only [`Lease::is_held`] tells a leader whether it still leads.
+/// This may be out of date. Only [`Lease::is_held`] tells a leader whether it still leads.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub enum Leadership {
-    /// The store has not answered yet, or does not answer any more. There may be a leader.
+    /// The store has not responded yet, or is unavailable. There may be a leader.
     #[default]
     Unknown,
     /// There is no leader.
@@ -29,7 +29,7 @@ pub enum Leadership {
 }
 
 impl Leadership {
-    /// Returns the term of the leader. Each term is larger than all before it.
+    /// Returns the leader's term, which is larger than all earlier terms.
     pub fn term(&self) -> Option<FencingToken> {
         match self {
             Self::Following(leader) => leader.fencing(),
@@ -38,7 +38,7 @@ impl Leadership {
         }
     }
 
-    /// Returns the name of the leader, if it has one.
+    /// Returns the leader's name, if it has one.
     pub fn leader(&self) -> Option<String> {
         let name = match self {
             Self::Following(leader) => Some(leader.metadata()),
@@ -48,8 +48,7 @@ impl Leadership {
         name.filter(|name| !name.is_empty()).map(ToString::to_string)
     }
 
-    /// Returns whether two states differ for somebody who watches. The time that a lease has left
-    /// does not count.
+    /// Returns whether two states differ, ignoring the time left on the lease.
     fn differs(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Unknown, Self::Unknown) | (Self::Nobody, Self::Nobody) => false,
@@ -65,10 +64,9 @@ impl Leadership {
     }
 }
 
-/// Watches an election without standing in it. Asks the store once per `interval`.
+/// Watches an election without taking part in it.
 ///
-/// A task asks until all receivers are dropped.
-///
+/// This spawns a task that polls the store once per `interval`, until all receivers are dropped.
 /// It needs [`Capability::Inspect`].
 ///
 /// # Errors
@@ -115,14 +113,14 @@ pub fn observe(
     Ok(receiver)
 }
 
-/// What is known of an election.
+/// What one process knows about an election.
 #[derive(Debug)]
 pub(crate) struct View {
     pub(crate) key: LockKey,
     pub(crate) states: watch::Sender<Leadership>,
-    /// When the store has told last who leads.
+    /// When the store last reported the leader.
     known: watch::Sender<Moment>,
-    /// The largest term that was seen.
+    /// The largest term seen so far.
     latest: AtomicU64,
 }
 
@@ -138,18 +136,16 @@ impl View {
         })
     }
 
-    /// Asks the store who leads, again and again.
-    ///
-    /// Nothing is asked while this candidate leads.
+    /// Polls the store for the leader, except while this candidate leads.
     pub(crate) async fn follow(&self, locks: &LockClient, interval: Duration) -> Infallible {
         loop {
             if self.leads() {
                 self.known.send_replace(locks.clock().now());
             } else {
-                let answer = locks.inspect(self.key.clone()).await;
-                // It may have got the lead meanwhile.
+                let response = locks.inspect(self.key.clone()).await;
+                // It may have become the leader in the meantime.
                 if !self.leads() {
-                    self.see(locks, answer);
+                    self.see(locks, response);
                 }
             }
             let next = locks.clock().now().after(interval.max(Duration::from_millis(1)));
@@ -162,10 +158,10 @@ impl View {
         matches!(&*self.states.borrow(), Leadership::Leading(lease) if lease.is_held())
     }
 
-    /// Takes an answer of the store. A term that is smaller than one before is an old answer, or
-    /// that of a store which has forgotten terms, so nobody knows who leads.
-    fn see(&self, locks: &LockClient, answer: Result<Occupancy, Error>) {
-        let now = match answer {
+    /// Processes a response. If its term is smaller than an earlier one, the response is stale or
+    /// the store has lost data, so the leader is unknown.
+    fn see(&self, locks: &LockClient, response: Result<Occupancy, Error>) {
+        let now = match response {
             Ok(occupancy) => {
                 occupancy.holder().cloned().map_or(Leadership::Nobody, Leadership::Following)
             }
@@ -184,7 +180,7 @@ impl View {
         self.change(now);
     }
 
-    /// Tells those who watch, if something has changed.
+    /// Sets the state, and notifies watchers if it has changed.
     pub(crate) fn change(&self, now: Leadership) {
         self.states.send_if_modified(|before| {
             let differs = before.differs(&now);
@@ -193,7 +189,7 @@ impl View {
         });
     }
 
-    /// Returns for how long it has been unknown who leads.
+    /// Returns the time since the leader was last known.
     pub(crate) fn unknown_for(&self, locks: &LockClient) -> Duration {
         if self.leads() {
             return Duration::ZERO;
@@ -209,21 +205,23 @@ mod tests {
 
     use super::*;
 
+    /// Covers L1.
     #[test]
-    fn l1_the_name_of_a_leader_is_told_when_it_is_known() {
+    fn watchers_are_notified_when_the_leaders_name_becomes_known() {
         let locks = LockClient::new(MemoryProvider::new());
         let view = View::new(&locks, LockKey::new("leader").unwrap()).unwrap();
         let mut watcher = view.states.subscribe();
         let leader = Holder::new(OwnerFingerprint::from_u64(1));
-        view.see(&locks, Ok(Occupancy::held_by(leader.clone()))); // a grant of the queue has no name yet
+        view.see(&locks, Ok(Occupancy::held_by(leader.clone()))); // a grant from the queue has no name yet
         assert_eq!(watcher.borrow_and_update().leader(), None);
         let named = leader.with_metadata(lock_core::Metadata::new("host-3").unwrap());
         view.see(&locks, Ok(Occupancy::held_by(named)));
         assert!(watcher.has_changed().unwrap());
     }
 
+    /// Covers L2.
     #[test]
-    fn l2_no_observer_sees_a_term_fall() {
+    fn observed_term_never_decreases() {
         let locks = LockClient::new(MemoryProvider::new());
         let view = View::new(&locks, LockKey::new("leader").unwrap()).unwrap();
         let see = |term: u64| {

@@ -1,10 +1,10 @@
-//! The instants of a schedule.
+//! Occurrences: the names of a job's scheduled runs.
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::time::{Duration, SystemTime};
 
-/// One of the instants at which a job is due, under the same name on every replica.
+/// One scheduled run of a job, identified by a name that is the same on every replica.
 ///
 /// # Examples
 ///
@@ -33,10 +33,10 @@ struct Period {
 }
 
 impl Occurrence {
-    /// Takes the time that the schedule says. **Do not take the present time**: each replica reads
-    /// another one, so each would run the job.
+    /// Names an occurrence after its scheduled time. **Do not pass the current time**, which differs
+    /// between replicas and would make each of them run the job.
     pub fn at(scheduled: SystemTime) -> Self {
-        /// The end of the year 9999, after which that format ends.
+        /// The end of the year 9999, which is the limit of RFC 3339.
         const END: Duration = Duration::from_secs(253_402_300_800);
         Self::named(match scheduled.duration_since(SystemTime::UNIX_EPOCH) {
             Ok(since) if since < END => humantime::format_rfc3339(scheduled).to_string(),
@@ -45,16 +45,15 @@ impl Occurrence {
         })
     }
 
-    /// Takes the latest start of a period by the clock of this replica. Periods are counted from
-    /// 1970 in UTC, so those of a day begin at midnight in UTC.
+    /// Returns the occurrence for the current period, by this replica's clock. Periods are counted
+    /// from the Unix epoch, so days start at midnight UTC.
     ///
-    /// Use it if a scheduler does not tell the scheduled time, and starts each run in a task of its
-    /// own. **In a loop that waits for each run, use a
-    /// [`Schedule`](crate::Schedule).** Otherwise, a time is lost
-    /// while the loop waits.
+    /// Use this with a scheduler that spawns a task for each run but does not pass the scheduled
+    /// time. **In a loop that awaits each run, use a [`Schedule`](crate::Schedule)**, because a slow
+    /// run would make the loop skip a period.
     ///
-    /// **Do not use it for a daily schedule in local time.** When the clocks change, two of its
-    /// runs can be in one day of UTC. Use [`named`](Self::named) with the local date.
+    /// **Do not use this for a daily job in local time.** When the clocks change, two runs can fall
+    /// on the same UTC day. Pass the local date to [`named`](Self::named) instead.
     ///
     /// A call up to half a second early, and at most a tenth of the period, belongs to the period
     /// that is about to start. A period below a millisecond counts as one.
@@ -73,8 +72,8 @@ impl Occurrence {
         Self::containing(WallClock::System, period)
     }
 
-    /// Takes a name that the scheduler gave to the run, such as that of a Job which a Kubernetes
-    /// `CronJob` has made.
+    /// Uses a name that the scheduler assigned to the run, such as the name of the Job that a
+    /// Kubernetes `CronJob` created.
     pub fn named(name: impl Into<String>) -> Self {
         Self { name: name.into(), period: None }
     }
@@ -158,7 +157,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn j1_no_time_makes_it_panic() {
+    fn extreme_times_do_not_panic() {
         let year = Duration::from_secs(366 * 24 * 60 * 60);
         let old = Occurrence::at(SystemTime::UNIX_EPOCH - year);
         let late = Occurrence::at(SystemTime::UNIX_EPOCH + year * 8_100);

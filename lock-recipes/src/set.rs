@@ -1,4 +1,4 @@
-//! Several keys at once, all or none.
+//! Locking several keys, all or none.
 
 use std::fmt;
 use std::future::Future;
@@ -13,16 +13,16 @@ use lock_core::{
     Acquire, CancellationToken, Error, ErrorKind, Lease, LockClient, LockGuard, LockKey, Result,
 };
 
-/// How long a set waits, unless configured.
+/// The default timeout for acquiring a set.
 const WAIT: Duration = Duration::from_secs(30);
 
 /// Several keys that are locked together.
 ///
-/// Every set takes its keys in the same order, so sets never block each other for ever. What it has
-/// is renewed while it waits for the rest, and is given back if it does not get all.
+/// Every set acquires its keys in the same order, so sets cannot deadlock with each other. The keys
+/// acquired so far are renewed while the set waits for the rest, and released if it fails.
 ///
-/// **Do not hold another lock while a set waits.** Two processes can then wait for each other until
-/// one of them gives up.
+/// **Do not hold another lock while a set waits.** Two processes could then deadlock until one of
+/// them times out.
 ///
 /// # Examples
 ///
@@ -51,7 +51,7 @@ pub struct LockSet {
 }
 
 impl LockSet {
-    /// Describes a set of keys in one store. A key that is there twice is locked once.
+    /// Creates a set of keys in one store. Duplicates are locked once.
     pub fn new<K: AsRef<str>>(locks: &LockClient, keys: impl IntoIterator<Item = K>) -> Self {
         let none = Self {
             parts: Vec::new(),
@@ -64,9 +64,9 @@ impl LockSet {
 
     /// Adds keys in another store.
     ///
-    /// The order of the keys is that of the [names of the clients](lock_core::ClientBuilder::name),
-    /// and then that of the keys. **So a store must have the same name in every process, and no
-    /// store may have two names.** A set with one key of a store under two names waits for itself.
+    /// Keys are ordered by the [name of their client](lock_core::ClientBuilder::name) first, so
+    /// **each store must have exactly one name, which is the same in every process**. A set that
+    /// contains the same key under two names waits for itself.
     ///
     /// # Examples
     ///
@@ -95,13 +95,13 @@ impl LockSet {
         self
     }
 
-    /// Sets how long to wait for all keys together. The default is 30 seconds.
+    /// Sets the timeout for acquiring all keys. The default is 30 seconds.
     pub fn wait_at_most(mut self, wait: Duration) -> Self {
         self.wait = Some(wait);
         self
     }
 
-    /// Waits until all keys are there.
+    /// Waits for the keys without a timeout.
     pub fn wait_forever(mut self) -> Self {
         self.wait = None;
         self
@@ -113,7 +113,7 @@ impl LockSet {
         self
     }
 
-    /// Sets options of every lock, such as its ttl. The waiting time is that of the set, and
+    /// Sets options for every lock, such as its TTL. The set's timeout overrides the locks', and
     /// [`grace`](Acquire::grace) has no effect.
     ///
     /// # Examples
@@ -142,17 +142,17 @@ impl LockSet {
     ///
     /// # Errors
     ///
-    /// Those of [`Acquire::acquire`], with the key that was not acquired. Also:
+    /// Returns any error from [`Acquire::acquire`], naming the key that failed, or one of these:
     ///
     /// | kind | when |
     /// |---|---|
     /// | [`ErrorKind::Lost`] | a key was lost while the set waited for the others |
-    /// | [`ErrorKind::Invalid`] | there is no key |
-    /// | [`ErrorKind::Misconfigured`] | two clients have the same name, and are no clones of one |
+    /// | [`ErrorKind::Invalid`] | the set is empty |
+    /// | [`ErrorKind::Misconfigured`] | two different clients have the same name |
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future gives back what was acquired, in the background.
+    /// Dropping the future releases the keys acquired so far in the background.
     pub async fn acquire(self) -> Result<SetGuard> {
         let parts = self.in_order()?;
         let Some((first, _)) = parts.first() else {
@@ -183,7 +183,7 @@ impl LockSet {
                     held.add(guard);
                 }
                 Err(error) => {
-                    // What cannot be released now is released in the background.
+                    // A release that fails is retried in the background.
                     let _ = held.release().await;
                     return Err(error);
                 }
@@ -192,18 +192,18 @@ impl LockSet {
         Ok(held)
     }
 
-    /// Acquires all keys, runs the work while they are held, and gives them back.
+    /// Acquires all keys, runs the work while they are held, and releases them.
     ///
     /// The work is dropped at its next await point when the first key is lost, or when the
     /// [token](Self::cancelled_by) is cancelled.
     ///
     /// # Errors
     ///
-    /// Those of [`acquire`](Self::acquire). [`ErrorKind::Lost`] names the key that was lost first.
+    /// As for [`acquire`](Self::acquire). [`ErrorKind::Lost`] names the first key that was lost.
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future drops the work, and gives back the keys in the background.
+    /// Dropping the future drops the work, and releases the keys in the background.
     pub async fn run<W, F>(self, work: W) -> Result<F::Output>
     where
         W: FnOnce(SetLease) -> F,
@@ -211,10 +211,10 @@ impl LockSet {
     {
         let cancelled = self.cancelled.clone().unwrap_or_default();
         let held = self.acquire().await?;
-        // This drops the work before the keys are given back.
+        // This drops the work before the keys are released.
         let ended = tokio::select! {
             biased;
-            // Work that never yields can outlive its leases, so the clock decides.
+            // Work that never yields can outlive its leases, so check the clock.
             output = async { work(held.leases.clone()).await }, if !cancelled.is_cancelled() => held.check(Duration::ZERO).map(|()| output),
             loss = held.lost() => Err(loss.into()),
             () = cancelled.cancelled() => Err(Error::new(ErrorKind::Cancelled, "the work was stopped by its token")),
@@ -225,7 +225,7 @@ impl LockSet {
         }
     }
 
-    /// Checks the keys, and sorts them.
+    /// Validates, sorts and deduplicates the keys.
     fn in_order(&self) -> Result<Vec<(LockClient, LockKey)>> {
         let mut parts = Vec::new();
         for (locks, key) in &self.parts {
@@ -238,8 +238,8 @@ impl LockSet {
             let (one, other) = (&pair[0].0, &pair[1].0);
             if name(one) == name(other) && !std::ptr::eq(one.info(), other.info()) {
                 let message = format!(
-                    "two clients have the name `{}`, so the order of their keys is not certain; for one store, use clones \
-                     of one client, and for two, give each client a name with `ClientBuilder::name`",
+                    "two clients have the name `{}`, so their keys have no defined order; use clones \
+                     of one client per store, and name each with `ClientBuilder::name`",
                     name(one)
                 );
                 return Err(Error::new(ErrorKind::Misconfigured, message));
@@ -261,9 +261,9 @@ impl fmt::Debug for LockSet {
     }
 }
 
-/// Holds all keys of a set. Dropping it gives them back in the background.
+/// Holds all keys of a set. Dropping it releases them in the background.
 #[derive(Debug)]
-#[must_use = "the keys are given back when this is dropped"]
+#[must_use = "the keys are released when this is dropped"]
 pub struct SetGuard {
     guards: Vec<LockGuard>,
     leases: SetLease,
@@ -275,12 +275,12 @@ impl SetGuard {
         self.guards.push(guard);
     }
 
-    /// Gives all keys back.
+    /// Releases all keys.
     ///
     /// # Errors
     ///
-    /// An error of a release, first of all that a key was [lost](ErrorKind::Lost). The other keys
-    /// are given back all the same.
+    /// Returns the error of a failed release, preferring one that says a key was
+    /// [lost](ErrorKind::Lost). The other keys are still released.
     ///
     /// # Cancel safety
     ///
@@ -301,7 +301,7 @@ impl Deref for SetGuard {
     }
 }
 
-/// Tells whether all keys of a set are still held.
+/// A read-only handle to the keys of a set.
 #[derive(Clone, Debug)]
 pub struct SetLease(Vec<Lease>);
 
@@ -311,25 +311,25 @@ impl SetLease {
         &self.0
     }
 
-    /// Returns whether all keys are held. It compares a clock, and sends no request.
+    /// Returns whether all keys are held. This reads the clock and performs no I/O.
     pub fn is_held(&self) -> bool {
         self.0.iter().all(Lease::is_held)
     }
 
-    /// Checks that all keys are held for at least this time, before a step that takes so long.
+    /// Checks that all keys are guaranteed to be held for at least another `min_left`.
     ///
     /// # Errors
     ///
-    /// [`ErrorKind::Lost`], with the first key that is not.
+    /// Returns [`ErrorKind::Lost`], naming the first key that fails the check.
     pub fn check(&self, min_left: Duration) -> Result<()> {
         self.0.iter().try_for_each(|lease| lease.check(min_left))
     }
 
-    /// Waits until the first key is lost. It waits for ever if the keys are given back.
+    /// Waits until the first key is lost. This never completes once the keys are released.
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future loses nothing.
+    /// This method is cancel safe.
     pub async fn lost(&self) -> SetLoss {
         let mut losses: FuturesUnordered<_> = self.0.iter().cloned().map(loss_of).collect();
         match losses.next().await {

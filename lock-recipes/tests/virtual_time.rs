@@ -32,8 +32,9 @@ async fn ok(_: lock_core::Lease) -> lock_core::Result<()> {
     Ok(())
 }
 
+/// Covers J3.
 #[tokio::test(start_paused = true)]
-async fn j3_a_run_that_comes_too_early_is_skipped() {
+async fn run_that_comes_too_early_is_skipped() {
     let locks = memory();
     let job = Job::builder(&locks, "job").at_least(MINUTE).build().unwrap();
     assert_eq!(job.run_now(ok).await.unwrap(), Run::Done(()));
@@ -42,8 +43,9 @@ async fn j3_a_run_that_comes_too_early_is_skipped() {
     assert_eq!(job.run_now(ok).await.unwrap(), Run::Done(()));
 }
 
+/// Covers J2.
 #[tokio::test(start_paused = true)]
-async fn j2_the_next_replica_waits_for_the_ttl_of_the_job_only() {
+async fn crash_blocks_the_job_only_for_its_ttl() {
     let locks = memory();
     let job = Job::builder(&locks, "job").at_least(MINUTE).ttl(5 * SECOND).build().unwrap();
     let left = job.run_now(async |_| {
@@ -54,8 +56,9 @@ async fn j2_the_next_replica_waits_for_the_ttl_of_the_job_only() {
     assert!(left <= 5 * SECOND, "{left:?}");
 }
 
+/// Covers J3.
 #[tokio::test(start_paused = true)]
-async fn j3_late_and_lost_answers_shorten_no_distance() {
+async fn late_and_lost_responses_do_not_shorten_the_minimum_interval() {
     let faults = Faults::new();
     let locks = LockClient::new(faults.around(MemoryProvider::new()));
     let job = Job::builder(&locks, "job").at_least(MINUTE).build().unwrap();
@@ -72,8 +75,9 @@ async fn j3_late_and_lost_answers_shorten_no_distance() {
     }
 }
 
+/// Covers J2.
 #[tokio::test(start_paused = true)]
-async fn j2_work_that_fails_is_tried_by_the_next() {
+async fn next_call_retries_failed_work() {
     let locks = memory();
     let job = Job::builder(&locks, "job").build().unwrap();
     let due = Occurrence::named("1");
@@ -83,8 +87,9 @@ async fn j2_work_that_fails_is_tried_by_the_next() {
     assert_eq!(job.run(due, ok).await.unwrap(), Run::Skipped(Skipped::DoneAlready));
 }
 
+/// Covers J2.
 #[tokio::test(start_paused = true)]
-async fn j2_no_occurrence_is_lost_to_the_distance() {
+async fn minimum_interval_delays_occurrences_without_skipping_them() {
     let locks = memory();
     let job = Job::builder(&locks, "job").at_least(MINUTE).build().unwrap();
     let began = locks.clock().now();
@@ -97,8 +102,9 @@ async fn j2_no_occurrence_is_lost_to_the_distance() {
     assert!(took >= 2 * MINUTE && took < 2 * MINUTE + 4 * SECOND, "{took:?}");
 }
 
+/// Covers J2.
 #[tokio::test(start_paused = true)]
-async fn j2_a_replica_that_waits_outlasts_an_outage() {
+async fn waiting_replica_survives_an_outage() {
     let faults = Faults::new();
     let locks = LockClient::new(faults.around(MemoryProvider::new()));
     let job = Job::builder(&locks, "job").build().unwrap();
@@ -112,15 +118,17 @@ async fn j2_a_replica_that_waits_outlasts_an_outage() {
 }
 
 /// Clients choose the keys.
+/// Covers J1.
 #[tokio::test(start_paused = true)]
-async fn j1_no_key_looks_like_the_note_of_another() {
+async fn idempotency_key_cannot_collide_with_a_marker() {
     let payments = Once::new(&memory(), "payment", MINUTE).unwrap();
     let both = payments.run("7/done", async |_| payments.run("7", ok).await).await;
     assert_eq!(both.unwrap(), Run::Done(Run::Done(())));
 }
 
+/// Covers J4.
 #[tokio::test(start_paused = true)]
-async fn j4_a_lost_answer_of_the_note_is_repeated() {
+async fn marker_is_retried_after_a_lost_response() {
     let faults = Faults::new();
     let locks = LockClient::new(faults.around(MemoryProvider::new()));
     let job = Job::builder(&locks, "job").build().unwrap();
@@ -135,8 +143,9 @@ async fn j4_a_lost_answer_of_the_note_is_repeated() {
     );
 }
 
+/// Covers J4.
 #[tokio::test(start_paused = true)]
-async fn j4_a_store_that_cannot_remember_is_reported() {
+async fn failure_to_write_the_marker_is_reported() {
     let faults = Faults::new();
     let locks = LockClient::new(faults.around(MemoryProvider::new()));
     let job = Job::builder(&locks, "job").build().unwrap();
@@ -145,13 +154,14 @@ async fn j4_a_store_that_cannot_remember_is_reported() {
         Ok::<_, Error>(())
     };
     let began = locks.clock().now();
-    let refused = job.run(Occurrence::named("1"), work).await.unwrap_err();
+    let error = job.run(Occurrence::named("1"), work).await.unwrap_err();
     assert!(locks.clock().now().since(began) > MINUTE, "an outage passes");
-    assert!(refused.is_unavailable() && refused.to_string().contains("job/done/1"), "{refused}");
+    assert!(error.is_unavailable() && error.to_string().contains("job/done/1"), "{error}");
 }
 
+/// Covers L2.
 #[tokio::test(start_paused = true)]
-async fn l2_a_lost_lead_is_sought_again_under_a_larger_term() {
+async fn deposed_leader_campaigns_again_with_a_larger_term() {
     let store = MemoryProvider::new();
     let locks = LockClient::new(store.clone());
     let candidate = Election::new(&locks, "leader").candidate("a").unwrap();
@@ -170,9 +180,10 @@ async fn l2_a_lost_lead_is_sought_again_under_a_larger_term() {
     assert!(terms.len() == 2 && terms[0] < terms[1], "{terms:?}");
 }
 
-/// Otherwise, the next owner would meet what the work has not cleaned up yet.
+/// Otherwise, the next holder could start before the work has cleaned up.
+/// Covers S4.
 #[tokio::test(start_paused = true)]
-async fn s4_the_work_is_dropped_before_its_keys_are_free() {
+async fn work_is_dropped_before_its_keys_are_released() {
     /// Notes whether the key was held when the work was dropped.
     struct Ends(lock_recipes::SetLease, Arc<AtomicBool>);
     impl Drop for Ends {
@@ -193,11 +204,12 @@ async fn s4_the_work_is_dropped_before_its_keys_are_free() {
     assert!(stopped.unwrap_err().is_cancelled() && held.load(Ordering::SeqCst));
 }
 
+/// Covers S2.
 #[tokio::test(start_paused = true)]
-async fn s2_two_stores_with_one_name_are_refused() {
+async fn set_rejects_two_stores_with_one_name() {
     let (one, other) = (memory(), memory());
-    let refused = LockSet::new(&one, ["a"]).and(&other, ["b"]).acquire().await.unwrap_err();
-    assert!(refused.is_misconfigured() && refused.to_string().contains("`memory`"), "{refused}");
+    let error = LockSet::new(&one, ["a"]).and(&other, ["b"]).acquire().await.unwrap_err();
+    assert!(error.is_misconfigured() && error.to_string().contains("`memory`"), "{error}");
     LockSet::new(&one, ["a"])
         .and(&one.clone(), ["b"])
         .acquire()
