@@ -214,3 +214,18 @@ async fn deployment_that_introduces_serve_finishes_the_interrupted_run() {
     let finished = world.status().await.last_success.unwrap().occurrence;
     assert_eq!(finished, Some(name(date(2 * HOUR)).to_string()));
 }
+
+/// The manual states these figures.
+#[tokio::test(start_paused = true)]
+async fn idle_replica_reads_once_a_minute_and_a_run_takes_nine_requests() {
+    let world = World::new();
+    let replica = world.replica().working_for(SECOND);
+    world.until(49 * MINUTE + SECOND).await;
+    replica.faults.forget_calls();
+    world.until(HOUR - SECOND).await;
+    assert_eq!(replica.faults.calls().len(), 10);
+    replica.faults.forget_calls();
+    world.until(HOUR + 30 * SECOND).await;
+    // One more read follows the run, to see what is due next.
+    assert_eq!(replica.faults.calls().len(), 9 + 1, "{:#?}", replica.faults.calls());
+}

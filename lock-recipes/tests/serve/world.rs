@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use lock_core::clock::{Clock, Moment, Sleep, TokioClock};
 use lock_core::observe::{Event, EventKind, Observer, RecipeEvent};
-use lock_core::{CancellationToken, Error, ErrorKind, LockClient};
+use lock_core::{CancellationToken, Error, ErrorKind, LockClient, OwnerToken};
 use lock_memory::{Fault, Faults, MemoryProvider, Verb};
 use lock_recipes::{Job, JobBuilder, JobRun, JobStatus, Schedule};
 use tokio::task::JoinHandle;
@@ -90,6 +90,8 @@ impl World {
         let (faults, skew) = (Faults::new(), Arc::<AtomicI64>::default());
         let clock = Skewed(self.clock, Arc::clone(&skew));
         let client = LockClient::builder(faults.around(self.store.clone())).clock(clock);
+        let client =
+            client.owner_tokens(|| Ok(OwnerToken::from_bits(fastrand::u128(..).to_le_bytes())));
         let client = events.iter().cloned().fold(client, |client, one| client.observer(one));
         Replica {
             locks: client.build().unwrap(),

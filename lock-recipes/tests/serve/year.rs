@@ -24,7 +24,7 @@ async fn days_around_both_clock_changes() {
 #[tokio::test(start_paused = true)]
 #[ignore = "takes minutes; `cargo xtask test all` runs it"]
 async fn one_year() {
-    let seed = std::env::var("LOCK_TEST_SEED").map_or(2027, |seed| seed.parse().unwrap());
+    let seed = std::env::var("LOCK_TESTKIT_SEED").map_or(2027, |seed| seed.parse().unwrap());
     simulate(seed, 0..365).await;
 }
 

@@ -13,7 +13,7 @@ use crate::{
 type Part = (&'static str, fn(&mut Session) -> Result<String>);
 
 /// The parts other than test targets with `test = false`, which are named `crate/target`.
-const PARTS: [Part; 9] = [
+const PARTS: [Part; 10] = [
     ("lockctl", lockctl),
     ("tls", tls),
     (mysql::PART, mysql::run),
@@ -21,6 +21,7 @@ const PARTS: [Part; 9] = [
     ("platforms", |_| builds::platforms()),
     ("licenses", |_| licenses()),
     ("api", |_| api::check()),
+    ("year", |_| year()),
     ("model", |_| model()),
     ("packages", |_| packages()),
 ];
@@ -94,6 +95,15 @@ fn model() -> Result<String> {
     run::run(cargo(
         "test --release -p lock-quorum -p lock-register --lib model -- --include-ignored \
          --show-output --test-threads 1",
+    ))?;
+    Ok(String::new())
+}
+
+/// Simulates a year of scheduled jobs, which needs an optimized build.
+fn year() -> Result<String> {
+    run::run(cargo(
+        "test --release -p lock-recipes --all-features --test serve one_year -- --ignored \
+         --show-output",
     ))?;
     Ok(String::new())
 }
