@@ -126,3 +126,27 @@ async fn run_and_lose(client: &LockClient, faults: &Faults) {
     tracing::info!(%lost, "lost");
     tokio::time::sleep(Duration::from_secs(60)).await;
 }
+
+/// Covers V3.
+#[test]
+fn contents_of_a_value_are_never_logged() {
+    let log = Log::default();
+    log.capture(Level::TRACE, true, async {
+        let (faults, ttl) = (Faults::new(), Duration::from_secs(3600));
+        let client = LockClient::new(faults.around(MemoryProvider::new()));
+        let guard = client.lock("k").acquire().await.unwrap();
+        for fault in [Fault::unavailable(), Fault::LoseAnswer] {
+            faults.next(Verb::WriteValue, 1, fault);
+            let seen = guard.value().await.unwrap();
+            for repeats in [1, 1, 1, 20_000] {
+                let result = guard.set_value(&seen, "sesame".repeat(repeats), ttl).await;
+                tracing::info!(?result, ?seen, ?client, calls = ?faults.calls(), "written");
+            }
+        }
+    });
+    let log = log.text();
+    for expected in ["write_value", "len: 6", "Conflict", "the limit is"] {
+        assert!(log.contains(expected), "`{expected}` is missing from the log");
+    }
+    assert!(!log.contains("sesame") && !log.contains("115, 101, 115"), "{log}");
+}

@@ -25,6 +25,7 @@ mod recipes;
 mod registry;
 mod regressions;
 mod run;
+mod values;
 
 /// The number of random schedules. `tests/chaos.rs` runs more.
 const SCHEDULES: u64 = 40;
