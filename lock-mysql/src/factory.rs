@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use lock_core::backend::{ProviderFactory, ProviderInfo, ProviderUrl};
-use lock_core::{Capabilities, LockProvider, Result};
+use lock_core::{Capabilities, Capability, LockProvider, Result};
 use lock_register::Limits;
 
 use crate::config::{MysqlConfig, Source};
@@ -59,7 +59,8 @@ impl ProviderFactory for MysqlFactory {
         if let Source::Server(server) = &config.source {
             info = with_alias(info, server);
         }
-        Ok(Some(lock_register::describe_listing(info, Limits::default())))
+        let (info, traits) = lock_register::describe_listing(info, Limits::default());
+        Ok(Some((info, traits.iter().chain([Capability::Values]).collect())))
     }
 
     async fn connect(&self, url: &ProviderUrl) -> Result<Arc<dyn LockProvider>> {

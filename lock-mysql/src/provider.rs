@@ -3,10 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use lock_core::backend::{
-    Claim, Examine, Inspect, List, ProviderInfo, RenewBatch, Revoke, require_runtime,
-};
-use lock_core::{Error, ErrorKind, Lock, LockProvider, Result};
+use lock_core::backend::{ProviderInfo, require_runtime};
+use lock_core::{Error, ErrorKind, LockProvider, Result, forward};
 use lock_register::RegisterProvider;
 use tokio::time::timeout;
 
@@ -71,7 +69,7 @@ impl MysqlProvider {
         if let Ok(Some(id)) = timeout(config.connect_timeout, store_id(&connections)).await {
             info = info.with_store_id(id);
         }
-        let provider = RegisterProvider::new(Table::new(connections), info);
+        let provider = RegisterProvider::new(Table::new(connections), info).with_values();
         // A short-lived process would exit before a background sweep has finished.
         let _ = timeout(config.connect_timeout, provider.sweep()).await;
         Ok(Self(provider))
@@ -141,37 +139,7 @@ pub(crate) fn info(connections: usize) -> ProviderInfo {
 
 #[deny(clippy::missing_trait_methods)]
 impl LockProvider for MysqlProvider {
-    fn info(&self) -> &ProviderInfo {
-        self.0.info()
-    }
-
-    fn lock(&self, claim: Claim) -> Arc<dyn Lock> {
-        self.0.lock(claim)
-    }
-
-    fn as_inspect(&self) -> Option<&dyn Inspect> {
-        self.0.as_inspect()
-    }
-
-    fn as_list(&self) -> Option<&dyn List> {
-        self.0.as_list()
-    }
-
-    fn as_renew_batch(&self) -> Option<&dyn RenewBatch> {
-        self.0.as_renew_batch()
-    }
-
-    fn as_values(&self) -> Option<&dyn lock_core::backend::Values> {
-        None
-    }
-
-    fn as_revoke(&self) -> Option<&dyn Revoke> {
-        self.0.as_revoke()
-    }
-
-    fn as_examine(&self) -> Option<&dyn Examine> {
-        self.0.as_examine()
-    }
+    forward!(|this| this.0 => LockProvider);
 }
 
 #[cfg(test)]

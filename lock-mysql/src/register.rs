@@ -9,7 +9,8 @@ use async_trait::async_trait;
 use lock_core::Result;
 use lock_core::backend::{Effect, Examine};
 use lock_register::{
-    Batches, Change, Found, Listed, Records, Register, Replacement, Scanned, Sweep, Time, Write,
+    Batches, Change, Found, Listed, Records, Register, Replacement, Scanned, Sweep, Time,
+    VALUE_SUFFIX, Write,
 };
 
 use crate::connections::Connections;
@@ -256,7 +257,9 @@ impl Batches<u64> for Table {
 #[async_trait]
 impl Records for Table {
     async fn records(&self, prefix: &str, after: &str) -> Result<Listed> {
-        let snapshot = self.select(select_range(prefix, after, PAGE_SIZE, "record")).await?;
+        // A page of fenced values could otherwise have 90 MB.
+        let if_lock = format!("IF(name LIKE '%{VALUE_SUFFIX}', X'', record)");
+        let snapshot = self.select(select_range(prefix, after, PAGE_SIZE, &if_lock)).await?;
         let time = snapshot.time.clone();
         let records = snapshot.into_records().map(|(name, _, record)| (name, record)).collect();
         Ok(Listed { records, time })

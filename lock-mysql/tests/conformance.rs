@@ -114,6 +114,7 @@ conformance!(mariadb, || async {
             Capability::Semaphores,
             Capability::ServerClock,
             Capability::SharedLocks,
+            Capability::Values,
         ])
         .cut_with(move || {
             let db = Arc::clone(&cutting);

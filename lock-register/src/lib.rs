@@ -17,7 +17,10 @@ mod sweep;
 mod sweeper;
 mod time;
 mod transition;
+mod value_record;
+mod values;
 
+pub use name::VALUE_SUFFIX;
 pub use provider::{RegisterProvider, describe, describe_listing};
 pub use records::{Listed, Records};
 pub use register::{Batches, Change, Found, Limits, NewRecord, Register, Replacement, Write};

@@ -24,7 +24,7 @@ use crate::transition::Step;
 /// An operation's priority under contention. Held locks depend on renewals and releases, so
 /// acquisitions back off for longer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Priority {
+pub(crate) enum Priority {
     Holder,
     Acquire,
 }
@@ -32,7 +32,7 @@ enum Priority {
 impl Priority {
     /// Returns the delay after a lost race, given the number of earlier losses and how long the
     /// attempt took.
-    fn backoff(self, races: u32, elapsed: Duration) -> Duration {
+    pub(crate) fn backoff(self, races: u32, elapsed: Duration) -> Duration {
         let factor = 2_u32.saturating_pow(races).min(MAX_BACKOFF);
         let max = elapsed.max(Duration::from_millis(1)) * factor;
         match self {

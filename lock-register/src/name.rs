@@ -7,6 +7,13 @@ use sha2::{Digest as _, Sha256};
 /// The length of the hash that ends a shortened name, including its separator.
 const HASH_LEN: usize = 2 + 32;
 
+/// How the name of every record that holds a [fenced value](crate::RegisterProvider::with_values)
+/// ends.
+///
+/// No lock's record has such a name, because `=1f` is the escaped form of a control character,
+/// which keys cannot contain.
+pub const VALUE_SUFFIX: &str = "=1fvalue";
+
 /// Returns the name of a key's record, at most `max_len` bytes long.
 ///
 /// Bytes are escaped individually, so keys with a common prefix get names with a common prefix. A
@@ -21,6 +28,11 @@ pub(crate) fn name(key: &str, max_len: usize) -> String {
         }
     }
     name
+}
+
+/// Returns the name of the record of a key's value, at most `max_len` bytes long.
+pub(crate) fn value_name(key: &str, max_len: usize) -> String {
+    name(key, max_len - VALUE_SUFFIX.len()) + VALUE_SUFFIX
 }
 
 /// Returns a prefix shared by the names of all keys that start with `prefix`. The names of other
@@ -74,6 +86,18 @@ mod tests {
             let names: HashSet<_> = keys.iter().map(|key| name(key, max_len)).collect();
             prop_assert_eq!(names.len(), keys.len());
             prop_assert!(names.iter().all(|name| name.len() <= max_len));
+        }
+
+        /// Covers V3.
+        #[test]
+        fn values_never_share_a_name_with_locks_or_each_other(
+            keys in prop::collection::hash_set("k{0,60}(=1f|1f|value|/){0,4}", 0..50),
+        ) {
+            let both = |key: &String| [name(key, 64), value_name(key, 64)];
+            let names: HashSet<_> = keys.iter().flat_map(both).collect();
+            prop_assert_eq!(names.len(), 2 * keys.len());
+            prop_assert!(names.iter().all(|name| name.len() <= 64));
+            prop_assert!(keys.iter().all(|key| !name(key, 64).ends_with(VALUE_SUFFIX)));
         }
 
         /// Covers I2.

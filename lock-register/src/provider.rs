@@ -6,17 +6,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use async_trait::async_trait;
 use lock_core::backend::{
     Claim, Examine, Grant, Inspect, List, Page, ProviderInfo, Release, RenewBatch, Revoke, Ttl,
+    ValueWrite, Values,
 };
 use lock_core::{
-    Capabilities, Capability, Error, ErrorKind, FencingToken, Lock, LockKey, LockProvider,
-    Occupancy, OwnerToken, Result,
+    Capabilities, Capability, Error, ErrorKind, FencedValue, FencingToken, Lock, LockKey,
+    LockProvider, Occupancy, OwnerToken, Result, ValueSnapshot, ValueVersion,
 };
 
-use crate::batch;
 use crate::lock::{RegisterLock, Shared, read};
 use crate::name::{name, name_prefix};
 use crate::record::Record;
 use crate::register::{Limits, Register};
+use crate::{batch, values};
 
 /// A lock provider that keeps one record per key in a [`Register`].
 ///
@@ -63,6 +64,7 @@ pub struct RegisterProvider<R> {
     register: Arc<R>,
     shared: Arc<Shared>,
     info: ProviderInfo,
+    has_values: bool,
 }
 
 impl<R> Clone for RegisterProvider<R> {
@@ -71,6 +73,7 @@ impl<R> Clone for RegisterProvider<R> {
             register: Arc::clone(&self.register),
             shared: Arc::clone(&self.shared),
             info: self.info.clone(),
+            has_values: self.has_values,
         }
     }
 }
@@ -84,7 +87,45 @@ impl<R: Register> RegisterProvider<R> {
         static CREATED: AtomicU64 = AtomicU64::new(0);
         let info = info.with_store_alias(("register", CREATED.fetch_add(1, Ordering::Relaxed)));
         let (info, _) = describe(info, register.limits());
-        Self { register: Arc::new(register), shared: Arc::default(), info }
+        Self { register: Arc::new(register), shared: Arc::default(), info, has_values: false }
+    }
+
+    /// Adds [`Capability::Values`], by storing each fenced value in a separate record.
+    ///
+    /// The register must accept records of 96 KiB, and keep them for [up to a
+    /// year](crate::Write::keep). If your factory calls [`describe`], add the capability to its
+    /// result.
+    ///
+    /// Reading a value takes one request, and writing it takes a read and a conditional write. A
+    /// value expires by the lease clock, or by the wall clock once the [era](crate::Time::era) has
+    /// changed. Its record is kept for another day.
+    ///
+    /// # Stored format
+    ///
+    /// The record is named like the key's lock record, but shortened if necessary to make room for
+    /// [`VALUE_SUFFIX`](crate::VALUE_SUFFIX): `invoice=2f42=1fvalue`.
+    ///
+    /// ```json
+    /// {"value_format":1,"key":"invoice/42","nonce":7312,
+    ///  "version":{"token":1766180000000000,"nonce":9041},"ttl":3600000000,
+    ///  "written":{"era":"","lease":1766180000000420,"day":1766180000000420},"bytes":"cGFnZSAxMg"}
+    /// ```
+    ///
+    /// | Field | Meaning |
+    /// |---|---|
+    /// | `nonce` | A random number that makes the content of each write unique. |
+    /// | `version` | The value's [version](ValueVersion). |
+    /// | `ttl` | The value's TTL plus the [error](crate::Time::error) of the clock, in microseconds. |
+    /// | `written` | The era, the lease clock and the wall clock (`day`) at the write. |
+    /// | `bytes` | The contents, in base64 without padding. |
+    ///
+    /// Unknown fields are ignored, and each write replaces the whole record. A record with a
+    /// different `value_format` is rejected and never overwritten. There is no field `format`, so
+    /// versions without values treat the record as foreign data and skip it in listings.
+    #[must_use]
+    pub fn with_values(mut self) -> Self {
+        self.has_values = true;
+        self
     }
 
     /// Deletes a few idle records now, if the register implements [`Sweep`](crate::Sweep).
@@ -101,7 +142,8 @@ impl<R: Register> RegisterProvider<R> {
 /// [`ProviderFactory::describe`](lock_core::backend::ProviderFactory::describe).
 ///
 /// The result lacks [`Capability::List`]. Use [`describe_listing`] if the register implements
-/// [`Records`](crate::Records).
+/// [`Records`](crate::Records). Add [`Capability::Values`] yourself if you call
+/// [`with_values`](RegisterProvider::with_values).
 pub fn describe(info: ProviderInfo, limits: Limits) -> (ProviderInfo, Capabilities) {
     let info = info
         .with_fencing(true)
@@ -143,6 +185,10 @@ impl<R: Register> LockProvider for RegisterProvider<R> {
 
     fn as_revoke(&self) -> Option<&dyn Revoke> {
         Some(self)
+    }
+
+    fn as_values(&self) -> Option<&dyn Values> {
+        self.has_values.then_some(self)
     }
 
     fn as_examine(&self) -> Option<&dyn Examine> {
@@ -200,5 +246,22 @@ impl<R: Register> Inspect for RegisterProvider<R> {
 impl<R: Register> RenewBatch for RegisterProvider<R> {
     async fn renew_batch(&self, claims: &[Claim]) -> Result<Vec<Option<Grant>>> {
         batch::renew(&*self.register, &self.shared.keys, claims).await
+    }
+}
+
+#[async_trait]
+impl<R: Register> Values for RegisterProvider<R> {
+    async fn read_value(&self, key: &LockKey) -> Result<ValueSnapshot> {
+        values::read(&*self.register, key).await
+    }
+
+    async fn swap_value(
+        &self,
+        key: &LockKey,
+        expected: Option<ValueVersion>,
+        new: &FencedValue,
+        ttl: Ttl,
+    ) -> Result<ValueWrite> {
+        values::swap(&self.register, &self.shared.sweeper, key, expected, new, ttl).await
     }
 }

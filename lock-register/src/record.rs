@@ -150,11 +150,7 @@ impl Record {
 
     /// Gives a modified record a fresh nonce, and encodes it in at most `max_size` bytes.
     pub(crate) fn seal(mut self, max_size: usize, time: &Time) -> Result<NewRecord> {
-        let nonce = getrandom::u64().map_err(|source| {
-            Error::new(ErrorKind::Unavailable, "failed to get random bytes from the system")
-                .with_effect(Effect::NotApplied)
-                .with_source(source)
-        })?;
+        let nonce = fresh_nonce()?;
         let anchor = Anchor { nonce, lease: micros(time.lease()), day: micros(time.day()) };
         (self.nonce, self.anchor) = (nonce, time.trusts_wall_clock().then_some(anchor));
         Ok(NewRecord::new(self.encode(max_size)?, nonce, self.keep(time)))
@@ -261,6 +257,15 @@ impl Lease {
     pub(crate) fn grant(&self) -> Grant {
         Grant::new(FencingToken::new(self.fencing)).with_seat(self.seat)
     }
+}
+
+/// Returns the nonce for a new write.
+pub(crate) fn fresh_nonce() -> Result<u64> {
+    getrandom::u64().map_err(|source| {
+        Error::new(ErrorKind::Unavailable, "failed to get random bytes from the system")
+            .with_effect(Effect::NotApplied)
+            .with_source(source)
+    })
 }
 
 /// Converts to microseconds, the unit of all times in a record.

@@ -11,6 +11,9 @@ pub trait Records: Send + Sync {
     /// Returns the first records, up to about a thousand, whose names start with `prefix` and
     /// follow `after` in byte order. An empty result ends the listing.
     ///
+    /// A listing has no use for fenced values, which can be large. If a name ends with
+    /// [`VALUE_SUFFIX`](crate::VALUE_SUFFIX), the content may be left empty.
+    ///
     /// # Errors
     ///
     /// Returns any error from the store.

@@ -12,9 +12,11 @@ use tokio::runtime::Handle;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
+use crate::name::VALUE_SUFFIX;
 use crate::record::Record;
 use crate::register::Register;
 use crate::sweep::Sweep;
+use crate::value_record::ValueRecord;
 
 /// How many records one scan examines, and one request deletes.
 const SCAN_LIMIT: usize = 64;
@@ -106,6 +108,12 @@ async fn sweep_once<R: Register>(
     let scanned = store.scan(after, limit).await?;
     let (mut obsolete, mut undated) = (Vec::new(), Vec::new());
     for (name, version, bytes) in scanned.idle {
+        if name.ends_with(VALUE_SUFFIX) {
+            if ValueRecord::decode(&bytes).is_ok_and(|value| value.is_obsolete(&scanned.time)) {
+                obsolete.push((name, version));
+            }
+            continue;
+        }
         let Ok(record) = Record::decode_any(&bytes) else { continue };
         // The store's verdict is not enough: older versions ignored the fencing token in `keep`.
         if record.is_obsolete(&scanned.time) {

@@ -3,10 +3,11 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
-use lock_core::LockProvider;
 use lock_core::clock::TokioClock;
+use lock_core::{Capabilities, Capability, LockProvider};
+use lock_register::Limits;
 use lock_testkit::{
     ClientSubject, Pace, Subject, client_conformance, conformance, register_conformance,
 };
@@ -16,9 +17,10 @@ use support::Memory;
 mod support;
 
 conformance!(register, Pace::Paused, || async {
-    let store = Memory::new(&TokioClock::new(), Duration::from_secs(1_700_000_000));
-    Subject::new(store.provider())
-        .another(store.provider())
+    let day = Duration::from_secs(1_700_000_000);
+    let store = Memory::new(&TokioClock::starting_at(SystemTime::UNIX_EPOCH + day), day);
+    Subject::new(store.provider().with_values())
+        .another(store.provider().with_values())
         .pin_skips(include_str!("skips/register.txt"))
 });
 
@@ -39,6 +41,20 @@ async fn clones_are_recognized_without_a_store_id() {
     let (first, second) = (provider(), provider());
     assert!(first.info().shares_store_with(first.clone().info()));
     assert!(!first.info().shares_store_with(second.info()));
+}
+
+#[tokio::test]
+async fn values_are_opt_in() {
+    let provider = Memory::new(&TokioClock::new(), Duration::ZERO).provider();
+    let (_, described) = lock_register::describe(provider.info().clone(), Limits::default());
+    assert!(!described.has(Capability::Values));
+    assert_eq!(
+        format!("{:?}", Capabilities::of(&provider)),
+        "{Fencing, FencingFloor, Inspect, Metadata, Semaphores, ServerClock, SharedLocks, \
+         CrossProcess, Revoke}"
+    );
+    let with_values = provider.with_values();
+    assert!([with_values.clone(), with_values].iter().all(|one| one.as_values().is_some()));
 }
 
 client_conformance!(

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use lock_core::backend::{ProviderFactory, ProviderInfo, ProviderUrl};
-use lock_core::{Capabilities, Error, ErrorKind, LockProvider, Result};
+use lock_core::{Capabilities, Capability, Error, ErrorKind, LockProvider, Result};
 use lock_register::Limits;
 
 use crate::provider::{SqliteProvider, info, store_name};
@@ -53,7 +53,8 @@ impl ProviderFactory for SqliteFactory {
 
     fn describe(&self, url: &ProviderUrl) -> Result<Option<(ProviderInfo, Capabilities)>> {
         let info = info().with_store_alias(store_name(path(url)?.as_ref()));
-        Ok(Some(lock_register::describe_listing(info, Limits::default())))
+        let (info, traits) = lock_register::describe_listing(info, Limits::default());
+        Ok(Some((info, traits.iter().chain([Capability::Values]).collect())))
     }
 
     async fn connect(&self, url: &ProviderUrl) -> Result<Arc<dyn LockProvider>> {

@@ -1,12 +1,9 @@
 //! The provider for a database file.
 
 use std::path::Path;
-use std::sync::Arc;
 
-use lock_core::backend::{
-    Claim, Examine, Inspect, List, ProviderInfo, RenewBatch, Revoke, require_runtime,
-};
-use lock_core::{Lock, LockProvider, Result};
+use lock_core::backend::{ProviderInfo, require_runtime};
+use lock_core::{LockProvider, Result, forward};
 use lock_register::RegisterProvider;
 
 use crate::connection::blocking;
@@ -64,7 +61,7 @@ impl SqliteProvider {
                 .with_store_id(store_name(&located))
                 .with_store_alias(store_name(&path))
                 .with_store_alias(store_name(&resolve(&path)));
-            Ok(RegisterProvider::new(file, info))
+            Ok(RegisterProvider::new(file, info).with_values())
         })
         .await?;
         // Many users of a lock file exit too soon for a background sweep to finish.
@@ -84,35 +81,5 @@ pub(crate) fn info() -> ProviderInfo {
 
 #[deny(clippy::missing_trait_methods)]
 impl LockProvider for SqliteProvider {
-    fn info(&self) -> &ProviderInfo {
-        self.0.info()
-    }
-
-    fn lock(&self, claim: Claim) -> Arc<dyn Lock> {
-        self.0.lock(claim)
-    }
-
-    fn as_inspect(&self) -> Option<&dyn Inspect> {
-        self.0.as_inspect()
-    }
-
-    fn as_list(&self) -> Option<&dyn List> {
-        self.0.as_list()
-    }
-
-    fn as_renew_batch(&self) -> Option<&dyn RenewBatch> {
-        self.0.as_renew_batch()
-    }
-
-    fn as_values(&self) -> Option<&dyn lock_core::backend::Values> {
-        None
-    }
-
-    fn as_revoke(&self) -> Option<&dyn Revoke> {
-        self.0.as_revoke()
-    }
-
-    fn as_examine(&self) -> Option<&dyn Examine> {
-        self.0.as_examine()
-    }
+    forward!(|this| this.0 => LockProvider);
 }

@@ -7,7 +7,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use lock_core::Result;
 use lock_core::backend::{Effect, Examine, Finding};
-use lock_register::{Change, Found, Listed, NewRecord, Records, Register, Scanned, Sweep, Write};
+use lock_register::{
+    Change, Found, Listed, NewRecord, Records, Register, Scanned, Sweep, VALUE_SUFFIX, Write,
+};
 use rusqlite::TransactionBehavior::Immediate;
 use rusqlite::{OptionalExtension, params};
 
@@ -23,9 +25,10 @@ const CREATE: &str = "
 const REPLACE: &str = "
     UPDATE lock_records SET version = ?2, record = ?3, boot = ?4, written = ?5, keep = ?6
     WHERE name = ?1 AND version = ?7";
-/// `{` follows `z`, so it sorts after every byte that a name can contain.
+/// `{` follows `z`, so it sorts after every byte that a name can contain. The contents of
+/// fenced values are left out.
 const LIST: &str = "
-    SELECT name, record FROM lock_records
+    SELECT name, CASE WHEN name GLOB '*' || ?3 THEN '' ELSE record END FROM lock_records
     WHERE name > ?1 AND name >= ?2 AND name < ?2 || '{' ORDER BY name LIMIT 1000";
 /// Returns the record only if it is idle.
 const SCAN: &str = "
@@ -43,6 +46,8 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Writes of records that stay in use for longer than this are flushed to disk. Shorter leases
 /// expire at about the time that the host is back from a power failure, so they skip the cost.
+///
+/// Fenced values are always flushed, because losing a write would bring back the previous value.
 const FLUSH_ABOVE: Duration = Duration::from_secs(120);
 
 /// The database file.
@@ -112,7 +117,7 @@ fn swap(
     };
     Ok(match written? {
         0 => Outcome::Conflict,
-        _ if new.in_use() > FLUSH_ABOVE => Outcome::NeedsFlush,
+        _ if new.in_use() > FLUSH_ABOVE || name.ends_with(VALUE_SUFFIX) => Outcome::NeedsFlush,
         _ => Outcome::Done,
     })
 }
@@ -183,7 +188,7 @@ impl Records for File {
         let (clock, prefix, after) = (self.clock, prefix.to_owned(), after.to_owned());
         let list = move |db: &mut rusqlite::Connection| {
             let mut list = db.prepare_cached(LIST)?;
-            let rows = list.query_map([after, prefix], |row| {
+            let rows = list.query_map([&after, &prefix, VALUE_SUFFIX], |row| {
                 Ok((row.get(0)?, row.get::<_, String>(1)?.into_bytes()))
             })?;
             Ok(Listed { records: rows.collect::<rusqlite::Result<_>>()?, time: clock.now() })
@@ -288,17 +293,29 @@ mod tests {
 
     /// A power failure cannot be simulated here, so this checks which writes ask for a flush.
     #[tokio::test]
-    async fn only_long_leases_are_flushed() {
+    async fn only_long_leases_and_values_are_flushed() {
         let (_directory, file) = open();
-        for (name, seconds, expected) in
-            [("lock", 30, Outcome::Done), ("marker", 3600, Outcome::NeedsFlush)]
-        {
+        for (name, seconds, expected) in [
+            ("lock", 30, Outcome::Done),
+            ("marker", 3600, Outcome::NeedsFlush),
+            ("k=1fvalue", 1, Outcome::NeedsFlush),
+        ] {
             let keep = Duration::from_secs(24 * 3600 + seconds);
             let write = move |db: &mut rusqlite::Connection| {
                 swap(db, file.clock, name, None, Write::new(b"{}", 1, keep))
             };
             assert_eq!(file.writer.run(write).await.unwrap(), expected);
         }
+    }
+
+    #[tokio::test]
+    async fn listing_leaves_out_the_contents_of_values() {
+        let (_directory, file) = open();
+        for name in ["k", "k=1fvalue"] {
+            assert!(file.swap(name, None, new("{}")).await.unwrap());
+        }
+        let listed = file.records("k", "").await.unwrap().records;
+        assert_eq!(listed, [("k".into(), b"{}".into()), ("k=1fvalue".into(), vec![])]);
     }
 
     /// Covers W3.

@@ -68,6 +68,7 @@ conformance!(sqlite, || async {
             Capability::Semaphores,
             Capability::ServerClock,
             Capability::SharedLocks,
+            Capability::Values,
         ])
         .lose_data_with(move || {
             open(&losing).execute_batch("DELETE FROM lock_records").unwrap();

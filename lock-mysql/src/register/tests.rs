@@ -190,3 +190,14 @@ async fn exclusive_update_locks_the_row_and_restores_the_session() {
     let error = table.update_exclusive("exclusive", change).await.unwrap_err();
     assert!(error.is_unavailable() && error.effect() == Effect::NotApplied, "{error}");
 }
+
+#[tokio::test]
+async fn listing_leaves_out_the_contents_of_values() {
+    let table = table().await;
+    for name in ["listed", "listed=1fvalue"] {
+        let new = Write::new(b"{}", fastrand::u64(..), Duration::from_secs(60));
+        assert!(table.swap(name, None, new).await.unwrap());
+    }
+    let listed = table.records("listed", "").await.unwrap().records;
+    assert_eq!(listed, [("listed".into(), b"{}".into()), ("listed=1fvalue".into(), vec![])]);
+}

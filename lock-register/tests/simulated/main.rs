@@ -7,3 +7,4 @@ mod contention;
 mod reboots;
 mod renewals;
 mod server;
+mod values;

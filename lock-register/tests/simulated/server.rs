@@ -94,7 +94,7 @@ impl Server {
         let round_trip = Duration::from_millis(round_trip_ms);
         let link = Arc::new(Link { server: self.clone(), round_trip, calls: Mutex::default() });
         let provider = RegisterProvider::new(Arc::clone(&link), ProviderInfo::new("simulated"));
-        Client { provider, link }
+        Client { provider: provider.with_values(), link }
     }
 }
 
