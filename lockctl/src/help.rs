@@ -3,6 +3,7 @@
 use std::io::{Write as _, stderr};
 
 use clap::CommandFactory as _;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap_complete::Shell;
 
 use crate::args::Cli;
@@ -20,6 +21,15 @@ pub(crate) fn explain(error: &clap::Error) -> Result<u8> {
     let mut message = text::redact(&rendered);
     for argument in text::arguments().filter(|argument| argument.trim().contains('\n')) {
         message = message.replace(&argument, &text::escape(&argument));
+    }
+    // `flock` needs no `--`. Here it is required, because otherwise an empty `$KEY` would make the
+    // command's first word the key.
+    if let Some(ContextValue::String(argument)) = error.get(ContextKind::InvalidArg)
+        && error.kind() == ErrorKind::UnknownArgument
+        && !argument.starts_with('-')
+        && message.contains("-- <COMMAND>")
+    {
+        message = message.replacen("\n\n", "\n\n  tip: put `--` before the command\n\n", 1);
     }
     for line in message.lines() {
         let _ = writeln!(stderr(), "{}", text::escape(line));

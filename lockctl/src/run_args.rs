@@ -24,7 +24,7 @@ pub(crate) struct CommandArgs {
     #[arg(long)]
     pub(crate) unset_urls: bool,
     /// Run this text with `sh -c`.
-    #[arg(short = 'c', value_name = "TEXT", conflicts_with = "command")]
+    #[arg(short = 'c', long = "command", value_name = "TEXT", conflicts_with = "command")]
     pub(crate) shell: Option<OsString>,
     /// The command and its arguments, after `--`. They are not interpreted by a shell.
     #[arg(last = true, required_unless_present = "shell", value_name = "COMMAND")]

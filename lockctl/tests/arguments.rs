@@ -22,6 +22,8 @@ fn flock_options_are_accepted() {
     }
     home.run("run --wait 0.1 --conflict-exit-code 1 k -- true").assert(1, "");
     home.run("run -s -x k -- true").assert(64, "--exclusive");
+    home.run("run other --command false").assert(1, "");
+    home.run("run other echo hello").assert(64, "put `--` before the command");
 }
 
 #[test]
@@ -52,7 +54,7 @@ fn overlong_durations_are_rejected() {
 fn zero_durations_are_rejected_unless_they_have_a_meaning() {
     let home = Home::new();
     home.run("bench --time 0s").assert(64, "--time");
-    for option in ["--ttl"] {
+    for option in ["--ttl", "--once-per", "--at-most"] {
         home.run(&format!("run k {option} 0s -- touch ran")).assert(64, option);
     }
     assert!(!home.path("ran").exists());
