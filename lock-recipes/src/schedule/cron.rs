@@ -140,6 +140,19 @@ mod tests {
         }
     }
 
+    /// Cron dialects disagree on these, so the documented meaning is pinned.
+    #[test]
+    fn day_fields_have_their_documented_meaning() {
+        let days = |expression| {
+            let times = in_berlin(expression, "2027-02-01T00:00:00+01:00", 4); // a Monday
+            times.iter().map(|time| &time[..2]).collect::<Vec<_>>().join(" ")
+        };
+        assert_eq!([days("0 9 * * 0"), days("0 9 * * 7")], ["07 14 21 28"; 2]);
+        assert_eq!(days("0 9 */2 * SAT"), "01 03 05 06");
+        assert_eq!(days("0 9 L * *"), "28 31 30 31");
+        assert_eq!(days("0 9 * * FRI#2"), "12 12 09 14");
+    }
+
     /// Catching up searches backwards. If that disagreed with the forward search, a late replica
     /// would run an occurrence that the others do not know.
     #[test]

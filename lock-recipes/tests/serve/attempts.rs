@@ -217,3 +217,17 @@ async fn late_success_is_not_counted_as_failed_when_the_next_occurrence_is_due()
     sleep(5 * MINUTE).await;
     assert_eq!((world.hours(), world.counts().await), (vec![1, 2], [2, 0, 0]));
 }
+
+/// By then, a replica that uses `Job::run` may have done the work, and its marker may have expired.
+///
+/// Covers J1.
+#[tokio::test(start_paused = true)]
+async fn retry_is_given_up_once_the_occurrence_may_have_been_forgotten() {
+    let world = World::new();
+    let settings = |job: lock_recipes::JobBuilder| job.remember(20 * MINUTE);
+    let _first = world.replica().hourly(settings, crash);
+    world.until(HOUR + 19 * MINUTE).await;
+    let _second = world.replica().hourly(settings, |_, _| succeed_after(SECOND));
+    sleep(10 * MINUTE).await;
+    assert_eq!((world.hours(), world.counts().await), (vec![1], [0, 1, 0]));
+}
