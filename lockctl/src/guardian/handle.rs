@@ -9,8 +9,10 @@ use std::os::unix::net::UnixStream;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use nix::errno::Errno;
 use nix::sys::signal::{SigSet, Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::wait::{WaitPidFlag, waitpid};
+use nix::unistd::{Pid, getpid};
 use rustix::process::{WaitId, WaitIdOptions, waitid};
 use tokio::io::Interest;
 
@@ -71,7 +73,8 @@ impl Guardian {
         let id = spawn.start(&executable(), &arguments)?;
         drop(theirs);
 
-        let start = Start { command, stdin: stdin.as_raw_fd(), shares_group, lease };
+        let lockctl = getpid().as_raw();
+        let start = Start { command, lockctl, stdin: stdin.as_raw_fd(), shares_group, lease };
         let (socket, line) = (BufReader::new(socket), Vec::new());
         let guardian =
             Self { id, socket, readiness, line, descendants, shares_group, is_finished: false };
@@ -111,13 +114,9 @@ impl Guardian {
     fn resume(&self) {
         let _ = kill(self.id, Signal::SIGCONT);
     }
-}
 
-impl Drop for Guardian {
-    fn drop(&mut self) {
-        if self.is_finished {
-            return;
-        }
+    /// Kills the command and all its descendants, and waits for them to end.
+    fn kill_all(&mut self) {
         let began = Instant::now();
         self.resume();
         let _ = self.socket.get_ref().shutdown(Shutdown::Write);
@@ -140,6 +139,19 @@ impl Drop for Guardian {
                 return say::note("some of the command's processes survived SIGKILL");
             }
             thread::sleep(Duration::from_millis(1));
+        }
+    }
+}
+
+impl Drop for Guardian {
+    fn drop(&mut self) {
+        if !self.is_finished {
+            self.kill_all();
+        }
+        if self.is_finished {
+            // The guardian is exiting. If it outlived this process, it would stay a zombie in a
+            // container whose PID 1 does not reap orphans.
+            while waitpid(self.id, Some(WaitPidFlag::WUNTRACED)) == Err(Errno::EINTR) {}
         }
     }
 }

@@ -1,8 +1,8 @@
 //! The guardian process itself.
 //!
-//! It is started with all signals blocked and never unblocks them, so only SIGKILL and SIGSTOP
-//! affect it. While it guards a command it writes only to its socket, because writing to a terminal
-//! or a full pipe could block past the deadline.
+//! It is started with all signals blocked and never unblocks them, so only SIGKILL can end it
+//! and only SIGSTOP can suspend it. It writes only to its socket, because writing to a terminal or a
+//! full pipe could block past the deadline.
 
 use std::io::{self, BufRead as _, BufReader};
 use std::os::fd::AsFd as _;
@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::sys::signal::{SigSet, Signal, kill};
-use nix::unistd::{Pid, close, getpgid, getpgrp, setsid};
+use nix::unistd::{Pid, close, getpgid, getpgrp, getppid, setsid};
 use rustix::process::{WaitOptions, wait};
 use serde::de::DeserializeOwned;
 
@@ -63,6 +63,8 @@ fn guard(socket: &UnixStream) -> io::Result<Report> {
     let instructions = sender.clone();
     thread::Builder::new().spawn(move || read_instructions(reader, &instructions))?;
     thread::Builder::new().spawn(move || on_start.recv().map(|command| reap(command, &sender)))?;
+    let lockctl = Pid::from_raw(start.lockctl);
+    thread::Builder::new().spawn(move || relay_signals(lockctl))?;
     let mut descendants = Descendants::track();
     let shared_group = start.shares_group.then(getpgrp);
     let spawn = Spawn {
@@ -118,6 +120,18 @@ fn read_instructions(mut reader: BufReader<UnixStream>, events: &Sender<Event>) 
         let _ = events.send(Event::Instruction(instruction));
     }
     let _ = events.send(Event::Disconnected);
+}
+
+/// Passes signals on to `lockctl`, so that the command can reach it with `kill $PPID`.
+fn relay_signals(lockctl: Pid) {
+    use Signal::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2};
+    let relayed = SigSet::from_iter([SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2]);
+    while let Ok(signal) = relayed.wait() {
+        // Once `lockctl` has died, its ID may belong to another process.
+        if getppid() == lockctl {
+            let _ = kill(lockctl, signal);
+        }
+    }
 }
 
 /// Reaps the command and all adopted orphans.

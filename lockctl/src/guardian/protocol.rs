@@ -17,6 +17,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Deserialize, Serialize)]
 pub(super) struct Start {
     pub(super) command: Vec<OsString>,
+    /// The process ID of `lockctl`.
+    pub(super) lockctl: i32,
     /// The inherited descriptor that becomes the command's standard input. The guardian's own
     /// standard input is the socket.
     pub(super) stdin: RawFd,

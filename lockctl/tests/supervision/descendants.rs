@@ -84,9 +84,7 @@ fn sigkill_to_the_callers_group_ends_every_descendant() {
         let host = Host::new();
         let holder = start(&host, &format!("exec lockctl run k --ttl 10m {ESCAPE}"));
         let guardian = host.process("command").parent();
-        wait("the guardian has its own group", || {
-            guardian.status("NSpgid") == guardian.0.to_string()
-        });
+        guardian.wait_for_own_group();
         holder.process().group().signal(SIGKILL);
         wait("all processes have ended", || host.processes().is_empty());
     }
@@ -145,6 +143,14 @@ fn stopped_guardian_is_resumed() {
     host.process("command").parent().signal(SIGSTOP);
     holder.process().signal(SIGTERM);
     holder.dies_by(SIGTERM);
+}
+
+/// An orphaned guardian would stay a zombie in a container whose PID 1 does not reap.
+#[test]
+fn guardian_is_reaped_before_lockctl_exits() {
+    let script = "for i in $(seq 20); do lockctl run k -c 'echo $PPID > guardian'; \
+                  read guardian < guardian; if [ -e /proc/$guardian ]; then exit 1; fi; done";
+    Host::new().run(script, 0);
 }
 
 /// Otherwise, `pkill -9 -f` would kill both processes that can clean up.

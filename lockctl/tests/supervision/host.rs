@@ -184,6 +184,13 @@ impl Process {
         self.status("State").starts_with('T')
     }
 
+    /// Waits until this process leads a group. In a terminal, the guardian starts one just after
+    /// it has started the command.
+    #[track_caller]
+    pub(crate) fn wait_for_own_group(self) {
+        wait("it leads a group", || self.status("NSpgid") == self.0.to_string());
+    }
+
     /// Waits until this is `lockctl`, and has installed its signal handlers.
     #[track_caller]
     pub(crate) fn wait_for_handlers(self) {

@@ -141,6 +141,12 @@ fn lockctl_terminates_by_the_signal_that_stopped_it() {
 }
 
 #[test]
+fn command_can_signal_lockctl_as_its_parent() {
+    let host = Host::new();
+    host.start("exec lockctl lead k -c 'kill $PPID; exec sleep 1000'").dies_by(SIGTERM);
+}
+
+#[test]
 fn sigquit_is_forwarded_without_a_core_dump_of_lockctl() {
     let host = Host::new();
     let mut holder = host.start("ulimit -c 0; exec lockctl run k -- idle command");

@@ -10,7 +10,7 @@ use std::time::Duration;
 use lock_harness::redis;
 use nix::sys::signal::Signal::{SIGCONT, SIGKILL, SIGSTOP};
 
-use crate::host::{Host, wait};
+use crate::host::Host;
 
 const TTL: Duration = Duration::from_secs(10);
 
@@ -58,7 +58,7 @@ fn round(url: &str, seed: u64, number: u64) -> Option<String> {
     let mut holder =
         start(&host, &format!("URL={url} exec {lockctl} run {key} --ttl {TTL:?} -- work"));
     let guardian = host.process("command").parent();
-    wait("the guardian has its own group", || guardian.status("NSpgid") == guardian.0.to_string());
+    guardian.wait_for_own_group();
     let next = format!("exec {lockctl} run {key} --forever -- flock --nonblock -E 9 alive true");
     let waiter = (!matches!(fault, Fault::Revoke)).then(|| host.start(&next));
 
@@ -116,7 +116,7 @@ fn next_holder_never_overlaps_with_a_failed_one() {
 }
 
 #[test]
-#[ignore = "takes about four minutes"]
+#[ignore = "takes about three minutes"]
 fn next_holder_never_overlaps_with_a_failed_one_in_200_rounds() {
     play(200);
 }

@@ -125,7 +125,7 @@ fn ctrl_z_is_ignored_without_a_job_control_shell() {
     let host = Host::new();
     let mut session = host.start_in_terminal("exec lockctl run k -c 'echo $$ > command; read a'");
     let guardian = host.process("command").parent();
-    wait("the guardian has its own group", || guardian.status("NSpgid") == guardian.0.to_string());
+    guardian.wait_for_own_group();
     session.press(CTRL_Z);
     session.press("\n");
     session.exits_with(0);
@@ -151,7 +151,7 @@ fn ctrl_c_reaches_the_command_once_and_starts_no_grace_period() {
         assert_eq!(host.read("log"), expected.join("\n"));
     };
     let guardian = host.process("command").parent();
-    wait("the guardian has its own group", || guardian.status("NSpgid") == guardian.0.to_string());
+    guardian.wait_for_own_group();
     lockctl.signal(nix::sys::signal::SIGUSR1);
     expect("USR1");
     for _ in 0..5 {
