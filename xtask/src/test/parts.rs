@@ -15,6 +15,7 @@ type Part = (&'static str, fn(&mut Session) -> Result<String>);
 /// The parts other than test targets with `test = false`, which are named `crate/target`.
 const PARTS: [Part; 10] = [
     ("lockctl", lockctl),
+    ("supervision", supervision),
     ("tls", tls),
     (mysql::PART, mysql::run),
     ("builds", |_| builds::each_crate()),
@@ -71,6 +72,13 @@ fn lockctl(session: &mut Session) -> Result<String> {
     run::run(install)?;
     let mut test = test_target(INSTALLED_LOCKCTL)?;
     test.env("LOCK_TEST_LOCKCTL", root.join("bin/lockctl"));
+    session.run(test).map(|()| String::new())
+}
+
+/// Runs the tests of `lockctl`'s process supervision that are slow or need user namespaces.
+fn supervision(session: &mut Session) -> Result<String> {
+    let mut test = test_target("lockctl/supervision")?;
+    test.args(["--", "--ignored"]);
     session.run(test).map(|()| String::new())
 }
 
