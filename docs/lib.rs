@@ -14,6 +14,9 @@ mod fencing {}
 #[doc = include_str!("jobs.md")]
 mod jobs {}
 
+#[doc = include_str!("lockctl-services.md")]
+mod lockctl_services {}
+
 #[doc = include_str!("locking.md")]
 mod locking {}
 
