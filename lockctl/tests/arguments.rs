@@ -41,7 +41,7 @@ fn quiet_hides_a_held_lock_if_that_is_not_an_error() {
 fn overlong_durations_are_rejected() {
     let home = Home::new();
     for duration in ["18446744073709551615s", "18446744073709551615s1000ms", "9999999999999years"] {
-        for option in ["--ttl", "--once-per", "--at-least", "--at-most", "--grace", "--wait"] {
+        for option in ["--once-per", "--ttl", "--at-least", "--at-most", "--grace", "--wait"] {
             home.run(&format!("run k {option} {duration} -- true")).assert(64, "too long");
         }
     }

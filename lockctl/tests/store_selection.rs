@@ -157,7 +157,7 @@ fn list_and_doctor_name_the_store_without_its_password() {
     server.ok(&["CONFIG", "SET", "requirepass", "s3cret"]);
     let address = format!("127.0.0.1:{}", server.port);
     let url = format!("redis://:s3cret@{address}?connect_timeout=60s&prefix=jobs:");
-    for args in ["acquire k --ttl 10m --token-file token -v", "list", "list --json", "doctor"] {
+    for args in ["list", "doctor", "acquire k --ttl 10m --token-file token -v", "list --json"] {
         let mut command = home.lockctl(args.split(' '));
         command.env("LOCK_JOBS_URL", &url).env("LOCK_DEFAULT", "jobs");
         let ended = Ended::from(command.output().unwrap());
