@@ -101,7 +101,7 @@ impl Entry {
     /// Describes an attempt that this process starts under `lease`.
     pub(crate) fn start(lease: &Lease, occurrence: Option<String>, now: Millis) -> Self {
         let runner = match lease.metadata().filter(|note| !note.is_empty()) {
-            Some(note) => note.to_string(),
+            Some(note) => String::from_utf8_lossy(note.as_bytes()).into_owned(),
             None => {
                 format!("{}:{}", gethostname::gethostname().to_string_lossy(), std::process::id())
             }
