@@ -6,8 +6,10 @@ use std::time::Duration;
 use clap::{ArgAction, Args, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
 
+use crate::cron::CronArgs;
 pub(crate) use crate::duration::{positive_time, time, timeout};
 use crate::run_args::{LeadArgs, RunArgs};
+use crate::status::{ResetArgs, StatusArgs};
 
 /// Run commands under a distributed lock, and inspect and free locks.
 ///
@@ -70,6 +72,12 @@ pub(crate) enum Command {
     Run(RunArgs),
     /// Run a command as the leader. After losing leadership, wait and run it again.
     Lead(LeadArgs),
+    /// Run a command on a schedule, on one of several replicas, with retries and catch-up.
+    Cron(CronArgs),
+    /// Show a job's last and next run. Exits with 1 if it has no record or fails a check.
+    Status(StatusArgs),
+    /// Clear a job's history and pending retry. Occurrences that have succeeded stay done.
+    Reset(ResetArgs),
     /// Acquire a lock and keep it until `release`, or until its TTL runs out.
     Acquire(AcquireArgs),
     /// Renew a lock taken with `acquire`.

@@ -1,14 +1,20 @@
-//! `lockctl run` as a scheduled job, with `--once-per` or `--at-least`.
+//! `lockctl run` as a scheduled job, with `--once-per`, `--occurrence` or `--at-least`.
 
+use std::cell::Cell;
+use std::error::Error as _;
+use std::fmt::Display;
 use std::time::Duration;
 
 use clap::Args;
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
 use leasehold::recipes::{Job, Occurrence, Run, Skipped};
-use leasehold::{CancellationToken, LockClient};
+use leasehold::{CancellationToken, Capability, LockClient};
 use rustix::process::getpid;
 
-use crate::duration::{positive_time, time};
-use crate::end::{Failure, Result};
+use crate::args::{positive_time, time};
+use crate::calendar::{self, DAY, Period, Unit};
+use crate::end::{self, Failure, Result};
 use crate::lock::note;
 use crate::outage::Patience;
 use crate::run_args::RunArgs;
@@ -16,86 +22,207 @@ use crate::say;
 use crate::store::Store;
 use crate::supervisor::{LIBRARY_GRACE, Supervisor};
 
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+/// The variable that tells the command its occurrence.
+pub(crate) const OCCURRENCE: &str = "LOCK_HELD_OCCURRENCE";
+
+/// A job's lock is always exclusive, and uses the default fairness.
+const CONFLICTS: [&str; 3] = ["shared", "permits", "fairness"];
 
 /// The arguments that turn a run into a job.
 #[derive(Args, Debug)]
 pub(crate) struct JobArgs {
+    /// Run the command once per `minute`, `hour`, `day`, `week` or `month`, across all hosts.
+    ///
+    /// The other hosts wait for the run to finish, so that one can take over if it fails. They wait
+    /// for the length of one period, and at most a day. Weeks start on Monday.
+    ///
+    /// A duration such as `15m` means periods of equal length, counted from 1970 in UTC. The other
+    /// hosts then wait for a day longer than the period.
+    #[arg(long, value_parser = Period::parse, value_name = "PERIOD")]
+    #[arg(conflicts_with_all = CONFLICTS)]
+    once_per: Option<Period>,
+    /// The time zone for `--once-per`, such as `Europe/Berlin`. `TZ` has no effect. [default: UTC]
+    #[arg(long, value_parser = calendar::zone, value_name = "ZONE", requires = "once_per")]
+    timezone: Option<TimeZone>,
+    /// Run the command once for this name, across all hosts. The others wait for up to a day.
+    #[arg(long, value_parser = occurrence_name, value_name = "NAME")]
+    #[arg(conflicts_with_all = CONFLICTS, conflicts_with_all = ["once_per", "timezone"])]
+    occurrence: Option<String>,
+    /// How long to remember that `--occurrence` has succeeded. [default: 32d]
+    #[arg(long, value_parser = positive_time, value_name = "TIME")]
+    #[arg(requires = "occurrence", conflicts_with = "once_per")]
+    remember: Option<Duration>,
     /// Skip the command if it started less than this long ago on any host, and do not wait for a
-    /// run in progress. With `--once-per`, wait for the rest of this time instead.
-    #[arg(long, value_parser = time, value_name = "TIME", conflicts_with_all = ["shared", "permits", "fairness"])]
-    pub(crate) at_least: Option<Duration>,
-    /// Run the command once per period across all hosts, such as `1h`. Periods are aligned to UTC.
-    /// The other hosts wait for the run to finish, so that one can take over if it fails.
-    #[arg(long, value_parser = positive_time, value_name = "PERIOD", conflicts_with_all = ["shared", "permits", "fairness"])]
-    pub(crate) once_per: Option<Duration>,
+    /// run in progress. With `--once-per` or `--occurrence`, wait for the rest of this time instead.
+    ///
+    /// The time is extended by 1%, up to a minute, to allow for clock drift. Choose one that is
+    /// clearly shorter than the time between two scheduled runs.
+    #[arg(long, value_parser = time, value_name = "TIME", conflicts_with_all = CONFLICTS)]
+    at_least: Option<Duration>,
+}
+
+fn occurrence_name(text: &str) -> std::result::Result<String, String> {
+    // An empty name is probably an unset variable, and would make every later run a duplicate.
+    if text.trim().is_empty() || text.len() > 200 || text.contains(char::is_control) {
+        return Err("expected a name of 1 to 200 bytes without control characters".into());
+    }
+    Ok(text.to_owned())
+}
+
+/// The occurrence that this call is for.
+struct Due {
+    occurrence: Occurrence,
+    /// How long a success is remembered.
+    remember: Duration,
+    /// How long to wait for the lock and the store, unless the arguments say otherwise.
+    wait: Duration,
 }
 
 impl JobArgs {
     pub(crate) fn is_job(&self) -> bool {
-        self.at_least.is_some() || self.once_per.is_some()
+        self.at_least.is_some() || self.once_per.is_some() || self.occurrence.is_some()
     }
 
-    /// Returns how long a successful run is recorded. The extra day allows for differences between
-    /// the hosts' clocks and timers.
-    fn remember(&self) -> Option<Duration> {
-        self.once_per.map(|period| period.saturating_add(DAY).min(365 * DAY))
+    /// Returns the present occurrence. Its marker outlasts the period by a day, which allows for
+    /// waiting hosts and for differences between their clocks.
+    fn due(&self) -> Result<Option<Due>> {
+        Ok(match self.once_per {
+            None => self.occurrence.as_ref().map(|name| {
+                let remember = self.remember.unwrap_or(Unit::Month.length() + DAY);
+                Due { occurrence: Occurrence::named(name), remember, wait: remember.min(DAY) }
+            }),
+            Some(Period::Calendar(unit)) => {
+                if self.timezone.is_none() && unit.length() >= DAY {
+                    calendar::warn_unless_host_is_utc();
+                }
+                let zone = self.timezone.clone().unwrap_or(TimeZone::UTC);
+                let (occurrence, length) =
+                    (unit.occurrence(Timestamp::now(), &zone), unit.length());
+                // After one period, the next call takes over, so waiters do not pile up.
+                Some(Due { occurrence, remember: length + DAY, wait: length.min(DAY) })
+            }
+            Some(Period::Fixed { .. }) if self.timezone.is_some() => {
+                return Err(Failure::usage(
+                    "`--timezone` needs a calendar period such as `--once-per day`, not a duration",
+                ));
+            }
+            Some(Period::Fixed { length, is_average }) => {
+                if is_average {
+                    say::warn(
+                        "`--once-per` counts a month as 30.44 days and a year as 365.25, so some \
+                         scheduled runs will be skipped; use `--once-per month`, even for a \
+                         quarterly or yearly schedule",
+                    );
+                }
+                let remember = length.saturating_add(DAY).min(365 * DAY);
+                Some(Due { occurrence: Occurrence::every(length), remember, wait: remember })
+            }
+        })
     }
 }
 
 pub(crate) async fn run(supervisor: &Supervisor<'_>, store: &Store, args: &RunArgs) -> Result<u8> {
-    let patience = Patience::start(&args.wait, args.job.remember().unwrap_or_default());
+    // This comes first, because the period may end while the store is unavailable.
+    let due = args.job.due()?;
+    let patience = Patience::start(&args.wait, due.as_ref().map_or(Duration::ZERO, |due| due.wait));
+    let name = due.as_ref().map(|due| due.occurrence.to_string());
+    let variables = Vec::from_iter(name.as_deref().map(|name| (OCCURRENCE, name)));
+    let exit_code = Cell::new(None);
     let run = async |locks: &LockClient| {
-        let job = build(locks, args, patience)?;
-        let work = async |lease| match supervisor.run_command(locks, lease, &[]).await? {
-            0 => Ok(0),
-            // A failed run is not recorded, so another host may try again.
-            code => Err(Failure::new(code, "")),
+        let job = build(locks, args, due.as_ref(), patience)?;
+        let work = async |lease| {
+            let code = supervisor.run_command(locks, lease, &variables).await?;
+            exit_code.set(Some(code));
+            // A failed run gets no marker, so another host may try again.
+            if code == 0 { Ok(()) } else { Err(Failure::new(code, "")) }
         };
         let run = async {
-            match args.job.once_per {
-                Some(period) => job.run(Occurrence::every(period), work).await,
-                None => job.run_now(work).await,
+            let Some(due) = &due else { return job.run_now(work).await };
+            match job.run_detailed(due.occurrence.clone(), work).await? {
+                Run::Skipped(why) => Ok(Run::Skipped(why)),
+                Run::Done(finished) => {
+                    if let Err(error) = &finished.recorded {
+                        warn_unrecorded(error.source().unwrap_or(error));
+                    }
+                    Ok(Run::Done(finished.held?))
+                }
             }
         };
         supervisor.attend(locks, run).await
     };
     let result = supervisor.with_store(store, patience, run).await;
-    match result.map_err(|failure| args.wait.recode(failure))? {
-        Run::Done(code) => Ok(code),
-        Run::Skipped(Skipped::RunningElsewhere) => {
-            Err(Failure::new(args.wait.busy_code, format!("`{}` is running elsewhere", args.key)))
-        }
-        Run::Skipped(why) => {
-            say::remark(&format!("skipped: {}", reason(why)));
+    // What happens to the store after the command has ended does not change the exit code.
+    match (result, exit_code.get()) {
+        (_, Some(code @ 1..)) => Ok(code),
+        (Ok(Run::Done(())), _) => Ok(0),
+        (Ok(Run::Skipped(why)), _) => skip(args, name.as_deref(), why),
+        (Err(failure), Some(0)) if failure.code != end::LOST => {
+            warn_unrecorded(failure);
             Ok(0)
         }
+        (Err(failure), _) => Err(args.wait.recode(failure)),
     }
 }
 
-fn build(locks: &LockClient, args: &RunArgs, patience: Patience) -> Result<Job> {
+fn build(locks: &LockClient, args: &RunArgs, due: Option<&Due>, patience: Patience) -> Result<Job> {
     let mut job = Job::builder(locks, &*args.key)
         .at_least(args.job.at_least.unwrap_or_default())
+        .wait_at_most(patience.left())
         .note(note(&args.lock, getpid()))
         // This sets only the grace period, since the supervisor handles signals.
         .cancelled_by(CancellationToken::new(), LIBRARY_GRACE);
     if let Some(ttl) = args.lock.ttl {
         job = job.ttl(ttl);
     }
-    if let Some(time) = args.job.remember() {
-        job = job.remember(time);
+    if let Some(due) = due {
+        job = job.remember(due.remember);
     }
-    if args.wait.time().is_some() {
-        job = job.wait_at_most(patience.left());
+    if locks.require([Capability::Fencing, Capability::Values]).is_ok() {
+        job = job.record_runs();
     }
     Ok(job.build()?)
 }
 
-fn reason(why: Skipped) -> &'static str {
-    match why {
-        Skipped::DoneAlready => "it was done already",
-        Skipped::TooSoon => "the last run began a short time ago",
-        Skipped::TooOld => "its period is over",
-        _ => "it is running on another host",
+fn warn_unrecorded(cause: impl Display) {
+    say::warn(&format!(
+        "the command succeeded, but that was not recorded, so it may run again: {cause:#}"
+    ));
+}
+
+/// Reports a command that was not started. That is an error unless it was not needed.
+fn skip(args: &RunArgs, occurrence: Option<&str>, why: Skipped) -> Result<u8> {
+    let (key, occurrence) = (&args.key, occurrence.unwrap_or_default());
+    let busy = |message: String| Err(Failure::new(args.wait.busy_code, message));
+    say::remark(&match why {
+        Skipped::DoneAlready => format!("skipped: `{key}` was done already for {occurrence}"),
+        Skipped::TooSoon => format!(
+            "skipped: the last run of `{key}` began less than {} ago, plus 1% (at most a minute) \
+             for clock drift",
+            say::brief(args.job.at_least.unwrap_or_default())
+        ),
+        Skipped::TooOld => {
+            return busy(format!("`{key}` waited too long to still run for {occurrence}"));
+        }
+        _ => return busy(format!("`{key}` is running elsewhere")),
+    });
+    Ok(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn due(period: &str) -> Due {
+        let once_per = Some(Period::parse(period).unwrap());
+        let args =
+            JobArgs { once_per, timezone: None, occurrence: None, remember: None, at_least: None };
+        args.due().unwrap().unwrap()
+    }
+
+    #[test]
+    fn waiters_for_a_calendar_period_give_up_when_the_next_call_is_due() {
+        let waits = ["minute", "hour", "day", "month"].map(|period| due(period).wait.as_secs());
+        assert_eq!(waits, [60, 3_600, 86_400, 86_400]);
+        assert_eq!(due("1m").wait, DAY + Duration::from_secs(60));
     }
 }

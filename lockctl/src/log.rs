@@ -29,6 +29,7 @@ static DROPPED: AtomicUsize = AtomicUsize::new(0);
 
 enum Entry {
     Line(String),
+    Remark(String),
     /// Dropping the sender tells [`flush`] that the earlier lines have been printed.
     Flush(mpsc::Sender<()>),
 }
@@ -41,9 +42,20 @@ pub(crate) fn init(verbosity: u8) {
         _ => LevelFilter::TRACE,
     };
     // The drivers are left out, because their queries contain owner tokens.
-    let ours = Targets::new().with_target("lock", level);
+    let mut ours = Targets::new().with_target("lock", level);
+    if verbosity == 0 {
+        // `run` and `cron` report on jobs themselves, and `status` explains why a store keeps no
+        // record, which would otherwise make cron send mail after every run.
+        let jobs = ["lock_core::observe::recipe", "lock_recipes::serve", "lock_recipes::status"];
+        ours = ours.with_targets(jobs.map(|target| (target, LevelFilter::OFF)));
+    }
     let subscriber = tracing_subscriber::registry().with(Printer).with(ours);
     let _ = tracing::subscriber::set_global_default(subscriber);
+}
+
+/// Like [`say::remark`], but never blocks.
+pub(crate) fn remark(line: String) {
+    enqueue(Entry::Remark(line));
 }
 
 /// Waits briefly for the queued lines to be printed.
@@ -64,9 +76,13 @@ impl<S: Subscriber> Layer<S> for Printer {
             _ => "",
         });
         let _ = DefaultFields::new().format_fields(Writer::new(&mut line), event);
-        if QUEUE.get_or_init(start_printing).try_send(Entry::Line(line)).is_err() {
-            DROPPED.fetch_add(1, Ordering::Relaxed);
-        }
+        enqueue(Entry::Line(line));
+    }
+}
+
+fn enqueue(entry: Entry) {
+    if QUEUE.get_or_init(start_printing).try_send(entry).is_err() {
+        DROPPED.fetch_add(1, Ordering::Relaxed);
     }
 }
 
@@ -79,6 +95,7 @@ fn start_printing() -> SyncSender<Entry> {
             }
             match entry {
                 Entry::Line(line) => say::note(&line),
+                Entry::Remark(line) => say::remark(&line),
                 Entry::Flush(done) => drop(done),
             }
         }

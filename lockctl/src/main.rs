@@ -2,8 +2,10 @@
 
 mod args;
 mod bench;
+mod calendar;
 #[cfg(feature = "conformance")]
 mod conformance;
+mod cron;
 mod doctor;
 mod duration;
 mod end;
@@ -21,6 +23,7 @@ mod say;
 mod schema;
 mod show;
 mod signals;
+mod status;
 mod store;
 mod supervisor;
 mod table;
@@ -95,6 +98,9 @@ async fn dispatch(cli: Cli) -> Result<u8> {
     match cli.command {
         Command::Run(args) => run::run(&select()?, &args).await,
         Command::Lead(args) => run::lead(&select()?, &args).await,
+        Command::Cron(args) => cron::cron(&select()?, &args, json).await,
+        Command::Status(args) => status::status(&select()?, &args, json).await,
+        Command::Reset(args) => status::reset(&select()?, &args, json).await,
         Command::Acquire(args) => lock::acquire(&select()?, &args, json).await,
         Command::Renew(args) => lock::renew(&cli.store, &args, json).await,
         Command::Release(args) => match &args.token_file {

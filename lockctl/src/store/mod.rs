@@ -10,7 +10,7 @@ use std::sync::{Arc, Once};
 
 use leasehold::memory::MemoryProvider;
 use leasehold::registry::{LocksConfig, ProviderConfig, ProviderRegistry};
-use leasehold::{LockClient, LockProvider, OwnerToken};
+use leasehold::{ClientBuilder, LockClient, LockProvider, OwnerToken};
 
 use self::url::Url;
 use crate::args::{Database, StoreArgs};
@@ -162,15 +162,24 @@ impl Store {
 
     /// Connects to the store, creating its file if it is SQLite.
     pub(crate) async fn connect(&self) -> Result<LockClient> {
+        self.connect_with(|client| client).await
+    }
+
+    /// Like [`connect`](Self::connect), with further settings for the client.
+    pub(crate) async fn connect_with(
+        &self,
+        customize: fn(ClientBuilder) -> ClientBuilder,
+    ) -> Result<LockClient> {
         let locks = match &self.source {
-            Source::Url(url) => registry().connect(&url.expose()).await?,
             Source::Provider { name, url, config } => {
                 let mut own = ProviderConfig::new(url.expose());
                 own = config.ttl().into_iter().fold(own, ProviderConfig::with_ttl);
                 own = config.wait().into_iter().fold(own, ProviderConfig::with_wait);
-                registry().connect_default(&LocksConfig::new().with(name, own)).await?
+                let config = LocksConfig::new().with(name, own);
+                let clients = registry().connect_all_with(&config, |_, one| customize(one)).await?;
+                clients.get(name)?.clone()
             }
-            Source::Local { .. } => LockClient::new(self.connect_provider().await?),
+            _ => customize(LockClient::builder(self.connect_provider().await?)).build()?,
         };
         self.warn_if_nested(&locks).await;
         Ok(locks)

@@ -117,6 +117,19 @@ impl<'a> Supervisor<'a> {
         result
     }
 
+    /// Like [`attend`](Self::attend), for work that returns by itself after a
+    /// [`shutdown`](Self::shutdown). It gets a few seconds for that even if no command has run.
+    pub(crate) async fn attend_service<T>(
+        &self,
+        work: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
+        let work = async {
+            self.phase.set(Phase::Finished);
+            work.await
+        };
+        self.handle_signals(work).await
+    }
+
     /// Runs the command with these extra variables, and returns its exit code once it and whatever
     /// it left behind have ended. Call this within [`attend`](Self::attend), one call at a time.
     ///

@@ -1,0 +1,221 @@
+//! `lockctl cron`: runs a command on a schedule, on one of several replicas.
+
+mod report;
+
+use std::path::Path;
+use std::time::{Duration, SystemTime};
+
+use clap::{Args, ValueEnum};
+use jiff::tz::TimeZone;
+use leasehold::memory::MemoryProvider;
+use leasehold::recipes::{CatchUp, Job, JobRun, Schedule};
+use leasehold::{CancellationToken, LockClient};
+use rustix::process::{Signal, getpid};
+use serde_json::json;
+
+use self::report::{Attempt, Reporter};
+use crate::args::{LockArgs, positive_time, time};
+use crate::calendar::{self, DAY};
+use crate::end::{Failure, Result};
+use crate::job::OCCURRENCE;
+use crate::lock::note;
+use crate::outage::Patience;
+use crate::run_args::CommandArgs;
+use crate::store::Store;
+use crate::supervisor::{LIBRARY_GRACE, Supervisor};
+use crate::{drain, log, say, signals, status};
+
+const DEFAULT_MAX_BACKOFF: Duration = Duration::from_secs(6 * 60);
+
+/// The longest delay. A marker must outlast it, and lasts a year at most.
+const MAX_DELAY: Duration = Duration::from_secs(300 * DAY.as_secs());
+
+/// The library's default for how long markers last. Attempts start within nine tenths of that.
+const REMEMBER: Duration = Duration::from_secs(26 * 60 * 60);
+
+#[derive(Args, Debug)]
+pub(crate) struct CronArgs {
+    /// The job's key, which must be the same on every replica.
+    key: String,
+    /// A quoted cron expression such as '30 2 * * *', or `@hourly`, `@daily` or '@every 90s'.
+    ///
+    /// The fields are the minute, hour, day of the month, month and weekday. With six fields, the
+    /// first is the second.
+    schedule: String,
+    /// Catches the rest of an expression that the shell has split.
+    #[arg(hide = true)]
+    unquoted: Vec<String>,
+    /// The schedule's time zone, such as `Europe/Berlin`. `TZ` has no effect. [default: UTC]
+    #[arg(long, value_parser = calendar::zone, value_name = "ZONE")]
+    timezone: Option<TimeZone>,
+    /// How often to attempt each occurrence, across all replicas. With 1, it runs at most once.
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..), value_name = "N")]
+    #[arg(default_value_t = 3)]
+    attempts: u32,
+    /// The delay after the first failed attempt, which doubles with each further one.
+    #[arg(long, value_parser = backoff, value_name = "TIME", default_value = "10s")]
+    backoff: Duration,
+    /// The longest delay between two attempts. [default: 6m, or `--backoff` if that is longer]
+    #[arg(long, value_parser = backoff, value_name = "TIME")]
+    max_backoff: Option<Duration>,
+    /// Which occurrences to run when several are due, as after an outage or a slow run.
+    #[arg(long, value_enum, value_name = "WHICH", default_value = "latest")]
+    catch_up: Which,
+    /// Skip an occurrence that cannot start within this time. [default: 23h 24m]
+    #[arg(long, value_parser = start_within, value_name = "TIME")]
+    start_within: Option<Duration>,
+    /// Stop the command if it runs for longer than this. That counts as a failed attempt.
+    #[arg(long, value_parser = positive_time, value_name = "TIME")]
+    at_most: Option<Duration>,
+    /// Print the next five scheduled times and exit, without connecting.
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    lock: LockArgs,
+    #[command(flatten)]
+    command: CommandArgs,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Which {
+    /// Only the most recent one. A new occurrence also ends the retries of the previous one.
+    Latest,
+    /// Each one, in order.
+    All,
+}
+
+fn backoff(text: &str) -> std::result::Result<Duration, String> {
+    delay(text, Duration::from_millis(1))
+}
+
+fn start_within(text: &str) -> std::result::Result<Duration, String> {
+    delay(text, Duration::from_secs(1))
+}
+
+fn delay(text: &str, min: Duration) -> std::result::Result<Duration, String> {
+    let delay = Some(time(text)?).filter(|delay| (min..=MAX_DELAY).contains(delay));
+    delay.ok_or_else(|| format!("the duration must be between `{min:?}` and `300d`"))
+}
+
+/// `lockctl cron`
+pub(crate) async fn cron(store: &Store, args: &CronArgs, json: bool) -> Result<u8> {
+    let schedule = args.schedule()?;
+    // Connecting may take indefinitely, so the settings are checked against a stand-in first.
+    args.job(&LockClient::new(MemoryProvider::new()), CancellationToken::new())?;
+    warn_if_missing(&args.command);
+    let times = std::iter::successors(schedule.after(SystemTime::now()), |at| schedule.after(*at));
+    let times: Vec<_> = times.take(5).collect();
+    let local = |time| status::local(time, args.timezone.as_ref().unwrap_or(&TimeZone::UTC));
+    if args.dry_run {
+        for time in times {
+            if json {
+                say::json(&json!({ "time": status::utc(time) }));
+            } else {
+                say::line(&local(time));
+            }
+        }
+        return Ok(0);
+    }
+
+    let supervisor = Supervisor::new(&args.key, &args.command, args.at_most)?;
+    let next = times.first().map_or_else(|| "never".into(), |time| local(*time));
+    say::remark(&format!("scheduling `{}` at `{schedule}` in {store}; next: {next}", args.key));
+    match supervisor.attend_service(serve(&supervisor, store, args, schedule)).await {
+        Ok(()) => log::remark("stopped".into()),
+        Err(failure) if !supervisor.shutdown().is_cancelled() => return Err(failure),
+        Err(_) => tracing::warn!("stopped without waiting any longer for the store"),
+    }
+    // A stop is how this subcommand normally ends, but Ctrl-C should also end a calling script.
+    let is_interrupted = signals::was_received(Signal::INT);
+    Ok(if is_interrupted { signals::exit_code(Signal::INT.as_raw()) } else { 0 })
+}
+
+/// Connects, and serves the job until a signal asks this process to end.
+async fn serve(
+    supervisor: &Supervisor<'_>,
+    store: &Store,
+    args: &CronArgs,
+    schedule: Schedule,
+) -> Result<()> {
+    let shutdown = supervisor.shutdown();
+    let connect = async || store.connect_with(|client| client.observer(Reporter)).await;
+    let connected = shutdown.run_until_cancelled(Patience::FOREVER.retry(connect)).await;
+    let Some(locks) = &connected.transpose()? else { return Ok(()) };
+    let work = |run: JobRun| async move {
+        let (occurrence, number) = (run.occurrence().to_string(), run.attempt().to_string());
+        let variables = [(OCCURRENCE, &*occurrence), ("LOCK_HELD_ATTEMPT", &*number)];
+        let attempt = Attempt::start(&run, args.attempts);
+        let result = match supervisor.run_command(locks, run.lease().clone(), &variables).await {
+            Ok(0) => Ok(()),
+            Ok(code) => Err(format!("exit code {code}")),
+            Err(failure) => Err(failure.message),
+        };
+        attempt.end(&result, supervisor.shutdown().is_cancelled());
+        result
+    };
+    Ok(drain(locks, args.job(locks, shutdown)?.serve(schedule, work)).await?)
+}
+
+impl CronArgs {
+    fn schedule(&self) -> Result<Schedule> {
+        if !self.unquoted.is_empty() {
+            return Err(Failure::usage(
+                "the schedule must be a single argument; put it in quotes, as in '30 2 * * *'",
+            ));
+        }
+        if let Some(interval) = self.schedule.trim().strip_prefix("@every") {
+            if self.timezone.is_some() {
+                return Err(Failure::usage("`@every` ignores time zones; omit `--timezone`"));
+            }
+            let interval = delay(interval, Duration::from_secs(1)).map_err(|cause| {
+                Failure::usage(format!("invalid interval after `@every`: {cause}"))
+            });
+            return Ok(Schedule::every(interval?));
+        }
+        let zone = self.timezone.as_ref().and_then(TimeZone::iana_name);
+        let schedule = Schedule::cron(&self.schedule, zone.unwrap_or("UTC"))?;
+        if zone.is_none() {
+            calendar::warn_unless_host_is_utc();
+        }
+        Ok(schedule)
+    }
+
+    /// The supervisor enforces `--at-most` and `--grace`, so that the command gets SIGTERM first.
+    fn job(&self, locks: &LockClient, shutdown: CancellationToken) -> Result<Job> {
+        let max_backoff = self.max_backoff.unwrap_or(DEFAULT_MAX_BACKOFF.max(self.backoff));
+        if max_backoff < self.backoff {
+            return Err(Failure::usage("`--max-backoff` must be at least `--backoff`"));
+        }
+        let mut job = Job::builder(locks, &*self.key)
+            .note(note(&self.lock, getpid()))
+            .cancelled_by(shutdown, LIBRARY_GRACE)
+            .attempts(self.attempts)
+            .backoff(self.backoff, max_backoff)
+            .catch_up(match self.catch_up {
+                Which::Latest => CatchUp::Latest,
+                Which::All => CatchUp::All,
+            });
+        if let Some(time) = self.start_within {
+            job = job.start_within(time).remember(REMEMBER.max(time + time / 8));
+        }
+        if let Some(ttl) = self.lock.ttl {
+            job = job.ttl(ttl);
+        }
+        Ok(job.build()?)
+    }
+}
+
+/// Warns about a mistyped program now rather than at its first run. It may yet be installed.
+fn warn_if_missing(command: &CommandArgs) {
+    let (Some(program), Some(path)) = (command.command.first(), std::env::var_os("PATH")) else {
+        return;
+    };
+    let exists = if program.as_encoded_bytes().contains(&b'/') {
+        Path::new(program).is_file()
+    } else {
+        std::env::split_paths(&path).any(|directory| directory.join(program).is_file())
+    };
+    if !exists {
+        say::warn(&format!("the command `{}` was not found", program.to_string_lossy()));
+    }
+}

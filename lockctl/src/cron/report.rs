@@ -1,0 +1,78 @@
+//! The lines that `lockctl cron` writes to standard error.
+//!
+//! They go through the log's thread, so that a blocked pipe cannot keep a run from being recorded.
+
+use std::time::Instant;
+
+use leasehold::observe::{Event, EventKind, Observer, RecipeEvent, RunOutcome};
+use leasehold::recipes::JobRun;
+
+use crate::{log, say};
+
+/// Reports the start and the end of one run of the command.
+pub(super) struct Attempt {
+    /// The job, occurrence and attempt, until the end has been reported.
+    name: Option<String>,
+    began: Instant,
+}
+
+impl Attempt {
+    pub(super) fn start(run: &JobRun, limit: u32) -> Self {
+        let (key, occurrence, number) = (run.lease().key(), run.occurrence(), run.attempt());
+        let name = format!("`{key}` for {occurrence}, attempt {number} of {limit}");
+        log::remark(format!("{name}: started"));
+        Self { name: Some(name), began: Instant::now() }
+    }
+
+    pub(super) fn end(mut self, result: &Result<(), String>, is_shutting_down: bool) {
+        let (name, took) = (self.name.take().unwrap_or_default(), self.took());
+        match result {
+            Ok(()) => log::remark(format!("{name}: succeeded after {took}")),
+            Err(cause) if is_shutting_down => {
+                tracing::warn!("{name}: stopped by the shutdown after {took}: {cause}");
+            }
+            Err(cause) => tracing::warn!("{name}: failed after {took}: {cause}"),
+        }
+    }
+
+    fn took(&self) -> String {
+        say::brief(self.began.elapsed())
+    }
+}
+
+/// The library drops the work as soon as the lock is gone.
+impl Drop for Attempt {
+    fn drop(&mut self) {
+        if let Some(name) = &self.name {
+            tracing::warn!("{name}: killed after {}: the lock was lost", self.took());
+        }
+    }
+}
+
+/// Reports what happens to the job between runs.
+#[derive(Debug)]
+pub(super) struct Reporter;
+
+impl Observer for Reporter {
+    fn on_event(&self, event: &Event) {
+        let EventKind::Recipe(recipe) = event.kind() else { return };
+        let message = match recipe {
+            RecipeEvent::JobMissed { count: 1 } => "missed 1 occurrence".into(),
+            RecipeEvent::JobMissed { count } => format!("missed {count} occurrences"),
+            RecipeEvent::Retrying(error) => format!("{error:#}; will keep trying"),
+            RecipeEvent::JobRun { outcome, took } => match (outcome, took) {
+                (RunOutcome::GaveUp, _) => "gave up on an occurrence that did not succeed",
+                (RunOutcome::Unrecorded, _) => {
+                    "the command succeeded, but that was not recorded, so it may run again"
+                }
+                (RunOutcome::Interrupted, None) => {
+                    "the last attempt ended in a crash or a lost lock"
+                }
+                _ => return,
+            }
+            .into(),
+            _ => return,
+        };
+        tracing::warn!("`{}`: {message}", event.key());
+    }
+}

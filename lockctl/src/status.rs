@@ -1,0 +1,237 @@
+//! Showing and resetting a job's record.
+
+use std::fmt::Write as _;
+use std::time::{Duration, SystemTime};
+
+use clap::Args;
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+use leasehold::observe::RunOutcome;
+use leasehold::recipes::{Job, JobStatus, RunRecord};
+use leasehold::{Capability, ErrorKind, Holder, LockClient};
+use serde_json::{Value, json};
+
+use crate::args::{positive_time, time};
+use crate::end::{Failure, Result};
+use crate::store::Store;
+use crate::{drain, say};
+
+#[derive(Args, Debug)]
+pub(crate) struct StatusArgs {
+    /// The job's key.
+    key: String,
+    /// Exit with 1 if a job run by `lockctl cron` is overdue by more than this, such as `15m`.
+    ///
+    /// A job is overdue from the first scheduled time since its last success, except while a first
+    /// attempt is running and the next time has not come yet.
+    #[arg(long, value_parser = time, value_name = "TIME")]
+    max_overdue: Option<Duration>,
+    /// Exit with 1 unless the job has succeeded within this time, such as `26h`.
+    #[arg(long, value_parser = positive_time, value_name = "TIME")]
+    max_age: Option<Duration>,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct ResetArgs {
+    /// The job's key.
+    key: String,
+    /// Overwrite the key's value even if it is not a job's record, or comes from a newer version.
+    #[arg(long)]
+    force: bool,
+}
+
+/// What the store knows about a job.
+struct Findings {
+    status: Option<JobStatus>,
+    /// The only sign of a command that `lockctl run` is running, since it records just the end.
+    holder: Option<Holder>,
+    /// The time left of `--at-least`.
+    pause: Option<Duration>,
+}
+
+/// `lockctl status`
+pub(crate) async fn status(store: &Store, args: &StatusArgs, json: bool) -> Result<u8> {
+    let (locks, key) = (store.connect_existing().await?, &args.key);
+    let status = job(&locks, key)?.status().await?;
+    let holder = locks.inspect(key).await?.holder().cloned();
+    let pause = match holder {
+        None => locks.inspect(format!("{key}/pause")).await?.holder().and_then(Holder::remaining),
+        Some(_) => None,
+    };
+    let problem = match &status {
+        Some(status) => check(status, args).map(|problem| format!("the job `{key}` {problem}")),
+        None => Some(no_record(store, key)),
+    };
+    let findings = Findings { status, holder, pause };
+    if json {
+        say::json(&findings.to_json(store, key, problem.as_deref()));
+    } else {
+        for (label, text) in findings.rows() {
+            say::line(&format!("{label:14}{text}"));
+        }
+    }
+    problem.map_or(Ok(0), |problem| Err(Failure::new(1, problem)))
+}
+
+/// `lockctl reset`
+pub(crate) async fn reset(store: &Store, args: &ResetArgs, json: bool) -> Result<u8> {
+    let (locks, key) = (store.connect_existing().await?, &args.key);
+    let job = job(&locks, key)?;
+    if locks.value(key).await?.bytes().is_none() {
+        return Err(Failure::new(1, format!("{}; nothing was changed", no_record(store, key))));
+    }
+    match job.status().await {
+        // The value may be an application's checkpoint, under a mistyped key.
+        Err(error) if matches!(error.kind(), ErrorKind::Foreign | ErrorKind::Unsupported) => {
+            if !args.force {
+                let message = format!(
+                    "the value of `{key}` is not a job's record that this version can read; add \
+                     `--force` to overwrite it"
+                );
+                return Err(Failure { message, ..error.into() });
+            }
+        }
+        Err(error) if error.kind() != ErrorKind::Corrupt => return Err(error.into()),
+        _ => {}
+    }
+    drain(&locks, job.reset()).await?;
+    if json {
+        say::json(&json!({ "key": key, "reset": true }));
+    } else {
+        say::remark(&format!("reset the record of the job `{key}` in {store}"));
+    }
+    Ok(0)
+}
+
+fn job(locks: &LockClient, key: &str) -> Result<Job> {
+    locks.require([Capability::Values])?;
+    Ok(Job::builder(locks, key).build()?)
+}
+
+fn no_record(store: &Store, key: &str) -> String {
+    format!("no job `{key}` is recorded in {store}")
+}
+
+/// Returns how the job fails the checks that the arguments ask for, if it does.
+fn check(status: &JobStatus, args: &StatusArgs) -> Option<String> {
+    if let Some(limit) = args.max_overdue {
+        if status.schedule.is_none() {
+            return Some("has no recorded schedule to be checked against; use `--max-age`".into());
+        }
+        if let Some(late) = status.overdue().filter(|late| *late > limit) {
+            return Some(format!("is overdue by {}", say::brief(late)));
+        }
+    }
+    let limit = args.max_age?;
+    let Some(ended) = status.last_success.as_ref().and_then(|run| run.ended) else {
+        return Some("has no recorded success".into());
+    };
+    let age = status.now.duration_since(ended).ok().filter(|age| *age > limit)?;
+    Some(format!("last succeeded {} ago", say::brief(age)))
+}
+
+impl Findings {
+    fn rows(&self) -> Vec<(&'static str, String)> {
+        let holder = self.holder.as_ref().map(say::name);
+        let Some(status) = &self.status else {
+            return Vec::from_iter(holder.map(|holder| ("lock held by", holder)));
+        };
+        let when = |time| when(time, status.now);
+        let run = |run: &RunRecord| describe(run, status.now);
+        let next = match (status.next, self.pause) {
+            (Some(next), _) => when(next),
+            (None, Some(pause)) => format!("not before {}", when(status.now + pause)),
+            (None, None) => "not scheduled by `lockctl cron`".to_owned(),
+        };
+        let JobStatus { succeeded, failed, missed, .. } = status;
+        let counts = format!("{succeeded} succeeded, {failed} failed, {missed} missed");
+        let rows = [
+            ("schedule", status.schedule.clone()),
+            ("running", status.running.as_ref().map(run)),
+            ("lock held by", holder.filter(|_| status.running.is_none())),
+            ("last run", Some(status.last.as_ref().map_or_else(|| "none".into(), run))),
+            ("error", status.last.as_ref().and_then(|last| last.error.clone())),
+            ("last success", Some(status.last_success.as_ref().map_or_else(|| "none".into(), run))),
+            ("retry", status.retry_at.map(when)),
+            ("next", Some(next)),
+            ("overdue by", status.overdue().map(say::brief)),
+            ("occurrences", status.schedule.as_ref().map(|_| counts)),
+        ];
+        rows.into_iter().filter_map(|(label, text)| Some((label, text?))).collect()
+    }
+
+    fn to_json(&self, store: &Store, key: &str, problem: Option<&str>) -> Value {
+        let status = self.status.as_ref();
+        let holder = self.holder.as_ref().map(|holder| holder.metadata().as_bytes());
+        let served = status.filter(|status| status.schedule.is_some());
+        json!({
+            "store": store.location(),
+            "key": key,
+            "problem": problem,
+            "schedule": status.and_then(|status| status.schedule.as_ref()),
+            "holder": holder.map(String::from_utf8_lossy),
+            "running": status.and_then(|status| status.running.as_ref()).map(run_to_json),
+            "last": status.and_then(|status| status.last.as_ref()).map(run_to_json),
+            "last_success": status.and_then(|status| status.last_success.as_ref()).map(run_to_json),
+            "retry_at": status.and_then(|status| utc(status.retry_at?)),
+            "next": status.and_then(|status| utc(status.next?)),
+            "paused_for_s": self.pause.map(|pause| pause.as_secs_f64()),
+            "overdue_s": status.and_then(JobStatus::overdue).map(|late| late.as_secs_f64()),
+            "succeeded": served.map(|status| status.succeeded),
+            "failed": served.map(|status| status.failed),
+            "missed": served.map(|status| status.missed),
+        })
+    }
+}
+
+fn run_to_json(run: &RunRecord) -> Value {
+    json!({
+        "occurrence": run.occurrence,
+        "attempt": run.attempt,
+        "runner": run.runner,
+        "started": run.started.and_then(utc),
+        "ended": run.ended.and_then(utc),
+        "outcome": run.outcome.map(RunOutcome::name),
+        "error": run.error,
+    })
+}
+
+fn describe(run: &RunRecord, now: SystemTime) -> String {
+    let mut text = run.outcome.map_or("started", RunOutcome::name).to_owned();
+    if let Some(time) = run.ended.or(run.started) {
+        let _ = write!(text, " {}", when(time, now));
+    }
+    if let Some(took) = run.ended.zip(run.started).and_then(|(to, at)| to.duration_since(at).ok()) {
+        let _ = write!(text, " after {}", say::brief(took));
+    }
+    if let Some(runner) = &run.runner {
+        let _ = write!(text, " on {runner}");
+    }
+    if let Some(occurrence) = &run.occurrence {
+        let _ = write!(text, ", for {occurrence}");
+    }
+    if run.attempt > 1 {
+        let _ = write!(text, ", attempt {}", run.attempt);
+    }
+    text
+}
+
+/// Formats a time in the reader's zone, and relative to `now`.
+fn when(time: SystemTime, now: SystemTime) -> String {
+    let local = local(time, &TimeZone::system());
+    match time.duration_since(now) {
+        Ok(left) => format!("{local} (in {})", say::brief(left)),
+        Err(past) => format!("{local} ({} ago)", say::brief(past.duration())),
+    }
+}
+
+/// Formats a time as in `2027-03-29 02:30:00 CEST`.
+pub(crate) fn local(time: SystemTime, zone: &TimeZone) -> String {
+    let Ok(time) = Timestamp::try_from(time) else { return "an invalid time".into() };
+    time.to_zoned_datetime(zone.clone()).strftime("%Y-%m-%d %H:%M:%S %Z").to_string()
+}
+
+/// Formats a time for JSON. It has whole seconds, because `jq` cannot parse fractions.
+pub(crate) fn utc(time: SystemTime) -> Option<String> {
+    Some(format!("{:.0}", Timestamp::try_from(time).ok()?))
+}
