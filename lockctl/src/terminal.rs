@@ -13,7 +13,8 @@ pub(crate) fn is_present() -> bool {
 /// Returns whether this process is in the terminal's foreground process group.
 #[cfg(not(target_os = "linux"))]
 pub(crate) fn is_in_foreground() -> bool {
-    open().is_some_and(|terminal| nix::unistd::tcgetpgrp(terminal) == Ok(nix::unistd::getpgrp()))
+    let foreground = open().and_then(|terminal| rustix::termios::tcgetpgrp(terminal).ok());
+    foreground == Some(rustix::process::getpgrp())
 }
 
 /// Returns whether this process leads its session, and is therefore the only one that the kernel
