@@ -13,7 +13,7 @@ use crate::{
 type Part = (&'static str, fn(&mut Session) -> Result<String>);
 
 /// The parts other than test targets with `test = false`, which are named `crate/target`.
-const PARTS: [Part; 10] = [
+const PARTS: [Part; 11] = [
     ("lockctl", lockctl),
     ("supervision", supervision),
     ("tls", tls),
