@@ -107,10 +107,10 @@ impl ColdState {
 }
 
 impl State {
-    /// Returns the hand-over chain that led to this hold, which began at `since`.
-    pub(super) fn chain(&self, since: Moment) -> HandOverChain {
-        let since = self.cold.as_ref().and_then(|cold| cold.unbroken_since).unwrap_or(since);
-        HandOverChain { bypasses: self.bypasses, since }
+    /// Returns the hand-over chain that led to this hold.
+    pub(super) fn chain(&self) -> HandOverChain {
+        let since = self.cold.as_ref().and_then(|cold| cold.unbroken_since);
+        HandOverChain { bypasses: self.bypasses, since: since.unwrap_or(Moment::NEVER) }
     }
 
     /// Returns the end of the maximum hold time.
