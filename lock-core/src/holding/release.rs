@@ -72,9 +72,9 @@ impl Hold {
     ) -> Result<ReleaseOutcome> {
         self.end(HoldOutcome::GivenBack);
         let explain = |error| self.bound.explain(error, Operation::Release);
-        let slot = slot.map_err(explain)?;
-        let (change, slot) = match self.try_begin_change() {
-            Some(change) => (Ok(change), slot),
+        let mut slot = slot.map_err(explain)?;
+        let change = match self.try_begin_change() {
+            Some(change) => Ok(change),
             // A batch keeps running for its other locks and may hang, so a release must not occupy
             // a slot while waiting for it. Afterwards the release gets renewal priority, because
             // its lease is running out.
@@ -83,7 +83,8 @@ impl Hold {
                 drop(slot);
                 let change = self.begin_change(timeout).await;
                 let demand = Demand { is_retry, is_release: true, ..self.renewal_demand(since) };
-                (change, self.bound.engine.enter(demand).await.map_err(explain)?)
+                slot = self.bound.engine.enter(demand).await.map_err(explain)?;
+                change
             }
         };
         let (known, stray) = {
@@ -91,18 +92,15 @@ impl Hold {
             (state.releasing.outcome, state.stray)
         };
         let outcome = match known {
-            Some(outcome) => {
-                drop(slot);
-                outcome
-            }
+            Some(outcome) => outcome,
             None => {
-                let mut slot = slot;
                 let outcome = self.send_release(slot.timeout()).await;
                 slot.record(&outcome);
                 let outcome = outcome.map_err(explain)?;
                 *self.state().releasing.outcome.get_or_insert(outcome)
             }
         };
+        drop(slot);
         if stray || change.is_err() {
             self.bound.release_until_not_held(is_retry).await.map_err(explain)?;
         }
@@ -119,7 +117,7 @@ impl Hold {
     async fn send_release(&self, timeout: Duration) -> Result<ReleaseOutcome> {
         let (stray, chain) = {
             let state = self.state();
-            (state.stray, state.chain(self.since))
+            (state.stray, state.chain())
         };
         let now = self.now();
         let break_is_due = now.since(chain.since) >= Transfer::LONGEST_UNBROKEN;

@@ -1,6 +1,6 @@
 //! The in-flight and waiting requests of one shard, and the rules for admitting them.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
@@ -13,7 +13,7 @@ use crate::clock::Moment;
 pub(super) const ABANDON_AFTER_TIMEOUTS: u32 = 3;
 
 /// A set of requests that tend to hang together, and so may use only part of the slots.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Lane {
     /// The renewals of the key with this hash.
     Renewals(u64),
@@ -63,7 +63,7 @@ struct Usage {
 pub(super) struct Shard {
     max: usize,
     in_flight: BTreeMap<Entry, [Option<Lane>; 2]>,
-    usage: HashMap<Lane, Usage>,
+    usage: BTreeMap<Lane, Usage>,
     /// The requests that wait for a slot.
     queue: Queue,
     /// The requests that wait for room in a lane. They never delay the requests in other lanes.
