@@ -115,16 +115,19 @@ fn columns(new: Write<'_>) -> [Parameter; 3] {
 
 /// Builds the write of a compare-and-swap.
 fn swap_statement(name: &str, expected: Option<u64>, new: Write<'_>) -> Statement {
-    let sql = match expected {
-        None => format!(
+    static INSERT: LazyLock<String> = LazyLock::new(|| {
+        format!(
             "INSERT INTO lock_records (version, record, idle_from, name) \
              SELECT ?, ?, {NOW} + ?, ? FROM DUAL WHERE TRUE"
-        ),
-        Some(_) => format!(
+        )
+    });
+    static UPDATE: LazyLock<String> = LazyLock::new(|| {
+        format!(
             "UPDATE lock_records SET version = ?, record = ?, idle_from = {NOW} + ? \
              WHERE name = ? AND version = ?"
-        ),
-    };
+        )
+    });
+    let sql = if expected.is_some() { UPDATE.as_str() } else { INSERT.as_str() };
     let condition = [name.into()].into_iter().chain(expected.map(Parameter::Unsigned));
     Statement::checked_write(sql, columns(new).into_iter().chain(condition).collect()).frequent()
 }

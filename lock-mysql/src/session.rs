@@ -1,5 +1,6 @@
 //! One connection: its settings, and how statements and transactions run on it.
 
+use std::borrow::Cow;
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
@@ -27,17 +28,14 @@ const TIMEOUT_SECONDS: u32 = 1;
 /// Short enough to keep NAT gateways and load balancers from forgetting an idle connection.
 const KEEPALIVE: Duration = Duration::from_secs(30);
 
-/// Enough for every statement that is prepared, including batches of each size.
-const STATEMENT_CACHE: usize = 32;
-
 /// Overrides the driver options that are unsafe for locks.
 pub(crate) fn harden(server: Opts) -> Opts {
     let keepalive = server.tcp_keepalive().unwrap_or(KEEPALIVE);
     OptsBuilder::from_opts(server)
         // The driver would open the server's socket path locally, where another server may listen.
         .prefer_socket(false)
-        // Without a cache the driver never closes a statement, and the limit is server-wide.
-        .stmt_cache_size(STATEMENT_CACHE)
+        // A session keeps its prepared statements, which the driver's cache could close.
+        .stmt_cache_size(0)
         .tcp_keepalive(Some(keepalive))
         .into()
 }
@@ -53,6 +51,9 @@ pub(crate) struct Session {
     may_log_statements: bool,
     /// `false` from the start of a request until the session is back in its initial state.
     is_clean: bool,
+    /// The [frequent](Statement::frequent) statements, which stay prepared until the connection
+    /// closes. Looking them up in the driver's cache would parse their SQL on every request.
+    prepared: Vec<(Cow<'static, str>, mysql_async::Statement)>,
 }
 
 impl Session {
@@ -65,7 +66,13 @@ impl Session {
             connection.query_drop(settings).await?;
             let format: Option<Value> = connection.query_first("SELECT @@binlog_format").await?;
             let may_log_statements = format != Some("ROW".into()) && format != Some("MIXED".into());
-            Ok(Self { connection, is_borrowed: false, may_log_statements, is_clean: true })
+            Ok(Self {
+                connection,
+                is_borrowed: false,
+                may_log_statements,
+                is_clean: true,
+                prepared: Vec::new(),
+            })
         })
         .await
     }
@@ -73,7 +80,13 @@ impl Session {
     /// Borrows a connection from the application's pool.
     pub(crate) async fn borrow(pool: &Pool) -> Result<Self> {
         let connection = log_in(pool.get_conn()).await?;
-        Ok(Self { connection, is_borrowed: true, may_log_statements: true, is_clean: true })
+        Ok(Self {
+            connection,
+            is_borrowed: true,
+            may_log_statements: true,
+            is_clean: true,
+            prepared: Vec::new(),
+        })
     }
 
     pub(crate) fn options(&self) -> &Opts {
@@ -113,18 +126,28 @@ impl Session {
             return response;
         }
         self.is_clean = false;
-        let sql = match statement.proof {
-            Proof::Condition => format!("{} AND {IS_WRITABLE}", statement.sql).into(),
-            _ => statement.sql,
-        };
-        let values: Vec<_> = statement.parameters.into_iter().map(Value::from).collect();
-        let rows = self.connection.exec(&*sql, values).await;
-        let response = rows.and_then(|rows| {
-            let response = Response { rows, affected: self.connection.affected_rows() };
-            check_writable(statement.proof, response)
-        });
+        let response = self.execute_prepared(statement).await;
         self.is_clean = !response.as_ref().is_err_and(is_broken);
         response
+    }
+
+    async fn execute_prepared(&mut self, statement: Statement) -> mysql_async::Result<Response> {
+        let Statement { sql, parameters, proof, .. } = statement;
+        let prepared = match self.prepared.iter().find(|(known, _)| *known == sql) {
+            Some((_, prepared)) => prepared.clone(),
+            None => {
+                let checked = match proof {
+                    Proof::Condition => format!("{sql} AND {IS_WRITABLE}"),
+                    _ => sql.to_string(),
+                };
+                let prepared = self.connection.prep(checked).await?;
+                self.prepared.push((sql, prepared.clone()));
+                prepared
+            }
+        };
+        let values: Vec<_> = parameters.into_iter().map(Value::from).collect();
+        let rows = self.connection.exec(prepared, values).await?;
+        check_writable(proof, Response { rows, affected: self.connection.affected_rows() })
     }
 
     /// Starts a transaction and runs its first statement, in one request.

@@ -58,10 +58,15 @@ impl Statement {
 
     /// Creates a write that matches no rows on a read-only server. The server may have been demoted
     /// since the preceding read, and the next read reports that.
-    pub(crate) fn checked_write(sql: String, parameters: Vec<Parameter>) -> Self {
+    pub(crate) fn checked_write(
+        sql: impl Into<Cow<'static, str>>,
+        parameters: Vec<Parameter>,
+    ) -> Self {
         Self { proof: Proof::Condition, ..Self::new(sql, parameters) }
     }
 
+    /// Marks the statement as worth preparing. Its SQL must come from a small, fixed set, because
+    /// sessions never close prepared statements and the server limits their number.
     pub(crate) fn frequent(self) -> Self {
         Self { is_frequent: true, ..self }
     }
