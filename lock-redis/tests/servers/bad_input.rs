@@ -140,15 +140,14 @@ async fn missing_permission_is_denied_immediately() {
 async fn tls_is_verified_and_never_falls_back() {
     let server = Server::tls(Tls::ANY);
     let port = server.port;
-    let good = RedisConfig::tls("localhost", port).ca(ca());
-    RedisProvider::connect(good).await.unwrap();
+    // On a loaded machine, a handshake can outlast the default timeout.
+    let tls = |host: &str| RedisConfig::tls(host, port).connect_timeout(TIMEOUT);
+    RedisProvider::connect(tls("localhost").ca(ca())).await.unwrap();
     // An untrusted CA, then a host name that does not match the certificate.
-    for config in
-        [RedisConfig::tls("localhost", port), RedisConfig::tls("127.0.0.1", port).ca(ca())]
-    {
+    for config in [tls("localhost"), tls("127.0.0.1").ca(ca())] {
         let error = expect_error(RedisProvider::connect(config)).await;
         assert!(error.is_misconfigured() || error.is_unavailable(), "{error:?}");
-        assert!(error.source().is_some());
+        assert!(error.source().unwrap().to_string().contains("certificate"), "{error:?}");
     }
     // TLS to a plaintext port, then plaintext to a TLS port.
     let plain = Server::start();
