@@ -174,8 +174,10 @@ mod tests {
             (vec![group, (mode, "ON")], None),
             (vec![("slaves_running", "1")], Some("accepts writes")),
         ] {
-            let owned = facts.iter().map(|&(name, value)| (name.to_owned(), value.to_owned()));
-            match (Facts(owned.collect()).other_writers(), expected) {
+            let all = facts.iter().chain(&[("innodb_flush_log_at_trx_commit", "1")]);
+            let owned = all.map(|&(name, value)| (name.to_owned(), value.to_owned()));
+            let findings = Facts(owned.collect()).findings();
+            match (findings.iter().find(|finding| finding.advice.is_some()), expected) {
                 (Some(finding), Some(text)) => assert!(finding.what.contains(text), "{finding:?}"),
                 (finding, _) => assert_eq!(finding.is_some(), expected.is_some(), "{facts:?}"),
             }

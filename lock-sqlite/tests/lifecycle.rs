@@ -161,17 +161,16 @@ async fn holder_notices_a_deleted_or_replaced_file() {
     }
 }
 
-/// The copy inherits the side files, until another process believes that it is their last user and
-/// deletes them.
+/// The copy inherits the log, so a holder that kept the old file open would seem to work until it
+/// checkpointed the log into that file.
 ///
 /// Covers E1.
 #[tokio::test]
 async fn holder_follows_a_copy_renamed_over_the_file() {
     const TEST: &str = "holder_follows_a_copy_renamed_over_the_file";
     if let Some(path) = child_path() {
-        let locks = client(&path).await;
-        let guard = locks.lock("k").ttl(HOUR).try_acquire().await;
-        return guard.unwrap().release().await.unwrap();
+        let attempt = client(&path).await.lock("k").try_acquire().await;
+        return assert!(attempt.unwrap_err().is_held_by_another());
     }
     let directory = tempfile::tempdir().unwrap();
     let (path, copy) = (directory.path().join("locks.db"), directory.path().join("copy.db"));
@@ -180,9 +179,12 @@ async fn holder_follows_a_copy_renamed_over_the_file() {
     let locks = client(&path).await;
 
     fs::rename(&copy, &path).unwrap();
-    run_child(&mut this_program(), TEST, &path);
     let _guard = hold(&locks, "k").await;
-    assert!(!client(&path).await.inspect("k").await.unwrap().is_free());
+    // SQLite checkpoints after a thousand pages, and each cycle writes at least two.
+    for _ in 0..550 {
+        locks.lock("other").acquire().await.unwrap().release().await.unwrap();
+    }
+    run_child(&mut this_program(), TEST, &path);
 }
 
 /// Closing the old connections late would drop the locks that the new ones hold on the same index.
@@ -196,6 +198,8 @@ async fn idle_provider_does_not_disturb_one_that_reopened_the_file() {
 
     fs::rename(&copy, &path).unwrap();
     let _guard = hold(&locks, "k").await;
+    // Reads have a separate connection, which would otherwise keep the old index open.
+    assert!(!locks.inspect("k").await.unwrap().is_free());
     drop(idle);
     let index = format!(":{} ", fs::metadata(with_suffix(&path, "-shm")).unwrap().ino());
     let is_locked = |descriptor: PathBuf| {

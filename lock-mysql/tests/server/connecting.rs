@@ -151,20 +151,25 @@ async fn migrate_changes_nothing_if_the_tables_exist() {
     provider(server.config()).await;
 }
 
+/// Each provider gets its own runtime, so that no background sweep outlives it.
+///
 /// Covers G5.
-#[tokio::test]
-async fn connecting_deletes_idle_records() {
+#[test]
+fn connecting_deletes_idle_records() {
+    let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let server = Server::start();
-    let store = provider(server.config()).await;
-    let _ = grant(&store, "idle").await.release().await.unwrap();
-    grant(&store, "held").await;
+    runtime().block_on(async {
+        let store = provider(server.config()).await;
+        let _ = grant(&store, "idle").await.release().await.unwrap();
+        grant(&store, "held").await;
+    });
     // Moves every time in the record, including its fencing token, back to 1970.
     server.run(
         "UPDATE app.lock_records SET idle_from = 0, \
          record = REGEXP_REPLACE(CONVERT(record USING utf8mb4), ':[0-9]{13,16}(?=[,}])', ':1') \
          WHERE name = 'idle'",
     );
-    provider(server.config()).await;
+    runtime().block_on(async { drop(provider(server.config()).await) });
     assert_eq!(server.run("SELECT name FROM app.lock_records"), "held");
 }
 
