@@ -136,6 +136,17 @@ async fn readers(locks: &LockClient, key: &str, count: usize) -> Vec<LockGuard> 
     guards
 }
 
+/// Drops guards of frozen keys one by one. Releases that started together would also time out
+/// together, and leave the queue empty between their retries.
+async fn start_a_stream_of_retries(guards: Vec<LockGuard>) {
+    let interval = 4 * SECOND / u32::try_from(guards.len()).unwrap();
+    for guard in guards {
+        drop(guard);
+        sleep(interval).await;
+    }
+    sleep(10 * SECOND).await;
+}
+
 /// Acquires a free key once a second for two TTLs, and returns the longest time that it took.
 async fn slowest_acquisition(locks: &LockClient, key: &str) -> Duration {
     let mut slowest = Duration::ZERO;
@@ -249,16 +260,18 @@ async fn busy_key_that_responds_gets_the_slots_it_needs() {
     }
 }
 
+/// Every retry waits for a slot, and the store needs nearly a whole timeout to respond. If the wait
+/// were deducted from the timeout, no retry would ever get a response.
+///
 /// Covers G5.
 #[tokio::test(start_paused = true)]
 async fn backlog_of_retries_clears_on_a_distant_store() {
     let (store, locks) = Store::new(Kind::Naive, 10);
-    let guards = hold(&locks, "k", 200, 10 * TTL).await;
+    let guards = hold(&locks, "k", 100, 10 * TTL).await;
     let keys: Vec<_> = guards.iter().map(|guard| guard.key().clone()).collect();
     store.freeze("");
-    drop(guards);
-    sleep(5 * SECOND).await;
-    store.thaw(SECOND / 2);
+    start_a_stream_of_retries(guards).await;
+    store.thaw(SECOND * 19 / 10);
     locks.drain().await;
     for key in keys {
         assert!(store.memory.as_inspect().unwrap().inspect(&key).await.unwrap().is_free());
@@ -271,12 +284,14 @@ async fn retries_of_a_stuck_key_leave_room_for_those_of_others() {
     let (store, locks) = Store::new(Kind::Skipping, 10);
     let stuck = readers(&locks, "row", 30).await;
     store.freeze("");
-    drop(stuck);
-    let (acquired, ()) = tokio::join!(locks.lock("free").acquire(), async {
+    start_a_stream_of_retries(stuck).await;
+    // The first attempt times out, and the retry must not wait for the stuck releases to give up.
+    let acquiring = timeout(2 * BOUND, locks.lock("free").acquire());
+    let (acquired, ()) = tokio::join!(acquiring, async {
         sleep(SECOND).await;
         store.freeze("row");
     });
-    acquired.unwrap().release().await.unwrap();
+    acquired.expect("the retry got no slot").unwrap().release().await.unwrap();
 }
 
 /// Covers W1.
