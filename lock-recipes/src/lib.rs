@@ -20,7 +20,7 @@ pub use job::{Job, JobBuilder};
 pub use leadership::{Leadership, observe};
 pub use markers::REMEMBERED;
 pub use occurrence::Occurrence;
-pub use once::Once;
+pub use once::{Once, OnceRequest, Rejection, Reply, Responses};
 pub use outcome::{Finished, Run, Skipped};
 pub use schedule::Schedule;
 pub use serve::{CatchUp, JobRun};

@@ -77,7 +77,8 @@ impl Marker {
         Ok(())
     }
 
-    async fn retry<T, F: Future<Output = Result<T>>>(
+    /// Repeats a request for as long as it fails transiently, up to a minute.
+    pub(crate) async fn retry<T, F: Future<Output = Result<T>>>(
         &self,
         is_transient: fn(&Error) -> bool,
         request: impl Fn() -> F,

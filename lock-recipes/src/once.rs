@@ -1,19 +1,33 @@
-//! Work that is done once for each key.
+//! Idempotency keys: running work once per key.
+
+mod header;
+mod record;
+mod reply;
+mod request;
+mod responses;
 
 use std::future::Future;
 use std::time::Duration;
 
-use lock_core::{Error, ErrorKind, Lease, LockClient, Result};
+use lock_core::clock::Moment;
+use lock_core::observe::{RecipeEvent, RunOutcome};
+use lock_core::{Acquire, Error, ErrorKind, Lease, LockClient, LockKey, Result};
 
+pub use self::reply::{Rejection, Reply};
+pub use self::request::OnceRequest;
+pub use self::responses::Responses;
 use crate::markers::Marker;
 use crate::outcome::{Finished, Run, Skipped, Success};
 
-/// Does work once for each key, such as the id of a payment: an idempotency key.
+/// Runs work once per idempotency key, such as the ID of a payment or a message.
 ///
-/// **If the process dies after the work and before the store remembers it, the work is done
-/// again.** Make its writes refuse a second time, or give them the fencing token.
+/// `Once` records only that the work succeeded. To return the first response to a client that
+/// retries, as a web service should, use [`with_responses`](Self::with_responses).
 ///
-/// It needs [`Capability::SharedLocks`](lock_core::Capability::SharedLocks).
+/// **If the process dies after the work but before recording it, the work runs again.** Make its
+/// writes idempotent, for example with a unique constraint on the key.
+///
+/// The store must support [`Capability::SharedLocks`](lock_core::Capability::SharedLocks).
 ///
 /// # Examples
 ///
@@ -27,13 +41,13 @@ use crate::outcome::{Finished, Run, Skipped, Success};
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> lock_core::Result<()> {
 /// let locks = LockClient::new(MemoryProvider::new());
-/// let payments = Once::new(&locks, "payment", Duration::from_secs(24 * 60 * 60))?; // at start-up
+/// let payments = Once::new(&locks, "payment", Duration::from_secs(24 * 60 * 60))?; // at startup
 ///
 /// for _ in 0..2 {
 ///     let paid = payments.run("7f3a", async |_| Ok::<_, Error>("receipt 12")).await?;
 ///     match paid {
 ///         Run::Done(receipt) => println!("{receipt}"),
-///         Run::Skipped(Skipped::DoneAlready) => println!("paid before"),
+///         Run::Skipped(Skipped::DoneAlready) => println!("already paid"),
 ///         Run::Skipped(why) => println!("try again later: {why:?}"),
 ///     }
 /// }
@@ -43,45 +57,49 @@ use crate::outcome::{Finished, Run, Skipped, Success};
 #[derive(Clone, Debug)]
 pub struct Once {
     locks: LockClient,
-    name: String,
+    /// The name in events.
+    name: LockKey,
+    /// The start of every key: the name, followed by the request's scope if it has one.
+    prefix: String,
     remember: Duration,
 }
 
 impl Once {
-    /// Describes a kind of work, each of which is remembered for a time after it was done.
+    /// Creates a set of idempotency keys, each of which is remembered for `remember` after its work
+    /// has succeeded.
+    ///
+    /// The name prefixes the keys in the store and labels the metrics. Don't share it with another
+    /// recipe.
     ///
     /// # Errors
     ///
-    /// Those for which no work could be remembered: the store lacks a capability, or keeps no lease
-    /// for so long.
+    /// Fails if the name is not valid in a key, or if the store lacks shared locks or does not
+    /// support a TTL of `remember`.
     pub fn new(locks: &LockClient, name: impl Into<String>, remember: Duration) -> Result<Self> {
-        let once = Self { locks: locks.clone(), name: name.into(), remember };
+        let prefix = name.into();
+        let name = LockKey::new(if prefix.is_empty() { "(unnamed)" } else { &prefix })?;
+        let once = Self { locks: locks.clone(), name, prefix, remember };
         once.marker("1").check()?;
         Ok(once)
     }
 
-    fn marker(&self, key: &str) -> Marker {
-        let key = format!("{}/done/{key}", self.name);
-        Marker { locks: self.locks.clone(), key, ttl: self.remember }
-    }
-
-    /// Does the work for this key, unless it was done before or is being done.
+    /// Runs the work for this key, unless it has already succeeded or is running elsewhere.
     ///
-    /// Work that returns an error was not done, so the next call does it.
+    /// If the work returns an error, nothing is recorded and the next call runs it again.
     ///
     /// # Errors
     ///
-    /// Returns the work's error, any error from [`Acquire::run`](lock_core::Acquire::run), or
-    /// [`ErrorKind::Invalid`] if the key is empty.
+    /// Returns the work's error, any error from [`Acquire::run`], or [`ErrorKind::Invalid`] if the
+    /// key is empty.
     ///
     /// Also fails if the work succeeded but could not be recorded, or outlived the lock. Use
     /// [`run_detailed`](Self::run_detailed) to get its output in those cases.
     ///
     /// # Cancel safety
     ///
-    /// **Dropping the future drops unfinished work, and the next call runs it again.** Web
-    /// frameworks drop a handler when its client disconnects, so call this from a spawned task
-    /// there. Work that has already succeeded is still recorded.
+    /// **Dropping the future drops unfinished work, and the next call runs it again.** Work that
+    /// has already succeeded is still recorded. Web frameworks drop a handler when its client
+    /// disconnects, so use [`Responses`] there, which runs the work in a separate task.
     pub async fn run<T, E, W, F>(&self, key: impl AsRef<str>, work: W) -> Result<Run<T>, E>
     where
         W: FnOnce(Lease) -> F,
@@ -118,22 +136,106 @@ impl Once {
             let message = "the idempotency key is empty; each request needs a unique one";
             return Err(Error::new(ErrorKind::Invalid, message).into());
         }
-        let (marker, mut success) = (self.marker(key), Success::none());
-        // Keys come from clients, so the `run` keeps one from colliding with another's marker.
-        let lock = self.locks.lock(format!("{}/run/{key}", self.name)).no_wait();
-        let running = lock.run(async |lease| {
-            if marker.exists().await? {
-                return Ok(Some(Skipped::DoneAlready));
+        let lock = self.locks.lock(self.lock_key(key));
+        let nothing_else = |_: &T, _| std::future::ready(());
+        let reason = match self.attempt(key, lock, &mut Some(work), nothing_else).await? {
+            Run::Done(finished) => return Ok(Run::Done(finished)),
+            // The lock may be held by another repeat that is only checking the marker.
+            Run::Skipped(Skipped::RunningElsewhere) if self.marker(key).is_visible().await => {
+                Skipped::DoneAlready
             }
-            let output = work(lease.clone()).await?;
-            success.record(output, lease, Some(marker.clone())).await;
+            Run::Skipped(reason) => reason,
+        };
+        self.report(RunOutcome::Skipped, None);
+        Ok(Run::Skipped(reason))
+    }
+
+    /// Keys come from clients, so `run` and `done` keep a lock from colliding with a marker.
+    fn lock_key(&self, key: &str) -> String {
+        format!("{}/run/{key}", self.prefix)
+    }
+
+    fn marker(&self, key: &str) -> Marker {
+        let key = format!("{}/done/{key}", self.prefix);
+        Marker { locks: self.locks.clone(), key, ttl: self.remember }
+    }
+
+    /// Takes the work and runs it, if the lock is free and there is no marker. After a success,
+    /// writes the marker and then awaits the future from `after`, even if the lease is lost.
+    ///
+    /// Reports an event only if the work was started.
+    async fn attempt<T, E, W, F, A>(
+        &self,
+        key: &str,
+        lock: Acquire,
+        work: &mut Option<W>,
+        after: impl FnOnce(&T, Lease) -> A,
+    ) -> Result<Run<Finished<T>>, E>
+    where
+        W: FnOnce(Lease) -> F,
+        F: Future<Output = Result<T, E>>,
+        E: From<Error>,
+        A: Future<Output = ()> + Send + 'static,
+    {
+        let (marker, mut success) = (self.marker(key), Success::none());
+        let running = lock.no_wait().run(async |lease| {
+            let is_done = marker.exists().await?;
+            let Some(work) = work.take_if(|_| !is_done) else {
+                return Ok(Some(Skipped::DoneAlready));
+            };
+            let mut report = Report::start(self);
+            let result = work(lease.clone()).await;
+            report.end(if result.is_ok() { RunOutcome::Unrecorded } else { RunOutcome::Failed });
+            let output = result?;
+            let after = after(&output, lease.clone());
+            let write = async move {
+                marker.write().await?;
+                report.end(RunOutcome::Succeeded);
+                after.await;
+                Ok(())
+            };
+            success.record_with(output, lease, Some(write)).await;
             Ok(None)
         });
         let run = running.await;
-        // The lock may be held by another repeat that is only checking the marker.
-        if run.as_ref().is_err_and(Error::is_held_by_another) && marker.is_visible().await {
-            return Ok(Run::Skipped(Skipped::DoneAlready));
-        }
         success.conclude(run).await
+    }
+
+    fn report(&self, outcome: RunOutcome, took: Option<Duration>) {
+        self.locks.report(&self.name, RecipeEvent::OnceRun { outcome, took });
+    }
+}
+
+/// Reports a run when dropped, so that work that panics or is dropped is reported too.
+struct Report {
+    once: Once,
+    started: Moment,
+    ended: Option<(RunOutcome, Duration)>,
+}
+
+impl Report {
+    fn start(once: &Once) -> Self {
+        Self { once: once.clone(), started: once.locks.clock().now(), ended: None }
+    }
+
+    /// Sets the outcome. The duration is measured up to the first call.
+    fn end(&mut self, outcome: RunOutcome) {
+        self.ended = Some((outcome, self.took()));
+    }
+
+    fn took(&self) -> Duration {
+        let so_far = || self.once.locks.clock().now().since(self.started);
+        self.ended.map_or_else(so_far, |(_, took)| took)
+    }
+}
+
+impl Drop for Report {
+    fn drop(&mut self) {
+        let outcome = match self.ended {
+            Some((outcome, _)) => outcome,
+            None if std::thread::panicking() => RunOutcome::Failed,
+            None => RunOutcome::Interrupted,
+        };
+        self.once.report(outcome, Some(self.took()));
     }
 }

@@ -89,8 +89,18 @@ impl<T> Success<T> {
 
     /// Keeps the output of the work, and writes its marker.
     pub(crate) async fn record(&mut self, output: T, lease: Lease, marker: Option<Marker>) {
+        self.record_with(output, lease, marker.map(Marker::write)).await;
+    }
+
+    /// Like [`record`](Self::record), with a future that writes the marker.
+    pub(crate) async fn record_with(
+        &mut self,
+        output: T,
+        lease: Lease,
+        write: Option<impl Future<Output = Result<()>> + Send + 'static>,
+    ) {
         let finished = Finished { output, recorded: Ok(()), held: lease.check(Duration::ZERO) };
-        let task = marker.map(|marker| tokio::spawn(marker.write()));
+        let task = write.map(tokio::spawn);
         self.0.insert(Recording { finished, lease, task }).wait().await;
     }
 
