@@ -124,6 +124,7 @@ impl Election {
         let stop = self.shutdown.map(|token| token.child_token()).unwrap_or_default();
         let lock = self.locks.lock(key).metadata(Metadata::new(name.as_ref())?);
         let lock = lock.ttl(self.ttl).wait_forever().grace(self.grace).cancelled_by(stop.clone());
+        let lock = lock.standby();
         Ok(Candidate {
             locks: self.locks,
             lock,

@@ -163,7 +163,7 @@ impl Job {
         let (clock, mut call) = (self.locks.clock(), Call::new(work));
         let (end, mut denials) = (clock.now().after(self.wait), Denials::default());
         loop {
-            let lock = self.cancellable_lock().wait_at_most(end.since(clock.now()));
+            let lock = self.cancellable_lock().standby().wait_at_most(end.since(clock.now()));
             let run = lock.run(|lease| self.work(lease, Some(&occurrence), end, &mut call)).await;
             // Keep waiting, so that this replica can take over if the active one dies.
             let is_transient = run.as_ref().is_err_and(|error| {
@@ -239,7 +239,7 @@ impl Job {
             let lock = match end.since(clock.now()) {
                 // A timeout of zero would leave the request itself no time.
                 Duration::ZERO => lock.no_wait(),
-                left => lock.wait_at_most(left),
+                left => lock.standby().wait_at_most(left),
             };
             match lock.acquire().await {
                 Ok(guard) => pause = Some(guard),

@@ -70,7 +70,7 @@ pub(super) enum Next {
 impl Acquisition {
     pub(crate) fn new(bound: Bound, holding: HoldSettings, settings: WaitSettings) -> Self {
         let now = bound.engine.clock.now();
-        bound.engine.source.counters.begin_acquisition();
+        bound.engine.source.counters.begin_acquisition(settings.standby);
         bound.report(EventKind::AcquireStarted);
         Self {
             bound,
@@ -222,10 +222,11 @@ impl Acquisition {
         if std::mem::replace(&mut self.ended, true) {
             return;
         }
-        self.bound.engine.source.counters.end_acquisition();
+        let standby = self.settings.standby;
+        self.bound.engine.source.counters.end_acquisition(standby);
         if self.bound.engine.reporter.is_listening(Level::DEBUG) {
             let (outcome, effort) = (self.outcome, self.effort());
-            self.bound.report(EventKind::AcquireEnded { outcome, effort });
+            self.bound.report(EventKind::AcquireEnded { outcome, effort, standby });
         }
     }
 

@@ -65,6 +65,7 @@ pub struct Acquire {
     pub(super) renewing: Renewing,
     pub(super) cancelled: Option<CancellationToken>,
     pub(super) grace: Duration,
+    pub(super) standby: bool,
 }
 
 /// A clone is a separate acquisition with the same settings. The [owner
@@ -102,6 +103,7 @@ impl Clone for Acquire {
             renewing: self.renewing,
             cancelled: self.cancelled.clone(),
             grace: self.grace,
+            standby: self.standby,
         }
     }
 }
@@ -123,6 +125,7 @@ impl Acquire {
             renewing: Renewing::Unset,
             cancelled: None,
             grace: Duration::ZERO,
+            standby: false,
         }
     }
 

@@ -398,6 +398,15 @@ impl Acquire {
         self
     }
 
+    /// Marks a long wait as normal, because the caller only waits to take over if the holder fails.
+    ///
+    /// This affects only [events](crate::observe::EventKind::AcquireEnded) and
+    /// [counts](crate::observe::Counts::standby), so that alerts can ignore such waits.
+    pub fn standby(mut self) -> Self {
+        self.standby = true;
+        self
+    }
+
     /// Cancels the acquisition, or the work passed to [`run`](Acquire::run), when this token is
     /// cancelled.
     ///

@@ -69,6 +69,7 @@ impl Acquire {
                 hints,
                 fairness,
                 cancelled: self.cancelled,
+                standby: self.standby,
                 owner_is_minted,
             },
         })

@@ -32,6 +32,8 @@ pub struct Counts {
     pub held: usize,
     /// The number of acquisitions in progress.
     pub acquiring: usize,
+    /// How many of those acquisitions are on [standby](crate::Acquire::standby).
+    pub standby: usize,
     /// The total number of events dropped because the observer's queue was full.
     pub events_dropped: u64,
 }
@@ -39,7 +41,9 @@ pub struct Counts {
 /// The live counters of one client.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
+    /// Acquisitions in progress, except for those on standby.
     acquiring: AtomicUsize,
+    standby: AtomicUsize,
     /// Holds whose end has not been reported yet.
     held: AtomicUsize,
     /// Releases and undos running in the background.
@@ -52,9 +56,11 @@ pub(crate) struct Counters {
 
 impl Counters {
     pub(crate) fn counts(&self) -> Counts {
+        let standby = self.standby.load(Ordering::SeqCst);
         Counts {
             held: self.held.load(Ordering::SeqCst),
-            acquiring: self.acquiring.load(Ordering::SeqCst),
+            acquiring: self.acquiring.load(Ordering::SeqCst) + standby,
+            standby,
             events_dropped: self.dropped.load(Ordering::SeqCst),
         }
     }
@@ -63,12 +69,16 @@ impl Counters {
         self.dropped.fetch_add(1, Ordering::SeqCst);
     }
 
-    pub(crate) fn begin_acquisition(&self) {
-        self.acquiring.fetch_add(1, Ordering::SeqCst);
+    pub(crate) fn begin_acquisition(&self, standby: bool) {
+        self.acquisitions(standby).fetch_add(1, Ordering::SeqCst);
     }
 
-    pub(crate) fn end_acquisition(&self) {
-        self.acquiring.fetch_sub(1, Ordering::SeqCst);
+    pub(crate) fn end_acquisition(&self, standby: bool) {
+        self.acquisitions(standby).fetch_sub(1, Ordering::SeqCst);
+    }
+
+    fn acquisitions(&self, standby: bool) -> &AtomicUsize {
+        if standby { &self.standby } else { &self.acquiring }
     }
 
     pub(crate) fn begin_background(&self) {

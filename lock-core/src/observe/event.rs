@@ -151,7 +151,7 @@ impl Event {
             EventKind::Waiting { remaining } => {
                 tracing::debug!(provider, %key, ?remaining, "held by another owner, waiting");
             }
-            EventKind::AcquireEnded { outcome, effort: Effort { attempts, waited } } => {
+            EventKind::AcquireEnded { outcome, effort: Effort { attempts, waited }, .. } => {
                 let fencing = outcome.fencing().map(FencingToken::as_u64);
                 let outcome = outcome.name();
                 tracing::debug!(provider, %key, owner, outcome, fencing, attempts, ?waited,
@@ -251,6 +251,8 @@ pub enum EventKind {
         outcome: AcquireOutcome,
         /// How many attempts it made, and how long it took.
         effort: Effort,
+        /// Whether it was on [standby](crate::Acquire::standby).
+        standby: bool,
     },
     /// A lock is now held. [`HoldEnded`](Self::HoldEnded) will follow.
     #[non_exhaustive]
