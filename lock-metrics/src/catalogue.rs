@@ -1,6 +1,9 @@
 //! The list of metrics and their labels.
 
-use metrics::{Unit, describe_counter, describe_gauge, describe_histogram};
+use std::time::SystemTime;
+
+use lock_core::observe::Event;
+use metrics::{Label, Unit, describe_counter, describe_gauge, describe_histogram};
 
 /// The type of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,8 +20,8 @@ pub enum Kind {
 /// Describes one metric.
 ///
 /// Every metric has the labels `provider` and `client`. If the observer has
-/// [classes](crate::MetricsObserver::classes), all metrics except the gauges and
-/// `lock_events_dropped_total` also have a `class` label.
+/// [classes](crate::MetricsObserver::classes), all metrics also have a `class` label, except for
+/// the gauges, `lock_events_dropped_total`, and the recipes' metrics, which have a `name`.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct Metric {
@@ -45,13 +48,18 @@ macro_rules! catalogue {
 
 catalogue! {
     ACQUIRE "lock_acquire_duration_seconds" Histogram ["mode", "outcome"]
-        "Duration of lock acquisitions, including time spent waiting";
+        "Duration of lock acquisitions, including time spent waiting, except on standby";
+    STANDBY_TIME "lock_standby_duration_seconds" Histogram ["mode", "outcome"]
+        "Duration of acquisitions on standby, which are expected to wait";
     HOLD "lock_hold_duration_seconds" Histogram ["mode", "outcome"]
         "How long locks were held";
     REQUEST "lock_request_duration_seconds" Histogram ["verb", "outcome"]
         "Duration of requests to the store";
     HELD "lock_held" Gauge [] "Locks currently held";
-    ACQUIRING "lock_acquiring" Gauge [] "Acquisitions currently in flight";
+    ACQUIRING "lock_acquiring" Gauge [] "Acquisitions currently in flight, except on standby";
+    STANDBY "lock_standby" Gauge [] "Acquisitions currently on standby";
+    OLDEST_HOLD "lock_oldest_hold_timestamp_seconds" Gauge []
+        "When the oldest lock that is still held was acquired, or 0 if there is none";
     RENEWALS "lock_renewals_total" Counter ["outcome"] "Lease renewals, by outcome";
     LOSSES "lock_losses_total" Counter ["reason"] "Locks lost, by reason";
     RELEASES_FAILED "lock_release_failures_total" Counter []
@@ -59,6 +67,24 @@ catalogue! {
     UNDONE "lock_undone_total" Counter [] "Acquisitions undone because their outcome was unknown";
     DROPPED "lock_events_dropped_total" Counter []
         "Events missing from these metrics because the observer fell behind";
+    JOB_RUNS "lock_job_runs_total" Counter ["name", "outcome"] "Runs of a job, by outcome";
+    JOB_DURATION "lock_job_duration_seconds" Histogram ["name", "outcome"]
+        "Duration of a job's work";
+    JOB_MISSED "lock_job_missed_total" Counter ["name"] "Occurrences that were never attempted";
+    JOB_LAST_SUCCESS "lock_job_last_success_timestamp_seconds" Gauge ["name"]
+        "When a job last succeeded";
+    JOB_DEADLINE "lock_job_deadline_timestamp_seconds" Gauge ["name"]
+        "When a served job becomes overdue, or 0 if it has no deadline";
+    ONCE_REQUESTS "lock_once_requests_total" Counter ["name", "outcome"]
+        "Requests with an idempotency key, by outcome";
+    ONCE_DURATION "lock_once_duration_seconds" Histogram ["name", "outcome"]
+        "Duration of the work for an idempotency key";
+    LEADER "lock_election_leader" Gauge ["name"] "Whether this process leads an election";
+    CANDIDATES "lock_election_candidates" Gauge ["name"]
+        "This process's candidates in an election, whether leading or on standby";
+    TERMS "lock_election_terms_total" Counter ["name"] "Times this process became the leader";
+    RETRIES "lock_recipe_retries_total" Counter ["name", "reason"]
+        "Errors after which a background recipe tried again";
 }
 
 /// Registers each metric's unit and description with the recorder.
@@ -66,8 +92,24 @@ pub(crate) fn describe() {
     for Metric { name, kind, help, .. } in CATALOGUE {
         match kind {
             Kind::Counter => describe_counter!(*name, Unit::Count, *help),
+            Kind::Gauge if name.ends_with("_seconds") => {
+                describe_gauge!(*name, Unit::Seconds, *help);
+            }
             Kind::Gauge => describe_gauge!(*name, Unit::Count, *help),
             Kind::Histogram => describe_histogram!(*name, Unit::Seconds, *help),
         }
     }
+}
+
+/// Returns the labels that every metric has.
+pub(crate) fn common_labels(event: &Event) -> Vec<Label> {
+    vec![
+        Label::new("provider", event.provider().to_owned()),
+        Label::new("client", event.client().unwrap_or_default().to_owned()),
+    ]
+}
+
+/// Returns a time as the value of a gauge: seconds since the Unix epoch.
+pub(crate) fn timestamp(time: SystemTime) -> f64 {
+    time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs_f64()
 }

@@ -2,7 +2,9 @@
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod catalogue;
+mod holds;
 mod observer;
+mod recipes;
 
 pub use catalogue::{CATALOGUE, Kind, Metric};
 pub use observer::MetricsObserver;

@@ -10,9 +10,11 @@ use lock_core::observe::{Counts, Event, EventKind, HoldOutcome, Observer};
 use metrics::{Counter, Histogram, Key, Label, Level, Metadata, counter, gauge};
 
 use crate::catalogue::{
-    ACQUIRE, ACQUIRING, DROPPED, HELD, HOLD, LOSSES, RELEASES_FAILED, RENEWALS, REQUEST, UNDONE,
-    describe,
+    ACQUIRE, ACQUIRING, DROPPED, HELD, HOLD, LOSSES, RELEASES_FAILED, RENEWALS, REQUEST, STANDBY,
+    STANDBY_TIME, UNDONE, common_labels, describe,
 };
+use crate::holds::Holds;
+use crate::recipes::Recipes;
 
 /// An [`Observer`] that records lock metrics with the process's `metrics` recorder.
 ///
@@ -34,6 +36,8 @@ use crate::catalogue::{
 pub struct MetricsObserver {
     classify: Option<fn(&LockKey) -> &'static str>,
     state: Mutex<State>,
+    holds: Mutex<Holds>,
+    recipes: Mutex<Recipes>,
 }
 
 #[derive(Default)]
@@ -76,7 +80,12 @@ impl MetricsObserver {
     /// recorder.
     pub fn new() -> Self {
         describe();
-        Self { classify: None, state: Mutex::default() }
+        Self {
+            classify: None,
+            state: Mutex::default(),
+            holds: Mutex::default(),
+            recipes: Mutex::default(),
+        }
     }
 
     /// Adds a `class` label, derived from the lock's key, to every per-key metric.
@@ -115,7 +124,7 @@ impl MetricsObserver {
         let cache_key = (event.client_id(), name, values);
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let make = || {
-            let mut labels = common(event);
+            let mut labels = common_labels(event);
             let own = own.into_iter().chain(class.map(|class| ("class", class)));
             labels.extend(own.map(|(name, value)| Label::from_static_parts(name, value)));
             make(Key::from_parts(name, labels))
@@ -182,6 +191,7 @@ impl MetricsObserver {
         self.add(event, RENEWALS, [("outcome", "failed")], 0);
         self.add(event, RELEASES_FAILED, [], 0);
         self.add(event, UNDONE, [], 0);
+        counter!(DROPPED, common_labels(event)).increment(0);
     }
 
     fn publish_counts(&self, event: &Event) {
@@ -196,17 +206,19 @@ impl MetricsObserver {
                 if nothing { state.published.remove(&id) } else { state.published.insert(id, now) };
             before.unwrap_or_default()
         };
-        for (name, before, now) in
-            [(HELD, before.held, now.held), (ACQUIRING, before.acquiring, now.acquiring)]
-        {
+        for (name, before, now) in [
+            (HELD, before.held, now.held),
+            (ACQUIRING, before.acquiring - before.standby, now.acquiring - now.standby),
+            (STANDBY, before.standby, now.standby),
+        ] {
             if before != now {
                 // Apply the difference, so that clients with the same labels are summed.
-                gauge!(name, common(event)).increment(now as f64 - before as f64);
+                gauge!(name, common_labels(event)).increment(now as f64 - before as f64);
             }
         }
         if now.events_dropped > before.events_dropped {
             let dropped = now.events_dropped - before.events_dropped;
-            counter!(DROPPED, common(event)).increment(dropped);
+            counter!(DROPPED, common_labels(event)).increment(dropped);
         }
     }
 }
@@ -214,13 +226,6 @@ impl MetricsObserver {
 /// Identifies this module to recorders that filter by target or level.
 const METADATA: Metadata<'static> =
     Metadata::new(module_path!(), Level::INFO, Some(module_path!()));
-
-fn common(event: &Event) -> Vec<Label> {
-    vec![
-        Label::new("provider", event.provider().to_owned()),
-        Label::new("client", event.client().unwrap_or_default().to_owned()),
-    ]
-}
 
 fn mode(event: &Event) -> &'static str {
     match event.mode() {
@@ -234,10 +239,12 @@ impl Observer for MetricsObserver {
     fn on_event(&self, event: &Event) {
         self.publish_counts(event);
         self.init_counters(event);
+        self.holds.lock().unwrap_or_else(PoisonError::into_inner).record(event);
         match event.kind() {
-            EventKind::AcquireEnded { outcome, effort, .. } => {
+            EventKind::AcquireEnded { outcome, effort, standby, .. } => {
                 let labels = [("mode", mode(event)), ("outcome", outcome.name())];
-                self.record(event, ACQUIRE, labels, effort.waited);
+                let name = if *standby { STANDBY_TIME } else { ACQUIRE };
+                self.record(event, name, labels, effort.waited);
             }
             EventKind::HoldEnded { outcome, held, .. } => {
                 let labels = [("mode", mode(event)), ("outcome", outcome.name())];
@@ -257,6 +264,9 @@ impl Observer for MetricsObserver {
             EventKind::Request { verb, took, outcome, .. } => {
                 let labels = [("verb", verb.name()), ("outcome", outcome.name())];
                 self.record(event, REQUEST, labels, *took);
+            }
+            EventKind::Recipe(recipe) => {
+                self.recipes.lock().unwrap_or_else(PoisonError::into_inner).record(event, recipe);
             }
             _ => {}
         }

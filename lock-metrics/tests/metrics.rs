@@ -3,9 +3,10 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
-use lock_core::LockClient;
+use lock_core::observe::{RecipeEvent, Role, RunOutcome};
+use lock_core::{Error, ErrorKind, LockClient, LockKey};
 use lock_memory::{Fault, Faults, MemoryProvider, Verb};
 use lock_metrics::{CATALOGUE, Kind, MetricsObserver};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
@@ -94,6 +95,112 @@ async fn every_lock_event_is_counted_once() {
     for name in names {
         assert!(is_known(name), "{name} is not in the catalogue");
     }
+}
+
+fn observed(name: &str) -> LockClient {
+    recorder();
+    let locks = LockClient::builder(MemoryProvider::new()).name(name);
+    locks.observer(MetricsObserver::new()).build().unwrap()
+}
+
+async fn report(locks: &LockClient, name: &str, event: RecipeEvent) {
+    locks.report(&LockKey::new(name).unwrap(), event);
+    locks.flush().await;
+}
+
+#[tokio::test]
+async fn job_metrics_start_at_zero_and_follow_the_events() {
+    let locks = observed("jobs");
+    let of_job = |name: &str| sum(name, &["client=\"jobs\"", "name=\"report\""]);
+    let at = |seconds| Some(SystemTime::UNIX_EPOCH + Duration::from_secs(seconds));
+    report(&locks, "report", RecipeEvent::JobState { last_success: at(7), deadline: at(9) }).await;
+    let text = recorder().render();
+    let is_zero = |start: &str, part: &str| {
+        let mut lines = text.lines().filter(|line| line.contains("client=\"jobs\""));
+        lines.any(|line| line.starts_with(start) && line.contains(part) && line.ends_with(" 0"))
+    };
+    assert!(is_zero("lock_job_runs_total", "gave_up") && is_zero("lock_job_missed_total", ""));
+    assert!(is_zero("lock_events_dropped_total", ""));
+    assert_eq!(of_job("lock_job_deadline_timestamp_seconds"), 9.0);
+
+    let took = Some(ms(1_500));
+    for event in [
+        RecipeEvent::JobRun { outcome: RunOutcome::Failed, took },
+        RecipeEvent::JobRun { outcome: RunOutcome::Skipped, took: None },
+        RecipeEvent::JobMissed { count: 3 },
+        RecipeEvent::JobState { last_success: None, deadline: None },
+        RecipeEvent::Retrying(Error::new(ErrorKind::Denied, "injected")),
+    ] {
+        report(&locks, "report", event).await;
+    }
+    assert_eq!(of_job("lock_job_runs_total"), 2.0);
+    assert_eq!(of_job("lock_job_duration_seconds_count"), 1.0);
+    assert_eq!(of_job("lock_job_duration_seconds_sum"), 1.5);
+    assert_eq!(of_job("lock_job_missed_total"), 3.0);
+    assert_eq!(of_job("lock_recipe_retries_total"), 1.0);
+    assert_eq!(of_job("lock_job_deadline_timestamp_seconds"), 0.0);
+    assert_eq!(of_job("lock_job_last_success_timestamp_seconds"), 7.0);
+    report(&locks, "report", RecipeEvent::JobRun { outcome: RunOutcome::Succeeded, took }).await;
+    assert!(of_job("lock_job_last_success_timestamp_seconds") > 1e9);
+}
+
+#[tokio::test]
+async fn election_gauges_sum_clients_with_the_same_name() {
+    let (one, two) = (observed("voters"), observed("voters"));
+    for (locks, role, leaders, candidates) in [
+        (&one, Role::Standby, 0.0, 1.0),
+        (&one, Role::Leader, 1.0, 1.0),
+        (&two, Role::Standby, 1.0, 2.0),
+        (&one, Role::Standby, 0.0, 2.0),
+        (&two, Role::Leader, 1.0, 2.0),
+        (&two, Role::Stopped, 0.0, 1.0),
+        (&two, Role::Stopped, 0.0, 1.0),
+    ] {
+        report(locks, "outbox", RecipeEvent::Election(role)).await;
+        let gauge = |name| sum(name, &["client=\"voters\""]);
+        assert_eq!(gauge("lock_election_leader"), leaders);
+        assert_eq!(gauge("lock_election_candidates"), candidates);
+    }
+}
+
+#[tokio::test]
+async fn recipe_names_beyond_the_limit_share_a_label() {
+    let locks = observed("tenants");
+    let replayed = RecipeEvent::OnceRun { outcome: RunOutcome::Replayed, took: None };
+    for tenant in 0..510 {
+        locks.report(&LockKey::new(format!("payment/{tenant}")).unwrap(), replayed.clone());
+    }
+    locks.flush().await;
+    assert_eq!(sum("lock_once_requests_total", &["client=\"tenants\""]), 510.0);
+    assert_eq!(sum("lock_once_requests_total", &["client=\"tenants\"", "(other)"]), 10.0);
+}
+
+#[tokio::test]
+async fn standby_is_kept_out_of_the_wait_and_hold_gauges() {
+    let locks = observed("standby");
+    let value = async |name| {
+        locks.flush().await;
+        sum(name, &["client=\"standby\""])
+    };
+    let oldest = || value("lock_oldest_hold_timestamp_seconds");
+    let _leader = locks.lock("leader").standby().auto_renew().acquire().await.unwrap();
+    let follower = locks.lock("leader").standby().wait_forever().acquire();
+    let mut follower = std::pin::pin!(follower);
+    tokio::time::timeout(ms(10), &mut follower).await.unwrap_err();
+    assert_eq!((locks.counts().acquiring, locks.counts().standby), (1, 1));
+    assert_eq!((value("lock_acquiring").await, value("lock_standby").await), (0.0, 1.0));
+    assert_eq!(value("lock_standby_duration_seconds_count").await, 1.0);
+    assert_eq!((value("lock_acquire_duration_seconds_count").await, oldest().await), (0.0, 0.0));
+
+    let first = locks.lock("first").auto_renew().acquire().await.unwrap();
+    let since = oldest().await;
+    tokio::time::sleep(ms(10)).await;
+    let second = locks.lock("second").auto_renew().acquire().await.unwrap();
+    assert!(since > 1e9 && oldest().await == since);
+    first.release().await.unwrap();
+    assert!(oldest().await > since);
+    second.release().await.unwrap();
+    assert_eq!(oldest().await, 0.0);
 }
 
 /// Returns the metric names that occur in `text`.

@@ -1,4 +1,5 @@
 //! Runs the dashboard and alert queries against a real Prometheus, which must be installed.
+//! `alerts.rs` tests when the alerts fire.
 //!
 //! With `LOCK_PICTURE=<file>`, it also plots the panels, as in `grafana/picture.svg`.
 
@@ -16,10 +17,11 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
-use lock_core::LockClient;
+use lock_core::{LockClient, Result};
 use lock_harness::{Port, Process, Signal};
 use lock_memory::{Fault, Faults, MemoryProvider, Verb};
 use lock_metrics::MetricsObserver;
+use lock_recipes::{Election, Job, Once};
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use serde_json::Value;
 
@@ -36,7 +38,7 @@ struct Server {
 }
 
 #[test]
-fn alerts_fire_only_on_failures_and_every_panel_has_data() {
+fn every_rule_evaluates_and_every_panel_has_data() {
     let buckets = Matcher::Suffix("_duration_seconds".into());
     let builder = PrometheusBuilder::new().set_buckets_for_metric(buckets, &SECONDS).unwrap();
     let port = serve(builder.install_recorder().unwrap());
@@ -48,19 +50,14 @@ fn alerts_fire_only_on_failures_and_every_panel_has_data() {
     let panels = dashboard["panels"].as_array().unwrap();
     let began = SystemTime::now();
     std::thread::sleep(PHASE);
-    let rules = server.get("/api/v1/rules");
-    let alerts = rules["groups"][0]["rules"].as_array().unwrap().clone();
-    assert_eq!(alerts.len(), 5, "{rules}");
-    for alert in &alerts {
-        assert_eq!(alert["health"], "ok", "{alert}");
-        let response = server.query(alert["query"].as_str().unwrap());
-        assert!(response.is_empty(), "{} fired while healthy: {response:?}", alert["name"]);
-    }
     IS_FAILING.store(true, Ordering::SeqCst);
     std::thread::sleep(PHASE);
-    for alert in &alerts {
-        let response = server.query(alert["query"].as_str().unwrap());
-        assert!(!response.is_empty(), "{} did not fire", alert["name"]);
+    let rules = server.get("/api/v1/rules");
+    let groups = rules["groups"].as_array().unwrap();
+    let alerts: Vec<_> = groups.iter().flat_map(|it| it["rules"].as_array().unwrap()).collect();
+    assert_eq!(alerts.len(), 13, "{rules}");
+    for alert in alerts {
+        assert_eq!(alert["health"], "ok", "{alert}");
     }
     for panel in panels {
         for target in panel["targets"].as_array().unwrap() {
@@ -78,7 +75,7 @@ fn alerts_fire_only_on_failures_and_every_panel_has_data() {
 /// Returns a dashboard query with its variables substituted.
 fn expand_query(target: &Value) -> String {
     let query = target["expr"].as_str().unwrap().replace("$__rate_interval", "10s");
-    query.replace("$provider", ".*").replace("$client", ".*")
+    query.replace("$provider", ".*").replace("$client", ".*").replace("$class", ".*")
 }
 
 /// Serves the metrics over HTTP and returns the port.
@@ -98,6 +95,12 @@ fn serve(metrics: PrometheusHandle) -> u16 {
 
 /// Generates lock traffic. Each round takes minutes of virtual time but almost no real time.
 fn work() {
+    let client = LockClient::builder(MemoryProvider::new()).name("billing");
+    let steady = client.observer(MetricsObserver::new()).build().unwrap();
+    std::thread::spawn(|| {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        runtime.block_on(run_recipes(steady)).unwrap();
+    });
     for round in 0.. {
         let runtime = tokio::runtime::Builder::new_current_thread();
         let runtime = { runtime }.enable_all().start_paused(true).build().unwrap();
@@ -132,6 +135,26 @@ fn work() {
         });
         std::thread::sleep(Duration::from_millis(100));
     }
+}
+
+/// Runs recipes in real time, under a leader that has a standby and holds another lock.
+async fn run_recipes(locks: LockClient) -> Result<()> {
+    let job = Job::builder(&locks, "report").build()?;
+    let once = Once::new(&locks, "payment", PHASE)?;
+    let _held = locks.lock("export").auto_renew().acquire().await?;
+    let work = async |_| {
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        Result::<()>::Ok(())
+    };
+    let candidate = Election::new(&locks, "outbox").candidate("first")?;
+    let lead = candidate.run(async |_| {
+        tokio::spawn(locks.lock("outbox").standby().wait_forever().acquire());
+        for key in 0_u32.. {
+            let _ = job.run_now(work).await.unwrap();
+            let _ = once.run((key / 3).to_string(), work).await.unwrap();
+        }
+    });
+    lead.await.map(drop)
 }
 
 fn start(directory: &std::path::Path, metrics: u16) -> Server {
@@ -191,7 +214,7 @@ fn draw(server: &Server, panels: &[Value], began: SystemTime) -> String {
         "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {} {}\" font-family=\"sans-serif\" font-size=\"11\">\n\
          <rect width=\"100%\" height=\"100%\" fill=\"white\"/>\n",
         2.0 * SIZE.0,
-        3.0 * SIZE.1
+        panels.len().div_ceil(2) as f64 * SIZE.1
     );
     for (number, panel) in panels.iter().enumerate() {
         let (left, top) =
@@ -205,6 +228,7 @@ fn draw(server: &Server, panels: &[Value], began: SystemTime) -> String {
                 for (label, value) in one["metric"].as_object().unwrap() {
                     name = name.replace(&format!("{{{{{label}}}}}"), value.as_str().unwrap());
                 }
+                name = name.replace(" {{class}}", "");
                 let points: Vec<(f64, f64)> = one["values"]
                     .as_array()
                     .unwrap()

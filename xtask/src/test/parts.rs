@@ -43,7 +43,7 @@ pub(super) fn run(session: &mut Session, name: &str) {
     match PARTS.iter().find(|(part, _)| *part == name) {
         Some((_, part)) => session.step(name, part),
         None => session.step(name, |session| {
-            if name == "lock-metrics/prometheus" {
+            if name.starts_with("lock-metrics/") {
                 servers::ensure_prometheus()?;
             }
             session.run(test_target(name)?).map(|()| String::new())

@@ -30,9 +30,15 @@ pub(super) fn ensure() -> Result<Option<(&'static str, String)>> {
     Ok((name != "redis-server").then_some((VARIABLE, name)))
 }
 
-/// Installs Prometheus if it is missing.
+/// Installs Prometheus and `promtool` if they are missing.
 pub(super) fn ensure_prometheus() -> Result {
-    if runs("prometheus --version") { Ok(()) } else { install(&["prometheus"]) }
+    // Older Debian releases have both programs in the first package.
+    for program in ["prometheus", "promtool"] {
+        if !runs(&format!("{program} --version")) {
+            install(&[program])?;
+        }
+    }
+    Ok(())
 }
 
 fn runs(words: &str) -> bool {
