@@ -87,11 +87,13 @@ async fn forbidden(_: Lease) -> Result<Vec<u8>> {
 async fn repeat_gets_the_first_response_in_one_request_until_it_is_forgotten() {
     let world = world().await;
     world.faults.forget_calls();
+    // The number of renewals depends on the work's duration and on jitter.
+    let requests = || world.faults.calls().len() - world.faults.count(Verb::Renew);
     assert_eq!(send(world.request(), 1).await, Ok(1));
-    assert_eq!(world.faults.calls().len(), 7);
+    assert_eq!(requests(), 7);
     sleep(DAY - SECOND).await;
     assert_eq!(send(world.request(), 2).await, Ok(1));
-    assert_eq!(world.faults.calls().len(), 8);
+    assert_eq!(requests(), 8);
     sleep(2 * SECOND).await;
     assert_eq!(send(world.request(), 3).await, Ok(3));
 }
