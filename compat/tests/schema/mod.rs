@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 /// Returns the SQL that creates the schema `locks` as it was in this version: the whole of version
-/// 1, followed by the functions that each later version added or changed.
+/// 1, followed by the tables and functions that each later version added or changed.
 pub(crate) fn sql(version: u32) -> String {
     let read = |file: &str| {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(file);
