@@ -17,9 +17,9 @@ use crate::status::{ResetArgs, StatusArgs};
 /// are kept in `~/.local/state/lockctl/locks.db`, which only excludes this user's processes on this
 /// host.
 ///
-/// A command that loses its lock is stopped with SIGTERM, followed by SIGKILL. A paused host cannot
-/// stop anything, so have the command send `LOCK_HELD_FENCING_TOKEN` with every write, and have the
-/// resource reject smaller tokens.
+/// A command and its descendants are ended before its lease expires, with SIGTERM and then SIGKILL.
+/// A paused host or a revoked lock can still cause an overlap, so have the command send
+/// `LOCK_HELD_FENCING_TOKEN` with every write, and have the resource reject smaller tokens.
 #[derive(Debug, Parser)]
 #[command(name = "lockctl", version, max_term_width = 100, after_help = EXIT_CODES)]
 pub(crate) struct Cli {

@@ -59,7 +59,8 @@ pub(crate) fn conformance(args: &StoreArgs, only: &ConformanceArgs, json: bool) 
     let [passed, skipped, failed, reruns] =
         [passed, skipped, failed, reruns].map(AtomicUsize::into_inner);
     let summary = format!(
-        "{count} cases in {}: {passed} passed, {skipped} skipped, {failed} failed; reruns: {reruns}",
+        "{count} cases in {}: {passed} passed, {skipped} skipped, {failed} failed; \
+         reruns: {reruns}",
         say::brief(started.elapsed())
     );
     // Cases are left over if the output was closed.
