@@ -12,6 +12,10 @@ pub(crate) fn print(store: &StoreArgs, args: &SchemaArgs, json: bool) -> Result<
     let is_selected = store.url.is_some() || store.provider.is_some();
     let schema = args.schema.as_deref();
     let sql = match args.database.filter(|_| !is_selected) {
+        Some(Database::Postgres) if schema.is_none() => {
+            let default = Store::from_default()?;
+            sql(Database::Postgres, default.as_ref().and_then(|store| store.option("schema")))?
+        }
         Some(database) => sql(database, schema)?,
         None => {
             let store = Store::select(store)?;

@@ -35,6 +35,8 @@ fn migrate_and_printed_sql_prepare_postgres() {
 
     let sql = home.run(&format!("--url {} schema", url("schema=printed"))).assert(0, "").out;
     assert_eq!(sql, home.run("schema postgres --schema printed").out);
+    let variables = format!("LOCK_DEFAULT=app LOCK_APP_URL='{}'", url("schema=printed"));
+    assert_eq!(sql, home.bash(&format!("{variables} lockctl schema postgres")).out);
     server.psql(&sql);
     run("schema=printed").assert(0, "");
 

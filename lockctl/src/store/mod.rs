@@ -39,8 +39,8 @@ impl Store {
     pub(crate) fn select(args: &StoreArgs) -> Result<Self> {
         let store = match Self::from_args(args)? {
             Some(store) => store,
-            None => match env::default_name() {
-                Some(name) => Self::provider(&name, "LOCK_DEFAULT")?,
+            None => match Self::from_default()? {
+                Some(store) => store,
                 None => {
                     let path = local::path()?;
                     env::warn_if_configured(&path);
@@ -73,6 +73,11 @@ impl Store {
             name.map(|name| Self::provider(name, "the token file")).transpose()?
         };
         Ok(store.inspect(|store| tracing::debug!("using {store}")))
+    }
+
+    /// Selects the provider that `LOCK_DEFAULT` names, if it is set.
+    pub(crate) fn from_default() -> Result<Option<Self>> {
+        env::default_name().map(|name| Self::provider(&name, "LOCK_DEFAULT")).transpose()
     }
 
     fn from_args(args: &StoreArgs) -> Result<Option<Self>> {
