@@ -1,7 +1,7 @@
 //! The guardian process itself.
 //!
-//! It is started with all signals blocked and never unblocks them, so only SIGKILL can end it
-//! and only SIGSTOP can suspend it. It writes only to its socket, because writing to a terminal or a
+//! It is started with all signals blocked and never unblocks them, so only SIGKILL can end it and
+//! only SIGSTOP can suspend it. It writes only to its socket, because writing to a terminal or a
 //! full pipe could block past the deadline.
 
 use std::io::{self, BufRead as _, BufReader};
@@ -22,8 +22,8 @@ use super::descendants::Descendants;
 use super::protocol::{self, Deadlines, Instruction, Recipients, Report, Scope, Start, now};
 use super::spawn::Spawn;
 
-/// The bounds of the interval between two checks on processes that are ending. The interval doubles,
-/// since most processes end immediately and a few never do.
+/// The bounds of the interval between two checks on processes that are ending. The interval
+/// doubles, since most processes end immediately and a few never do.
 const MIN_POLL: Duration = Duration::from_millis(2);
 const MAX_POLL: Duration = Duration::from_millis(100);
 

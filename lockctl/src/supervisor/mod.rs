@@ -24,8 +24,8 @@ use crate::signals::{self, Delivery, Signals, stop_waiting};
 use crate::store::Store;
 use crate::{drain, say, terminal};
 
-/// The grace period to give to the library. The supervisor enforces `--grace` itself, so the library
-/// should drop the work only when the lease runs out.
+/// The grace period to give to the library. The supervisor enforces `--grace` itself, so the
+/// library should drop the work only when the lease runs out.
 pub(crate) const LIBRARY_GRACE: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 /// How long the store has to record a finished command and release its lock during a shutdown.
