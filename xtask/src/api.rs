@@ -9,7 +9,7 @@ use crate::{
 };
 
 /// The released commits, one per line.
-const RELEASED: &str = include_str!("../../compat/RELEASED");
+pub(crate) const RELEASED: &str = include_str!("../../compat/RELEASED");
 
 /// Fails if a program that compiles against a released version might no longer compile.
 pub(crate) fn check() -> Result<String> {

@@ -3,6 +3,7 @@
 mod examples;
 mod mysql;
 mod parts;
+mod released;
 mod scratch;
 mod servers;
 mod session;

@@ -2,7 +2,7 @@
 
 use std::{path::Path, process::Command};
 
-use super::{mysql, servers, session::Session};
+use super::{mysql, released, servers, session::Session};
 use crate::{
     api, builds, manifest, package, report,
     run::{self, Result, cargo, try_all},
@@ -13,7 +13,7 @@ use crate::{
 type Part = (&'static str, fn(&mut Session) -> Result<String>);
 
 /// The parts other than test targets with `test = false`, which are named `crate/target`.
-const PARTS: [Part; 11] = [
+const PARTS: [Part; 12] = [
     ("lockctl", lockctl),
     ("supervision", supervision),
     ("tls", tls),
@@ -23,6 +23,7 @@ const PARTS: [Part; 11] = [
     ("licenses", |_| licenses()),
     ("api", |_| api::check()),
     ("year", |_| year()),
+    ("released-suites", released::run_suites),
     ("model", |_| model()),
     ("packages", |_| packages()),
 ];

@@ -1,0 +1,87 @@
+//! Runs the backends and conformance suites of each released version, unchanged, on today's crates.
+//!
+//! They stand in for third-party code. The API check only shows that such code still compiles.
+
+use std::{fmt::Write as _, fs, path};
+
+use super::session::Session;
+use crate::{
+    api::RELEASED,
+    run::{Result, cargo, command, output, run, try_all},
+    tools,
+};
+
+/// The suites, each with a name and a path: a native backend and a register.
+const SUITES: [(&str, &str); 2] = [
+    ("backend", "examples/backend/tests/conformance.rs"),
+    ("register", "lock-register/tests/conformance.rs"),
+];
+
+/// The manifest of the released example backend, extended to build all the suites.
+const MANIFEST: &str = r#"[workspace]
+
+[package]
+name = "lock-folder"
+edition = "2024"
+
+[lib]
+path = "examples/backend/src/lib.rs"
+
+[profile.dev]
+debug = false
+incremental = false
+
+[dependencies]
+async-trait = "0.1"
+tempfile = "3"
+tokio = "1"
+"#;
+
+const CRATES: [&str; 4] = ["lock-core", "lock-memory", "lock-register", "lock-testkit"];
+
+pub(super) fn run_suites(session: &mut Session) -> Result<String> {
+    let mut ran = Vec::new();
+    try_all(RELEASED.lines(), |commit| {
+        ran.push(format!("{} from {commit:.7}", run_suites_of(session, commit)?));
+        Ok(())
+    })?;
+    Ok(ran.join(", "))
+}
+
+/// Returns the number of suites that the commit has.
+fn run_suites_of(session: &mut Session, commit: &str) -> Result<usize> {
+    let failed = |error| format!("failed to prepare the suites of {commit:.7}: {error}");
+    let files = output(command(&format!("git ls-tree -r --name-only {commit}")))
+        .map_err(|error| format!("{error}; in a shallow clone, run `git fetch --unshallow`"))?;
+    let suites = SUITES.iter().filter(|(_, path)| files.lines().any(|file| file == *path));
+
+    let root = tools::directory("released-suites")?;
+    let (tree, archive) = (root.join(commit), root.join("tree.tar"));
+    fs::create_dir_all(&tree).map_err(failed)?;
+    // Only tests and the example are unpacked, so that no released library can be used by mistake.
+    let mut git = command(&format!("git archive {commit} examples/backend"));
+    git.args(suites.clone().filter_map(|(_, path)| path.strip_suffix("/conformance.rs")));
+    git.arg("--output").arg(&archive);
+    run(git)?;
+    // `-m` gives the files the current time. All commits share a package name and a target
+    // directory, so Cargo could otherwise reuse the build of another one.
+    let mut tar = command("tar -xmf");
+    tar.arg(&archive).arg("-C").arg(&tree);
+    run(tar)?;
+
+    let mut manifest = MANIFEST.to_owned();
+    for name in CRATES {
+        let _ = writeln!(manifest, "{name}.path = {:?}", path::absolute(name).map_err(failed)?);
+    }
+    for (name, path) in suites.clone() {
+        let _ = writeln!(manifest, "\n[[test]]\nname = {name:?}\npath = {path:?}");
+    }
+    fs::write(tree.join("Cargo.toml"), manifest).map_err(failed)?;
+    fs::copy("Cargo.lock", tree.join("Cargo.lock")).map_err(failed)?;
+
+    let mut test = cargo("test --quiet --no-fail-fast --test * --manifest-path");
+    test.arg(tree.join("Cargo.toml")).arg("--target-dir").arg(root.join("target"));
+    // Most cases spend their time waiting for leases to expire.
+    test.args(["--", "--test-threads=16"]);
+    session.run(test).map(|()| suites.count())
+}
