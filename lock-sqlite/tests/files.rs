@@ -5,6 +5,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use lock_core::registry::ProviderRegistry;
 use lock_core::{ErrorKind, LockClient};
 use lock_sqlite::SqliteProvider;
 use lock_testkit::{FactorySubject, factory_conformance};
@@ -125,6 +126,15 @@ factory_conformance!(urls, || async {
         .guarded_by(directory)
         .pin_skips(include_str!("skips/urls.txt"))
 });
+
+#[tokio::test]
+async fn lazy_provider_has_the_capabilities_of_a_connected_one() {
+    let directory = tempfile::tempdir().unwrap();
+    let url = format!("sqlite://{}/locks.db", directory.path().display());
+    let registry = ProviderRegistry::new().register(lock_sqlite::factory()).unwrap();
+    let connect = async |mode| registry.connect(&format!("{url}?connect={mode}")).await.unwrap();
+    assert_eq!(connect("lazy").await.capabilities(), connect("eager").await.capabilities());
+}
 
 /// With a rollback journal, the application's transaction blocks even reads.
 #[tokio::test]

@@ -31,6 +31,16 @@ factory_conformance!(urls, || async {
         .pin_skips("")
 });
 
+#[tokio::test]
+async fn lazy_provider_has_the_capabilities_of_a_connected_one() {
+    let server = Server::common();
+    let url = server.url();
+    let registry = ProviderRegistry::new().register(lock_mysql::factory()).unwrap();
+    let connect =
+        async |mode| registry.connect(&format!("{url}?migrate=on&connect={mode}")).await.unwrap();
+    assert_eq!(connect("lazy").await.capabilities(), connect("eager").await.capabilities());
+}
+
 /// Covers W3.
 #[tokio::test]
 async fn unusable_server_is_rejected_with_advice() {
