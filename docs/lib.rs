@@ -11,6 +11,9 @@ mod configuration {}
 #[doc = include_str!("fencing.md")]
 mod fencing {}
 
+#[doc = include_str!("idempotency.md")]
+mod idempotency {}
+
 #[doc = include_str!("jobs.md")]
 mod jobs {}
 
