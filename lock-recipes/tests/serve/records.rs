@@ -122,6 +122,16 @@ async fn record_from_the_future_is_reported_and_can_be_reset() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn reset_just_before_an_occurrence_does_not_lose_it() {
+    let world = World::new();
+    let _replica = world.replica().working_for(SECOND);
+    world.until(HOUR - SECOND).await;
+    world.job().reset().await.unwrap();
+    world.until(HOUR + MINUTE).await;
+    assert_eq!((world.hours(), world.counts().await), (vec![1], [1, 0, 0]));
+}
+
+#[tokio::test(start_paused = true)]
 async fn live_replica_restores_a_record_that_the_store_has_lost() {
     let world = World::new();
     let _replica = world.replica().working_for(SECOND);
