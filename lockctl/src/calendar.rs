@@ -165,7 +165,7 @@ mod tests {
             ("0 0 1 * *", "Europe/Berlin", Unit::Month, 48),
         ] {
             let (schedule, zone) = (Schedule::cron(line, zone_name).unwrap(), zone(zone_name));
-            let start = SystemTime::from("2027-01-01T00:00:00Z".parse::<Timestamp>().unwrap());
+            let start = humantime::parse_rfc3339("2027-01-01T00:00:00Z").unwrap();
             let times = std::iter::successors(schedule.after(start), |time| schedule.after(*time));
             let names = times.take(runs).map(|time| {
                 unit.occurrence(time.try_into().unwrap(), zone.as_ref().unwrap()).to_string()

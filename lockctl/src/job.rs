@@ -53,7 +53,7 @@ pub(crate) struct JobArgs {
     #[arg(requires = "occurrence", conflicts_with = "once_per")]
     remember: Option<Duration>,
     /// Skip the command if it started less than this long ago on any host, and do not wait for a
-    /// run in progress. With `--once-per` or `--occurrence`, wait for the rest of this time instead.
+    /// run in progress. With `--once-per` or `--occurrence`, wait for the rest of the time.
     ///
     /// The time is extended by 1%, up to a minute, to allow for clock drift. Choose one that is
     /// clearly shorter than the time between two scheduled runs.

@@ -79,7 +79,7 @@ fn job_runs_once_per_period() {
     assert!(again.err.contains("done already"), "{again:?}");
     let soon = || home.run("run often --at-least 1h -- echo done");
     assert_eq!(soon().out, "done\n");
-    assert!(soon().err.contains("short time ago"));
+    assert!(soon().err.contains("less than 1 h ago"));
     // A failed run is not recorded.
     assert_eq!(home.run("run other --once-per 365d -- false").code, Some(1));
     assert_eq!(home.run("run other --once-per 365d -- true").code, Some(0));

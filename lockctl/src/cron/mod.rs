@@ -15,7 +15,7 @@ use serde_json::json;
 
 use self::report::{Attempt, Reporter};
 use crate::args::{LockArgs, positive_time, time};
-use crate::calendar::{self, DAY};
+use crate::calendar::{self, DAY, Period};
 use crate::end::{Failure, Result};
 use crate::job::OCCURRENCE;
 use crate::lock::note;
@@ -119,7 +119,7 @@ pub(crate) async fn cron(store: &Store, args: &CronArgs, json: bool) -> Result<u
 
     let supervisor = Supervisor::new(&args.key, &args.command, args.at_most)?;
     let next = times.first().map_or_else(|| "never".into(), |time| local(*time));
-    say::remark(&format!("scheduling `{}` at `{schedule}` in {store}; next: {next}", args.key));
+    log::remark(format!("scheduling `{}` at `{schedule}` in {store}; next: {next}", args.key));
     match supervisor.attend_service(serve(&supervisor, store, args, schedule)).await {
         Ok(()) => log::remark("stopped".into()),
         Err(failure) if !supervisor.shutdown().is_cancelled() => return Err(failure),
@@ -167,13 +167,31 @@ impl CronArgs {
             if self.timezone.is_some() {
                 return Err(Failure::usage("`@every` ignores time zones; omit `--timezone`"));
             }
+            if matches!(Period::parse(interval), Ok(Period::Fixed { is_average: true, .. })) {
+                return Err(Failure::usage(
+                    "months and years vary in length; use `@monthly`, `@yearly` or an expression",
+                ));
+            }
             let interval = delay(interval, Duration::from_secs(1)).map_err(|cause| {
                 Failure::usage(format!("invalid interval after `@every`: {cause}"))
             });
             return Ok(Schedule::every(interval?));
         }
+        if self.schedule.contains("TZ=") {
+            return Err(Failure::usage(
+                "pass the time zone with `--timezone`, not in the schedule",
+            ));
+        }
         let zone = self.timezone.as_ref().and_then(TimeZone::iana_name);
         let schedule = Schedule::cron(&self.schedule, zone.unwrap_or("UTC"))?;
+        if let ["*", minute, _, _, _, _] = self.schedule.split_whitespace().collect::<Vec<_>>()[..]
+            && minute != "*"
+        {
+            say::warn(
+                "the first of six fields is the second, so the command runs up to 60 times in each \
+                 matching minute; remove the first field, or write `0-59` if that is intended",
+            );
+        }
         if zone.is_none() {
             calendar::warn_unless_host_is_utc();
         }

@@ -44,7 +44,7 @@ impl Attempt {
 impl Drop for Attempt {
     fn drop(&mut self) {
         if let Some(name) = &self.name {
-            tracing::warn!("{name}: killed after {}: the lock was lost", self.took());
+            tracing::warn!("{name}: interrupted after {}: the lock was lost", self.took());
         }
     }
 }
@@ -59,6 +59,8 @@ impl Observer for Reporter {
         let message = match recipe {
             RecipeEvent::JobMissed { count: 1 } => "missed 1 occurrence".into(),
             RecipeEvent::JobMissed { count } => format!("missed {count} occurrences"),
+            // The client has logged the loss already.
+            RecipeEvent::Retrying(error) if error.is_lost() => return,
             RecipeEvent::Retrying(error) => format!("{error:#}; will keep trying"),
             RecipeEvent::JobRun { outcome, took } => match (outcome, took) {
                 (RunOutcome::GaveUp, _) => "gave up on an occurrence that did not succeed",

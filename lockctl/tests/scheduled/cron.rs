@@ -159,6 +159,17 @@ fn waits_for_the_store_at_the_start_and_later() {
 }
 
 #[test]
+fn blocked_standard_error_stops_neither_runs_nor_a_shutdown() {
+    let site = Site::new();
+    // `dd` stops when the pipe is full, and nothing ever reads from it.
+    let fill = "mkfifo pipe; exec 3<>pipe; dd if=/dev/zero of=pipe bs=1 oflag=nonblock";
+    let cron = format!("exec lockctl --url {} {EVERY_SECOND} -c '{LOG}' 2>&3", site.url);
+    let mut replica = site.start(&format!("{fill}; {cron}"));
+    runs::<2>(&site);
+    stop(&mut replica);
+}
+
+#[test]
 fn idle_replica_survives_a_reload_and_ends_on_an_interrupt() {
     let site = Site::new();
     let mut replica = site.spawn("cron k '0 0 29 2 *' --timezone Asia/Tokyo -- true");
@@ -178,6 +189,7 @@ fn dry_run_prints_the_next_times_without_connecting() {
     assert_eq!(output.matches(" 04:30:00 JST\n").count(), 5, "{output}");
     let output = site.lockctl("cron k @daily --dry-run -- no-such-program", 0);
     assert_contains(&output, "`no-such-program` was not found");
+    assert_contains(&site.lockctl("cron k '* */15 * * * *' --dry-run -- true", 0), "60 times");
     assert!(!site.path("locks.db").exists());
 }
 
@@ -190,6 +202,8 @@ fn bad_settings_are_rejected_before_connecting() {
         ("k '0 0 30 2 *'", "never matches"),
         ("k 30 2 * * *", "put it in quotes"),
         ("k @reboot", "not supported"),
+        ("k 'CRON_TZ=UTC 0 1 * * *'", "`--timezone`"),
+        ("k '@every 1month'", "`@monthly`"),
         ("k '@every 0s'", "between `1s`"),
         ("k '@every 1h' --timezone UTC", "omit `--timezone`"),
         ("k @daily --timezone CEST", "IANA"),
