@@ -17,6 +17,9 @@ mod idempotency {}
 #[doc = include_str!("jobs.md")]
 mod jobs {}
 
+#[doc = include_str!("lockctl-jobs.md")]
+mod lockctl_jobs {}
+
 #[doc = include_str!("lockctl-services.md")]
 mod lockctl_services {}
 
