@@ -80,19 +80,20 @@ pub(crate) async fn reset(store: &Store, args: &ResetArgs, json: bool) -> Result
     if locks.value(key).await?.bytes().is_none() {
         return Err(Failure::new(1, format!("{}; nothing was changed", no_record(store, key))));
     }
-    match job.status().await {
-        // The value may be an application's checkpoint, under a mistyped key.
-        Err(error) if matches!(error.kind(), ErrorKind::Foreign | ErrorKind::Unsupported) => {
-            if !args.force {
+    if let Err(error) = job.status().await {
+        match error.kind() {
+            ErrorKind::Corrupt => {}
+            ErrorKind::Foreign | ErrorKind::Unsupported if args.force => {}
+            // The value may be an application's checkpoint, under a mistyped key.
+            ErrorKind::Foreign | ErrorKind::Unsupported => {
                 let message = format!(
                     "the value of `{key}` is not a job's record that this version can read; add \
                      `--force` to overwrite it"
                 );
                 return Err(Failure { message, ..error.into() });
             }
+            _ => return Err(error.into()),
         }
-        Err(error) if error.kind() != ErrorKind::Corrupt => return Err(error.into()),
-        _ => {}
     }
     drain(&locks, job.reset()).await?;
     if json {
