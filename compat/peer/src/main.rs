@@ -1,12 +1,20 @@
-//! One process of a rolling upgrade. It may only use API that every released version offers.
+//! One process of a rolling upgrade. API that a released version lacks must be behind a feature.
 //!
 //! | `peer URL ...` | effect |
 //! |---|---|
 //! | `write-locks PREFIX`, `check-locks PREFIX` | leaves or verifies the [`locks`] sample |
 //! | `write-markers PREFIX`, `check-markers PREFIX` | leaves or verifies the recipe markers |
+//! | `write-values PREFIX`, `check-values PREFIX` | leaves or verifies the fenced values |
+//! | `write-job PREFIX`, `check-job PREFIX` | leaves or verifies the record of a served job |
 //! | `turns NAME DIR SECONDS PAUSE_MS` | competes for locks and prints its number of turns |
 //! | `jobs NAME DIR START_MS COUNT` | competes for occurrences and prints those that it ran |
+//! | `loop-report NAME DIR PERIOD_MS` | runs a job in a loop over `Schedule` and `Job::run` |
+//! | `serve-report NAME DIR PERIOD_MS` | serves the same job |
+//! | `serve-unreliable NAME DIR PERIOD_MS` | serves jobs whose work is sometimes slow or fails |
+//! | `status JOB` | prints the counters of a served job |
 
+#[cfg(feature = "serve")]
+mod job_record;
 #[cfg(feature = "lock-recipes")]
 mod jobs;
 mod locks;
@@ -15,9 +23,15 @@ mod markers;
 #[cfg(feature = "lock-mysql")]
 mod mysql;
 mod postgres;
+#[cfg(feature = "lock-recipes")]
+mod replica;
 mod resources;
 mod room;
+#[cfg(feature = "serve")]
+mod serve;
 mod turns;
+#[cfg(feature = "values")]
+mod values;
 
 use std::error::Error;
 use std::process;
@@ -26,6 +40,8 @@ use std::time::Duration;
 use lock_core::LockClient;
 use lock_core::registry::ProviderRegistry;
 
+#[cfg(feature = "lock-recipes")]
+use replica::Replica;
 use room::Room;
 
 type Result<T = ()> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
@@ -66,6 +82,10 @@ async fn run(args: &[&str]) -> Result {
                 _ => Ok(()),
             }
         }
+        #[cfg(feature = "values")]
+        ["write-values", prefix] => values::write(&provider, prefix).await,
+        #[cfg(feature = "values")]
+        ["check-values", prefix] => values::check(&provider, prefix).await,
         ["turns", name, dir, seconds, pause] => {
             let length = Duration::from_secs(seconds.parse()?);
             let pause = Duration::from_millis(pause.parse()?);
@@ -83,6 +103,24 @@ async fn run(args: &[&str]) -> Result {
             let (client, room) = (LockClient::new(provider), Room::new(dir, name));
             jobs::run(&client, &room, start, count.parse()?).await
         }
+        #[cfg(feature = "lock-recipes")]
+        ["loop-report", name, dir, period] => {
+            Replica::new(name, dir, period)?.run_in_a_loop(&LockClient::new(provider)).await
+        }
+        #[cfg(feature = "serve")]
+        ["serve-report", name, dir, period] => {
+            Replica::new(name, dir, period)?.serve_report(&LockClient::new(provider)).await
+        }
+        #[cfg(feature = "serve")]
+        ["serve-unreliable", name, dir, period] => {
+            Replica::new(name, dir, period)?.serve_unreliable(provider).await
+        }
+        #[cfg(feature = "serve")]
+        ["write-job", prefix] => job_record::write(&provider, prefix).await,
+        #[cfg(feature = "serve")]
+        ["check-job", prefix] => job_record::check(&provider, prefix).await,
+        #[cfg(feature = "serve")]
+        ["status", job] => serve::print_status(&LockClient::new(provider), job).await,
         _ => Err(format!("unknown command {command:?}; see `compat/peer/src/main.rs`").into()),
     }
 }

@@ -6,7 +6,7 @@
     clippy::panic,
     reason = "a test fails by panicking"
 )]
-#![allow(clippy::print_stdout, reason = "`--show-output` shows how the turns were shared")]
+#![allow(clippy::print_stdout, reason = "`--show-output` shows what the scenarios counted")]
 
 mod lockctl;
 mod locks;
@@ -15,20 +15,24 @@ mod recipes;
 mod record;
 #[path = "../schema/mod.rs"]
 mod schema;
+mod served;
 mod store;
 mod versions;
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use store::{Kind, Store};
 use versions::Version;
 
+/// Keeps other scenarios waiting. They run in real time, so they must not compete for the CPU.
+fn alone() -> MutexGuard<'static, ()> {
+    static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
+    ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 /// Runs a scenario on a fresh store for each released version that has both the store and `needs`.
 fn roll(kind: Kind, needs: &str, scenario: fn(&Store, [&Version; 2])) {
-    // Scenarios count turns in real time, so they must not compete for the CPU.
-    static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
-    let _guard = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
-
+    let _guard = alone();
     let released: Vec<_> =
         versions::released().iter().filter(|v| v.has(kind.package()) && v.has(needs)).collect();
     assert!(!released.is_empty(), "no released version has {} and {needs}", kind.package());
@@ -49,8 +53,18 @@ macro_rules! scenarios {
             }
 
             #[test]
+            fn released_versions_work_beside_fenced_values() {
+                roll(Kind::$kind, "lock-core", locks::keep_values);
+            }
+
+            #[test]
             fn each_occurrence_runs_once_across_versions() {
                 roll(Kind::$kind, "lock-recipes", recipes::share);
+            }
+
+            #[test]
+            fn rollout_to_serve_and_back_repeats_no_occurrence() {
+                roll(Kind::$kind, "lock-recipes", served::rollout::and_back);
             }
 
             #[test]
@@ -62,3 +76,16 @@ macro_rules! scenarios {
 }
 
 scenarios!(on_redis: Redis, on_postgres: Postgres, on_mariadb: Mysql, on_sqlite: Sqlite);
+
+/// The stores run concurrently, because this takes two minutes and mostly waits.
+#[test]
+fn served_jobs_account_for_every_occurrence_despite_faults() {
+    let _guard = alone();
+    let seed = std::env::var("COMPAT_SEED").map_or(1, |seed| seed.parse().expect("a number"));
+    versions::current(); // built before any server starts
+    std::thread::scope(|scope| {
+        for kind in [Kind::Redis, Kind::Postgres, Kind::Sqlite] {
+            scope.spawn(move || served::faults::survive(kind, seed));
+        }
+    });
+}

@@ -36,6 +36,11 @@ impl Running {
         line.unwrap_or_else(|| panic!("{} printed nothing:\n{}", self.description, self.errors()))
     }
 
+    #[track_caller]
+    pub(crate) fn assert_running(&mut self) {
+        assert!(self.process.is_running(), "{} exited:\n{}", self.description, self.errors());
+    }
+
     /// Waits for the process to exit with this code, and returns its output.
     #[track_caller]
     pub(crate) fn exits_with(mut self, code: i32) -> String {

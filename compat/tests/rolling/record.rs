@@ -12,7 +12,7 @@ use crate::store::{Kind, Store};
 use crate::versions::{Version, repository};
 
 const USAGE: &str = "set FIXTURE to a format and a commit, such as `redis 698a3dd`; the formats \
-                     are redis, postgres, mysql, sqlite, recipes and lockctl";
+                     are redis, postgres, mysql, sqlite, recipes, job and lockctl";
 
 #[test]
 #[ignore = "writes a fixture into the source tree; see the README"]
@@ -25,11 +25,15 @@ fn record_fixture() {
         "mysql" => (Kind::Mysql, "write-locks"),
         "sqlite" => (Kind::Sqlite, "write-locks"),
         "recipes" => (Kind::Redis, "write-markers"),
+        "job" => (Kind::Redis, "write-job"),
         "lockctl" => return token_files(&Version::of_commit(commit)),
         _ => panic!("{USAGE}"),
     };
     let (version, store) = (Version::of_commit(commit), Store::start(kind));
     peer(&version, &store, &[command, ""]).succeeds();
+    if command == "write-locks" && version.has("values") {
+        peer(&version, &store, &["write-values", ""]).succeeds();
+    }
 
     let name = format!("{format}-{}", version.name);
     let (file, dump) = match &store {
@@ -86,13 +90,26 @@ fn dump_redis(url: &str) -> String {
     dump
 }
 
-/// Saves the functions that differ from the previous schema, and verifies that the fixtures then
-/// reproduce the real schema.
+/// Saves the tables and functions that differ from the previous schema, and verifies that the
+/// fixtures then reproduce the real schema.
 fn record_schema(real: &postgres::Server, number: u32, version: &Version) {
     const FUNCTIONS: &str = "
         SELECT pg_get_functiondef(oid) || E';\\n--' FROM pg_proc
         WHERE pronamespace = 'locks'::regnamespace ORDER BY oid::regprocedure::text";
     const TABLES: &str = "
+        SELECT format(E'CREATE TABLE locks.%I (\\n    %s,\\n    %s\\n);%s\\n--', relname, (
+            SELECT string_agg(concat(
+                quote_ident(attname), ' ', format_type(atttypid, atttypmod),
+                (SELECT ' COLLATE ' || quote_ident(collname) FROM pg_collation WHERE oid = attcollation),
+                CASE WHEN attnotnull THEN ' NOT NULL' END
+            ), E',\\n    ' ORDER BY attnum) FROM pg_attribute WHERE attrelid = t.oid AND attnum > 0
+        ), (
+            SELECT pg_get_constraintdef(oid) FROM pg_constraint WHERE conrelid = t.oid AND contype = 'p'
+        ), (
+            SELECT string_agg(E'\\n' || pg_get_indexdef(indexrelid) || ';', '' ORDER BY indexrelid)
+            FROM pg_index WHERE indrelid = t.oid AND NOT indisprimary
+        )) FROM pg_class t WHERE relnamespace = 'locks'::regnamespace AND relkind = 'r' ORDER BY relname";
+    const COLUMNS: &str = "
         SELECT relname, reloptions, attname, format_type(atttypid, atttypmod), attnotnull
         FROM pg_attribute JOIN pg_class ON pg_class.oid = attrelid
         WHERE relnamespace = 'locks'::regnamespace ORDER BY relname, attnum";
@@ -100,13 +117,16 @@ fn record_schema(real: &postgres::Server, number: u32, version: &Version) {
     let copy = postgres::Server::start();
     copy.psql(&schema::sql(number - 1));
     if number > 1 {
-        let (old, new) = (copy.psql(FUNCTIONS), real.psql(FUNCTIONS));
-        let changed = new.split(";\n--").map(str::trim).filter(|function| !old.contains(function));
-        let changed: String = changed.map(|function| format!("\n{function};\n")).collect();
+        let changes = |query| {
+            let (old, new) = (copy.psql(query), real.psql(query));
+            let changed = new.split(";\n--").map(str::trim).filter(|one| !old.contains(one));
+            changed.map(|definition| format!("\n{definition};\n")).collect::<String>()
+        };
+        let changed = changes(TABLES) + &changes(FUNCTIONS);
         copy.psql(&changed);
         save(&format!("compat/fixtures/postgres/{number}-functions.sql"), version, &changed);
     }
-    for query in [FUNCTIONS, TABLES] {
+    for query in [FUNCTIONS, TABLES, COLUMNS] {
         assert_eq!(copy.psql(query), real.psql(query), "the fixtures differ from schema {number}");
     }
 }

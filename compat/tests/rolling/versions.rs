@@ -12,6 +12,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 
+/// The features of `peer` other than its optional crates, each with a file that provides its API.
+const FEATURES: [(&str, &str); 2] =
+    [("serve", "lock-recipes/src/serve.rs"), ("values", "lock-core/src/backend/values.rs")];
+
 /// The binaries of one version.
 pub(crate) struct Version {
     /// An abbreviated commit hash, or `current`.
@@ -51,9 +55,12 @@ impl Version {
         Self::build(name, sources)
     }
 
-    /// Returns whether the crate existed in this version.
+    /// Returns whether a crate, or the API behind a feature of `peer`, existed in this version.
     pub(crate) fn has(&self, name: &str) -> bool {
-        self.sources.join(name).join("Cargo.toml").exists()
+        match FEATURES.iter().find(|(feature, _)| *feature == name) {
+            Some((_, file)) => self.sources.join(file).exists(),
+            None => self.sources.join(name).join("Cargo.toml").exists(),
+        }
     }
 
     pub(crate) fn command(&self, binary: &str) -> Command {
@@ -95,7 +102,7 @@ impl Version {
         version
     }
 
-    /// Returns the manifest of `peer` with paths into this version, and all its optional crates.
+    /// Returns the manifest of `peer` with paths into this version, and all the features it supports.
     fn manifest(&self) -> String {
         let sources = self.sources.display();
         let mut manifest = String::new();
@@ -113,12 +120,13 @@ impl Version {
             );
         }
         let optional = manifest.lines().filter(|line| line.contains("optional = true"));
-        let features: Vec<_> = optional.filter_map(|line| line.split(' ').next()).collect();
+        let crates = optional.filter_map(|line| line.split(' ').next());
+        let features = crates.chain(FEATURES.map(|(feature, _)| feature));
+        let features: Vec<_> = features.filter(|feature| self.has(feature)).collect();
+        let manifest =
+            manifest.replace("[features]\n", &format!("[features]\ndefault = {features:?}\n"));
         let main = repository().join("compat/peer/src/main.rs");
-        format!(
-            "{manifest}[features]\ndefault = {features:?}\n\
-             [[bin]]\nname = \"peer\"\npath = {main:?}\n"
-        )
+        format!("{manifest}[[bin]]\nname = \"peer\"\npath = {main:?}\n")
     }
 
     /// Asserts that the binary was compiled from this version's sources and from no others, by the
