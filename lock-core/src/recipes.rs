@@ -11,9 +11,9 @@
 //!
 //! | you want | use |
 //! |---|---|
-//! | a job that succeeds once per scheduled time, and is retried until then | `Job` from `lock-recipes` |
+//! | a job that succeeds once per scheduled time, with catch-up and retries | `Job` from `lock-recipes` |
 //! | one active replica with automatic failover | `Election` from `lock-recipes` |
-//! | a job at most once per period, where a missed run is better than a duplicate | [a lock kept until its TTL expires](#a-job-at-max-once-per-period) |
+//! | a job at most once per period, where a missed run is better than a duplicate | [a lock kept until its TTL expires](#a-job-at-most-once-per-period) |
 //!
 //! ## A job at most once per period
 //!

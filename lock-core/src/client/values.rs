@@ -52,9 +52,9 @@ impl Lease {
     ///
     /// **A write still succeeds after the lease was lost, until a later holder has written.** That
     /// lets a holder record work that it has finished. From the later holder's first write on,
-    /// every write under an earlier lease fails (guarantee V2). To shut out its predecessors, a new
-    /// holder should therefore write before it acts on what it has read, even if only to store the
-    /// same bytes again.
+    /// every write under an earlier lease fails, until the value expires (guarantee V2). To shut
+    /// out its predecessors, a new holder should therefore write before it acts on what it has
+    /// read, even if only to store the same bytes again.
     ///
     /// # Errors
     ///
@@ -124,7 +124,8 @@ impl Lease {
     /// value with any fencing token. It can therefore remove a value that was written while the
     /// store's clock, from which tokens are derived, was far ahead.
     ///
-    /// **Deleting the value also deletes the token that shuts out earlier holders.**
+    /// **This is not fenced.** A holder that was revoked but has not noticed yet can delete its
+    /// successor's value, and with it the token that shuts out earlier holders.
     ///
     /// # Errors
     ///

@@ -28,7 +28,7 @@ pub enum RecipeEvent {
         count: u64,
     },
     /// The state of a job across all replicas. Each replica that serves the job reports it at least
-    /// once a minute, as long as it can reach the store.
+    /// once a minute, unless it is running the job or cannot reach the store.
     JobState {
         /// When the last successful run ended.
         last_success: Option<SystemTime>,
