@@ -25,10 +25,20 @@ pub(crate) fn time(what: &str, example: &str, text: &str) -> Result<Duration> {
             "{what} has the unit `M`, which could be minutes or months; write `m` or `months`"
         )));
     }
-    humantime::parse_duration(text).map_err(|source| {
-        Error::misconfigured(format!("{what} must be a duration such as {example}"))
-            .with_source(source)
-    })
+    let invalid = || Error::misconfigured(format!("{what} must be a duration such as {example}"));
+    // The terms are added here, because `humantime` panics on some sums that overflow.
+    let (mut rest, mut total) = (text, Duration::ZERO);
+    loop {
+        let unit = rest.find(char::is_alphabetic).unwrap_or(rest.len());
+        let next = rest[unit..].find(|c: char| c.is_ascii_digit());
+        let (term, tail) = rest.split_at(next.map_or(rest.len(), |next| unit + next));
+        let term =
+            humantime::parse_duration(term).map_err(|source| invalid().with_source(source))?;
+        (rest, total) = (tail, total.checked_add(term).ok_or_else(invalid)?);
+        if rest.is_empty() {
+            return Ok(total);
+        }
+    }
 }
 
 /// Joins names into a list for an error message.
@@ -40,6 +50,16 @@ pub(crate) fn listed(names: impl IntoIterator<Item = impl AsRef<str>>) -> String
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn adds_the_terms_of_a_duration_without_overflowing() {
+        assert_eq!(
+            time("the TTL", "`30s`", "1h 30m1.5s").unwrap(),
+            Duration::from_millis(5_401_500)
+        );
+        let error = time("the TTL", "`30s`", "18446744073709551615s1000ms").unwrap_err();
+        assert!(error.is_misconfigured());
+    }
 
     #[test]
     fn strips_whitespace_and_quotes() {

@@ -51,8 +51,8 @@ const ORDERS: [(&str, &[&str]); 3] = [
         "lock-postgres",
         &[
             "error", "schema", "config", "url", "dial", "tls", "identity", "connect", "lender",
-            "listener", "store", "lock", "batch", "provider", "manage", "examine", "fence",
-            "factory",
+            "listener", "store", "lock", "batch", "values", "provider", "manage", "examine",
+            "fence", "factory",
         ],
     ),
 ];
