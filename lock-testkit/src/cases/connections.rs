@@ -215,8 +215,13 @@ async fn cut_hand_over(subject: &Subject, round: usize) {
         Err(error) => {
             assert_unavailable(&error, "`hand_over`");
             let ttl = lock.claim().ttl();
-            let first = retry_while_unavailable(subject, "a renewal", || lock.renew(ttl)).await;
+            let mut first = retry_while_unavailable(subject, "a renewal", || lock.renew(ttl)).await;
             let second = retry_while_unavailable(subject, "a renewal", || next.renew(ttl)).await;
+            // The hand-over may still have been in flight, and taken effect between the renewals.
+            // The two owners overlap only if the first holds the key after the second was seen to.
+            if matches!(second, Renewal::Renewed(_)) {
+                first = retry_while_unavailable(subject, "a renewal", || lock.renew(ttl)).await;
+            }
             let holds = [first, second].map(|now| matches!(now, Renewal::Renewed(_)));
             let untouched = error.effect() != Effect::NotApplied || holds == [true, false];
             assert!(
