@@ -51,7 +51,7 @@ impl From<Error> for Failure {
         let mut message = format!("{error:#}");
         // The stores' own advice is aimed at Rust programmers.
         if code == CONFIG && message.contains("once with `migrate=on`") {
-            message += "; `lockctl migrate` also creates them";
+            message += "; from the command line, run `lockctl migrate`";
         }
         Self { message, code, is_busy: code == BUSY }
     }
