@@ -5,6 +5,7 @@ mod acquiring;
 pub mod backend;
 mod client;
 pub mod clock;
+pub mod connection;
 mod engine;
 mod error;
 mod fairness;

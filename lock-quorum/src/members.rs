@@ -179,7 +179,8 @@ impl Members {
         match response {
             // Not a node failure: the next request reconnects and may succeed.
             Err(error) if error.is_disconnected() => {}
-            Err(error) if error.is_unavailable() => {
+            // A node that rejects a login is responding, and must be used once it accepts one.
+            Err(error) if error.is_unavailable() && !error.is_login_pending() => {
                 self.nodes[node].record_failure(self.clock.now());
             }
             _ => self.nodes[node].record_response(),
@@ -231,6 +232,8 @@ impl Members {
         // A retry may reach a majority, because disconnected nodes reconnect for it.
         let disconnected = errors.iter().any(|(_, error)| error.is_disconnected());
         let error = Error::new(kind, message).with_effect(effect).with_disconnected(disconnected);
+        let pending = errors.iter().any(|(_, error)| error.is_login_pending());
+        let error = error.with_login_pending(pending && kind == ErrorKind::Unavailable);
         match errors.into_iter().next() {
             Some((_, source)) => error.with_source(source),
             None => error,

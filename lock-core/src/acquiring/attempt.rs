@@ -232,8 +232,11 @@ impl Acquisition {
     /// Records a backend failure, returning it if the backend has been failing for too long.
     fn record_failure(&mut self, failure: Error) -> Result<()> {
         let now = self.now();
-        if now.since(self.observed.record_failure(failure.clone(), now))
-            >= self.bound.engine.unavailable_after
+        let Engine { unavailable_after, .. } = *self.bound.engine;
+        // A password rotation is not an outage, and has a grace period of its own. This asks the
+        // engine, because requests also time out while they queue behind those that wait for it.
+        if now.since(self.observed.record_failure(failure.clone(), now)) >= unavailable_after
+            && !self.bound.engine.was_login_pending_within(unavailable_after)
         {
             self.waiter.iter().for_each(|waiter| waiter.fail_queue(&failure));
             return Err(failure);

@@ -108,6 +108,7 @@ impl LockClient {
                 latency: Latency::default(),
                 request_timeout,
                 unavailable_after,
+                login_pending_at: Default::default(),
                 margins,
             }),
             renewal_queues: Arc::default(),

@@ -50,6 +50,8 @@ pub(crate) struct Engine {
     pub(crate) request_timeout: Duration,
     /// How long an acquisition retries a failing backend before returning the error.
     pub(crate) unavailable_after: Duration,
+    /// When a request last found a login pending.
+    pub(crate) login_pending_at: std::sync::Mutex<Option<crate::clock::Moment>>,
     /// How much of a TTL the client relies on.
     pub(crate) margins: Margins,
 }

@@ -1,6 +1,7 @@
 //! Sending requests to the backend with a timeout, and reporting their outcomes.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::PoisonError;
 use std::time::Duration;
 
 use tracing::{Instrument as _, Level, Span};
@@ -19,6 +20,10 @@ use crate::value::LockKey;
 /// new connection may belong to a runtime that is just shutting down, and so may the next.
 const MAX_COPIES: u32 = 10;
 
+/// The range of pauses before a request is resent while a login is pending.
+const MIN_LOGIN_PAUSE: Duration = Duration::from_millis(10);
+const MAX_LOGIN_PAUSE: Duration = Duration::from_millis(200);
+
 impl Bound {
     /// Sends a request for this claim, with a timeout measured on the engine's clock.
     ///
@@ -32,7 +37,7 @@ impl Bound {
     ) -> Result<T> {
         self.release_orphans();
         let pending = self.engine.pending(verb, self.key(), || Some(self.identity()));
-        let response = self.engine.limited(limit, repeat_if_disconnected(send));
+        let response = self.engine.send(limit, send);
         let response = response.instrument(self.engine.span(verb, self.key())).await;
         Pending::end(pending, &response);
         response
@@ -81,7 +86,7 @@ impl Engine {
     ) -> Result<T> {
         let mut slot = self.enter(Demand::new(Priority::Other, key)).await?;
         let pending = self.pending(verb, key, || None);
-        let response = self.limited(slot.timeout(), repeat_if_disconnected(send));
+        let response = self.send(slot.timeout(), send);
         let response = response.instrument(self.span(verb, key)).await;
         slot.record(&response);
         Pending::end(pending, &response);
@@ -104,7 +109,7 @@ impl Engine {
             .map(|one| self.pending(verb, one.key(), || Some(one.identity())))
             .collect();
         let span = tracing::trace_span!("request", verb = verb.name(), claims, provider);
-        let responses = self.limited(limit, repeat_if_disconnected(send)).instrument(span).await;
+        let responses = self.send(limit, send).instrument(span).await;
         // With too few or too many results, none of them can be matched to its claim.
         let responses =
             responses.map(|all| if all.len() == claims { all } else { vec![None; claims] });
@@ -120,9 +125,56 @@ impl Engine {
         send: impl FnMut(bool) -> F,
     ) -> Result<T> {
         let mut slot = self.enter(Demand::new(Priority::Other, None)).await?;
-        let response = self.limited(slot.timeout(), repeat_if_disconnected(send)).await;
+        let response = self.send(slot.timeout(), send).await;
         slot.record(&response);
         response
+    }
+
+    /// Sends a request with a timeout, resending it if the connection turns out to be closed or a
+    /// [login is pending](crate::Error::is_login_pending).
+    fn send<T, F: Future<Output = Result<T>>>(
+        &self,
+        limit: Duration,
+        mut send: impl FnMut(bool) -> F,
+    ) -> impl Future<Output = Result<T>> {
+        self.limited(limit, async move {
+            let (mut stray, mut copies, began) = (false, 1, self.clock.now());
+            loop {
+                let error = match send(stray).await {
+                    Ok(response) => return Ok(response),
+                    Err(error) => error,
+                };
+                let is_unsent = error.effect() == Effect::NotApplied;
+                stray |= !is_unsent;
+                if error.is_login_pending() {
+                    let now = self.clock.now();
+                    *self.login_pending_at.lock().unwrap_or_else(PoisonError::into_inner) =
+                        Some(now);
+                    // An open connection may become free, or the new password may arrive. Stopping
+                    // early reports this error rather than a timeout.
+                    let pause = (now.since(began) / 2).clamp(MIN_LOGIN_PAUSE, MAX_LOGIN_PAUSE);
+                    if is_unsent && now.since(began) + 2 * pause < limit {
+                        Box::pin(self.clock.sleep(pause)).await;
+                        continue;
+                    }
+                }
+                if error.is_disconnected() && copies < MAX_COPIES {
+                    copies += 1;
+                    continue;
+                }
+                return Err(if stray && is_unsent {
+                    error.with_effect(Effect::Unknown)
+                } else {
+                    error
+                });
+            }
+        })
+    }
+
+    /// Returns whether a request has found a login pending within the last `period`.
+    pub(crate) fn was_login_pending_within(&self, period: Duration) -> bool {
+        let last = *self.login_pending_at.lock().unwrap_or_else(PoisonError::into_inner);
+        last.is_some_and(|last| self.clock.now().since(last) < period)
     }
 
     /// Creates the tracing span for a request.
@@ -147,23 +199,6 @@ impl Engine {
                 outcome: RequestOutcome::Dropped,
             })
         })
-    }
-}
-
-/// Sends a request, resending it if the connection turns out to be closed.
-async fn repeat_if_disconnected<T, F: Future<Output = Result<T>>>(
-    mut send: impl FnMut(bool) -> F,
-) -> Result<T> {
-    let (mut stray, mut copies) = (false, 1);
-    loop {
-        match send(stray).await {
-            Err(error) if error.is_disconnected() && copies < MAX_COPIES => {
-                stray |= error.effect() != Effect::NotApplied;
-                copies += 1;
-            }
-            Err(error) if stray => return Err(error.with_effect(Effect::Unknown)),
-            response => return response,
-        }
     }
 }
 

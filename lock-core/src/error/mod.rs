@@ -76,6 +76,7 @@ struct Inner {
     kind: ErrorKind,
     effect: Effect,
     disconnected: bool,
+    login_pending: bool,
     message: Cow<'static, str>,
     operation: Option<Operation>,
     key: Option<Arc<str>>,
@@ -111,6 +112,7 @@ impl Error {
             kind,
             effect,
             disconnected: false,
+            login_pending: false,
             message: message.into(),
             operation: None,
             key: None,
@@ -166,6 +168,13 @@ impl Error {
         self.edit(|inner| inner.disconnected = disconnected)
     }
 
+    /// Sets [`is_login_pending`](Error::is_login_pending), for backends that combine the errors of
+    /// several stores.
+    #[must_use]
+    pub fn with_login_pending(self, pending: bool) -> Self {
+        self.edit(|inner| inner.login_pending = pending)
+    }
+
     /// Fills in the operation, key and provider where they are not already set. Applied to every
     /// error that a backend operation returns.
     pub(crate) fn in_operation(
@@ -188,8 +197,8 @@ impl Error {
         })
     }
 
-    /// Creates an error for an invalid setting.
-    pub(crate) fn misconfigured(message: impl Into<Cow<'static, str>>) -> Self {
+    /// Creates an error of kind [`Misconfigured`](ErrorKind::Misconfigured).
+    pub fn misconfigured(message: impl Into<Cow<'static, str>>) -> Self {
         Self::new(ErrorKind::Misconfigured, message)
     }
 
@@ -219,6 +228,12 @@ impl Error {
     /// Returns `true` if the request failed because its connection turned out to be closed.
     pub fn is_disconnected(&self) -> bool {
         self.0.disconnected
+    }
+
+    /// Returns `true` if the store is unavailable because it recently began to reject logins, as it
+    /// does during a password rotation. See [`Login`](crate::connection::Login).
+    pub fn is_login_pending(&self) -> bool {
+        self.0.login_pending
     }
 
     /// Returns the operation that failed.

@@ -11,6 +11,7 @@ use percent_encoding::percent_decode_str;
 use url::Url;
 
 pub use self::options::UrlOptions;
+use crate::connection::CredentialSource;
 use crate::error::{Error, Result};
 
 /// A parsed store URL.
@@ -39,6 +40,7 @@ pub struct ProviderUrl {
     /// Options that the registry removed. The backend never sees them, but errors still list them
     /// as known.
     separated: Vec<String>,
+    credential_source: Option<CredentialSource>,
 }
 
 impl ProviderUrl {
@@ -70,6 +72,20 @@ impl ProviderUrl {
     /// Returns the decoded password.
     pub fn password(&self) -> Option<String> {
         (!self.password.is_empty()).then(|| self.password.clone())
+    }
+
+    /// Returns the source of credentials that replace those in the URL, if there is one.
+    ///
+    /// A factory passes it to [`Login::with_source`](crate::connection::Login::with_source).
+    pub fn credential_source(&self) -> Option<&CredentialSource> {
+        self.credential_source.as_ref()
+    }
+
+    /// Attaches a source of credentials, which replace those in the URL.
+    #[must_use]
+    pub fn with_credentials(mut self, source: CredentialSource) -> Self {
+        self.credential_source = Some(source);
+        self
     }
 
     /// Returns the decoded path, including its leading slash.

@@ -36,6 +36,13 @@ impl UrlOptions {
         self.options.get(name).map(String::as_str)
     }
 
+    /// Iterates over the keys and values of the options written as `name[key]=value`.
+    pub fn bracketed<'a>(&'a self, name: &'a str) -> impl Iterator<Item = (&'a str, &'a str)> {
+        self.options.iter().filter_map(move |(option, value)| {
+            Some((option.strip_prefix(name)?.strip_prefix('[')?.strip_suffix(']')?, &**value))
+        })
+    }
+
     /// Parses an option as a duration, such as `250ms`, `30s` or `1h 30m`.
     ///
     /// # Errors

@@ -100,6 +100,7 @@ impl ProviderUrl {
             url,
             hosts: named,
             separated: Vec::new(),
+            credential_source: None,
         })
     }
 }

@@ -30,6 +30,12 @@ impl ProviderUrl {
         Ok((url, taken.pop()))
     }
 
+    /// Returns one option's value without validating the others.
+    pub(crate) fn option(&self, name: &str) -> Option<String> {
+        let mut options = self.written().filter_map(|option| read(option).ok());
+        options.find(|(option, _)| option == name).map(|(_, value)| value)
+    }
+
     /// Returns the raw, undecoded options.
     fn written(&self) -> impl Iterator<Item = &str> {
         self.url.query().unwrap_or_default().split('&').filter(|option| !option.is_empty())
@@ -63,7 +69,8 @@ impl ProviderUrl {
     /// Like [`options`](Self::options), but also accepts the option names that other clients use.
     ///
     /// Each pair in `others` maps an alias to the name under which it appears in the result. Error
-    /// messages list only the names in `known`.
+    /// messages list only the names in `known`. An alias such as `options[]` accepts any key between
+    /// the brackets; read these with [`UrlOptions::bracketed`].
     ///
     /// # Errors
     ///
@@ -86,17 +93,21 @@ impl ProviderUrl {
             let (given, value) = read(option)?;
             let other = others.iter().find(|(other, _)| *other == given);
             let name = other.map_or(&*given, |(_, name)| name);
-            if other.is_none() && !known.contains(&name) {
+            let is_bracketed = given
+                .strip_suffix(']')
+                .and_then(|rest| rest.split_once('['))
+                .is_some_and(|(base, _)| {
+                    others.iter().any(|(other, _)| other.strip_suffix("[]") == Some(base))
+                });
+            if other.is_none() && !is_bracketed && !known.contains(&name) {
                 if let Some(before) = before.as_ref().filter(|_| !option.contains('=')) {
                     return Err(Error::misconfigured(format!(
                         "`{before}` is followed by `&` and text that is not an option; write `&` \
                          in a value as `%26`"
                     )));
                 }
-                // Echo only plain names, because anything else may be part of a secret.
-                let looks_like_one = name.bytes().all(|b| b.is_ascii_alphabetic() || b == b'_');
-                let is_safe = before.is_none_or(|before| !before.contains("password"));
-                let shown = if looks_like_one && is_safe { name } else { "…" };
+                let is_safe = is_safe_to_show(name, option.contains('='), before.as_deref());
+                let shown = if is_safe { name } else { "…" };
                 return Err(Error::misconfigured(format!(
                     "unknown option `{shown}`; available: {}",
                     listed(known.iter().copied().chain(self.separated.iter().map(String::as_str)))
@@ -109,6 +120,18 @@ impl ProviderUrl {
         }
         Ok(UrlOptions { options })
     }
+}
+
+/// Returns whether an unknown option's name cannot be part of a secret, such as the rest of a
+/// password with an unescaped `&` in the option `before` it.
+fn is_safe_to_show(name: &str, has_value: bool, before: Option<&str>) -> bool {
+    let fits = |b: u8| match b {
+        b'0'..=b'9' | b'.' | b'[' | b']' => has_value,
+        _ => b.is_ascii_alphabetic() || b == b'_' || b == b'-',
+    };
+    // PostgreSQL's `listen` is an address, which may include a password.
+    let holds_secret = |option: &str| option.contains("password") || option == "listen";
+    name.bytes().all(fits) && !before.is_some_and(holds_secret)
 }
 
 /// Decodes an option's name and value.
@@ -151,6 +174,22 @@ mod tests {
         let error = prefix("prefix=a+b%3A").unwrap_err().to_string();
         assert!(error.contains("`prefix=a%2Bb%3A` for a plus sign"), "{error}");
         assert!(error.contains("`prefix=a%20b%3A` for a space"), "{error}");
+    }
+
+    #[test]
+    fn names_unknown_options_in_the_styles_of_other_clients() {
+        for name in ["time-zone", "options[search_path]", "x509", "pool.max"] {
+            let url = ProviderUrl::parse(&format!("s://u:p@h?{name}=1")).unwrap();
+            let error = url.options(&[]).unwrap_err().to_string();
+            assert!(error.starts_with(&format!("unknown option `{name}`")), "{error}");
+        }
+    }
+
+    #[test]
+    fn bracketed_alias_accepts_any_key() {
+        let url = ProviderUrl::parse("s://h?options[a]=1&options=x&options%5Bb.c%5D=2").unwrap();
+        let options = url.options_or(&["options"], &[("options[]", "options[]")]).unwrap();
+        assert!(options.bracketed("options").eq([("a", "1"), ("b.c", "2")]));
     }
 
     /// The error lists the known options.

@@ -2,9 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::backend::ProviderUrl;
 use crate::client::ClientBuilder;
+use crate::connection::CredentialSource;
 use crate::error::{Error, Result};
 use crate::text::{listed, tidy};
 
@@ -78,6 +81,20 @@ impl LocksConfig {
     pub fn with_default(mut self, name: impl Into<String>) -> Self {
         self.default = Some(as_name(&name.into()));
         self
+    }
+
+    /// Sets the source of credentials for the provider called `name`.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ErrorKind::Misconfigured`](crate::ErrorKind::Misconfigured) if there is no such
+    /// provider.
+    pub fn with_credentials(mut self, name: &str, source: CredentialSource) -> Result<Self> {
+        match self.providers.get_mut(name) {
+            Some(provider) => provider.credentials = Some(source),
+            None => return Err(unknown_name(name, self.providers.keys())),
+        }
+        Ok(self)
     }
 
     /// Iterates over the provider names in sorted order.
@@ -174,6 +191,11 @@ pub struct ProviderConfig {
     pub(super) ttl: Option<Duration>,
     #[cfg_attr(feature = "serde", serde(default, deserialize_with = "read::time"))]
     pub(super) wait: Option<Duration>,
+    /// The file that `url` was read from.
+    #[cfg_attr(feature = "serde", serde(skip))]
+    pub(super) url_file: Option<PathBuf>,
+    #[cfg_attr(feature = "serde", serde(skip))]
+    credentials: Option<CredentialSource>,
 }
 
 impl ProviderConfig {
@@ -181,7 +203,7 @@ impl ProviderConfig {
     ///
     /// The URL is not parsed until the [registry](crate::registry::ProviderRegistry) connects.
     pub fn new(url: impl Into<String>) -> Self {
-        Self { url: url.into(), ttl: None, wait: None }
+        Self { url: url.into(), ttl: None, wait: None, url_file: None, credentials: None }
     }
 
     /// Sets the client's default TTL.
@@ -198,6 +220,13 @@ impl ProviderConfig {
         self
     }
 
+    /// Sets a source of credentials, which replace those in the URL or its file.
+    #[must_use]
+    pub fn with_credentials(mut self, source: CredentialSource) -> Self {
+        self.credentials = Some(source);
+        self
+    }
+
     /// Returns the URL. **It may contain a password.**
     pub fn url(&self) -> &str {
         &self.url
@@ -211,6 +240,18 @@ impl ProviderConfig {
     /// Returns how long acquisitions wait by default, if set.
     pub fn wait(&self) -> Option<Duration> {
         self.wait
+    }
+
+    /// Parses the URL, and attaches the source of its credentials.
+    pub(super) fn provider_url(&self) -> Result<ProviderUrl> {
+        let url = ProviderUrl::parse(&self.url)?;
+        let file = self.url_file.as_ref().map(|file| CredentialSource::from_url_file(file, &url));
+        Ok(match (self.credentials.clone(), file) {
+            // The sentinels' password still comes from the file.
+            (Some(callback), Some(file)) => url.with_credentials(callback.or_sentinel_of(file)),
+            (Some(source), None) | (None, Some(source)) => url.with_credentials(source),
+            (None, None) => url,
+        })
     }
 
     pub(super) fn apply(&self, mut builder: ClientBuilder) -> ClientBuilder {

@@ -63,7 +63,7 @@ impl LocksConfig {
     /// | variable | effect |
     /// |---|---|
     /// | `LOCK_<NAME>_URL` | sets the URL of the provider named `<NAME>` in lower case, adding it if necessary |
-    /// | `LOCK_<NAME>_URL_FILE` | the same, reading the URL from a file such as a mounted secret |
+    /// | `LOCK_<NAME>_URL_FILE` | the same, reading the URL from a file such as a mounted secret; its user and password are reread after a rejected login |
     /// | `LOCK_<NAME>_TTL`, such as `30s` | sets the provider's default TTL |
     /// | `LOCK_<NAME>_WAIT`, such as `5s` | sets how long its acquisitions wait |
     /// | `LOCK_DEFAULT` | sets the default provider |
@@ -145,7 +145,11 @@ impl LocksConfig {
         for (variable, values) in &lock_vars {
             let Some((name, url)) = url(variable, values, &lock_vars)? else { continue };
             let entry = self.providers.entry(name.to_owned());
-            entry.or_insert_with(|| ProviderConfig::new("")).url = url;
+            let provider = entry.or_insert_with(|| ProviderConfig::new(""));
+            provider.url = url;
+            // Absolute, because the process may change its directory before the file is reread.
+            let file = variable.ends_with("_file").then(|| single_value(variable, values));
+            provider.url_file = file.transpose()?.and_then(|file| std::path::absolute(file).ok());
         }
         for (variable, values) in &lock_vars {
             if variable != "default" {

@@ -189,6 +189,20 @@ impl ProviderRegistry {
         self.connect_provider(&ProviderUrl::parse(url)?).await
     }
 
+    /// Like [`provider`](ProviderRegistry::provider), but for a configuration, whose credentials
+    /// may come from a [callback](ProviderConfig::with_credentials) or a file.
+    ///
+    /// # Errors
+    ///
+    /// See [`provider`](ProviderRegistry::provider).
+    ///
+    /// # Cancel safety
+    ///
+    /// See [`connect`](ProviderRegistry::connect).
+    pub async fn provider_for(&self, config: &ProviderConfig) -> Result<Arc<dyn LockProvider>> {
+        self.connect_provider(&config.provider_url()?).await
+    }
+
     async fn connect_provider(&self, url: &ProviderUrl) -> Result<Arc<dyn LockProvider>> {
         let (factory, own) = self.factory_for(url)?;
         let connected = if factory.has_prefixes() {
@@ -332,7 +346,7 @@ impl ProviderRegistry {
         entry: &ProviderConfig,
         customize: impl FnOnce(ClientBuilder) -> ClientBuilder,
     ) -> Result<LockClient> {
-        let connected = self.provider(entry.url()).await.and_then(|provider| {
+        let connected = self.provider_for(entry).await.and_then(|provider| {
             customize(entry.apply(ClientBuilder::new(provider)).name(name)).build()
         });
         connected.map_err(|error| {

@@ -1,0 +1,45 @@
+//! Connecting to a networked store: credentials, TLS options and connect errors.
+//!
+//! Applications need only [`CredentialSource`] and [`Credentials`], to supply a password that
+//! changes at run time. The rest is for backends, so that all of them accept the same options and
+//! survive a password rotation in the same way:
+//!
+//! 1. Parse the URL with [`ProviderUrl::connection_options`].
+//! 2. Keep one [`Login`] per server, and open every connection through [`Login::open`].
+//! 3. Translate the driver's connect errors with [`explain`].
+//!
+//! # Examples
+//!
+//! ```
+//! use lock_core::backend::ProviderUrl;
+//! use lock_core::connection::Login;
+//! # async fn dial(_: Option<&str>, _: Option<&str>) -> lock_core::Result<()> { Ok(()) }
+//! # #[tokio::main(flavor = "current_thread")]
+//! # async fn main() -> lock_core::Result<()> {
+//!
+//! let url = ProviderUrl::parse("mystore://app:s3cret@db-1?connect_timeout=5")?;
+//! let options = url.connection_options(&["connect_timeout"], &[])?;
+//! let login = Login::new("db-1:7000", options.credentials(&url)?)
+//!     .with_source(url.credential_source().cloned())
+//!     .with_files(options.tls_files()?);
+//!
+//! let connection = login
+//!     .open(|secrets| async move { dial(secrets.user(), secrets.password()).await })
+//!     .await?;
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! [`ProviderUrl::connection_options`]: crate::backend::ProviderUrl::connection_options
+
+mod credentials;
+mod errors;
+mod login;
+mod options;
+mod tls;
+mod url_file;
+
+pub use credentials::{CredentialRequest, CredentialSource, Credentials};
+pub use errors::{explain, no_crypto_provider, timed_out, tls_not_enabled, wrong_protocol};
+pub use login::{Login, Secrets};
+pub use tls::{Certificates, TlsFiles, TlsMode};

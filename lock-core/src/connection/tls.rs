@@ -1,0 +1,148 @@
+//! TLS settings, independent of any TLS library.
+
+use std::any::Any;
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+
+use crate::error::{Error, Result};
+
+/// Whether connections use TLS. No mode skips certificate verification.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TlsMode {
+    /// Plain text.
+    Disable,
+    /// TLS if the server offers it, and otherwise plain text with a warning. A store whose protocol
+    /// cannot negotiate TLS rejects this mode.
+    Prefer,
+    /// TLS only.
+    Require,
+}
+
+impl TlsMode {
+    /// Parses the value of the option or environment variable `name`.
+    ///
+    /// Case is ignored, and `_` is equivalent to `-`.
+    ///
+    /// | mode | spellings |
+    /// |---|---|
+    /// | `Disable` | `disable`, `disabled`, `false`, `0`, and `allow`, which sqlx also treats as plain text |
+    /// | `Prefer` | `prefer`, `preferred` |
+    /// | `Require` | `require`, `required`, `verify-ca`, `verify-full`, `verify-identity`, `true`, `1` |
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Misconfigured`](crate::ErrorKind::Misconfigured) for any other value.
+    pub fn parse(name: &str, value: &str) -> Result<Self> {
+        match &*value.to_lowercase().replace('_', "-") {
+            "disable" | "disabled" | "false" | "0" | "allow" => Ok(Self::Disable),
+            "prefer" | "preferred" => Ok(Self::Prefer),
+            "require" | "required" | "verify-ca" | "verify-full" | "verify-identity" | "true"
+            | "1" => Ok(Self::Require),
+            _ => Err(Error::misconfigured(format!(
+                "invalid value for `{name}`: expected `disable`, `prefer` or `require`"
+            ))),
+        }
+    }
+}
+
+/// The paths of a connection's certificate files.
+///
+/// As in sqlx, a value that starts with `-----BEGIN` is the PEM text itself rather than a path.
+#[derive(Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TlsFiles {
+    /// The root certificates to trust instead of the store's default ones.
+    pub ca: Option<PathBuf>,
+    /// The client's certificate chain and its private key.
+    pub client: Option<(PathBuf, PathBuf)>,
+}
+
+impl TlsFiles {
+    /// Returns `true` if no file is set.
+    pub fn is_empty(&self) -> bool {
+        self.ca.is_none() && self.client.is_none()
+    }
+
+    /// Reads the files. A [`Login`](super::Login) does this by itself.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Misconfigured`](crate::ErrorKind::Misconfigured), naming the option and the path,
+    /// if a file cannot be read.
+    pub fn read(&self) -> Result<Certificates> {
+        let ca = self.ca.as_ref().map(|file| read("ca", file)).transpose()?;
+        let client = match &self.client {
+            Some((certificate, key)) => Some((read("cert", certificate)?, read("key", key)?)),
+            None => None,
+        };
+        Ok(Certificates { ca, client, connector: OnceLock::new() })
+    }
+}
+
+fn read(option: &str, file: &Path) -> Result<Vec<u8>> {
+    if let Some(pem) = file.to_str().filter(|text| text.contains("-----BEGIN")) {
+        return Ok(pem.trim().into());
+    }
+    std::fs::read(file).map_err(|error| {
+        let message = format!("the `{option}` file `{}` cannot be read", file.display());
+        Error::misconfigured(message).with_source(error)
+    })
+}
+
+impl fmt::Debug for TlsFiles {
+    /// Omits the key, which may be given inline.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let has_client = self.client.is_some();
+        f.debug_struct("TlsFiles").field("ca", &self.ca).field("client", &has_client).finish()
+    }
+}
+
+/// The contents of [`TlsFiles`], not yet parsed.
+pub struct Certificates {
+    ca: Option<Vec<u8>>,
+    client: Option<(Vec<u8>, Vec<u8>)>,
+    connector: OnceLock<Box<dyn Any + Send + Sync>>,
+}
+
+impl Certificates {
+    /// Returns the root certificates.
+    pub fn ca(&self) -> Option<&[u8]> {
+        self.ca.as_deref()
+    }
+
+    /// Returns the client's certificate chain and its private key.
+    pub fn client(&self) -> Option<(&[u8], &[u8])> {
+        self.client.as_ref().map(|(certificate, key)| (&**certificate, &**key))
+    }
+
+    /// Returns the driver's TLS connector, calling `build` only if there is none yet for these
+    /// contents. This avoids loading the system's roots for every connection.
+    ///
+    /// # Errors
+    ///
+    /// Returns the error from `build`, which is not cached.
+    pub fn connector<T: Clone + Send + Sync + 'static>(
+        &self,
+        build: impl FnOnce(&Self) -> Result<T>,
+    ) -> Result<T> {
+        if let Some(built) = self.connector.get().and_then(|built| built.downcast_ref::<T>()) {
+            return Ok(built.clone());
+        }
+        let built = build(self)?;
+        self.connector.get_or_init(|| Box::new(built.clone()));
+        Ok(built)
+    }
+}
+
+impl PartialEq for Certificates {
+    fn eq(&self, other: &Self) -> bool {
+        self.ca == other.ca && self.client == other.client
+    }
+}
+
+impl fmt::Debug for Certificates {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Certificates").finish_non_exhaustive()
+    }
+}
