@@ -9,7 +9,7 @@ pub use lock_core::{
     Acquire, Backoff, CancellationToken, Capabilities, Capability, ClientBuilder, Error, ErrorKind,
     Fairness, FencingToken, Holder, Lease, Listing, Lock, LockClient, LockGuard, LockKey,
     LockProvider, Metadata, Occupancy, OwnerFingerprint, OwnerToken, ReleaseError, Result,
-    RetryStrategy, backend, clock, fencing, forward, loss, observe, registry,
+    RetryStrategy, backend, clock, connection, fencing, forward, loss, observe, registry,
 };
 #[doc(inline)]
 pub use lock_memory as memory;

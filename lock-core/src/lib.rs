@@ -15,7 +15,6 @@ mod limiter;
 pub mod loss;
 mod mutex;
 pub mod observe;
-mod provider_url;
 pub mod recipes;
 pub mod registry;
 mod retry;

@@ -91,6 +91,6 @@ pub use verb::Verb;
 /// The attribute needed to implement the async traits, re-exported from the `async-trait` crate.
 pub use async_trait::async_trait;
 
+pub use crate::connection::provider_url::{ProviderUrl, UrlOptions};
 pub use crate::error::{Effect, explain_tls};
-pub use crate::provider_url::{ProviderUrl, UrlOptions};
 pub use crate::value::Ttl;

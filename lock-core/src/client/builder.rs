@@ -262,7 +262,8 @@ impl ClientBuilder {
     /// Sets how long an acquisition retries a failing backend.
     ///
     /// After this long, or when the wait times out if that is sooner, the acquisition fails with
-    /// [`ErrorKind::Unavailable`].
+    /// [`ErrorKind::Unavailable`]. A [password rotation](crate::connection::Login) has its own
+    /// grace period instead.
     ///
     /// # Examples
     ///

@@ -3,12 +3,14 @@
 use std::fmt;
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
 use super::errors::unavailable;
+use super::provider_url::ProviderUrl;
 use super::url_file::UrlFile;
 use crate::error::Result;
 
@@ -138,7 +140,7 @@ impl CredentialSource {
     }
 
     /// Creates a source that rereads the file from which `url` came.
-    pub(crate) fn from_url_file(path: &std::path::Path, url: &crate::backend::ProviderUrl) -> Self {
+    pub(crate) fn from_url_file(path: &Path, url: &ProviderUrl) -> Self {
         let file = UrlFile::new(path, url);
         Self::new(Origin::File(file.clone()))
             .with_sentinel(Self::new(Origin::File(file.sentinel())))

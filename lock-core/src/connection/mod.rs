@@ -36,6 +36,7 @@ mod credentials;
 mod errors;
 mod login;
 mod options;
+pub(crate) mod provider_url;
 mod tls;
 mod url_file;
 

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use super::provider_url::{ProviderUrl, UrlOptions};
 use super::{Credentials, TlsFiles, TlsMode};
 use crate::error::{Error, Result};
-use crate::provider_url::{ProviderUrl, UrlOptions};
 
 /// The spellings of libpq, sqlx, MySQL's clients, redis-py and others, by our name for the option.
 const SPELLINGS: [(&str, &[&str]); 9] = [

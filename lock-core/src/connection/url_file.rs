@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use super::Credentials;
+use super::provider_url::ProviderUrl;
 use crate::error::{Error, Result};
-use crate::provider_url::ProviderUrl;
 
 /// Options that select the server in place of the URL's host.
 const ADDRESS_OPTIONS: [&str; 5] = ["host", "hostaddr", "port", "socket", "unix_socket"];

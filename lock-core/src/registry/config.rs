@@ -206,6 +206,13 @@ impl ProviderConfig {
         Self { url: url.into(), ttl: None, wait: None, url_file: None, credentials: None }
     }
 
+    /// Replaces the URL, keeping all other settings and the source of credentials.
+    #[must_use]
+    pub fn with_url(mut self, url: impl Into<String>) -> Self {
+        self.url = url.into();
+        self
+    }
+
     /// Sets the client's default TTL.
     #[must_use]
     pub fn with_ttl(mut self, ttl: Duration) -> Self {

@@ -13,7 +13,7 @@ const ORDERS: [(&str, &[&str]); 3] = [
             "mutex",
             "error",
             "text",
-            "provider_url",
+            "connection",
             "value",
             "fencing",
             "clock",
