@@ -38,7 +38,7 @@ mod subject;
 #[doc(hidden)]
 pub use case::Case;
 pub use client::ClientSubject;
-pub use factory::FactorySubject;
+pub use factory::{FactorySubject, Rotation};
 pub use history::History;
 #[cfg(feature = "mocks")]
 pub use mock::{MockLock, MockLockProvider};

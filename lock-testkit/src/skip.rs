@@ -9,7 +9,8 @@ pub enum SkipKind {
     /// The subject lacks a capability or a hook. This is the only kind that can be pinned, because
     /// the others can change from run to run.
     Unsupported,
-    /// The case takes minutes, and `LOCK_TESTKIT_SLOW` is not set.
+    /// The case runs only on request: it takes minutes and `LOCK_TESTKIT_SLOW` is not set, or it
+    /// tests optional behaviour that a hook declares.
     OptIn,
     /// The machine or the store was too slow for the case to prove anything.
     Slow,

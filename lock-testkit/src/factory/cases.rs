@@ -16,6 +16,7 @@ use super::malformed::{OddUrl, broken, unusual, unusual_values};
 use super::probe::{Attempt, poll_and_drop};
 use super::subject::FactorySubject;
 use super::text::Parts;
+use super::{rotation, table};
 
 /// An option that no factory recognizes.
 const UNKNOWN_OPTION: &str = "no_such_option";
@@ -316,6 +317,35 @@ pub async fn g5_a_dropped_connect_closes_its_connections(subject: &FactorySubjec
             server.open()
         );
         tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// The timeout and credential options that all networked stores share have their usual meaning.
+pub async fn common_url_options_work_or_are_rejected(subject: &FactorySubject) {
+    if subject.needs_common_options() {
+        table::check_options(subject).await;
+    }
+}
+
+/// Every common spelling of the TLS options works, and the server's certificate is verified.
+pub async fn common_tls_options_work_or_are_rejected(subject: &FactorySubject) {
+    if let Some((url, ca)) = subject.needs_tls() {
+        table::check_tls(subject, url, ca).await;
+    }
+}
+
+/// A credential callback takes precedence over the URL, and its errors reveal no secret.
+pub async fn callback_replaces_the_credentials_in_the_url(subject: &FactorySubject) {
+    if subject.needs_common_options() {
+        table::check_callbacks(subject).await;
+    }
+}
+
+/// Held locks, a leader and concurrent acquisitions survive a password change, whether the password
+/// comes from a URL file or a callback, even if connections are closed and it arrives 5 s late.
+pub async fn password_rotation_loses_no_lock_and_fails_no_request(subject: &FactorySubject) {
+    if let Some(prepare) = subject.needs_rotation() {
+        rotation::check(subject, prepare().await).await;
     }
 }
 

@@ -6,11 +6,14 @@ mod fake;
 mod malformed;
 mod panics;
 mod probe;
+mod rotation;
 mod runner;
 mod subject;
+mod table;
 mod text;
 
 pub use case::Case;
+pub use rotation::Rotation;
 pub use runner::{check, run};
 pub use subject::FactorySubject;
 
@@ -65,6 +68,10 @@ macro_rules! __factory_cases {
             no_provider_lock_or_registry_shows_a_secret,
             g5_a_dropped_connect_leaves_nothing_that_panics,
             g5_a_dropped_connect_closes_its_connections,
+            common_url_options_work_or_are_rejected,
+            common_tls_options_work_or_are_rejected,
+            callback_replaces_the_credentials_in_the_url,
+            password_rotation_loses_no_lock_and_fails_no_request,
         }
     };
 }

@@ -2,18 +2,23 @@
 
 use std::any::Any;
 use std::fmt;
+use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use lock_core::backend::ProviderFactory;
 use lock_core::registry::ProviderRegistry;
 
+use super::rotation::{Pending, Rotation};
 use super::text;
 use crate::running::CaseReport;
 use crate::skip::{Pins, SkipKind, SkipSlot};
 
 /// Builds the URL for another address.
 type UrlBuilder = Box<dyn Fn(&str) -> String + Send + Sync>;
+
+/// Prepares the user for the rotation case.
+type RotationBuilder = Box<dyn Fn() -> Pending<Rotation> + Send + Sync>;
 
 /// The default timeout for a connection attempt.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -29,6 +34,12 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 /// | [`wrong_password`](Self::wrong_password) | a wrong password is denied |
 /// | [`several_hosts`](Self::several_hosts) | several hosts work, or are rejected with a reason |
 /// | [`option`](Self::option) | duplicates are rejected, and unusual values work or fail cleanly |
+/// | [`common_options`](Self::common_options) | the common URL options and credential callbacks work |
+/// | [`tls`](Self::tls) | the common TLS options work, and certificates are verified |
+/// | [`rotation`](Self::rotation) | a password change costs no lock and fails no request |
+///
+/// The cases for the last three hooks are opt-in, so [`pin_skips`](Self::pin_skips) need not list
+/// them.
 ///
 /// # Examples
 ///
@@ -55,6 +66,9 @@ pub struct FactorySubject {
     wrong_password: Option<String>,
     several_hosts: Option<String>,
     options: Vec<(String, String)>,
+    common_options: bool,
+    tls: Option<(String, String)>,
+    rotation: Option<RotationBuilder>,
     limit: Duration,
     skip: SkipSlot,
     pins: Pins,
@@ -91,6 +105,9 @@ impl FactorySubject {
             wrong_password: None,
             several_hosts: None,
             options: Vec::new(),
+            common_options: false,
+            tls: None,
+            rotation: None,
             limit: DEFAULT_TIMEOUT,
             skip: SkipSlot::default(),
             pins: Pins::default(),
@@ -155,6 +172,36 @@ impl FactorySubject {
     #[must_use]
     pub fn option(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.options.push((name.into(), value.into()));
+        self
+    }
+
+    /// Declares that the factory uses [`lock_core::connection`] or behaves as if it did.
+    ///
+    /// The working URL must have the form `scheme://user:password@…`, and its server must not have
+    /// a publicly trusted certificate.
+    #[must_use]
+    pub fn common_options(mut self) -> Self {
+        self.common_options = true;
+        self
+    }
+
+    /// Sets the URL of a server whose certificate is signed by the CA in the file `ca`.
+    ///
+    /// Leave TLS out of the URL's scheme and options, since the case enables it in various ways.
+    #[must_use]
+    pub fn tls(mut self, url: impl Into<String>, ca: impl AsRef<Path>) -> Self {
+        self.tls = Some((url.into(), ca.as_ref().display().to_string()));
+        self
+    }
+
+    /// Sets a hook that prepares a user or server which no other case uses, so that its password
+    /// can be changed. Only the rotation case calls it.
+    #[must_use]
+    pub fn rotation<F>(mut self, prepare: impl Fn() -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Rotation> + 'static,
+    {
+        self.rotation = Some(Box::new(move || Box::pin(prepare())));
         self
     }
 
@@ -242,6 +289,26 @@ impl FactorySubject {
 
     pub(super) fn wrong_password_if_given(&self) -> Option<&str> {
         self.wrong_password.as_deref()
+    }
+
+    pub(super) fn needs_common_options(&self) -> bool {
+        self.opt_in("common_options", self.common_options.then_some(())).is_some()
+    }
+
+    pub(super) fn needs_tls(&self) -> Option<&(String, String)> {
+        self.opt_in("tls", self.tls.as_ref())
+    }
+
+    pub(super) fn needs_rotation(&self) -> Option<&RotationBuilder> {
+        self.opt_in("rotation", self.rotation.as_ref())
+    }
+
+    /// Like [`needs`](Self::needs), for hooks that existing lists of pinned skips do not know.
+    fn opt_in<T>(&self, hook: &str, given: Option<T>) -> Option<T> {
+        if given.is_none() {
+            self.skip.set(SkipKind::OptIn, format!("it needs `FactorySubject::{hook}`"));
+        }
+        given
     }
 
     fn needs<T>(&self, hook: &str, given: Option<T>) -> Option<T> {

@@ -1,5 +1,8 @@
 //! Redacts secrets and splits URLs into their parts.
 
+use lock_core::backend::ProviderUrl;
+use lock_core::connection::Credentials;
+
 /// The placeholder for a secret.
 const HIDDEN: &str = "***";
 
@@ -45,6 +48,19 @@ impl Parts {
             path: path.into(),
             options: options.map(str::to_owned).collect(),
         }
+    }
+
+    /// Returns the user and password as they are written.
+    pub(super) fn credentials(&self) -> (String, String) {
+        let both = self.user.trim_end_matches('@').split_once(':');
+        let (user, password) =
+            both.expect("the URL should have the form `scheme://user:password@`");
+        (user.into(), password.into())
+    }
+
+    pub(super) fn decoded_credentials(&self) -> Credentials {
+        let url = ProviderUrl::parse(&self.url()).expect("the working URL should be valid");
+        Credentials::new(url.username().unwrap_or_default(), url.password().unwrap_or_default())
     }
 
     /// Replaces every option with this name by one occurrence per value.
