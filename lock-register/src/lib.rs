@@ -3,6 +3,7 @@
 
 mod batch;
 mod combine;
+mod factory;
 mod lock;
 #[cfg(test)]
 mod model;
@@ -20,6 +21,7 @@ mod transition;
 mod value_record;
 mod values;
 
+pub use factory::RegisterFactory;
 pub use name::VALUE_SUFFIX;
 pub use provider::{RegisterProvider, describe, describe_listing};
 pub use records::{Listed, Records};

@@ -1,0 +1,124 @@
+//! A ready-made factory for stores that are built on a register.
+
+use std::fmt;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use lock_core::backend::{ProviderFactory, ProviderInfo, ProviderUrl};
+use lock_core::{Capabilities, LockProvider, Result};
+
+use crate::provider::{describe, describe_listing};
+use crate::register::Limits;
+
+type Connecting = Pin<Box<dyn Future<Output = Result<Arc<dyn LockProvider>>> + Send>>;
+
+/// A [`ProviderFactory`] made of two functions: one parses a URL into a configuration `C`, and one
+/// connects to it.
+///
+/// # Examples
+///
+/// ```
+/// use lock_core::backend::{ProviderInfo, ProviderUrl};
+/// use lock_core::registry::ProviderRegistry;
+/// use lock_register::RegisterFactory;
+/// # async fn open(_: String) -> lock_core::Result<lock_memory::MemoryProvider> {
+/// #     Ok(lock_memory::MemoryProvider::new())
+/// # }
+///
+/// fn bucket(url: &ProviderUrl) -> lock_core::Result<String> {
+///     url.options(&[])?;
+///     Ok(url.path())
+/// }
+///
+/// let factory = RegisterFactory::new(&["bucket"], bucket, open)
+///     .lazy(|bucket| ProviderInfo::new("bucket").with_store_alias(bucket));
+/// let registry = ProviderRegistry::new().register(factory)?;
+/// # Ok::<(), lock_core::Error>(())
+/// ```
+pub struct RegisterFactory<C> {
+    schemes: &'static [&'static str],
+    aliases: &'static [(&'static str, &'static str)],
+    parse: fn(&ProviderUrl) -> Result<C>,
+    connect: Box<dyn Fn(C) -> Connecting + Send + Sync>,
+    info: Option<fn(&C) -> ProviderInfo>,
+    limits: Limits,
+    lists: bool,
+}
+
+impl<C> RegisterFactory<C> {
+    /// Creates a factory for these lower-case URL schemes.
+    pub fn new<P, F>(
+        schemes: &'static [&'static str],
+        parse: fn(&ProviderUrl) -> Result<C>,
+        connect: impl Fn(C) -> F + Send + Sync + 'static,
+    ) -> Self
+    where
+        P: LockProvider,
+        F: Future<Output = Result<P>> + Send + 'static,
+    {
+        let connect = Box::new(move |config| -> Connecting {
+            let connecting = connect(config);
+            Box::pin(async move { Ok(Arc::new(connecting.await?) as Arc<dyn LockProvider>) })
+        });
+        let limits = Limits::default();
+        Self { schemes, aliases: &[], parse, connect, info: None, limits, lists: false }
+    }
+
+    /// Sets the [aliases](ProviderFactory::aliases) of the schemes.
+    #[must_use]
+    pub fn with_aliases(mut self, aliases: &'static [(&'static str, &'static str)]) -> Self {
+        self.aliases = aliases;
+        self
+    }
+
+    /// Enables `connect=lazy`. `info` returns what the store passes to
+    /// [`RegisterProvider::new`](crate::RegisterProvider::new), with its address as a store alias.
+    #[must_use]
+    pub fn lazy(mut self, info: fn(&C) -> ProviderInfo) -> Self {
+        self.info = Some(info);
+        self
+    }
+
+    /// Tells lazy providers the register's [limits](crate::Register::limits), if it has its own.
+    #[must_use]
+    pub fn with_limits(mut self, limits: Limits) -> Self {
+        self.limits = limits;
+        self
+    }
+
+    /// Tells lazy providers that the register implements [`Records`](crate::Records).
+    #[must_use]
+    pub fn with_listing(mut self) -> Self {
+        self.lists = true;
+        self
+    }
+}
+
+#[async_trait]
+impl<C: 'static> ProviderFactory for RegisterFactory<C> {
+    fn schemes(&self) -> &[&str] {
+        self.schemes
+    }
+
+    fn aliases(&self) -> &[(&str, &str)] {
+        self.aliases
+    }
+
+    fn describe(&self, url: &ProviderUrl) -> Result<Option<(ProviderInfo, Capabilities)>> {
+        let Some(info) = self.info else { return Ok(None) };
+        let describe = if self.lists { describe_listing } else { describe };
+        Ok(Some(describe(info(&(self.parse)(url)?), self.limits)))
+    }
+
+    async fn connect(&self, url: &ProviderUrl) -> Result<Arc<dyn LockProvider>> {
+        let connecting = (self.connect)((self.parse)(url)?);
+        connecting.await
+    }
+}
+
+impl<C> fmt::Debug for RegisterFactory<C> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RegisterFactory").field("schemes", &self.schemes).finish_non_exhaustive()
+    }
+}
