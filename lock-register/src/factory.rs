@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use lock_core::backend::{ProviderFactory, ProviderInfo, ProviderUrl};
-use lock_core::{Capabilities, LockProvider, Result};
+use lock_core::{Capabilities, Capability, LockProvider, Result};
 
-use crate::provider::{describe, describe_listing};
+use crate::provider::describe;
 use crate::register::Limits;
 
 type Connecting = Pin<Box<dyn Future<Output = Result<Arc<dyn LockProvider>>> + Send>>;
@@ -43,7 +43,8 @@ pub struct RegisterFactory<C> {
     connect: Box<dyn Fn(C) -> Connecting + Send + Sync>,
     info: Option<fn(&C) -> ProviderInfo>,
     limits: Limits,
-    lists: bool,
+    /// The capabilities that not every register has.
+    optional: Vec<Capability>,
 }
 
 impl<C> RegisterFactory<C> {
@@ -62,7 +63,7 @@ impl<C> RegisterFactory<C> {
             Box::pin(async move { Ok(Arc::new(connecting.await?) as Arc<dyn LockProvider>) })
         });
         let limits = Limits::default();
-        Self { schemes, aliases: &[], parse, connect, info: None, limits, lists: false }
+        Self { schemes, aliases: &[], parse, connect, info: None, limits, optional: Vec::new() }
     }
 
     /// Sets the [aliases](ProviderFactory::aliases) of the schemes.
@@ -90,7 +91,15 @@ impl<C> RegisterFactory<C> {
     /// Tells lazy providers that the register implements [`Records`](crate::Records).
     #[must_use]
     pub fn with_listing(mut self) -> Self {
-        self.lists = true;
+        self.optional.push(Capability::List);
+        self
+    }
+
+    /// Tells lazy providers that the store calls
+    /// [`RegisterProvider::with_values`](crate::RegisterProvider::with_values).
+    #[must_use]
+    pub fn with_values(mut self) -> Self {
+        self.optional.push(Capability::Values);
         self
     }
 }
@@ -107,8 +116,8 @@ impl<C: 'static> ProviderFactory for RegisterFactory<C> {
 
     fn describe(&self, url: &ProviderUrl) -> Result<Option<(ProviderInfo, Capabilities)>> {
         let Some(info) = self.info else { return Ok(None) };
-        let describe = if self.lists { describe_listing } else { describe };
-        Ok(Some(describe(info(&(self.parse)(url)?), self.limits)))
+        let (info, common) = describe(info(&(self.parse)(url)?), self.limits);
+        Ok(Some((info, common.iter().chain(self.optional.iter().copied()).collect())))
     }
 
     async fn connect(&self, url: &ProviderUrl) -> Result<Arc<dyn LockProvider>> {

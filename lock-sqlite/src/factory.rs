@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use lock_core::backend::{ProviderFactory, ProviderInfo, ProviderUrl};
-use lock_core::{Capabilities, Capability, Error, ErrorKind, LockProvider, Result};
-use lock_register::Limits;
+use lock_core::{Capabilities, Error, LockProvider, Result};
+use lock_register::RegisterFactory;
 
 use crate::provider::{SqliteProvider, info, store_name};
 
@@ -52,14 +52,19 @@ impl ProviderFactory for SqliteFactory {
     }
 
     fn describe(&self, url: &ProviderUrl) -> Result<Option<(ProviderInfo, Capabilities)>> {
-        let info = info().with_store_alias(store_name(path(url)?.as_ref()));
-        let (info, traits) = lock_register::describe_listing(info, Limits::default());
-        Ok(Some((info, traits.iter().chain([Capability::Values]).collect())))
+        generic().describe(url)
     }
 
     async fn connect(&self, url: &ProviderUrl) -> Result<Arc<dyn LockProvider>> {
-        Ok(Arc::new(SqliteProvider::open(path(url)?).await?))
+        generic().connect(url).await
     }
+}
+
+fn generic() -> RegisterFactory<String> {
+    RegisterFactory::new(SqliteFactory.schemes(), path, SqliteProvider::open)
+        .lazy(|path| info().with_store_alias(store_name(path.as_ref())))
+        .with_listing()
+        .with_values()
 }
 
 /// Extracts the file's path from a URL.
@@ -71,7 +76,7 @@ fn path(url: &ProviderUrl) -> Result<String> {
     {
         let message = "expected a SQLite URL with no host and an absolute path after three \
                        slashes, such as `sqlite:///var/lib/app/locks.db`";
-        return Err(Error::new(ErrorKind::Misconfigured, message));
+        return Err(Error::misconfigured(message));
     }
     Ok(url.path())
 }
