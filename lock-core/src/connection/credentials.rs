@@ -1,18 +1,20 @@
 //! Credentials, and the sources that supply them at run time.
 
 use std::fmt;
-use std::future::poll_fn;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::pin::Pin;
-use std::sync::Arc;
-use std::task::Poll;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
+
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+use tokio::time::error::Elapsed;
 
 use super::errors::unavailable;
 use super::provider_url::ProviderUrl;
 use super::url_file::UrlFile;
 use crate::error::Result;
+use crate::mutex::lock;
 
 /// A user name and password. `Debug` shows neither.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -69,7 +71,7 @@ impl CredentialRequest {
     }
 }
 
-type Fetch = Pin<Box<dyn Future<Output = Result<Credentials>> + Send>>;
+type Fetch = Pin<Box<dyn Future<Output = Option<Credentials>> + Send>>;
 type Callback = Arc<dyn Fn(CredentialRequest) -> Fetch + Send + Sync>;
 
 /// Supplies the credentials for each new connection, for example from Vault or as an IAM token.
@@ -116,8 +118,8 @@ impl CredentialSource {
 
     /// Creates a source that calls `callback` for each new connection.
     ///
-    /// Calls may overlap, and are cancelled when the request that needs the connection times out.
-    /// If fetching a secret is slow or rate-limited, cache it, and refresh it
+    /// Each call runs in its own task, and calls may overlap. If fetching a secret is slow or
+    /// rate-limited, cache it, and refresh it
     /// [after a rejection](CredentialRequest::after_rejection).
     ///
     /// If the callback fails, panics or times out, so does the connection attempt, with
@@ -129,9 +131,7 @@ impl CredentialSource {
     {
         Self::new(Origin::Callback(Arc::new(move |request| {
             let fetch = callback(request);
-            Box::pin(async move {
-                fetch.await.map_err(|_| unavailable("the credential callback returned an error"))
-            })
+            Box::pin(async move { fetch.await.ok() })
         })))
     }
 
@@ -174,24 +174,65 @@ impl CredentialSource {
         matches!(self.origin, Origin::Callback(_))
     }
 
+    /// Returns whether a URL file has credentials other than `known`. A callback is not asked,
+    /// because that may be expensive.
+    pub(super) fn has_changed(&self, known: Option<&Credentials>) -> bool {
+        let Origin::File(file) = &self.origin else { return false };
+        file.try_read().is_ok_and(|credentials| known != Some(&credentials))
+    }
+
     /// Returns fresh credentials, or `None` to keep using the previous ones.
-    pub(super) async fn fetch(&self, request: CredentialRequest) -> Result<Option<Credentials>> {
-        let callback = match &self.origin {
-            Origin::Callback(callback) => callback,
+    pub(super) async fn fetch(
+        &self,
+        request: CredentialRequest,
+        abandoned: &Abandoned,
+    ) -> Result<Option<Credentials>> {
+        let (callback, timeout) = match &self.origin {
+            Origin::Callback(callback) => (Arc::clone(callback), self.timeout),
             Origin::File(file) => {
                 return Ok(request.after_rejection.then(|| file.read()).flatten());
             }
         };
-        let mut fetch = std::pin::pin!(async { callback(request).await });
-        let contained = poll_fn(|context| {
-            catch_unwind(AssertUnwindSafe(|| fetch.as_mut().poll(context))).unwrap_or_else(|_| {
-                Poll::Ready(Err(unavailable("the credential callback panicked")))
-            })
+        // Older credentials may have expired.
+        let is_recent = |call: &Call| call.began.elapsed() < timeout.saturating_mul(2);
+        let earlier = lock(abandoned).take().filter(is_recent);
+        let call = earlier.unwrap_or_else(|| {
+            let fetch = tokio::time::timeout(timeout, async move { callback(request).await });
+            Call { began: Instant::now(), task: tokio::spawn(fetch) }
         });
-        let fetched = tokio::time::timeout(self.timeout, contained).await.map_err(|_| {
-            unavailable(format!("the credential callback took longer than {:?}", self.timeout))
-        })?;
-        fetched.map(Some)
+        let mut awaited = Awaited { call: None, abandoned };
+        let outcome = (&mut awaited.call.insert(call).task).await;
+        awaited.call = None;
+        let problem = match outcome {
+            Ok(Ok(Some(credentials))) => return Ok(Some(credentials)),
+            Ok(Ok(None)) => "returned an error".into(),
+            Ok(Err(_)) => format!("took longer than {timeout:?}"),
+            Err(error) if error.is_panic() => "panicked".into(),
+            Err(_) => "was aborted".into(),
+        };
+        Err(unavailable(format!("the credential callback {problem}")))
+    }
+}
+
+/// A call whose request has timed out. The next connection takes it over, because a callback that
+/// is slower than a request would otherwise never deliver.
+pub(super) type Abandoned = Mutex<Option<Call>>;
+
+pub(super) struct Call {
+    began: Instant,
+    task: JoinHandle<Result<Option<Credentials>, Elapsed>>,
+}
+
+struct Awaited<'a> {
+    call: Option<Call>,
+    abandoned: &'a Abandoned,
+}
+
+impl Drop for Awaited<'_> {
+    fn drop(&mut self) {
+        if let Some(call) = self.call.take() {
+            lock(self.abandoned).get_or_insert(call);
+        }
     }
 }
 

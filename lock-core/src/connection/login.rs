@@ -1,18 +1,20 @@
 //! Logging in to a server whose credentials and certificates may change at any time.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::credentials::Abandoned;
 use super::errors::unavailable;
 use super::{Certificates, CredentialRequest, CredentialSource, Credentials, TlsFiles};
 use crate::error::{Effect, Error, Result};
+use crate::mutex::lock;
 
 /// The interval between logins while they are rejected. It is short during the grace period, since
 /// leases are running out.
-const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 const RETRY_INTERVAL_AFTER_GRACE: Duration = Duration::from_secs(2);
 
 /// What one connection attempt logs in with.
@@ -47,15 +49,18 @@ impl Secrets {
 /// | situation | error | further logins |
 /// |---|---|---|
 /// | no login has worked yet | the store's own, so a wrong password fails at startup | unlimited |
-/// | for the first [30 seconds](Self::GRACE_PERIOD) | [`Unavailable`](crate::ErrorKind::Unavailable) and [pending](Error::is_login_pending), so the client keeps trying | two per second |
+/// | for the first [30 seconds](Self::GRACE_PERIOD) | [`Unavailable`](crate::ErrorKind::Unavailable) and [pending](Error::is_login_pending), so the client keeps trying | four per second |
 /// | after that, until a login works | the store's own | one every two seconds |
 ///
-/// Between those logins, `open` fails without contacting the server. A failing callback is handled
-/// like a rejected login. See the [module documentation](super) for an example.
+/// Between those logins, `open` fails without contacting the server, unless the URL file has
+/// changed. A failing callback is handled like a rejected login.
+///
+/// See the [module documentation](super) for an example.
 pub struct Login {
     server: Arc<str>,
     configured: Credentials,
     source: Option<CredentialSource>,
+    abandoned: Abandoned,
     files: TlsFiles,
     state: Mutex<State>,
 }
@@ -86,8 +91,15 @@ impl Login {
     /// Creates the login for `server`, which is passed to callbacks as
     /// [`CredentialRequest::server`].
     pub fn new(server: impl Into<String>, credentials: Credentials) -> Self {
-        let (source, files, state) = Default::default();
-        Self { server: server.into().into(), configured: credentials, source, files, state }
+        let (source, abandoned, files, state) = Default::default();
+        Self {
+            server: server.into().into(),
+            configured: credentials,
+            source,
+            abandoned,
+            files,
+            state,
+        }
     }
 
     /// Sets the source whose credentials take precedence over the configured ones.
@@ -116,7 +128,8 @@ impl Login {
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future cancels the callback or `connect`, and does not affect other calls.
+    /// Dropping the future cancels `connect`. A callback keeps running, and the next call uses its
+    /// result.
     pub async fn open<T, F>(&self, mut connect: impl FnMut(Secrets) -> F) -> Result<T>
     where
         F: Future<Output = Result<T>>,
@@ -163,10 +176,14 @@ impl Login {
 
     /// Limits the rate of logins while they are rejected, and returns whether they are.
     fn admit(&self) -> Result<bool> {
-        let Some(rejection) = &mut self.state().rejection else { return Ok(false) };
+        let State { rejection: Some(rejection), credentials, .. } = &mut *self.state() else {
+            return Ok(false);
+        };
+        // A new password in the file is tried without delay.
+        let is_new = |source: &CredentialSource| source.has_changed(credentials.as_ref());
         let interval =
             if rejection.is_in_grace() { RETRY_INTERVAL } else { RETRY_INTERVAL_AFTER_GRACE };
-        if rejection.last_login.elapsed() < interval {
+        if rejection.last_login.elapsed() < interval && !self.source.as_ref().is_some_and(is_new) {
             return Err(rejection.error());
         }
         rejection.was_idle = rejection.last_login.elapsed() >= Self::GRACE_PERIOD;
@@ -177,7 +194,7 @@ impl Login {
     async fn secrets(&self, after_rejection: bool) -> Result<Secrets> {
         let request = CredentialRequest { server: Arc::clone(&self.server), after_rejection };
         let fetched = match &self.source {
-            Some(source) => source.fetch(request).await?,
+            Some(source) => source.fetch(request, &self.abandoned).await?,
             None => None,
         };
         let certificates = self.certificates(after_rejection)?;
@@ -233,7 +250,7 @@ impl Login {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 }
 

@@ -35,7 +35,7 @@ impl UrlFile {
         self.try_read().inspect_err(warn).ok()
     }
 
-    fn try_read(&self) -> Result<Credentials> {
+    pub(super) fn try_read(&self) -> Result<Credentials> {
         let text = std::fs::read_to_string(&self.path)
             .map_err(|error| Error::misconfigured(format!("cannot read the URL file: {error}")))?;
         let url = ProviderUrl::parse(&text)?;

@@ -1,7 +1,6 @@
 //! Sending requests to the backend with a timeout, and reporting their outcomes.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use tracing::{Instrument as _, Level, Span};
@@ -11,6 +10,7 @@ use crate::backend::{Grant, RenewBatch, Verb, limited};
 use crate::clock::Moment;
 use crate::error::{Effect, Result};
 use crate::limiter::{Demand, Priority, Slot, Ticket};
+use crate::mutex::lock;
 use crate::observe::{Event, EventKind, Identity, RequestOutcome, Response};
 use crate::value::LockKey;
 
@@ -22,7 +22,7 @@ const MAX_COPIES: u32 = 10;
 
 /// The range of pauses before a request is resent while a login is pending.
 const MIN_LOGIN_PAUSE: Duration = Duration::from_millis(10);
-const MAX_LOGIN_PAUSE: Duration = Duration::from_millis(200);
+const MAX_LOGIN_PAUSE: Duration = Duration::from_millis(100);
 
 impl Bound {
     /// Sends a request for this claim, with a timeout measured on the engine's clock.
@@ -148,8 +148,7 @@ impl Engine {
                 stray |= !is_unsent;
                 if error.is_login_pending() {
                     let now = self.clock.now();
-                    *self.login_pending_at.lock().unwrap_or_else(PoisonError::into_inner) =
-                        Some(now);
+                    *lock(&self.login_pending_at) = Some(now);
                     // An open connection may become free, or the new password may arrive. Stopping
                     // early reports this error rather than a timeout.
                     let pause = (now.since(began) / 2).clamp(MIN_LOGIN_PAUSE, MAX_LOGIN_PAUSE);
@@ -173,7 +172,7 @@ impl Engine {
 
     /// Returns whether a request has found a login pending within the last `period`.
     pub(crate) fn was_login_pending_within(&self, period: Duration) -> bool {
-        let last = *self.login_pending_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = *lock(&self.login_pending_at);
         last.is_some_and(|last| self.clock.now().since(last) < period)
     }
 

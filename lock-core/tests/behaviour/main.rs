@@ -14,6 +14,7 @@ mod blocking;
 mod chaos;
 mod configuration;
 mod containment;
+mod credentials;
 mod deferred;
 mod engine;
 mod foreign_lockers;
