@@ -207,7 +207,7 @@ impl Login {
     fn certificates(&self, reread: bool) -> Result<Arc<Certificates>> {
         let known = self.state().certificates.clone();
         let read = match known {
-            Some(known) if !reread => return Ok(known),
+            Some(known) if !reread || self.files.has_stream() => return Ok(known),
             // Keeping the same value keeps its cached connector.
             Some(known) => match self.files.read() {
                 Ok(read) if read != *known => read,

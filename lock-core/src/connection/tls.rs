@@ -64,6 +64,11 @@ impl TlsFiles {
         self.ca.is_none() && self.client.is_none()
     }
 
+    pub(super) fn has_stream(&self) -> bool {
+        let client = self.client.iter().flat_map(|(certificate, key)| [certificate, key]);
+        self.ca.iter().chain(client).any(|file| is_stream(file))
+    }
+
     /// Reads the files. A [`Login`](super::Login) does this by itself.
     ///
     /// # Errors
@@ -78,6 +83,11 @@ impl TlsFiles {
         };
         Ok(Certificates { ca, client, connector: OnceLock::new() })
     }
+}
+
+/// Returns whether `file` is a pipe or a device, where a second read could block forever.
+pub(super) fn is_stream(file: &Path) -> bool {
+    file.metadata().is_ok_and(|metadata| !metadata.is_file())
 }
 
 fn read(option: &str, file: &Path) -> Result<Vec<u8>> {

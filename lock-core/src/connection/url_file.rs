@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use super::Credentials;
 use super::provider_url::ProviderUrl;
+use super::tls::is_stream;
 use crate::error::{Error, Result};
 
 /// Options that select the server in place of the URL's host.
@@ -36,6 +37,9 @@ impl UrlFile {
     }
 
     pub(super) fn try_read(&self) -> Result<Credentials> {
+        if is_stream(&self.path) {
+            return Err(Error::misconfigured("the URL file is not a regular file"));
+        }
         let text = std::fs::read_to_string(&self.path)
             .map_err(|error| Error::misconfigured(format!("cannot read the URL file: {error}")))?;
         let url = ProviderUrl::parse(&text)?;
@@ -94,6 +98,13 @@ mod tests {
             let read = UrlFile::new(file.path(), &ProviderUrl::parse(running).unwrap()).read();
             assert_eq!(read, is_taken.then(|| Credentials::new("b", "new")), "{running} to {new}");
         }
+    }
+
+    #[cfg(unix)]
+    #[test]
+    fn pipes_and_devices_are_not_reread() {
+        let file = UrlFile::new("/dev/null".as_ref(), &ProviderUrl::parse("s://h").unwrap());
+        assert!(file.try_read().unwrap_err().to_string().contains("not a regular file"));
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::backend::ProviderUrl;
@@ -210,6 +210,14 @@ impl ProviderConfig {
     #[must_use]
     pub fn with_url(mut self, url: impl Into<String>) -> Self {
         self.url = url.into();
+        self
+    }
+
+    /// Names the file that the URL came from, as `LOCK_<NAME>_URL_FILE` does. It is read only after
+    /// a rejected login, and only for its user and password.
+    #[must_use]
+    pub fn with_url_file(mut self, path: impl AsRef<Path>) -> Self {
+        self.url_file = std::path::absolute(path).ok();
         self
     }
 
