@@ -77,7 +77,10 @@ pub(super) fn provider(given: &str, origin: &str) -> Result<(String, ProviderCon
     let names = provider_names();
     let config = LocksConfig::from_vars(variables_of(&name, &names)?)?;
     match config.get(&name) {
-        Some(provider) => Ok((name, provider.clone())),
+        Some(provider) => {
+            let file = value_of(&format!("{name}_url_file"));
+            Ok((name, file.into_iter().fold(provider.clone(), ProviderConfig::with_url_file)))
+        }
         None => Err(Failure::config(format!(
             "{origin} names the provider `{name}`, but LOCK_{}_URL is not set; available: {}",
             name.to_uppercase(),

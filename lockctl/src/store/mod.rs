@@ -177,9 +177,7 @@ impl Store {
     ) -> Result<LockClient> {
         let locks = match &self.source {
             Source::Provider { name, url, config } => {
-                let mut own = ProviderConfig::new(url.expose());
-                own = config.ttl().into_iter().fold(own, ProviderConfig::with_ttl);
-                own = config.wait().into_iter().fold(own, ProviderConfig::with_wait);
+                let own = config.clone().with_url(url.expose());
                 let config = LocksConfig::new().with(name, own);
                 let clients = registry().connect_all_with(&config, |_, one| customize(one)).await?;
                 clients.get(name)?.clone()
@@ -212,8 +210,9 @@ impl Store {
     /// Connects to the store without wrapping it in a client.
     pub(crate) async fn connect_provider(&self) -> Result<Arc<dyn LockProvider>> {
         match &self.source {
-            Source::Url(url) | Source::Provider { url, .. } => {
-                Ok(registry().provider(&url.expose()).await?)
+            Source::Url(url) => Ok(registry().provider(&url.expose()).await?),
+            Source::Provider { url, config, .. } => {
+                Ok(registry().provider_for(&config.clone().with_url(url.expose())).await?)
             }
             Source::Local { path, .. } => local::open(path).await,
         }
