@@ -19,6 +19,9 @@ pub(crate) fn each_crate() -> Result<String> {
     let crates = manifest::published()?;
     try_all(&crates, |name| {
         run(cargo(&format!("check --locked -p {name}")))?;
+        if manifest::features(name)?.iter().any(|feature| feature == "tls-no-provider") {
+            run(cargo(&format!("check --locked -p {name} -F tls-no-provider")))?;
+        }
         run(cargo(&format!("check --locked -p {name} --no-default-features")))
     })?;
     // The errors that name a missing feature exist only in a build without it.

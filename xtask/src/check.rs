@@ -24,7 +24,7 @@ const OUTSIDE: [&str; 2] = ["examples/backend", "compat/peer"];
 /// A check: its name in the summary, and a function that returns a remark for the summary.
 type Step = (&'static str, fn() -> Result<String>);
 
-const STEPS: [Step; 13] = [
+const STEPS: [Step; 14] = [
     ("format", || run_cargo("fmt --all --check")),
     ("lints", lints),
     ("lints, no features", no_features),
@@ -37,6 +37,7 @@ const STEPS: [Step; 13] = [
     ("links", || report(&links::check()?)),
     ("citations", || report(&citations::check()?)),
     ("dependencies of lock-core", core_dependencies),
+    ("crypto providers", crypto_providers),
     ("minimum Rust version", minimum_rust),
 ];
 
@@ -134,16 +135,36 @@ fn core_dependencies() -> Result<String> {
     let args = "tree -p lock-core -e normal --all-features --target all --prefix none";
     let tree = cargo(args);
     show(&tree);
-    match forbidden(&output(tree)?) {
+    match forbidden(&output(tree)?, &FORBIDDEN_IN_CORE) {
         None => Ok(String::new()),
         Some(name) => Err(format!("lock-core depends on {name}; see `cargo {args} -i {name}`")),
     }
 }
 
+/// Checks that `tls-no-provider` brings no rustls crypto provider, and that nothing brings aws-lc.
+fn crypto_providers() -> Result<String> {
+    let mut selections = vec![("--workspace --all-features".to_owned(), &["aws-lc-rs"][..])];
+    for name in manifest::libraries()? {
+        let mut features = manifest::features(&name)?;
+        if features.iter().any(|feature| feature == "tls-no-provider") {
+            features.retain(|feature| feature != "tls");
+            let selection = format!("-p {name} -e normal -F {}", features.join(","));
+            selections.push((selection, &["ring", "aws-lc-rs"]));
+        }
+    }
+    for (selection, providers) in &selections {
+        let args = format!("tree --locked {selection} --prefix none");
+        if let Some(name) = forbidden(&output(cargo(&args))?, providers) {
+            return Err(format!("{name} must not be a dependency; see `cargo {args} -i {name}`"));
+        }
+    }
+    Ok(format!("{} crates build without one", selections.len() - 1))
+}
+
 /// Finds the first forbidden crate in `cargo tree` output, whose lines look like `name v1.2.3 …`.
-fn forbidden(tree: &str) -> Option<&str> {
+fn forbidden<'a>(tree: &'a str, forbidden: &[&str]) -> Option<&'a str> {
     let mut names = tree.lines().filter_map(|line| line.split_whitespace().next());
-    names.find(|name| FORBIDDEN_IN_CORE.contains(name))
+    names.find(|name| forbidden.contains(name))
 }
 
 /// Compiles with the minimum Rust version, if that toolchain is installed.
@@ -176,8 +197,8 @@ mod tests {
 
     #[test]
     fn finds_forbidden_dependencies_by_exact_name() {
-        assert_eq!(forbidden("lock-core v0.1.0\nring v0.17.14\n"), Some("ring"));
-        assert_eq!(forbidden("lock-core v0.1.0\nrustls-pki-types v1.0.0\n\n"), None);
+        assert_eq!(forbidden("lock-core v0.1.0\nring v0.17.14\n", &["ring"]), Some("ring"));
+        assert_eq!(forbidden("lock-core v0.1.0\nrustls-pki-types v1.0.0\n\n", &["rustls"]), None);
     }
 
     #[test]
