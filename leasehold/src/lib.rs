@@ -22,6 +22,9 @@ pub use lock_mysql as mysql;
 #[cfg(feature = "postgres")]
 #[doc(inline)]
 pub use lock_postgres as postgres;
+#[cfg(feature = "sqlx08")]
+#[doc(inline)]
+pub use lock_postgres::sqlx08;
 #[cfg(feature = "quorum")]
 #[doc(inline)]
 pub use lock_quorum as quorum;

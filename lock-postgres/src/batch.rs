@@ -5,8 +5,8 @@ use lock_core::backend::{Claim, Grant, RenewBatch};
 use lock_core::{FencingToken, Result};
 use tokio_postgres::types::Type;
 
-use crate::error::has_waited_for_a_row;
-use crate::lock::{Parts, column};
+use crate::driver::{column, is_lock_timeout};
+use crate::lock::Parts;
 use crate::store::Store;
 
 #[async_trait]
@@ -22,7 +22,7 @@ impl RenewBatch for Store {
             (&ttls as _, Type::INT8_ARRAY),
         ];
         let row = match self.call("renew_batch", None, &arguments).await {
-            Err(error) if has_waited_for_a_row(&error) => return Ok(vec![None; claims.len()]),
+            Err(error) if is_lock_timeout(&error) => return Ok(vec![None; claims.len()]),
             row => row?,
         };
         let tokens: Vec<Option<i64>> = column(&row, "fencings")?;

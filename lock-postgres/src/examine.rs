@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use lock_core::Result;
 use lock_core::backend::{Examine, Finding};
 
-use crate::lock::column;
+use crate::driver::column;
 use crate::provider::PostgresProvider;
 use crate::schema::{installed, missing};
 
@@ -39,7 +39,7 @@ impl Examine for PostgresProvider {
             }
         }
         let schema = &self.store.schema;
-        let version = installed(&self.store.connections.pool, schema).await?.unwrap_or_default();
+        let version = installed(&*self.store.driver, schema).await?.unwrap_or_default();
         all.push(match missing(version) {
             None => Finding::fine(format!("the schema `{schema}` is up to date")),
             Some(flaws) => Finding::problem(
@@ -47,7 +47,7 @@ impl Examine for PostgresProvider {
                 "Connect once with `migrate=on` as its owner.",
             ),
         });
-        all.push(match (&self.store.listener, self.store.connections.pooled) {
+        all.push(match (&self.store.listener, !self.store.prepares) {
             (Some(_), _) => Finding::fine("waiters are notified"),
             (None, pooled) => Finding::problem(
                 if pooled { "a pooler is in between, and waiters poll" } else { "waiters poll" },

@@ -7,15 +7,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-use deadpool::managed;
-use deadpool_postgres::{Client, ClientWrapper, Object, Pool};
 use lock_core::backend::Effect;
 use lock_core::{Error, ErrorKind, Result};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
-use crate::error::{translate_connecting, translate_pool};
+use crate::driver::{Connection, Driver};
 
 /// How long a renewal or release waits for the pool before it opens a reserve connection.
 const RESERVE_AFTER: Duration = Duration::from_millis(500);
@@ -59,11 +57,11 @@ pub(crate) struct Purpose<'a> {
 
 /// Lends the connections of the pool and of the reserve.
 pub(crate) struct Lender {
-    pool: Pool,
+    pool: Arc<dyn Driver>,
     /// Whether the application uses the pool too, in which case waiting for it may be futile.
     is_shared: bool,
     reserve_permits: Arc<Semaphore>,
-    idle_reserve: Mutex<Vec<Reserve>>,
+    idle_reserve: Mutex<Vec<Checkout>>,
     reserve_returned: Notify,
     /// How many pooled connections may have been closed without the pool noticing.
     suspects: AtomicUsize,
@@ -72,31 +70,15 @@ pub(crate) struct Lender {
     abandoned_ended: Notify,
 }
 
-/// A connection beyond the pool's limit. The permit counts it for as long as it is open.
-type Reserve = (ClientWrapper, OwnedSemaphorePermit);
-
-enum Connection {
-    Pooled(Client),
-    Reserve(Reserve),
-}
-
-impl Connection {
-    fn client(&self) -> &ClientWrapper {
-        match self {
-            Self::Pooled(client) => client,
-            Self::Reserve((client, _)) => client,
-        }
-    }
-
-    fn close(self) {
-        if let Self::Pooled(client) = self {
-            drop(Object::take(client));
-        }
-    }
+/// A pooled or reserve connection.
+struct Checkout {
+    connection: Box<dyn Connection>,
+    /// Counts a reserve connection for as long as it is open.
+    reserve: Option<OwnedSemaphorePermit>,
 }
 
 impl Lender {
-    pub(crate) fn new(pool: Pool, is_shared: bool) -> Arc<Self> {
+    pub(crate) fn new(pool: Arc<dyn Driver>, is_shared: bool) -> Arc<Self> {
         Arc::new(Self {
             pool,
             is_shared,
@@ -114,7 +96,7 @@ impl Lender {
         if let Some(key) = purpose.key.filter(|_| !purpose.is_for_holder) {
             self.wait_for_abandoned(key).await;
         }
-        let lent = |reserve| Lent::new(self, Connection::Reserve(reserve), purpose);
+        let lent = |reserve| Lent::new(self, reserve, purpose);
         if let Some(reserve) = self.take_reserve() {
             return Ok(lent(reserve));
         }
@@ -132,8 +114,8 @@ impl Lender {
         // If the pool has idle connections, it was stuck validating a silent one.
         self.close_unused_for(wait);
         if !purpose.is_for_holder {
-            let message = "the connection pool is exhausted; make it larger, or keep its connections \
-                           for a shorter time";
+            let message = "timed out waiting for a connection; the pool is exhausted or cannot \
+                           reach the server";
             let error = Error::new(ErrorKind::Unavailable, message);
             return Err(error.with_effect(Effect::NotApplied));
         }
@@ -142,22 +124,21 @@ impl Lender {
             pooled = self.lend_pooled(purpose) => pooled,
             reserve = self.next_reserve() => Ok(lent(reserve)),
             Ok(permit) = Arc::clone(&self.reserve_permits).acquire_owned() => {
-                let opened = managed::Manager::create(self.pool.manager()).await;
-                Ok(lent((opened.map_err(translate_connecting)?, permit)))
+                let connection = self.pool.open_reserve().await?;
+                Ok(lent(Checkout { connection, reserve: Some(permit) }))
             }
         }
     }
 
     async fn lend_pooled<'a>(self: &'a Arc<Self>, purpose: Purpose<'a>) -> Result<Lent<'a>> {
         loop {
-            let pool = self.pool.clone();
-            let pooled = Lasting::new(async move { pool.get().await }).await;
-            let lent =
-                Lent::new(self, Connection::Pooled(pooled.map_err(translate_pool)?), purpose);
+            let pool = Arc::clone(&self.pool);
+            let connection = Lasting::new(async move { pool.checkout().await }).await?;
+            let mut lent = Lent::new(self, Checkout { connection, reserve: None }, purpose);
             let one_less = |suspects: usize| suspects.checked_sub(1);
             let (order, suspects) = (Ordering::Relaxed, &self.suspects);
             if suspects.fetch_update(order, order, one_less).is_err()
-                || lent.client()?.simple_query("").await.is_ok()
+                || lent.connection()?.ping().await
             {
                 return Ok(lent);
             }
@@ -184,24 +165,23 @@ impl Lender {
     /// too, so each is checked before its next request.
     pub(crate) fn suspect_idle(&self) {
         lock(&self.idle_reserve).clear();
-        self.suspects.store(self.pool.status().available, Ordering::Relaxed);
+        self.suspects.store(self.pool.idle(), Ordering::Relaxed);
     }
 
     /// Closes the idle connections that have not been used since a request began to hang.
     ///
-    /// They may be silent too, and finding out would cost a timeout each. Recently used connections
-    /// stay, so an overloaded server is not burdened with reconnects.
+    /// They may be silent too, and finding out would cost a timeout each.
     fn close_unused_for(&self, time: Duration) {
         lock(&self.idle_reserve).clear();
-        drop(self.pool.retain(|_, metrics| metrics.last_used() < time));
+        self.pool.evict_silent(time);
     }
 
-    fn take_reserve(&self) -> Option<Reserve> {
+    fn take_reserve(&self) -> Option<Checkout> {
         let mut idle = lock(&self.idle_reserve);
-        std::iter::from_fn(|| idle.pop()).find(|(client, _)| !client.is_closed())
+        std::iter::from_fn(|| idle.pop()).find(|reserve| !reserve.connection.is_closed())
     }
 
-    async fn next_reserve(&self) -> Reserve {
+    async fn next_reserve(&self) -> Checkout {
         loop {
             if let Some(reserve) = self.take_reserve() {
                 return reserve;
@@ -211,11 +191,9 @@ impl Lender {
     }
 
     /// Makes a connection available again. The reserve is kept only while the pool is exhausted.
-    fn put_back(&self, connection: Connection) {
-        if let Connection::Reserve(reserve) = connection
-            && self.pool.status().available == 0
-        {
-            lock(&self.idle_reserve).push(reserve);
+    fn put_back(&self, checkout: Checkout) {
+        if checkout.reserve.is_some() && self.pool.idle() == 0 {
+            lock(&self.idle_reserve).push(checkout);
             self.reserve_returned.notify_one();
         }
     }
@@ -224,39 +202,39 @@ impl Lender {
 /// A connection for one request. Dropping it abandons the request.
 pub(crate) struct Lent<'a> {
     /// `None` once it has been returned or closed.
-    connection: Option<Connection>,
+    checkout: Option<Checkout>,
     lender: &'a Arc<Lender>,
     purpose: Purpose<'a>,
     since: Instant,
 }
 
 impl<'a> Lent<'a> {
-    fn new(lender: &'a Arc<Lender>, connection: Connection, purpose: Purpose<'a>) -> Self {
-        Self { connection: Some(connection), lender, purpose, since: Instant::now() }
+    fn new(lender: &'a Arc<Lender>, checkout: Checkout, purpose: Purpose<'a>) -> Self {
+        Self { checkout: Some(checkout), lender, purpose, since: Instant::now() }
     }
 
-    pub(crate) fn client(&self) -> Result<&ClientWrapper> {
-        let client = self.connection.as_ref().map(Connection::client);
-        client.ok_or_else(|| Error::new(ErrorKind::Unavailable, "the connection was returned"))
+    pub(crate) fn connection(&mut self) -> Result<&mut Box<dyn Connection>> {
+        let connection = self.checkout.as_mut().map(|checkout| &mut checkout.connection);
+        connection.ok_or_else(|| Error::new(ErrorKind::Unavailable, "the connection was returned"))
     }
 
     /// Returns the connection after a response.
     pub(crate) fn put_back(mut self) {
-        if let Some(connection) = self.connection.take() {
-            self.lender.put_back(connection);
+        if let Some(checkout) = self.checkout.take() {
+            self.lender.put_back(checkout);
         }
     }
 
     pub(crate) fn close(mut self) {
-        if let Some(connection) = self.connection.take() {
-            connection.close();
+        if let Some(checkout) = self.checkout.take() {
+            checkout.connection.close();
         }
     }
 }
 
 impl Drop for Lent<'_> {
     fn drop(&mut self) {
-        let Some(connection) = self.connection.take() else { return };
+        let Some(checkout) = self.checkout.take() else { return };
         let waited = self.since.elapsed();
         if waited >= TIMED_OUT_AFTER && !self.purpose.is_blocked {
             self.lender.close_unused_for(waited);
@@ -265,7 +243,7 @@ impl Drop for Lent<'_> {
         let entry = self.purpose.key.map(|key| (key.to_owned(), Instant::now() + limit));
         let lender = Arc::clone(self.lender);
         lock(&lender.abandoned).extend(entry.clone());
-        let abandoned = Abandoned { connection: Some(connection), lender, entry };
+        let abandoned = Abandoned { checkout: Some(checkout), lender, entry };
         if let Ok(runtime) = Handle::try_current() {
             runtime.spawn(abandoned.recover(self.since, limit));
         }
@@ -275,18 +253,17 @@ impl Drop for Lent<'_> {
 /// A connection whose response is still pending. It stays checked out, because its session counts
 /// towards the limit until the statement ends. Dropping it closes the connection.
 struct Abandoned {
-    connection: Option<Connection>,
+    checkout: Option<Checkout>,
     lender: Arc<Lender>,
     entry: Option<(String, Instant)>,
 }
 
 impl Abandoned {
     async fn recover(mut self, sent: Instant, limit: Duration) {
-        let Some(connection) = &self.connection else { return };
-        // Responses arrive in order, so this one follows the pending one.
-        match timeout(limit, connection.client().simple_query("")).await {
-            Ok(Ok(_)) => self.connection.take().into_iter().for_each(|c| self.lender.put_back(c)),
-            Ok(Err(_)) => self.lender.suspect_idle(),
+        let Some(checkout) = &mut self.checkout else { return };
+        match timeout(limit, checkout.connection.ping()).await {
+            Ok(true) => self.checkout.take().into_iter().for_each(|it| self.lender.put_back(it)),
+            Ok(false) => self.lender.suspect_idle(),
             Err(_) => self.lender.close_unused_for(sent.elapsed()),
         }
     }
@@ -294,8 +271,8 @@ impl Abandoned {
 
 impl Drop for Abandoned {
     fn drop(&mut self) {
-        if let Some(connection) = self.connection.take() {
-            connection.close();
+        if let Some(checkout) = self.checkout.take() {
+            checkout.connection.close();
         }
         let mut abandoned = lock(&self.lender.abandoned);
         if let Some(index) = abandoned.iter().position(|entry| Some(entry) == self.entry.as_ref()) {

@@ -1,12 +1,15 @@
 #![doc = include_str!("../README.md")]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
-// In this order, each module imports only from earlier ones: error, schema, config, url, dial, tls,
-// connect, lender, listener, store, lock, batch, values, provider, manage, examine, fence, factory.
+// `xtask/src/check/order.rs` lists the order in which these modules may import each other.
 mod batch;
+#[cfg(feature = "sqlx08")]
+mod checks;
 mod config;
 mod connect;
 mod dial;
+mod driver;
+#[allow(dead_code, reason = "`driver` supersedes three of its predicates")]
 mod error;
 mod examine;
 mod factory;
@@ -16,12 +19,17 @@ mod lender;
 mod listener;
 mod lock;
 mod manage;
+mod native;
 mod provider;
 mod schema;
+#[cfg(feature = "sqlx08")]
+#[cfg_attr(docsrs, doc(cfg(feature = "sqlx08")))]
+pub mod sqlx08;
 mod store;
 mod tls;
 mod url;
 mod values;
+mod waiters;
 
 pub use config::PostgresConfig;
 /// The crate of the pool that [`PostgresConfig::pool`] takes, in the matching version.
@@ -29,6 +37,6 @@ pub use deadpool_postgres;
 pub use factory::{PostgresFactory, factory};
 pub use fence::{fence, fence_reader};
 pub use provider::PostgresProvider;
-pub use schema::{schema_sql, upgrade_sql};
+pub use schema::{fence_sql, schema_sql, upgrade_sql};
 /// The driver whose configuration [`PostgresConfig::new`] takes, in the matching version.
 pub use tokio_postgres;

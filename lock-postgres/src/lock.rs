@@ -11,10 +11,9 @@ use lock_core::backend::{
     Subscription, Transfer, Ttl, check_raise,
 };
 use lock_core::{Error, ErrorKind, FencingToken, Lock, Result};
-use tokio_postgres::Row;
-use tokio_postgres::types::{FromSql, Type};
+use tokio_postgres::types::Type;
 
-use crate::error::translate;
+use crate::driver::{Row, column};
 use crate::store::{Store, micros};
 
 /// The lock of one claim.
@@ -220,10 +219,6 @@ fn grant(row: &Row) -> Result<Grant> {
 
 pub(crate) fn fencing(row: &Row) -> Result<Option<FencingToken>> {
     column::<Option<i64>>(row, "fencing")?.map(FencingToken::try_from).transpose()
-}
-
-pub(crate) fn column<'a, T: FromSql<'a>>(row: &'a Row, name: &str) -> Result<T> {
-    row.try_get(name).map_err(translate)
 }
 
 /// Converts microseconds. A negative number belongs to a lease that has just ended, and becomes

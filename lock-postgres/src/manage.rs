@@ -5,10 +5,10 @@ use lock_core::backend::{Claim, Inspect, List, Page, Release, Revoke, Ttl, relea
 use lock_core::{
     FencingToken, Holder, LockKey, LockProvider as _, Metadata, Occupancy, OwnerFingerprint, Result,
 };
-use tokio_postgres::Row;
 use tokio_postgres::types::Type;
 
-use crate::lock::{column, duration, fencing, mode};
+use crate::driver::{Row, column};
+use crate::lock::{duration, fencing, mode};
 use crate::provider::PostgresProvider;
 
 /// Lists one page of keys, with a row per holder. A key without holders gets a row too, so that the
@@ -65,7 +65,7 @@ impl List for PostgresProvider {
         let arguments = [(&after as _, Type::TEXT), (&prefix as _, Type::TEXT)];
         let rows = self.store.select_keys(LIST, &arguments).await?;
         let (mut held, mut next) = (Vec::new(), None);
-        for rows in rows.chunk_by(|a, b| a.get::<_, &str>("key") == b.get::<_, &str>("key")) {
+        for rows in rows.chunk_by(|a, b| column::<&str>(a, "key").ok() == column(b, "key").ok()) {
             let key: &str = column(&rows[0], "key")?;
             let occupancy = occupancy(rows)?;
             if !occupancy.is_free() {

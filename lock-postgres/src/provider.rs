@@ -8,12 +8,13 @@ use lock_core::backend::{
 };
 use lock_core::{Lock, LockProvider, Result};
 
-use crate::config::PostgresConfig;
+use crate::config::{PostgresConfig, Source};
 use crate::connect::connect;
 use crate::identity::with_alias;
-use crate::listener::Listener;
+use crate::listener::NativeListener;
 use crate::lock::PostgresLock;
-use crate::store::Store;
+use crate::store::{Setup, Store};
+use crate::waiters::Listener;
 
 /// With a pool of one connection, a renewal must not wait for an acquisition that has it. There are
 /// connections beyond the pool for that.
@@ -58,14 +59,27 @@ impl PostgresProvider {
     pub async fn connect(config: PostgresConfig) -> Result<Self> {
         require_runtime()?;
         let connections = connect(&config).await?;
-        let listener = connections.listen.clone().map(|server| Listener::new(server, &config));
+        let listener =
+            connections.listen.clone().map(|server| NativeListener::new(server, &config));
         let mut info = with_alias(info(connections.pool.status().max_size), &config);
         if let Some(id) = connections.store_id.as_deref() {
             info = info.with_store_id(id);
         }
-        let store = Store::new(connections, listener, &config);
+        let setup = Setup {
+            driver: Arc::new(connections.pool),
+            is_shared: matches!(config.source, Source::Pool(_)),
+            prepares: !connections.pooled,
+            has_batches: connections.has_batches,
+            listener: listener.map(Listener::new),
+            schema: config.schema,
+            idle_ttl: config.idle_ttl,
+        };
+        Self::start(info, setup).await
+    }
+
+    pub(crate) async fn start(info: ProviderInfo, setup: Setup) -> Result<Self> {
+        let store = Arc::new(Store::new(setup));
         store.set_clock().await?;
-        let store = Arc::new(store);
         Ok(Self { info, store })
     }
 }
@@ -99,7 +113,7 @@ impl LockProvider for PostgresProvider {
     }
 
     fn as_renew_batch(&self) -> Option<&dyn RenewBatch> {
-        self.store.connections.has_batches.then_some(&*self.store)
+        self.store.has_batches.then_some(&*self.store)
     }
 
     fn as_revoke(&self) -> Option<&dyn Revoke> {
@@ -120,7 +134,7 @@ impl fmt::Debug for PostgresProvider {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("PostgresProvider")
             .field("schema", &self.store.schema)
-            .field("pool", &self.store.connections.pool.status())
+            .field("idle_connections", &self.store.driver.idle())
             .finish_non_exhaustive()
     }
 }

@@ -2,13 +2,10 @@
 
 use std::time::Duration;
 
-use deadpool_postgres::{Client, Object, Pool};
 use lock_core::{Error, ErrorKind, Result};
 use tokio::time::timeout;
-use tokio_postgres::IsolationLevel;
-use tokio_postgres::types::Type;
 
-use crate::error::{misconfigured, translate, translate_pool};
+use crate::driver::{Driver, column};
 
 const SQL: &str = include_str!("schema.sql");
 
@@ -54,10 +51,35 @@ const VERSION: usize = 1 + FLAWS.len();
 /// # Ok::<(), lock_core::Error>(())
 /// ```
 pub fn schema_sql(schema: &str) -> Result<String> {
-    let upgrade = upgrade_sql(schema)?;
+    Ok(create_schema(schema) + &upgrade_sql(schema)?)
+}
+
+/// Returns the SQL that creates only what [`fence`](crate::fence()) needs, for a database whose
+/// locks are in another store.
+///
+/// It creates the schema, the table `resources` and the function `fence`, unless they exist. It has
+/// two statements like [`schema_sql`], which you can run later to store locks too.
+///
+/// # Errors
+///
+/// The same as [`schema_sql`].
+///
+/// # Examples
+///
+/// ```no_run
+/// # async fn example(db: lock_postgres::tokio_postgres::Client) -> Result<(), Box<dyn std::error::Error>> {
+/// db.batch_execute(&lock_postgres::fence_sql("locks")?).await?;
+/// # Ok(())
+/// # }
+/// ```
+pub fn fence_sql(schema: &str) -> Result<String> {
+    Ok(create_schema(schema) + &fill_in(include_str!("fence.sql"), schema)?)
+}
+
+fn create_schema(schema: &str) -> String {
     // `IF NOT EXISTS` alone fails if two sessions race, and needs a privilege even if the schema
     // exists. The semicolons are escaped because callers may split the SQL at the first one.
-    Ok(format!(
+    format!(
         r#"DO E'BEGIN
     PERFORM pg_advisory_xact_lock(hashtext(''lock-postgres {schema}''))\x3B
     IF NOT EXISTS (SELECT FROM pg_catalog.pg_namespace WHERE nspname = ''{schema}'') THEN
@@ -65,8 +87,8 @@ pub fn schema_sql(schema: &str) -> Result<String> {
     END IF\x3B
 END';
 
-{upgrade}"#
-    ))
+"#
+    )
 }
 
 /// Returns the second statement of [`schema_sql`], for a schema that exists.
@@ -85,8 +107,12 @@ END';
 /// # Ok::<(), lock_core::Error>(())
 /// ```
 pub fn upgrade_sql(schema: &str) -> Result<String> {
+    fill_in(SQL, schema)
+}
+
+fn fill_in(template: &str, schema: &str) -> Result<String> {
     check_name(schema)?;
-    Ok(SQL
+    Ok(template
         .replace("{schema}", &format!("\"{schema}\"")) // it may be a keyword
         .replace("{name}", schema)
         .replace("{version}", &VERSION.to_string()))
@@ -99,7 +125,7 @@ pub(crate) fn check_name(schema: &str) -> Result<()> {
     if starts && schema.len() <= 63 && schema.bytes().all(plain) {
         return Ok(());
     }
-    Err(misconfigured(
+    Err(Error::misconfigured(
         "the name of the schema is invalid; use up to 63 lowercase letters, digits and \
          underscores, and do not start with a digit",
     ))
@@ -112,7 +138,7 @@ pub(crate) fn check_name(schema: &str) -> Result<()> {
 /// impossible, for instance because the user does not own the schema, it logs what is missing.
 /// Returns the version that the schema has afterwards.
 pub(crate) async fn prepare(
-    pool: &Pool,
+    pool: &dyn Driver,
     schema: &str,
     installed: Option<usize>,
     migrates: bool,
@@ -130,13 +156,13 @@ pub(crate) async fn prepare(
             return migrate(pool, schema, limit).await.map(|()| VERSION);
         }
         None if schema == "public" => {
-            return Err(misconfigured(
+            return Err(Error::misconfigured(
                 "`schema` names `public`, which has no locks, and is probably that of your application; \
                  remove `schema`, so that the locks have a schema of their own",
             ));
         }
         None => {
-            return Err(misconfigured(format!(
+            return Err(Error::misconfigured(format!(
                 "the schema `{schema}` lacks the tables and functions of the locks; connect once \
                  with `migrate=on` (in code: `.migrate(true)`), or run the SQL that \
                  `lock_postgres::schema_sql` returns"
@@ -169,25 +195,26 @@ pub(crate) fn missing(version: usize) -> Option<String> {
 /// Returns the version of the schema, or `None` if it lacks the functions of the locks.
 ///
 /// This reads the catalogue, because the user may not be allowed to call the function `version`.
-pub(crate) async fn installed(pool: &Pool, schema: &str) -> Result<Option<usize>> {
-    let client = pool.get().await.map_err(translate_pool)?;
+pub(crate) async fn installed(pool: &dyn Driver, schema: &str) -> Result<Option<usize>> {
     let find = format!(
         "SELECT CASE WHEN to_regproc('\"{schema}\".open_key') IS NOT NULL THEN ( \
              SELECT max(substring(prosrc, '[0-9]+')::int) FROM pg_catalog.pg_proc \
              WHERE proname = 'version' AND pronamespace = to_regnamespace('\"{schema}\"') \
-         ) END"
+         ) END AS version"
     );
-    let row = client.query_typed_one(&find, &[]).await;
-    let version: Option<i32> = row.and_then(|row| row.try_get(0)).map_err(translate)?;
+    let row = pool.checkout().await?.query_one(&find).await?;
+    let version: Option<i32> = column(&row, "version")?;
     Ok(version.map(|version| usize::try_from(version).unwrap_or_default()))
 }
 
 /// Creates or upgrades the tables and functions. Clients that start at the same time wait for each
 /// other.
-async fn migrate(pool: &Pool, schema: &str, limit: Duration) -> Result<()> {
-    let mut connection = pool.get().await.map_err(translate_pool)?;
-    timeout(limit, run_migration(&mut connection, schema)).await.unwrap_or_else(|_| {
-        drop(Object::take(connection)); // it still waits
+async fn migrate(pool: &dyn Driver, schema: &str, limit: Duration) -> Result<()> {
+    // The statements wait for an advisory lock, and must then see what its holder has created.
+    let sql = format!("SET TRANSACTION ISOLATION LEVEL READ COMMITTED; {}", schema_sql(schema)?);
+    let mut connection = pool.checkout().await?;
+    timeout(limit, connection.execute(&sql)).await.unwrap_or_else(|_| {
+        connection.close(); // its statement is still waiting
         Err(Error::new(
             ErrorKind::Unavailable,
             format!(
@@ -197,19 +224,4 @@ async fn migrate(pool: &Pool, schema: &str, limit: Duration) -> Result<()> {
             ),
         ))
     })
-}
-
-async fn run_migration(connection: &mut Client, schema: &str) -> Result<()> {
-    let transaction = connection.build_transaction().isolation_level(IsolationLevel::ReadCommitted);
-    let transaction = transaction.start().await.map_err(translate)?;
-    let lock = format!("SELECT pg_advisory_xact_lock(hashtext('lock-postgres {schema}'))");
-    transaction.batch_execute(&lock).await.map_err(translate)?;
-    let exists = "SELECT EXISTS (SELECT FROM pg_catalog.pg_namespace WHERE nspname = $1)";
-    let exists = transaction.query_typed_one(exists, &[(&schema, Type::TEXT)]).await;
-    let sql = match exists.and_then(|row| row.try_get(0)).map_err(translate)? {
-        true => upgrade_sql(schema)?,
-        false => schema_sql(schema)?,
-    };
-    transaction.batch_execute(&sql).await.map_err(translate)?;
-    transaction.commit().await.map_err(translate)
 }

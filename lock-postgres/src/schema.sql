@@ -78,12 +78,17 @@ IF installed IS NULL THEN
     CREATE TABLE {schema}.swept (fencing bigint NOT NULL);
     INSERT INTO {schema}.swept VALUES (0);
 
-    -- The largest fencing tokens that were recorded for each resource of the application.
-    CREATE TABLE {schema}.resources (
-        resource text COLLATE "C" PRIMARY KEY,
-        writer bigint NOT NULL, -- of a writer
-        latest bigint NOT NULL  -- of a writer or a reader
-    );
+    -- The largest fencing tokens recorded for each of the application's resources. `fence.sql` may have created it.
+    IF NOT EXISTS (
+        SELECT FROM pg_catalog.pg_proc
+        WHERE proname = 'fence' AND pronamespace = (SELECT oid FROM pg_catalog.pg_namespace WHERE nspname = '{name}')
+    ) THEN
+        CREATE TABLE {schema}.resources (
+            resource text COLLATE "C" PRIMARY KEY,
+            writer bigint NOT NULL, -- from a writer
+            latest bigint NOT NULL  -- from a writer or a reader
+        );
+    END IF;
 END IF;
 
 IF coalesce(installed, 0) < 6 THEN

@@ -4,20 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
-use deadpool_postgres::ClientWrapper;
 use lock_core::Result;
-use tokio_postgres::types::{ToSql, Type};
-use tokio_postgres::{Error, Row};
+use tokio_postgres::types::Type;
 
-use crate::config::{PostgresConfig, Source};
-use crate::connect::Connections;
-use crate::error::{is_late, is_lock_timeout, is_of_a_statement, read_only, translate};
+use crate::driver::{Argument, Driver, Row, column, is_late, is_lock_timeout, only_row};
+use crate::error::read_only;
 use crate::lender::{Lender, Purpose};
-use crate::listener::Listener;
-
-/// An argument of a function. With explicit types, a statement can run without being prepared
-/// first.
-pub(crate) type Argument<'a> = (&'a (dyn ToSql + Sync), Type);
+use crate::waiters::Listener;
 
 /// The arguments of a function call. The first one also sets the lock timeout, so that the server
 /// ends a blocked statement even if its client has given up on it.
@@ -44,30 +37,37 @@ const LATEST: Duration = Duration::from_secs(20);
 /// The time between two sweeps, which delete idle rows.
 const SWEEP: Duration = Duration::from_secs(300);
 
+/// What connecting has established, with either driver.
+pub(crate) struct Setup {
+    pub(crate) driver: Arc<dyn Driver>,
+    /// Whether the application uses the pool too.
+    pub(crate) is_shared: bool,
+    /// Whether statements may be prepared, which rules out a pooler.
+    pub(crate) prepares: bool,
+    /// Whether the schema had the function `renew_batch` when the provider connected.
+    pub(crate) has_batches: bool,
+    pub(crate) listener: Option<Listener>,
+    pub(crate) schema: String,
+    pub(crate) idle_ttl: Duration,
+}
+
 /// The database that stores the locks.
 pub(crate) struct Store {
-    pub(crate) connections: Connections,
+    pub(crate) driver: Arc<dyn Driver>,
+    pub(crate) prepares: bool,
+    pub(crate) has_batches: bool,
+    pub(crate) listener: Option<Listener>,
     pub(crate) schema: String,
     idle_ttl: Duration,
-    pub(crate) listener: Option<Listener>,
     clock: ServerClock,
     lender: Arc<Lender>,
 }
 
 impl Store {
-    pub(crate) fn new(
-        connections: Connections,
-        listener: Option<Listener>,
-        config: &PostgresConfig,
-    ) -> Self {
-        Self {
-            lender: Lender::new(connections.pool.clone(), matches!(config.source, Source::Pool(_))),
-            connections,
-            schema: config.schema.clone(),
-            idle_ttl: config.idle_ttl,
-            listener,
-            clock: ServerClock::new(),
-        }
+    pub(crate) fn new(setup: Setup) -> Self {
+        let Setup { driver, is_shared, prepares, has_batches, listener, schema, idle_ttl } = setup;
+        let (lender, clock) = (Lender::new(Arc::clone(&driver), is_shared), ServerClock::new());
+        Self { driver, prepares, has_batches, listener, schema, idle_ttl, clock, lender }
     }
 
     /// Calls the function of a lock operation. Passes the request's deadline as the first argument,
@@ -89,15 +89,15 @@ impl Store {
             let sql = self.invocation(function, all.len());
             // The keys of a batch are renewed individually rather than wait for a blocked row.
             let rows = match key {
-                Some(_) => self.run(&sql, &all, purpose).await?,
-                None => self.run_once(&sql, &all, purpose).await?,
+                Some(_) => self.run(&sql, &all, purpose).await,
+                None => self.run_once(&sql, &all, purpose).await,
             };
             match rows {
                 // The server's clock was set, or the request was delayed.
                 Err(error) if is_late(&error) && !is_second => self.set_clock().await?,
                 rows => {
-                    let row = only_row(rows.map_err(translate)?)?;
-                    self.clock.set(row.try_get("present").map_err(translate)?);
+                    let row = only_row(rows?)?;
+                    self.clock.set(column(&row, "present")?);
                     return Ok(row);
                 }
             }
@@ -108,7 +108,7 @@ impl Store {
     /// Asks the server for the time.
     pub(crate) async fn set_clock(&self) -> Result<()> {
         let now = only_row(self.read("now", &[]).await?)?;
-        self.clock.set(now.try_get(0).map_err(translate)?);
+        self.clock.set(column(&now, "f")?);
         Ok(())
     }
 
@@ -135,13 +135,14 @@ impl Store {
 
     /// Runs a query that only reads.
     pub(crate) async fn select(&self, sql: &str, arguments: &[Argument<'_>]) -> Result<Vec<Row>> {
-        self.run(sql, arguments, Purpose::default()).await?.map_err(translate)
+        self.run(sql, arguments, Purpose::default()).await
     }
 
     /// Builds the statement that calls a function.
     ///
     /// It sets the lock timeout for its own transaction, which also works through a pooler and on
-    /// an application's connections. Doing so in an argument makes it precede the call.
+    /// an application's connections. Doing so in an argument makes it precede the call. A scalar
+    /// result is in the column `f`.
     fn invocation(&self, function: &str, arguments: usize) -> String {
         let (schema, arguments) = (&self.schema, ARGUMENTS[..arguments].join(", "));
         format!("SELECT f.*, {READ_ONLY} FROM \"{schema}\".{function}({arguments}) f")
@@ -154,51 +155,37 @@ impl Store {
         sql: &str,
         arguments: &[Argument<'_>],
         mut purpose: Purpose<'_>,
-    ) -> Result<Result<Vec<Row>, Error>> {
+    ) -> Result<Vec<Row>> {
         loop {
-            match self.run_once(sql, arguments, purpose).await? {
+            match self.run_once(sql, arguments, purpose).await {
                 Err(error) if is_lock_timeout(&error) => purpose.is_blocked = true,
-                rows => return Ok(rows),
+                rows => return rows,
             }
         }
     }
 
-    /// Runs a statement. The outer error means that it had no effect.
+    /// Runs a statement on a borrowed connection.
     async fn run_once(
         &self,
         sql: &str,
         arguments: &[Argument<'_>],
         purpose: Purpose<'_>,
-    ) -> Result<Result<Vec<Row>, Error>> {
-        let connection = self.lender.lend(purpose).await?;
-        let rows = self.ask(connection.client()?, sql, arguments).await;
+    ) -> Result<Vec<Row>> {
+        let mut connection = self.lender.lend(purpose).await?;
+        let rows = connection.connection()?.query(sql, arguments, self.prepares).await;
         let first = rows.as_ref().ok().and_then(|rows| rows.first());
-        if first.is_some_and(|row| row.try_get("read_only").unwrap_or(false)) {
+        if first.is_some_and(|row| column(row, "read_only").unwrap_or(false)) {
             // The next connection may reach the primary.
             connection.close();
             return Err(read_only());
         }
-        if rows.as_ref().err().is_none_or(is_of_a_statement) {
+        if rows.as_ref().err().is_none_or(|error| !error.is_disconnected()) {
             connection.put_back();
         } else {
             connection.close();
             self.lender.suspect_idle();
         }
-        Ok(rows)
-    }
-
-    async fn ask(
-        &self,
-        connection: &ClientWrapper,
-        sql: &str,
-        arguments: &[Argument<'_>],
-    ) -> Result<Vec<Row>, Error> {
-        if self.connections.pooled {
-            return connection.query_typed(sql, arguments).await;
-        }
-        let (values, types): (Vec<_>, Vec<_>) = arguments.iter().cloned().unzip();
-        let statement = connection.prepare_typed_cached(sql, &types).await?;
-        connection.query(&statement, &values).await
+        rows
     }
 
     /// Starts a sweep in the background, if one is due.
@@ -220,18 +207,9 @@ impl Store {
     /// meanwhile.
     async fn sweep(&self) -> Result<()> {
         let keep = micros(self.idle_ttl);
-        while only_row(self.read("sweep", &[(&keep, Type::INT8)]).await?)?
-            .try_get(0)
-            .map_err(translate)?
-        {}
+        while column(&only_row(self.read("sweep", &[(&keep, Type::INT8)]).await?)?, "f")? {}
         Ok(())
     }
-}
-
-pub(crate) fn only_row(rows: Vec<Row>) -> Result<Row> {
-    rows.into_iter().next().ok_or_else(|| {
-        lock_core::Error::new(lock_core::ErrorKind::Corrupt, "the server's answer has no row")
-    })
 }
 
 /// An estimate of the server's time, based on its last answer.

@@ -12,9 +12,9 @@ use lock_core::{
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{IsNull, ToSql, Type, accepts, to_sql_checked};
 
-use crate::error::server_error;
-use crate::lock::{column, duration};
-use crate::store::{Store, micros, only_row};
+use crate::driver::{column, only_row, report};
+use crate::lock::duration;
+use crate::store::{Store, micros};
 
 #[async_trait]
 impl Values for Store {
@@ -68,10 +68,10 @@ impl Store {
     ///
     /// The server is asked every time, so that an upgrade takes effect without a restart.
     async fn explain(&self, error: Error) -> Error {
-        let Some(cause) = server_error(&error) else { return error };
-        if *cause.code() != SqlState::UNDEFINED_FUNCTION {
+        let Some((code, message)) = report(&error) else { return error };
+        if code != SqlState::UNDEFINED_FUNCTION.code() {
             // The detail and the context of a server error can quote a row or the arguments.
-            let source = format!("{} (SQLSTATE {})", cause.message(), cause.code().code());
+            let source = format!("{message} (SQLSTATE {code})");
             return error.with_source(source);
         }
         // The function is also missing on a lagging standby, and in an empty schema.

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use lock_harness::Shared;
 use lock_harness::postgres::{Pooler, Server};
-use lock_postgres::PostgresConfig;
+use lock_postgres::{PostgresConfig, PostgresProvider};
 use lock_testkit::conformance;
 use support::Admin as _;
 use support::subject::{elsewhere, in_one_schema};
@@ -30,7 +30,7 @@ conformance!(postgres_behind_a_pooler, || async {
     let (server, direct) = (Arc::clone(&pooled.0), pooled.0.config());
     let pooler = elsewhere(&direct, pooled.1.port);
     let config = PostgresConfig::new(pooler).listen(direct).migrate(true);
-    in_one_schema(server, config)
+    in_one_schema(server, async || PostgresProvider::connect(config.clone()).await.unwrap())
         .await
         .guarded_by(pooled)
         .pin_skips(include_str!("skips/pooler.txt"))

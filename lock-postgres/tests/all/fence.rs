@@ -7,7 +7,7 @@ mod ledger;
 use crate::support::{Database, connect};
 use lock_core::FencingToken;
 use lock_postgres::tokio_postgres::Client;
-use lock_postgres::{PostgresConfig, PostgresProvider, fence, fence_reader};
+use lock_postgres::{PostgresConfig, PostgresProvider, fence, fence_reader, fence_sql};
 
 fn token(number: u64) -> FencingToken {
     FencingToken::new(number).unwrap()
@@ -77,4 +77,26 @@ async fn f1_a_later_holder_waits_for_an_earlier_transaction() {
     earlier.commit().await.unwrap();
     assert!(!later.await.unwrap());
     assert!(is_stale(&mut first, 1, false).await);
+}
+
+/// Covers F1.
+#[tokio::test]
+async fn fencing_table_works_alone_and_survives_the_full_schema() {
+    const DEFINITIONS: &str = "
+        SELECT pg_get_functiondef('locks.fence'::regproc) || string_agg(
+            concat_ws(' ', column_name, data_type, is_nullable, collation_name), ', '
+            ORDER BY ordinal_position)
+        FROM information_schema.columns WHERE table_name = 'resources'";
+    let definitions =
+        async |db: &Client| db.query_one(DEFINITIONS, &[]).await.unwrap().get::<_, String>(0);
+    let (database, full) = (Database::create().await, Database::create().await);
+    let sql = fence_sql("locks").unwrap();
+    database.run(&format!("{sql}; {sql}")).await;
+    let mut db = connect(&database.config()).await;
+    assert_eq!(definitions(&db).await, definitions(&migrated(&full).await).await);
+    assert!(!is_stale(&mut db, 5, false).await);
+
+    migrated(&database).await;
+    database.run(&sql).await;
+    assert!(is_stale(&mut db, 4, false).await);
 }

@@ -23,7 +23,7 @@ const HASHES: [u64; 6] = [
     0xdc4f_9c97_c48c_8924,
     0x150b_0ae6_8845_7ff9,
     0xe1ff_80f2_98c3_70c9,
-    0x7b31_1443_0435_4801,
+    0xffba_f615_49cd_a9f6,
 ];
 
 /// The version that this crate creates.

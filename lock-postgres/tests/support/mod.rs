@@ -8,9 +8,12 @@
 )]
 #![allow(dead_code, reason = "each test file uses only a part of it")]
 
+pub(crate) mod clients;
 pub(crate) mod contest;
 mod database;
 pub(crate) mod doorman;
+#[cfg(feature = "sqlx08")]
+pub(crate) mod sqlx;
 pub(crate) mod subject;
 
 use std::sync::Arc;

@@ -14,9 +14,8 @@ use lock_testkit::Subject;
 use super::{Admin as _, Database, common_server, connect, privileges};
 
 /// Returns a subject without hooks. Its keys have this prefix.
-async fn subject(config: PostgresConfig, prefix: &str) -> Subject {
-    let provider = PostgresProvider::connect(config.clone()).await.unwrap();
-    let another = PostgresProvider::connect(config).await.unwrap();
+async fn subject(connect: impl AsyncFn() -> PostgresProvider, prefix: &str) -> Subject {
+    let (provider, another) = (connect().await, connect().await);
     let neighbour = Prefixed::new(another.clone(), format!("{prefix}other:")).unwrap();
     let prefixed = |provider| Prefixed::new(provider, prefix).unwrap();
     Subject::new(prefixed(provider)).another(prefixed(another)).neighbour(neighbour)
@@ -91,7 +90,7 @@ pub(crate) fn elsewhere(config: &Config, port: u16) -> Config {
 /// Returns a subject with every hook. It has its own user with the privileges of the README, and a
 /// proxy to the server.
 pub(crate) async fn with_every_hook() -> Subject {
-    in_database(common_server().config()).await
+    in_database(common_server().config(), native).await
 }
 
 /// Returns the same subject, with a mistake in the SQL of its schema.
@@ -102,14 +101,24 @@ pub(crate) async fn with_mistake(right: &str, wrong: &str) -> Subject {
         sql.replace(right, wrong)
     };
     database.run(&schema(change)).await;
-    in_database(database.config()).await
+    in_database(database.config(), native).await
 }
 
-async fn in_database(database: Config) -> Subject {
+/// Some cases block more requests at a time than the default pool has connections.
+pub(crate) const CONNECTIONS: u16 = 40;
+
+async fn native(server: Config) -> PostgresProvider {
+    let config = PostgresConfig::new(server).schema("cases").connections(CONNECTIONS.into());
+    PostgresProvider::connect(config).await.unwrap()
+}
+
+/// Returns a subject with every hook, whose providers `connect` to the schema `cases`.
+pub(crate) async fn in_database(
+    database: Config,
+    connect: impl AsyncFn(Config) -> PostgresProvider,
+) -> Subject {
     let (case, config) = Case::start(database).await;
-    // Some cases block more requests at once than the default pool has connections.
-    let config = PostgresConfig::new(config).schema("cases").connections(40);
-    let subject = subject(config, &format!("{}:", case.name)).await;
+    let subject = subject(async || connect(config.clone()).await, &format!("{}:", case.name)).await;
     let own = || case.clone();
     let (expiring, cutting, muting, refusing) = (own(), own(), own(), own());
     let (denying, losing, counting, stalling) = (own(), own(), own(), own());
@@ -162,9 +171,12 @@ async fn in_database(database: Config) -> Subject {
 }
 
 /// Returns a subject whose schema is that of all cases. Its only hook ends leases.
-pub(crate) async fn in_one_schema(server: Arc<Server>, config: PostgresConfig) -> Subject {
+pub(crate) async fn in_one_schema(
+    server: Arc<Server>,
+    connect: impl AsyncFn() -> PostgresProvider,
+) -> Subject {
     let expiring = Arc::clone(&server);
-    subject(config, "app:").await.guarded_by(server).expire_with(move |key| {
+    subject(connect, "app:").await.guarded_by(server).expire_with(move |key| {
         let server = Arc::clone(&expiring);
         async move {
             let free = "UPDATE locks.keys SET holders = '{}' WHERE key =";

@@ -1,0 +1,118 @@
+//! What the lock logic needs from a database driver.
+//!
+//! Every driver exchanges values in PostgreSQL's binary format, so all of them use the conversions
+//! of `tokio_postgres::types`.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use lock_core::{Error, ErrorKind, Result};
+use tokio_postgres::types::{FromSql, ToSql, Type};
+
+use crate::error::server_error;
+
+/// A statement argument. With explicit types, a statement can run without being prepared first.
+pub(crate) type Argument<'a> = (&'a (dyn ToSql + Sync), Type);
+
+/// A connection pool.
+#[async_trait]
+pub(crate) trait Driver: Send + Sync {
+    /// Checks out a connection, which returns to the pool when dropped.
+    async fn checkout(&self) -> Result<Box<dyn Connection>>;
+
+    /// Opens a connection that is set up like the pool's, but does not count towards its limit.
+    async fn open_reserve(&self) -> Result<Box<dyn Connection>>;
+
+    /// Returns the number of idle connections.
+    fn idle(&self) -> usize;
+
+    /// Gets rid of idle connections that may have gone silent within the last `time`.
+    fn evict_silent(&self, time: Duration);
+}
+
+/// A connection. An error [is disconnected](Error::is_disconnected) unless it can be reused.
+#[async_trait]
+pub(crate) trait Connection: Send {
+    /// Runs a statement in its own transaction. `prepare` allows a cached prepared statement, which
+    /// requires that no pooler is in between.
+    async fn query(
+        &mut self,
+        sql: &str,
+        arguments: &[Argument<'_>],
+        prepare: bool,
+    ) -> Result<Vec<Row>>;
+
+    /// Runs several statements in one transaction.
+    async fn execute(&mut self, sql: &str) -> Result<()>;
+
+    /// Waits for a cancelled statement to finish, and returns whether the connection still works.
+    async fn ping(&mut self) -> bool;
+
+    /// Returns whether the connection is known to be unusable.
+    fn is_closed(&self) -> bool;
+
+    /// Closes the connection instead of returning it to its pool.
+    fn close(self: Box<Self>);
+}
+
+impl dyn Connection {
+    /// Runs a query that returns one row, without preparing it.
+    pub(crate) async fn query_one(&mut self, sql: &str) -> Result<Row> {
+        only_row(self.query(sql, &[], false).await?)
+    }
+}
+
+/// A result row.
+pub(crate) enum Row {
+    Native(tokio_postgres::Row),
+    #[cfg(feature = "sqlx08")]
+    Sqlx(sqlx_postgres::PgRow),
+}
+
+type DecodeError = Box<dyn std::error::Error + Send + Sync>;
+
+pub(crate) fn column<'a, T: FromSql<'a>>(row: &'a Row, name: &str) -> Result<T> {
+    let value: Result<T, DecodeError> = match row {
+        Row::Native(row) => row.try_get(name).map_err(Into::into),
+        #[cfg(feature = "sqlx08")]
+        Row::Sqlx(row) => decode(row, name),
+    };
+    value.map_err(|error| {
+        let message = format!("failed to read the column `{name}` of the server's response");
+        Error::new(ErrorKind::Unavailable, message).with_source(error)
+    })
+}
+
+#[cfg(feature = "sqlx08")]
+fn decode<'a, T: FromSql<'a>>(row: &'a sqlx_postgres::PgRow, name: &str) -> Result<T, DecodeError> {
+    use sqlx_core::{row::Row as _, value::ValueRef as _};
+    let value = row.try_get_raw(name)?;
+    let kind = value.type_info().oid().and_then(|oid| Type::from_oid(oid.0));
+    T::from_sql_nullable(&kind.filter(T::accepts).ok_or("unexpected type")?, value.as_bytes().ok())
+}
+
+pub(crate) fn only_row(rows: Vec<Row>) -> Result<Row> {
+    let missing = || Error::new(ErrorKind::Corrupt, "the server's response has no row");
+    rows.into_iter().next().ok_or_else(missing)
+}
+
+/// Returns the SQLSTATE and message behind a translated error, if it came from the server.
+pub(crate) fn report(error: &Error) -> Option<(&str, &str)> {
+    #[cfg(feature = "sqlx08")]
+    if let Some(cause) = std::error::Error::source(error)?.downcast_ref::<sqlx_core::Error>() {
+        let cause: &sqlx_postgres::PgDatabaseError =
+            cause.as_database_error()?.try_downcast_ref()?;
+        return Some((cause.code(), cause.message()));
+    }
+    server_error(error).map(|cause| (cause.code().code(), cause.message()))
+}
+
+/// Returns whether the server rejected a request because it arrived after its deadline.
+pub(crate) fn is_late(error: &Error) -> bool {
+    matches!(report(error), Some(("LK001", _)))
+}
+
+/// Returns whether a statement was rolled back because it reached its `lock_timeout`.
+pub(crate) fn is_lock_timeout(error: &Error) -> bool {
+    matches!(report(error), Some(("55P03", _)))
+}

@@ -1,0 +1,174 @@
+//! Runs statements on a sqlx connection, and never returns it to its pool in the middle of one.
+
+use async_trait::async_trait;
+use bytes::BytesMut;
+use lock_core::Result;
+use sqlx_core::Error as SqlxError;
+use sqlx_core::connection::Connection as _;
+use sqlx_core::encode::{Encode, IsNull};
+use sqlx_core::error::BoxDynError;
+use sqlx_core::executor::Executor as _;
+use sqlx_core::row::Row as _;
+use sqlx_postgres::types::Oid;
+use sqlx_postgres::{PgArgumentBuffer, PgConnection, PgPool, PgRow, PgTypeInfo, Postgres};
+use tokio::runtime::Handle;
+
+use super::error::{is_statement_error, translate};
+use crate::driver::{Argument, Connection, Row};
+
+/// Starts the transaction that keeps a pooler from switching sessions while sqlx parses and runs an
+/// unnamed statement. The timeout unblocks the key if this process pauses before it commits.
+const BEGIN: &str = "BEGIN; SET LOCAL idle_in_transaction_session_timeout = '5s'";
+
+type PoolConnection = sqlx_core::pool::PoolConnection<Postgres>;
+
+/// A checked-out connection. Dropping it closes it unless it is known to be idle.
+pub(super) struct SqlxConnection {
+    /// `None` only while this is being dropped.
+    inner: Option<PoolConnection>,
+    /// Whether a response may be pending, or the connection is broken.
+    is_busy: bool,
+    in_transaction: bool,
+    /// The application's pool, even if this is a reserve connection.
+    pool: PgPool,
+    /// sqlx spawns a task when a connection is dropped, and panics if that is outside a runtime.
+    runtime: Handle,
+}
+
+impl SqlxConnection {
+    pub(super) fn new(inner: PoolConnection, pool: &PgPool) -> Self {
+        let (inner, pool, runtime) = (Some(inner), pool.clone(), Handle::current());
+        Self { inner, is_busy: false, in_transaction: false, pool, runtime }
+    }
+
+    /// Fails if the connection is broken or inside a transaction.
+    ///
+    /// If the application cancels `begin`, sqlx can return a connection to the pool with its
+    /// transaction open. A grant made there would never commit, although it was reported.
+    pub(super) async fn check_idle(&mut self) -> Result<(), SqlxError> {
+        let sql = "SELECT pg_catalog.now() = pg_catalog.statement_timestamp()";
+        if !self.start()?.fetch_one(sql).await?.try_get::<bool, _>(0)? {
+            return Err(SqlxError::Protocol("the pool left a transaction open".into()));
+        }
+        self.is_busy = false;
+        Ok(())
+    }
+
+    fn start(&mut self) -> Result<&mut PgConnection, SqlxError> {
+        self.is_busy = true;
+        self.inner.as_deref_mut().ok_or(SqlxError::PoolClosed)
+    }
+
+    async fn finish<T>(&mut self, result: Result<T, SqlxError>) -> Result<T> {
+        match &result {
+            Ok(_) => (self.is_busy, self.in_transaction) = (false, false),
+            // If this fails, the connection stays busy and is never reused.
+            Err(error) if is_statement_error(error) => _ = self.settle().await,
+            Err(_) => {}
+        }
+        result.map_err(translate)
+    }
+
+    /// Reads all pending responses, and rolls back an unfinished transaction.
+    async fn settle(&mut self) -> Result<(), SqlxError> {
+        // A pending statement's error surfaces here.
+        while let Err(error) = self.start()?.ping().await {
+            if !is_statement_error(&error) {
+                return Err(error);
+            }
+        }
+        if self.in_transaction {
+            self.start()?.execute("ROLLBACK").await?;
+        }
+        (self.is_busy, self.in_transaction) = (false, false);
+        Ok(())
+    }
+
+    async fn fetch(
+        &mut self,
+        sql: &str,
+        arguments: &[Argument<'_>],
+        prepare: bool,
+    ) -> Result<Vec<PgRow>, SqlxError> {
+        let mut query = sqlx_core::query::query::<Postgres>(sql).persistent(prepare);
+        for argument in arguments {
+            query = query.bind(Binary(argument));
+        }
+        if prepare {
+            return self.start()?.fetch_all(query).await;
+        }
+        self.in_transaction = true;
+        let connection = self.start()?;
+        connection.execute(BEGIN).await?;
+        let rows = connection.fetch_all(query).await?;
+        connection.execute("COMMIT").await?;
+        Ok(rows)
+    }
+}
+
+#[async_trait]
+impl Connection for SqlxConnection {
+    async fn query(
+        &mut self,
+        sql: &str,
+        arguments: &[Argument<'_>],
+        prepare: bool,
+    ) -> Result<Vec<Row>> {
+        let rows = self.fetch(sql, arguments, prepare).await;
+        Ok(self.finish(rows).await?.into_iter().map(Row::Sqlx).collect())
+    }
+
+    async fn execute(&mut self, sql: &str) -> Result<()> {
+        let result = self.start().map_err(translate)?.execute(sql).await;
+        self.finish(result).await.map(drop)
+    }
+
+    async fn ping(&mut self) -> bool {
+        self.settle().await.is_ok()
+    }
+
+    fn is_closed(&self) -> bool {
+        self.is_busy || self.pool.is_closed()
+    }
+
+    fn close(mut self: Box<Self>) {
+        self.is_busy = true;
+    }
+}
+
+impl Drop for SqlxConnection {
+    fn drop(&mut self) {
+        let _runtime = self.runtime.enter();
+        match self.inner.take() {
+            // This frees the pool's slot immediately, whereas `close` waits for the socket.
+            Some(inner) if self.is_busy => drop(inner.detach()),
+            inner => drop(inner),
+        }
+    }
+}
+
+/// An argument in PostgreSQL's binary format.
+struct Binary<'a>(&'a Argument<'a>);
+
+impl sqlx_core::types::Type<Postgres> for Binary<'_> {
+    /// Unused, because [`Encode::produces`] takes precedence.
+    fn type_info() -> PgTypeInfo {
+        PgTypeInfo::with_name("unknown")
+    }
+}
+
+impl Encode<'_, Postgres> for Binary<'_> {
+    fn encode_by_ref(&self, buffer: &mut PgArgumentBuffer) -> Result<IsNull, BoxDynError> {
+        let ((value, kind), mut bytes) = (self.0, BytesMut::new());
+        let is_null = value.to_sql_checked(kind, &mut bytes)?;
+        buffer.extend_from_slice(&bytes);
+        Ok(match is_null {
+            tokio_postgres::types::IsNull::Yes => IsNull::Yes,
+            tokio_postgres::types::IsNull::No => IsNull::No,
+        })
+    }
+
+    fn produces(&self) -> Option<PgTypeInfo> {
+        Some(PgTypeInfo::with_oid(Oid(self.0.1.oid())))
+    }
+}

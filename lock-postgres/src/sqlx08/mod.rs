@@ -1,0 +1,36 @@
+//! Locks over an application's sqlx 0.8 `PgPool`, and fencing in its transactions.
+//!
+//! The locks use the same schema as a provider from a `postgres://` URL, and the two exclude each
+//! other. The pool decides on TLS and credentials. See `docs/sqlx.md` in the repository.
+//!
+//! # Examples
+//!
+//! ```no_run
+//! use lock_core::LockClient;
+//! use lock_postgres::sqlx08::{SqlxConfig, fence};
+//! # mod sqlx { pub use {sqlx_core::query::query, sqlx_postgres::PgPool}; }
+//!
+//! # async fn example(pool: sqlx::PgPool) -> Result<(), Box<dyn std::error::Error>> {
+//! let locks = LockClient::new(SqlxConfig::new(pool.clone()).migrate(true).connect().await?);
+//!
+//! let guard = locks.lock("invoice/42").acquire().await?;
+//! let mut tx = pool.begin().await?;
+//! fence(&mut tx, &guard).await?;
+//! sqlx::query("UPDATE invoices SET paid = true WHERE id = 42").execute(&mut *tx).await?;
+//! tx.commit().await?;
+//! guard.release().await?;
+//! # Ok(())
+//! # }
+//! ```
+
+mod config;
+mod connection;
+mod error;
+mod fence;
+mod listener;
+mod pool;
+
+pub use config::SqlxConfig;
+pub use fence::{fence, fence_reader, fence_resource};
+/// The crate behind `sqlx::postgres`, in the matching version.
+pub use sqlx_postgres;
