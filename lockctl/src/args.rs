@@ -238,6 +238,9 @@ pub(crate) struct SchemaArgs {
     /// The name of the PostgreSQL schema. [default: the URL's `schema` option, or `locks`]
     #[arg(long, value_name = "NAME")]
     pub(crate) schema: Option<String>,
+    /// Print only what fencing needs in PostgreSQL, for locks that are in another store.
+    #[arg(long)]
+    pub(crate) fencing_only: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

@@ -16,7 +16,7 @@ pub(crate) fn print(store: &StoreArgs, args: &SchemaArgs, json: bool) -> Result<
             let default = Store::from_default()?;
             sql(Database::Postgres, default.as_ref().and_then(|store| store.option("schema")))?
         }
-        Some(database) => sql(database, schema)?,
+        Some(database) => sql(database, args.fencing_only, schema)?,
         None => {
             let store = Store::select(store)?;
             let database = store.database().ok_or_else(|| {
@@ -28,7 +28,7 @@ pub(crate) fn print(store: &StoreArgs, args: &SchemaArgs, json: bool) -> Result<
             if args.database.is_some_and(|asked| asked != database) {
                 return Err(Failure::usage(format!("{store} is another kind of database")));
             }
-            sql(database, schema.or_else(|| store.option("schema")))?
+            sql(database, args.fencing_only, schema.or_else(|| store.option("schema")))?
         }
     };
     if json {
@@ -39,8 +39,15 @@ pub(crate) fn print(store: &StoreArgs, args: &SchemaArgs, json: bool) -> Result<
     Ok(0)
 }
 
-fn sql(database: Database, schema: Option<&str>) -> Result<String> {
+fn sql(database: Database, fencing_only: bool, schema: Option<&str>) -> Result<String> {
     match (database, schema) {
+        #[cfg(feature = "postgres")]
+        (Database::Postgres, _) if fencing_only => {
+            Ok(leasehold::postgres::fence_sql(schema.unwrap_or("locks"))?)
+        }
+        (Database::Mysql, _) if fencing_only => Err(Failure::usage(
+            "--fencing-only is for PostgreSQL; on MySQL, create just the table `lock_resources`",
+        )),
         #[cfg(feature = "postgres")]
         (Database::Postgres, _) => Ok(leasehold::postgres::schema_sql(schema.unwrap_or("locks"))?),
         (Database::Mysql, Some(_)) => Err(Failure::usage(

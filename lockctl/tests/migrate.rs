@@ -40,6 +40,10 @@ fn migrate_and_printed_sql_prepare_postgres() {
     server.psql(&sql);
     run("schema=printed").assert(0, "");
 
+    server.psql(&home.run("schema postgres --schema fenced --fencing-only").assert(0, "").out);
+    let tables = server.psql("SELECT tablename FROM pg_tables WHERE schemaname = 'fenced'");
+    assert_eq!(tables.trim(), "resources");
+
     let unused_ca = format!("schema=printed&sslmode=disable&ca={}", lock_harness::ca().display());
     run(&unused_ca).assert(0, "warning: `ca` has no effect");
 }
@@ -122,6 +126,7 @@ fn schema_prints_nothing_if_the_request_makes_no_sense() {
     for (args, code, message) in [
         ("schema", 64, "needs no SQL"),
         (&format!("--url {url} schema postgres"), 64, "another kind"),
+        ("schema mysql --fencing-only", 64, "lock_resources"),
         ("schema mysql --schema locks", 64, "only PostgreSQL"),
         ("schema postgres --schema a\";b", 78, "schema"),
     ] {
