@@ -35,6 +35,9 @@ mod operations {}
 #[doc = include_str!("recipes.md")]
 mod recipes {}
 
+#[doc = include_str!("sqlx.md")]
+mod sqlx {}
+
 #[doc = include_str!("stores/mysql.md")]
 mod mysql {}
 
