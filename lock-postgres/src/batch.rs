@@ -1,4 +1,4 @@
-//! Renews many leases with one statement and one commit.
+//! Renews many leases with a single statement and commit.
 
 use async_trait::async_trait;
 use lock_core::backend::{Claim, Grant, RenewBatch};

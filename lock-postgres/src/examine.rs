@@ -1,4 +1,4 @@
-//! What an operator should know about the database.
+//! Health checks of the database, for operators.
 
 use async_trait::async_trait;
 use lock_core::Result;
@@ -8,7 +8,7 @@ use crate::driver::column;
 use crate::provider::PostgresProvider;
 use crate::schema::{installed, missing};
 
-/// The settings that matter. Each name is known to every supported version.
+/// The relevant settings, all of which exist in every supported version.
 const SETTINGS: &str = "
     SELECT pg_catalog.current_setting('server_version') AS version,
         pg_catalog.current_setting('fsync') = 'on' AS fsync,
@@ -23,17 +23,17 @@ impl Examine for PostgresProvider {
         for row in &rows {
             all.push(Finding::fine(format!("PostgreSQL {}", column::<&str>(row, "version")?)));
             all.push(match column(row, "fsync")? {
-                true => Finding::fine("locks are written to the disk"),
+                true => Finding::fine("locks are flushed to disk"),
                 false => Finding::problem(
                     "`fsync` is off",
-                    "After a crash, the server may grant locks again that are still held. Turn it on.",
+                    "After a crash, the server may grant a lock that is still held. Turn it on.",
                 ),
             });
             let (standbys, waits): (i64, bool) = (column(row, "standbys")?, column(row, "waits")?);
             if standbys > 0 && !waits {
                 all.push(Finding::problem(
-                    format!("{standbys} standbys, and no commit waits for them"),
-                    "A standby that takes over may not know the latest locks, and grants them again. Set \
+                    format!("replication is asynchronous (standbys: {standbys})"),
+                    "After a failover, recently granted locks may be granted again. Set \
                      `synchronous_standby_names`.",
                 ));
             }
@@ -42,17 +42,16 @@ impl Examine for PostgresProvider {
         let version = installed(&*self.store.driver, schema).await?.unwrap_or_default();
         all.push(match missing(version) {
             None => Finding::fine(format!("the schema `{schema}` is up to date")),
-            Some(flaws) => Finding::problem(
-                format!("the schema `{schema}` has version {version}, in which {flaws}"),
+            Some(defects) => Finding::problem(
+                format!("the schema `{schema}` has version {version}, in which {defects}"),
                 "Connect once with `migrate=on` as its owner.",
             ),
         });
         all.push(match (&self.store.listener, !self.store.prepares) {
             (Some(_), _) => Finding::fine("waiters are notified"),
             (None, pooled) => Finding::problem(
-                if pooled { "a pooler is in between, and waiters poll" } else { "waiters poll" },
-                "Waiting takes longer, and costs requests. Give the address of the server itself by the option \
-                 `listen`.",
+                if pooled { "waiters poll because of a pooler" } else { "waiters poll" },
+                "Polling is slower and adds load. Set `listen` to the server's own address.",
             ),
         });
         Ok(all)

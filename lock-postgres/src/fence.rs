@@ -1,4 +1,4 @@
-//! Writes that refuse a stale holder, inside a transaction of the application.
+//! Fenced transactions, which reject writes from a stale holder.
 
 use lock_core::backend::Effect;
 use lock_core::{Error, ErrorKind, FencingToken, Result};
@@ -10,22 +10,22 @@ use crate::error::translate;
 /// The SQLSTATE of a stale token.
 const STALE: &str = "LK002";
 
-/// Fails if a later holder has already called this function for the resource. Otherwise records the
-/// token.
+/// Records a fencing token for a resource, or fails if a later holder has already recorded its own.
 ///
 /// **`fence` does not check whether you still hold the lock.** An old holder can write until the
 /// next holder calls `fence`. Call it first in the transaction, and read whatever the write depends
 /// on after it.
 ///
-/// The row of the resource stays locked until the transaction ends, so that no later holder can
-/// write in between.
+/// The resource's row stays locked until the transaction ends, so no later holder can write in
+/// between.
 ///
 /// `resource` is a name of your choice for everything that the lock protects. For a
 /// [semaphore](lock_core::LockClient::semaphore), append the [seat](lock_core::Lease::seat). The
 /// token may come from any store.
 ///
-/// The function uses the schema `locks` of the transaction's database. For another schema, run
-/// `SELECT schema.fence(resource, token)`.
+/// This uses the schema `locks` in the transaction's database, which
+/// [`fence_sql`](crate::fence_sql) can create. For another schema, run `SELECT
+/// schema.fence(resource, token)`.
 ///
 /// [`FencingGate`](lock_core::fencing::FencingGate) explains which tokens are stale. Unlike the
 /// gate, this function does not compare owners, so an equal token is never stale.
@@ -61,8 +61,7 @@ pub async fn fence(
     admit(transaction, resource, token, false).await
 }
 
-/// Does the same as [`fence`] for a reader, that is, the holder of a
-/// [shared lock](lock_core::Acquire::shared).
+/// Like [`fence`], for the holder of a [shared lock](lock_core::Acquire::shared).
 ///
 /// Readers do not make each other's tokens stale, but their transactions on one resource wait for
 /// each other.
@@ -104,8 +103,8 @@ async fn admit(
         [(&resource as _, Type::TEXT), (&token as _, Type::INT8), (&reader as _, Type::BOOL)];
     let fenced = transaction.query_typed("SELECT locks.fence($1, $2, $3)", &arguments).await;
     fenced.map(drop).map_err(|error| match error.as_db_error() {
-        Some(refused) if refused.code().code() == STALE => {
-            Error::new(ErrorKind::Lost, refused.message().to_owned())
+        Some(report) if report.code().code() == STALE => {
+            Error::new(ErrorKind::Lost, report.message().to_owned())
                 .with_effect(Effect::NotApplied)
                 .with_source(error)
         }

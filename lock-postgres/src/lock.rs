@@ -1,4 +1,4 @@
-//! The verbs of a lock. Each one calls a function in the database.
+//! The lock operations, each of which calls one database function.
 
 use std::fmt;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -16,7 +16,7 @@ use tokio_postgres::types::Type;
 use crate::driver::{Row, column};
 use crate::store::{Store, micros};
 
-/// The lock of one claim.
+/// The lock for one claim.
 pub(crate) struct PostgresLock {
     store: Arc<Store>,
     claim: Claim,
@@ -27,16 +27,16 @@ impl PostgresLock {
         Self { store, claim }
     }
 
-    /// Returns the id of this claim in notifications. It depends on the key too, because an owner
-    /// may wait for several keys.
+    /// Returns this claim's id in notifications. It includes the key, because an owner may wait for
+    /// several keys.
     fn id(&self) -> i64 {
         let mut key = DefaultHasher::new();
         self.claim.key().as_str().hash(&mut key);
         (self.claim.owner_token().fingerprint().as_u64() ^ key.finish()).cast_signed()
     }
 
-    /// Tries to acquire the key. If that is refused, `Some(true)` joins the queue, `Some(false)`
-    /// listens for the next release, and `None` does not wait.
+    /// Tries to acquire the key. If it is held, `Some(true)` joins the queue, `Some(false)` listens
+    /// for the next release, and `None` does not wait.
     async fn attempt(&self, queue: Option<bool>, floor: Option<i64>) -> Result<Attempt> {
         let Parts { key, owner, mode, ttl, note } = Parts::new(&self.claim);
         let id = self.id();
@@ -124,7 +124,7 @@ impl Hints for PostgresLock {
             Some(listener) => listener.subscribe(self.id()).await,
             None => Err(Error::new(
                 ErrorKind::Unsupported,
-                "this provider has no address to listen on; set `listen`",
+                "notifications need a direct connection to the server; set `listen`",
             )),
         }
     }
@@ -178,7 +178,7 @@ impl FencingFloor for PostgresLock {
     }
 }
 
-/// A claim, as arguments of the functions in the database.
+/// A claim, converted to arguments for the database functions.
 pub(crate) struct Parts<'a> {
     pub(crate) key: &'a str,
     pub(crate) owner: &'a str,
@@ -203,7 +203,7 @@ impl<'a> Parts<'a> {
     }
 }
 
-/// Converts the mode of a holder.
+/// Decodes a holder's stored mode.
 pub(crate) fn mode(number: i32) -> Result<Mode> {
     Ok(match number {
         -1 => Mode::Shared,
@@ -221,8 +221,8 @@ pub(crate) fn fencing(row: &Row) -> Result<Option<FencingToken>> {
     column::<Option<i64>>(row, "fencing")?.map(FencingToken::try_from).transpose()
 }
 
-/// Converts microseconds. A negative number belongs to a lease that has just ended, and becomes
-/// zero.
+/// Converts from microseconds. A lease that has just expired has a negative time left, which
+/// becomes zero.
 pub(crate) fn duration(micros: i64) -> Duration {
     Duration::from_micros(u64::try_from(micros).unwrap_or_default())
 }

@@ -1,4 +1,4 @@
-//! Who holds which keys, and ending a grant in place of its holder.
+//! Inspecting, listing and revoking locks.
 
 use async_trait::async_trait;
 use lock_core::backend::{Claim, Inspect, List, Page, Release, Revoke, Ttl, release_for_good};

@@ -1,4 +1,4 @@
-//! The provider, and its capabilities.
+//! The provider and its capabilities.
 
 use std::fmt;
 use std::sync::Arc;
@@ -16,9 +16,9 @@ use crate::lock::PostgresLock;
 use crate::store::{Setup, Store};
 use crate::waiters::Listener;
 
-/// With a pool of one connection, a renewal must not wait for an acquisition that has it. There are
-/// connections beyond the pool for that.
-const FEWEST_REQUESTS: usize = 2;
+/// The minimum limit on in-flight requests. Even with a pool of one, a renewal can then use a
+/// reserve connection instead of waiting behind an acquisition.
+const MIN_REQUESTS: usize = 2;
 
 /// Stores locks in a PostgreSQL database.
 ///
@@ -84,7 +84,7 @@ impl PostgresProvider {
     }
 }
 
-/// Describes the provider with this number of connections in its pool.
+/// Describes a provider whose pool has this many connections.
 pub(crate) fn info(connections: usize) -> ProviderInfo {
     ProviderInfo::new("postgres")
         .with_fencing(true)
@@ -92,7 +92,7 @@ pub(crate) fn info(connections: usize) -> ProviderInfo {
         .with_server_clock(true)
         .with_shared_locks(true)
         .with_semaphores(true)
-        .with_max_requests(connections.max(FEWEST_REQUESTS))
+        .with_max_requests(connections.max(MIN_REQUESTS))
 }
 
 impl LockProvider for PostgresProvider {
@@ -121,7 +121,7 @@ impl LockProvider for PostgresProvider {
     }
 
     fn as_values(&self) -> Option<&dyn Values> {
-        // Also on an older schema, which may be upgraded while this provider is in use.
+        // Offered even on an older schema, which may be upgraded while the provider is in use.
         Some(&*self.store)
     }
 

@@ -1,4 +1,4 @@
-//! The SQL of the tables and functions, and the migration that creates or upgrades them.
+//! The schema's SQL, and the migration that installs or upgrades it.
 
 use std::time::Duration;
 
@@ -9,30 +9,31 @@ use crate::driver::{Driver, column};
 
 const SQL: &str = include_str!("schema.sql");
 
-/// What is wrong in each older version of the schema, and corrected by the next one.
+/// The defect of each older schema version, which the next version fixes.
 ///
-/// **Any change of `schema.sql` needs a new entry here**, which raises the version. Clients upgrade
-/// only schemas of lower versions, so the change would reach no existing database otherwise. A test
-/// in `tests/all/upgrade.rs` notices that, and says what else to do.
-const FLAWS: [&str; 5] = [
-    "stopped clients in the queue delay the others by a second each, instead of two seconds in all",
-    "`REINDEX TABLE` and requests wait for each other, until the server ends one of them",
-    "the function `fingerprint` is missing, by which operators find an owner in the logs",
-    "each renewal needs a commit of its own, and a long transaction slows down busy keys",
-    "fenced values are missing, which store job records and idempotent responses",
+/// **Any change to the objects that `schema.sql` creates needs a new entry here**, which raises the
+/// version. Clients upgrade only older versions, so the change would otherwise never reach an
+/// existing database. A test in `tests/all/upgrade.rs` enforces this.
+const DEFECTS: [&str; 5] = [
+    "stopped clients in the queue delay others by a second each, rather than two seconds in total",
+    "`REINDEX TABLE` can deadlock with requests",
+    "the function `fingerprint`, which matches owners to log entries, is missing",
+    "each renewal needs a separate commit, and a long transaction slows down busy keys",
+    "fenced values, which store job records and idempotent responses, are missing",
 ];
 
 /// The first version that has the function `renew_batch`.
 pub(crate) const FIRST_WITH_BATCHES: usize = 5;
 
 /// The version of the schema that this crate creates.
-const VERSION: usize = 1 + FLAWS.len();
+const VERSION: usize = 1 + DEFECTS.len();
 
 /// Returns the SQL that creates or upgrades the tables and functions, for your own migration tool.
 ///
-/// Run it as the owner of the schema, or as a user who may create it. You may run it again, and
-/// while clients are working. If the schema is up to date or newer, nothing changes. `migrate=on`
-/// runs the same SQL. Several sessions can run it concurrently at the default isolation level.
+/// Run it as the schema's owner, or as a user who may create the schema. It is safe to run
+/// repeatedly and while clients are active, and it leaves a current or newer schema unchanged.
+/// `migrate=on` runs the same SQL. Several sessions can run it concurrently at the default
+/// isolation level.
 ///
 /// There are two statements. The first one creates the schema if it is missing, and ends at the
 /// first semicolon. The second one contains semicolons between dollar quotes, and is all that
@@ -91,7 +92,7 @@ END';
     )
 }
 
-/// Returns the second statement of [`schema_sql`], for a schema that exists.
+/// Returns the second statement of [`schema_sql`], for an existing schema.
 ///
 /// Its owner needs no privilege on the database. The schema may be empty.
 ///
@@ -126,17 +127,16 @@ pub(crate) fn check_name(schema: &str) -> Result<()> {
         return Ok(());
     }
     Err(Error::misconfigured(
-        "the name of the schema is invalid; use up to 63 lowercase letters, digits and \
+        "invalid schema name; use up to 63 lowercase letters, digits and \
          underscores, and do not start with a digit",
     ))
 }
 
-/// Prepares a schema for a client, if its version `installed` is not the present one. Creates it if
-/// `migrates` is true and it is missing, which may take as long as `limit`.
+/// Creates or upgrades the schema within `limit` if `migrates` is set, and returns its resulting
+/// version.
 ///
-/// The client works with every version. If `migrates` is true, it upgrades an older one. If that is
-/// impossible, for instance because the user does not own the schema, it logs what is missing.
-/// Returns the version that the schema has afterwards.
+/// The client works with every version. If an older one stays in place, for example because the
+/// user does not own it, this logs what is missing.
 pub(crate) async fn prepare(
     pool: &dyn Driver,
     schema: &str,
@@ -149,21 +149,19 @@ pub(crate) async fn prepare(
         Some(installed) => installed,
         None if migrates => {
             if schema == "public" {
-                tracing::warn!(
-                    "creating the tables and functions of the locks in the schema `public`"
-                );
+                tracing::warn!("creating the lock tables and functions in the schema `public`");
             }
             return migrate(pool, schema, limit).await.map(|()| VERSION);
         }
         None if schema == "public" => {
             return Err(Error::misconfigured(
-                "`schema` names `public`, which has no locks, and is probably that of your application; \
-                 remove `schema`, so that the locks have a schema of their own",
+                "the schema `public` has no lock tables and probably belongs to your application; \
+                 remove `schema` to give the locks a separate one",
             ));
         }
         None => {
             return Err(Error::misconfigured(format!(
-                "the schema `{schema}` lacks the tables and functions of the locks; connect once \
+                "the schema `{schema}` lacks the lock tables and functions; connect once \
                  with `migrate=on` (in code: `.migrate(true)`), or run the SQL that \
                  `lock_postgres::schema_sql` returns"
             )));
@@ -176,25 +174,25 @@ pub(crate) async fn prepare(
             Err(failed) => error = Some(tracing::field::display(failed)),
         }
     }
-    let flaws = missing(installed).unwrap_or_default();
+    let defects = missing(installed).unwrap_or_default();
     tracing::warn!(
         error,
-        "the schema `{schema}` works, but has version {installed}, in which {flaws}. To upgrade it, \
+        "the schema `{schema}` works, but has version {installed}, in which {defects}. To upgrade it, \
          connect once with `migrate=on` as its owner, or run the SQL that \
          `lock_postgres::schema_sql` returns"
     );
     Ok(installed)
 }
 
-/// Returns what is wrong in a version of the schema, unless it is up to date.
+/// Describes the defects of a schema version, or returns `None` if it is up to date.
 pub(crate) fn missing(version: usize) -> Option<String> {
-    let flaws = FLAWS.get(version.saturating_sub(1)..).unwrap_or_default();
-    (!flaws.is_empty()).then(|| flaws.join("; "))
+    let defects = DEFECTS.get(version.saturating_sub(1)..).unwrap_or_default();
+    (!defects.is_empty()).then(|| defects.join("; "))
 }
 
-/// Returns the version of the schema, or `None` if it lacks the functions of the locks.
+/// Returns the installed version, or `None` if the schema lacks the lock functions.
 ///
-/// This reads the catalogue, because the user may not be allowed to call the function `version`.
+/// This reads the catalog, because the user may not be allowed to call the function `version`.
 pub(crate) async fn installed(pool: &dyn Driver, schema: &str) -> Result<Option<usize>> {
     let find = format!(
         "SELECT CASE WHEN to_regproc('\"{schema}\".open_key') IS NOT NULL THEN ( \
@@ -207,8 +205,7 @@ pub(crate) async fn installed(pool: &dyn Driver, schema: &str) -> Result<Option<
     Ok(version.map(|version| usize::try_from(version).unwrap_or_default()))
 }
 
-/// Creates or upgrades the tables and functions. Clients that start at the same time wait for each
-/// other.
+/// Creates or upgrades the tables and functions. Concurrent clients take turns.
 async fn migrate(pool: &dyn Driver, schema: &str, limit: Duration) -> Result<()> {
     // The statements wait for an advisory lock, and must then see what its holder has created.
     let sql = format!("SET TRANSACTION ISOLATION LEVEL READ COMMITTED; {}", schema_sql(schema)?);
@@ -219,7 +216,7 @@ async fn migrate(pool: &dyn Driver, schema: &str, limit: Duration) -> Result<()>
             ErrorKind::Unavailable,
             format!(
                 "creating or upgrading the schema `{schema}` took longer than {limit:?}; see \
-                 `pg_stat_activity` for what it waits for, such as an open transaction, or a synchronous \
+                 `pg_stat_activity` for the cause, such as an open transaction or a synchronous \
                  standby that is down"
             ),
         ))

@@ -1,32 +1,34 @@
--- Creates or upgrades the tables, and one function per verb of a lock. In the source, words in braces stand for the name
--- of the schema with and without quotes, and for the version of this file.
+-- Creates or upgrades the tables, and one function per lock operation. In the source, words in braces are placeholders
+-- for the quoted and unquoted schema name, and for this file's version.
 --
--- Each verb is one function call in its own transaction. It first takes an advisory lock on the key, which the
--- server releases after the commit. Under READ COMMITTED, each statement of a function sees everything that was
--- committed before the statement began. A verb therefore sees all earlier verbs on its key. Under a stricter
--- isolation level, it would see an old version of the row, and its write would fail.
+-- Each operation is one function call in its own transaction. It first takes an advisory lock on the key, which the
+-- server releases after the commit. Under READ COMMITTED, each statement in a function sees everything committed before
+-- it began, so an operation sees all earlier ones on its key. At a stricter isolation level, it would see an old
+-- version of the row and its write would fail.
 --
--- Times are microseconds since 1970 by the server's clock, which is read after the advisory lock was taken.
--- The mode of a claim is 0 if it is exclusive, -1 if it is shared, and the semaphore's limit if it is a permit.
+-- Times are microseconds since 1970 on the server's clock, which is read after taking the advisory lock. A claim's mode
+-- is 0 for exclusive, -1 for shared, and the semaphore's limit for a permit.
 --
--- A row is looked up with `key BETWEEN name AND name ORDER BY key DESC LIMIT 1`, and written by its `ctid`. While a long
--- transaction is open, the server keeps all old versions of a row. The index lists them by their place in the table, so
--- the present one is nearly always the last. With `key = name`, the planner would drop the order, and read all of them.
+-- Rows are looked up with `key BETWEEN name AND name ORDER BY key DESC LIMIT 1` and written by `ctid`. While a long
+-- transaction is open, the server keeps every old version of a row. The index orders them by position in the table, so
+-- the current one is nearly always last. With `key = name`, the planner would drop the ordering and read them all.
 --
--- An expression costs far less than a statement. So the functions avoid statements for a key with one holder or without waiters.
+-- Expressions are much cheaper than statements, so the functions avoid statements for a key with one holder or no
+-- waiters.
 --
--- Rules for a change:
+-- Rules for changing this file:
 --
--- * It raises the version; see `FLAWS` in `schema.rs`.
--- * Released clients call these functions. So their names, arguments, defaults and results stay as they are. For a new
---   argument or result, add a function with a new name.
--- * Types and the columns of tables stay too: if they changed, requests that are under way would fail.
--- * During an upgrade, a request that is under way goes on in the old function, but calls new ones. So each function
---   must also work for its old callers.
--- * The text is ASCII, comments too, because the database may have another encoding than UTF8.
--- * Give a new function or table the privileges of those beside it. The operator may have granted them one by one.
+-- * Raise the version; see `DEFECTS` in `schema.rs`.
+-- * Released clients call these functions, so keep their names, arguments, defaults and results. For a new argument or
+--   result, add a function with a new name.
+-- * Keep the types and table columns too, because changing them would make in-flight requests fail.
+-- * During an upgrade, an in-flight request continues in the old function but calls the new ones, so each function must
+--   also work for its old callers.
+-- * Use only ASCII, even in comments, because the database's encoding may not be UTF8.
+-- * Copy the privileges of similar objects to a new function or table, because the operator may have granted them
+--   individually.
 --
--- It is one statement, so that it takes effect as a whole, even if a tool runs statement by statement.
+-- The file is a single statement, so it is atomic even if a tool runs statements one at a time.
 
 DO $upgrade$
 DECLARE
@@ -37,8 +39,8 @@ DECLARE
     privilege text;
 BEGIN
 
--- Those who upgrade at the same time wait for each other. This reads the version from the catalogue, because the
--- session may have cached the function `version` before it waited.
+-- Concurrent upgrades take turns. The version comes from the catalog, because the session may have cached the function
+-- `version` before it waited.
 PERFORM pg_advisory_xact_lock(hashtext('lock-postgres {name}'));
 SELECT max(substring(prosrc, '[0-9]+')::int) INTO installed FROM pg_catalog.pg_proc
 WHERE proname = 'version' AND pronamespace = (SELECT oid FROM pg_catalog.pg_namespace WHERE nspname = '{name}');
@@ -58,13 +60,13 @@ IF installed IS NULL THEN
         owner text, mode int, ttl bigint, note bytea, queued bool, listener bigint, id bigint
     );
 
-    -- Half of each page stays free, so that the new version of a row fits beside the old one. Such a heap-only (HOT)
-    -- update touches no index.
+    -- Half of each page stays free so that a row's new version fits on the same page. Such a heap-only (HOT) update
+    -- touches no index.
     CREATE TABLE {schema}.keys (
         key text COLLATE "C" PRIMARY KEY,
         fencing bigint NOT NULL,            -- the last fencing token
-        holders {schema}.holder[] NOT NULL, -- in the order of their grants
-        waiters {schema}.waiter[] NOT NULL, -- in the order of their arrival
+        holders {schema}.holder[] NOT NULL, -- in grant order
+        waiters {schema}.waiter[] NOT NULL, -- in arrival order
         changed bigint NOT NULL
     ) WITH (fillfactor = 50);
 
@@ -119,8 +121,8 @@ $$ SELECT (extract(epoch FROM clock_timestamp()) * 1000000::numeric)::bigint $$;
 -- Returns the waiters whose client still listens. Keeps `me` as well, since that client may be listening on a new
 -- connection.
 --
--- A listening session holds an advisory lock on its number, so nobody else gets that lock before the session ends. Here
--- the lock is released at once: a sweep may try thousands, and the server has room for a limited number.
+-- A listening session holds an advisory lock on its number until it ends. The probe releases that lock immediately,
+-- because a sweep may try thousands and the server's lock table is limited.
 CREATE OR REPLACE FUNCTION {schema}.listening(waiters {schema}.waiter[], me text DEFAULT NULL) RETURNS {schema}.waiter[]
 LANGUAGE plpgsql AS $$
 BEGIN
@@ -135,12 +137,12 @@ END $$;
 -- Locks the key until the transaction ends. Returns its row without expired holders, and without waiters whose
 -- client has gone, except `me`.
 --
--- Refuses a request that was delayed beyond its deadline, because the tombstone that should stop it may have been
--- deleted. The cause can be the network, a pooler, or another verb on the key.
+-- Rejects a request that has passed its deadline, because the tombstone that should stop it may have been deleted. The
+-- delay can come from the network, a pooler, or another operation on the key.
 --
--- `DELETE` with `WHERE false` deletes nothing, but makes the read take the lock on the table that a write needs. Without it,
--- `REINDEX TABLE` could lock the table between the read and the write, and each would wait for the other. A statement
--- `LOCK TABLE` would do the same, and take longer.
+-- `DELETE ... WHERE false` deletes nothing, but makes the read take the table lock that a write needs. Otherwise,
+-- `REINDEX TABLE` could lock the table between the read and the write, causing a deadlock. `LOCK TABLE` would work too,
+-- but is slower.
 CREATE OR REPLACE FUNCTION {schema}.open_key(name text, deadline bigint, me text DEFAULT NULL) RETURNS {schema}.keys
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -171,7 +173,7 @@ BEGIN
 END $$;
 
 -- Writes a row back. If `durable`, the commit waits for the WAL flush. Grants, renewals and tombstones need that. A
--- release does not: if a crash undoes it, the key stays held until its ttl ends, which is safe. Neither does a grant by
+-- release does not: if a crash undoes it, the key stays held until its TTL expires, which is safe. Neither does a grant by
 -- the queue, because the client confirms it with a durable request.
 CREATE OR REPLACE FUNCTION {schema}.save(k {schema}.keys, durable bool) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
@@ -191,8 +193,8 @@ BEGIN
     END IF;
 END $$;
 
--- Reports whether a claim of this mode can be granted beside these holders. A key has at most 1,024 readers,
--- because each request writes the whole row.
+-- Returns whether a claim of this mode can be granted alongside these holders. A key has at most 1,024 readers, because
+-- each request writes the whole row.
 CREATE OR REPLACE FUNCTION {schema}.fits(mode int, holders {schema}.holder[]) RETURNS bool
 LANGUAGE plpgsql IMMUTABLE AS $$
 BEGIN
@@ -264,11 +266,11 @@ END $$;
 -- Grants the key to the waiters at the head of the queue. Stops before `asking`, the owner of the current request, and
 -- before the first waiter that does not fit.
 --
--- The client must confirm each grant within a window of one second. Until then, `waiters` keeps the claim, with the
--- window as its `ttl`. If such a claim no longer holds the key, its client has let the grant lapse, because it is
--- stopped or cut off. The next window is then half as long: 1000, 500, 250, 125, 62 ms. After that, the queue is given
--- up, and whoever asks gets the key. So stopped clients delay the others by two seconds at most. All waiters get a hint
--- then, so that live ones ask and queue again.
+-- The client must confirm each grant within a one-second window. Until then, the claim stays in `waiters`, with the
+-- window as its `ttl`. If such a claim no longer holds the key, its client is stopped or cut off and has let the grant
+-- lapse. Each lapse halves the next window: 1000, 500, 250, 125, 62 ms. After that, the queue is discarded and the next
+-- request gets the key, so stopped clients delay others by at most two seconds. All waiters then get a hint, which
+-- makes the live ones queue again.
 CREATE OR REPLACE FUNCTION {schema}.serve(k {schema}.keys, asking text) RETURNS {schema}.keys
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -317,8 +319,8 @@ BEGIN
     );
 END $$;
 
--- Acquires the key, or extends the lease if the owner already holds it. `queue` determines what a refused claim
--- does. Null: it does not wait. False: it listens for the next release. True: it joins the queue.
+-- Acquires the key, or extends the lease if the owner already holds it. If the key is held, a null `queue` does not
+-- wait, false listens for the next release, and true joins the queue.
 CREATE OR REPLACE FUNCTION {schema}.acquire(
     deadline bigint, name text, me text, mode int, ttl bigint, note bytea, floor bigint,
     queue bool, listener bigint, id bigint,
@@ -411,7 +413,7 @@ END $$;
 -- Renews many leases in one transaction. Each array has one element per claim. The token of a claim that was not
 -- renewed is null, and the client then calls `renew` for it.
 --
--- It leaves out a key that another verb has locked. So batches cannot deadlock, and one key cannot hold up the others.
+-- It skips keys that another operation has locked, so batches cannot deadlock and one key cannot delay the others.
 -- Clients send up to 64 claims, which is the default of `max_locks_per_transaction`.
 CREATE OR REPLACE FUNCTION {schema}.renew_batch(
     deadline bigint, names text[], owners text[], modes int[], ttls bigint[],
@@ -463,8 +465,7 @@ BEGIN
     END LOOP;
 END $$;
 
--- Releases the key. An owner that does not hold it gets a tombstone, so that an acquisition that is still in flight
--- will be refused.
+-- Releases the key. An owner that does not hold it gets a tombstone, which rejects any acquisition still in flight.
 CREATE OR REPLACE FUNCTION {schema}.release(
     deadline bigint, name text, me text, mode int, OUT held bool, OUT present bigint
 ) LANGUAGE plpgsql AS $$
@@ -484,8 +485,8 @@ BEGIN
     PERFORM {schema}.save(k, NOT held);
 END $$;
 
--- Releases the key and grants it to the next claim of the same client, ahead of the queue. `fencing` is null if that
--- claim was refused. `others` reports whether other claims wait.
+-- Releases the key and grants it to the same client's next claim, ahead of the queue. `fencing` is null if that claim
+-- was rejected. `others` reports whether other claims are waiting.
 CREATE OR REPLACE FUNCTION {schema}.hand_over(
     deadline bigint, name text, me text, mode int,
     next text, next_mode int, next_ttl bigint, next_note bytea,
@@ -595,7 +596,7 @@ BEGIN
 END $$;
 
 -- Deletes up to 10,000 expired tombstones, as many idle keys, and a tenth as many expired values, which can be large.
--- Returns whether there may be more. A key is idle if nobody has used it for `keep`, and if the clock has passed its
+-- Returns whether there may be more. A key is idle once it has been unused for `keep` and the clock has passed its
 -- fencing token.
 --
 -- A cached plan would compare each row with 10,000 others.
@@ -665,7 +666,7 @@ BEGIN
         || lpad(to_hex((hash % 4294967296)::bigint), 8, '0');
 END $$;
 
--- A function that is new in this database gets the privileges of an older one. The default ones are not in the catalogue.
+-- A newly added function gets the privileges of a similar older one. Default privileges are not in the catalog.
 FOR name, model IN
     SELECT added.function, '{schema}.' || added.beside
     FROM (VALUES
@@ -685,12 +686,12 @@ LOOP
     END LOOP;
 END LOOP;
 
--- The settings of the functions that clients call. Functions that these call inherit them.
+-- Settings for the functions that clients call. Nested calls inherit them.
 --
 -- `search_path`: otherwise, another user could add an operator to `public` that runs with the caller's privileges.
 -- `enable_seqscan`: a plan that was cached while a table was small would read all of it later.
 -- `jit`: without `enable_seqscan`, even the scan of a table with one row seems so expensive that the server would
--- compile it, which takes longer than any verb.
+-- compile it, which takes longer than any operation.
 FOREACH name IN ARRAY '{
     acquire, renew, renew_batch, release, hand_over, inspect, fingerprint, read_value, swap_value, sweep, fence
 }'::text[] LOOP

@@ -1,4 +1,4 @@
-//! Calls the functions in the database, on connections of the pool.
+//! Calls the database functions over pooled connections.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -31,10 +31,10 @@ const ARGUMENTS: [&str; 10] = [
 /// lead to one at any time, and only writes would fail there by themselves.
 const READ_ONLY: &str = "pg_catalog.current_setting('transaction_read_only')::bool AS read_only";
 
-/// The time limit for a request to take effect after it was sent. Tombstones are kept for longer.
-const LATEST: Duration = Duration::from_secs(20);
+/// How long after being sent a request may still take effect. Tombstones outlive it.
+const MAX_REQUEST_AGE: Duration = Duration::from_secs(20);
 
-/// The time between two sweeps, which delete idle rows.
+/// The interval between sweeps, which delete idle rows.
 const SWEEP: Duration = Duration::from_secs(300);
 
 /// What connecting has established, with either driver.
@@ -81,9 +81,9 @@ impl Store {
         // A lock must not be lost or stay held because the application is using the whole pool. The
         // holder may even be what would free the pool.
         let purpose = Purpose { key, is_for_holder: function != "acquire", is_blocked: false };
-        let mut is_second = false;
+        let mut is_retry = false;
         loop {
-            let deadline = self.clock.now() + micros(LATEST);
+            let deadline = self.clock.now() + micros(MAX_REQUEST_AGE);
             let mut all: Vec<Argument<'_>> = vec![(&deadline, Type::INT8)];
             all.extend_from_slice(arguments);
             let sql = self.invocation(function, all.len());
@@ -93,15 +93,15 @@ impl Store {
                 None => self.run_once(&sql, &all, purpose).await,
             };
             match rows {
-                // The server's clock was set, or the request was delayed.
-                Err(error) if is_late(&error) && !is_second => self.set_clock().await?,
+                // Either the server's clock has jumped or the request was delayed.
+                Err(error) if is_late(&error) && !is_retry => self.set_clock().await?,
                 rows => {
                     let row = only_row(rows?)?;
                     self.clock.set(column(&row, "present")?);
                     return Ok(row);
                 }
             }
-            is_second = true;
+            is_retry = true;
         }
     }
 
@@ -193,18 +193,17 @@ impl Store {
         if self.clock.begin_sweep() {
             let store = Arc::clone(self);
             tokio::spawn(async move {
-                // The timeout frees a silent connection. A closed one is normal when the process ends.
+                // The timeout frees a silent connection. A disconnect is normal at shutdown.
                 if let Ok(Err(error)) = tokio::time::timeout(SWEEP, store.sweep()).await
                     && !error.is_disconnected()
                 {
-                    tracing::warn!(%error, "idle rows stay until the next sweep, in five minutes");
+                    tracing::warn!(%error, "failed to delete idle rows; retrying in five minutes");
                 }
             });
         }
     }
 
-    /// Deletes idle rows, a limited number at a time, because requests for their keys wait
-    /// meanwhile.
+    /// Deletes idle rows in batches, because requests for their keys block meanwhile.
     async fn sweep(&self) -> Result<()> {
         let keep = micros(self.idle_ttl);
         while column(&only_row(self.read("sweep", &[(&keep, Type::INT8)]).await?)?, "f")? {}
@@ -212,7 +211,7 @@ impl Store {
     }
 }
 
-/// An estimate of the server's time, based on its last answer.
+/// An estimate of the server's time, based on its last response.
 struct ServerClock {
     start: Instant,
     /// The server's time at `start`, in microseconds.
@@ -222,7 +221,7 @@ struct ServerClock {
 }
 
 impl ServerClock {
-    /// Creates a clock that has to be set.
+    /// Creates a clock that must be set before use.
     fn new() -> Self {
         // The first release sweeps, because the process may not live for long.
         let swept = AtomicI64::new(-micros(SWEEP));
@@ -237,7 +236,7 @@ impl ServerClock {
         self.at_start.store(now - micros(self.start.elapsed()), Ordering::Relaxed);
     }
 
-    /// Returns whether a sweep is due. If so, the next one is due later.
+    /// Returns whether a sweep is due, and if so restarts the interval.
     fn begin_sweep(&self) -> bool {
         let (now, last) = (micros(self.start.elapsed()), self.swept.load(Ordering::Relaxed));
         let due = now - last >= micros(SWEEP);
