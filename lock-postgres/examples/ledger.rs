@@ -1,5 +1,4 @@
-//! A worker is paused for longer than its lease lasts. When it wakes up, the database refuses its
-//! payment.
+//! A worker pauses until its lease has expired. When it resumes, the database rejects its payment.
 //!
 //! ```sh
 //! DATABASE_URL=postgres://postgres@localhost/postgres cargo run -p lock-postgres --example ledger
@@ -30,13 +29,13 @@ pub(crate) async fn run(database: Config) -> Result<(), Box<dyn Error>> {
 
     let paused = locks.lock("invoice/42").ttl(Duration::from_secs(1)).acquire().await?;
     println!("worker 1 has the lock for a second, and is paused");
-    let next = locks.lock("invoice/42").acquire().await?; // waits until the lease has ended
+    let next = locks.lock("invoice/42").acquire().await?; // waits until the lease has expired
     pay(&mut db, &next, "worker 2").await?;
     println!("worker 2 has paid");
 
     match pay(&mut db, &paused, "worker 1").await {
-        Ok(()) => return Err("worker 1 was not refused".into()),
-        Err(refusal) => println!("worker 1 wakes up and is refused: {refusal}"),
+        Ok(()) => return Err("worker 1 was not rejected".into()),
+        Err(error) => println!("worker 1 wakes up and is rejected: {error}"),
     }
     next.release().await?;
     Ok(())

@@ -1,4 +1,4 @@
-//! Many renewals in one statement.
+//! Batched renewals.
 
 use std::time::Duration;
 
@@ -15,8 +15,9 @@ async fn provider(config: Config) -> PostgresProvider {
     PostgresProvider::connect(PostgresConfig::new(config).migrate(true)).await.unwrap()
 }
 
+/// Covers T3, R-4.
 #[tokio::test]
-async fn t3_r4_a_batch_is_one_commit_that_survives_a_crash() {
+async fn batch_is_one_commit_that_survives_a_crash() {
     let mut server = Server::with(&["synchronous_commit=off", "wal_writer_delay=10s"]);
     let provider = provider(server.config()).await;
     let day = Ttl::new(Duration::from_secs(86_400)).unwrap();
@@ -31,8 +32,9 @@ async fn t3_r4_a_batch_is_one_commit_that_survives_a_crash() {
     assert_eq!((row.get(0), row.get(1)), (64_i64, 1_i64));
 }
 
+/// Covers T3.
 #[tokio::test]
-async fn t3_a_batch_waits_for_no_open_transaction() {
+async fn batch_does_not_wait_for_an_open_transaction() {
     let database = Database::create().await;
     let (provider, admin) = (provider(database.config()).await, connect(&database.config()).await);
     let claims = &full_batch(&provider).await[..3];
@@ -44,11 +46,12 @@ async fn t3_a_batch_waits_for_no_open_transaction() {
     assert_eq!(confirmed(&provider, claims).await, [false, true, true]);
 }
 
+/// Covers T3.
 #[tokio::test]
-async fn t3_a_batch_is_refused_after_its_deadline() {
+async fn batch_is_rejected_after_its_deadline() {
     let database = Database::create().await;
     provider(database.config()).await;
     let late = "SELECT locks.renew_batch(locks.now() - 1, '{k}', '{me}', '{0}', '{1000}')";
-    let refused = connect(&database.config()).await.batch_execute(late).await.unwrap_err();
-    assert_eq!(refused.code().unwrap().code(), "LK001");
+    let error = connect(&database.config()).await.batch_execute(late).await.unwrap_err();
+    assert_eq!(error.code().unwrap().code(), "LK001");
 }

@@ -1,5 +1,4 @@
-//! The conformance suite, with every hook. `tests/behind_a_pooler.rs` runs it in another
-//! deployment.
+//! The conformance suite with every hook. `tests/behind_a_pooler.rs` runs it through PgBouncer.
 
 use lock_testkit::conformance;
 

@@ -22,7 +22,7 @@ async fn create(server: &Server, options: &str) -> Provider {
     connect("postgres", "127.0.0.1", server.port, &format!("migrate=on&{options}")).await
 }
 
-/// Creates the user `app`, with only the privileges that the README lists.
+/// Creates the user `app`, with only the documented privileges.
 fn add_user(server: &Server) {
     server.psql(
         "CREATE USER app; GRANT USAGE ON SCHEMA locks TO app; \
@@ -36,8 +36,9 @@ fn assert_rejected(first: &Provider, second: Provider, what: &str) {
     assert!(error.to_string().contains("use the same store"), "{what}: {error}");
 }
 
+/// Covers Q1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn q1_a_quorum_rejects_the_same_schema_twice() {
+async fn quorum_rejects_the_same_schema_twice() {
     let server = Server::start();
     let first = create(&server, "").await;
     add_user(&server);
@@ -57,8 +58,9 @@ async fn q1_a_quorum_rejects_the_same_schema_twice() {
     Quorum::new([first, create(&server, "schema=other").await]).unwrap();
 }
 
+/// Covers Q1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn q1_copies_of_a_data_directory_are_different_stores() {
+async fn copies_of_a_data_directory_are_different_stores() {
     let server = Server::start();
     let original = create(&server, "").await;
     let copy = server.standby();
@@ -68,8 +70,9 @@ async fn q1_copies_of_a_data_directory_are_different_stores() {
     Quorum::new([original, create(&copy, "").await]).unwrap();
 }
 
+/// Covers Q1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn q1_a_user_who_may_not_identify_the_server_can_still_connect() {
+async fn user_who_may_not_identify_the_server_can_still_connect() {
     let server = Server::start();
     create(&server, "").await;
     add_user(&server);

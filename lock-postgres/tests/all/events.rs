@@ -23,10 +23,12 @@ async fn client(database: &Database) -> LockClient {
     LockClient::new(provider(database).await)
 }
 
-/// The requests that have all connections of the application's pool wait for the lock, and its
-/// holder has to release it without one.
+/// Every connection in the application's pool is held by a task waiting for the lock, so the holder
+/// must release it without one.
+///
+///
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn r25_a_release_needs_no_connection_of_an_exhausted_pool() {
+async fn release_needs_no_connection_from_an_exhausted_pool() {
     let database = Database::create().await;
     let manager = deadpool_postgres::Manager::new(database.config(), NO_TLS);
     let pool = deadpool_postgres::Pool::builder(manager).max_size(3).build().unwrap();
@@ -37,17 +39,19 @@ async fn r25_a_release_needs_no_connection_of_an_exhausted_pool() {
     for _ in 0..3 {
         taken.push(pool.get().await.unwrap());
     }
-    let refused = locks.lock("account/2").try_acquire().await.unwrap_err();
-    assert!(refused.is_unavailable() && refused.to_string().contains("pool"), "{refused}");
+    let error = locks.lock("account/2").try_acquire().await.unwrap_err();
+    assert!(error.is_unavailable() && error.to_string().contains("pool"), "{error}");
     soon(guard.renew()).await.unwrap();
     soon(guard.release()).await.unwrap();
     drop(locks.lock("account/1").try_acquire().await.unwrap());
     tokio::time::timeout(Duration::from_secs(10), locks.drain()).await.unwrap();
 }
 
-/// More locks than there are connections beyond the pool are renewed at once.
+/// More locks are renewed concurrently than there are reserve connections.
+///
+///
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn r25_renewals_share_the_connections_beyond_an_exhausted_pool() {
+async fn renewals_share_the_reserve_connections() {
     let database = Database::create().await;
     let manager = deadpool_postgres::Manager::new(database.config(), NO_TLS);
     let pool = deadpool_postgres::Pool::builder(manager).max_size(1).build().unwrap();
@@ -65,12 +69,14 @@ async fn r25_renewals_share_the_connections_beyond_an_exhausted_pool() {
         renewals.spawn(async move { lock.renew(Ttl::new(ttl).unwrap()).await });
     }
     let renewed = soon(renewals.join_all()).await;
-    assert!(renewed.iter().all(|answer| matches!(answer, Ok(Renewal::Renewed(_)))), "{renewed:?}");
+    assert!(renewed.iter().all(|result| matches!(result, Ok(Renewal::Renewed(_)))), "{renewed:?}");
 }
 
-/// By default, a pooler refuses everybody for 15 seconds after it has met a server that is down.
+/// By default, PgBouncer rejects all clients for 15 seconds after finding the server down.
+///
+///
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn r4_a_restart_behind_a_pooler_costs_no_lock() {
+async fn restart_behind_a_pooler_loses_no_lock() {
     let mut server = Server::start();
     let pooler = Pooler::with(&server, "server_login_retry = 1");
     let config = PostgresConfig::new(elsewhere(&server.config(), pooler.port)).migrate(true);
@@ -86,8 +92,10 @@ async fn r4_a_restart_behind_a_pooler_costs_no_lock() {
 }
 
 /// Four clients use one key and many others while an operator maintains the tables.
+///
+/// Covers E1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn e1_maintenance_commands_deadlock_with_nobody() {
+async fn maintenance_commands_cause_no_deadlock() {
     let database = Database::create().await;
     let mut clients = JoinSet::new();
     let over = CancellationToken::new();

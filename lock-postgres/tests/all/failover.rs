@@ -16,17 +16,17 @@ const TTL: Duration = Duration::from_secs(300);
 struct Pair {
     primary: Server,
     standby: Server,
-    admin_of_primary: Client,
-    admin_of_standby: Client,
+    primary_admin: Client,
+    standby_admin: Client,
 }
 
 impl Pair {
     async fn start() -> Self {
         let primary = Server::start();
         let standby = primary.standby();
-        let admin_of_primary = connect(&primary.config()).await;
-        let admin_of_standby = connect(&standby.config()).await;
-        Self { primary, standby, admin_of_primary, admin_of_standby }
+        let primary_admin = connect(&primary.config()).await;
+        let standby_admin = connect(&standby.config()).await;
+        Self { primary, standby, primary_admin, standby_admin }
     }
 
     fn config(&self) -> PostgresConfig {
@@ -40,17 +40,15 @@ impl Pair {
     /// Waits until the standby has replayed everything that the primary has written so far.
     async fn until_replayed(&self) {
         let end = "SELECT pg_current_wal_flush_lsn()::text";
-        let end: String = self.admin_of_primary.query_one(end, &[]).await.unwrap().get(0);
+        let end: String = self.primary_admin.query_one(end, &[]).await.unwrap().get(0);
         let replayed = format!("pg_last_wal_replay_lsn() >= '{end}'");
-        until(async || is(&self.admin_of_standby, &replayed).await).await;
+        until(async || is(&self.standby_admin, &replayed).await).await;
     }
 
     /// Promotes the standby to primary.
     async fn promote(&self) {
         let promote = "SELECT pg_promote(wait_seconds => 60)";
-        assert!(
-            soon(self.admin_of_standby.query_one(promote, &[])).await.unwrap().get::<_, bool>(0)
-        );
+        assert!(soon(self.standby_admin.query_one(promote, &[])).await.unwrap().get::<_, bool>(0));
     }
 }
 
@@ -58,10 +56,11 @@ async fn is(admin: &Client, condition: &str) -> bool {
     admin.query_one(&format!("SELECT {condition}"), &[]).await.unwrap().get(0)
 }
 
+/// Covers E1, F1, R-8.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn e1_f1_r8_every_grant_survives_a_synchronous_failover() {
+async fn every_grant_survives_a_synchronous_failover() {
     let mut pair = Pair::start().await;
-    let admin = &pair.admin_of_primary;
+    let admin = &pair.primary_admin;
     admin.batch_execute("ALTER SYSTEM SET synchronous_standby_names = '*'").await.unwrap();
     admin.batch_execute("SELECT pg_reload_conf()").await.unwrap();
     let synchronous = "EXISTS (SELECT FROM pg_stat_replication WHERE sync_state = 'sync')";
@@ -93,18 +92,19 @@ async fn e1_f1_r8_every_grant_survives_a_synchronous_failover() {
     }
 }
 
+/// Covers G2, F1, R-8.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g2_f1_r8_a_holder_learns_that_a_standby_lacks_its_grant() {
+async fn holder_learns_that_a_promoted_standby_lacks_its_grant() {
     let mut pair = Pair::start().await;
     let (locks, others) = (patient(pair.config()).await, patient(pair.config()).await);
     let early = locks.lock("early").ttl(TTL).acquire().await.unwrap();
     pair.until_replayed().await;
     // From now on, the standby receives nothing.
-    let standby = &pair.admin_of_standby;
+    let standby = &pair.standby_admin;
     standby.batch_execute("ALTER SYSTEM SET primary_conninfo = ''").await.unwrap();
     standby.batch_execute("SELECT pg_reload_conf()").await.unwrap();
     until(async || is(standby, "NOT EXISTS (SELECT FROM pg_stat_wal_receiver)").await).await;
-    // After a failed renewal, the next one follows after a twentieth of the ttl.
+    // A failed renewal is retried after a twentieth of the TTL.
     let acquire = locks.lock("late").ttl(Duration::from_secs(40));
     let acquire = acquire.renew_every(Duration::from_millis(50));
     let late = acquire.acquire().await.unwrap();
@@ -119,13 +119,14 @@ async fn g2_f1_r8_a_holder_learns_that_a_standby_lacks_its_grant() {
     released(early).await;
 }
 
+///
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn r8_clients_find_the_new_primary_while_the_old_one_hangs() {
+async fn clients_find_the_new_primary_while_the_old_one_hangs() {
     let pair = Pair::start().await;
     let locks = patient(pair.config()).await;
     let guard = locks.lock("k").ttl(Duration::from_secs(60)).acquire().await.unwrap();
     pair.until_replayed().await;
-    // It still accepts connections, but never answers.
+    // It still accepts connections, but never responds.
     pair.primary.freeze();
     pair.promote().await;
     renewed(&guard).await;

@@ -1,4 +1,4 @@
-//! Transactions that refuse a stale holder.
+//! Fenced transactions, which reject a stale holder.
 
 #[allow(dead_code, reason = "the test replaces its `main`")]
 #[path = "../../examples/ledger.rs"]
@@ -19,20 +19,21 @@ async fn migrated(database: &Database) -> Client {
     connect(&database.config()).await
 }
 
-/// Records a token in a transaction of its own. Returns whether it was refused as stale.
+/// Records a token in a separate transaction, and returns whether it was rejected as stale.
 async fn is_stale(db: &mut Client, number: u64, reader: bool) -> bool {
     let transaction = db.transaction().await.unwrap();
     let fenced = match reader {
         true => fence_reader(&transaction, "ledger", token(number)).await,
         false => fence(&transaction, "ledger", token(number)).await,
     };
-    let refusal = fenced.err().inspect(|refusal| assert!(refusal.is_lost(), "{refusal}"));
+    let error = fenced.err().inspect(|error| assert!(error.is_lost(), "{error}"));
     transaction.commit().await.unwrap();
-    refusal.is_some()
+    error.is_some()
 }
 
+/// Covers F1, R-2.
 #[tokio::test]
-async fn f1_r2_a_paused_worker_cannot_pay_twice() {
+async fn paused_worker_cannot_pay_twice() {
     let database = Database::create().await;
     ledger::run(database.config()).await.unwrap();
     let paid = connect(&database.config()).await.query("SELECT paid_by FROM payments", &[]).await;
@@ -40,8 +41,9 @@ async fn f1_r2_a_paused_worker_cannot_pay_twice() {
     assert_eq!(paid, ["worker 2"]);
 }
 
+/// Covers M1, F1.
 #[tokio::test]
-async fn m1_f1_only_stale_readers_and_writers_are_refused() {
+async fn only_stale_readers_and_writers_are_rejected() {
     let database = Database::create().await;
     let mut db = migrated(&database).await;
     let steps = [
@@ -50,7 +52,7 @@ async fn m1_f1_only_stale_readers_and_writers_are_refused() {
         (4, false, true),
         (4, true, true), // it could read a half-finished write
         (8, true, false),
-        (7, true, false), // beside the other reader
+        (7, true, false), // alongside the other reader
         (6, false, true), // it could change what the readers read
         (9, false, false),
     ];
@@ -60,10 +62,12 @@ async fn m1_f1_only_stale_readers_and_writers_are_refused() {
     }
 }
 
-/// The transaction of an earlier holder has recorded its token, but has not committed. The later
-/// holder waits for it, so the writes are committed in the order of the tokens.
+/// An earlier holder has recorded its token but not committed. The later holder waits for it, so
+/// writes commit in token order.
+///
+/// Covers F1.
 #[tokio::test]
-async fn f1_a_later_holder_waits_for_an_earlier_transaction() {
+async fn later_holder_waits_for_an_earlier_transaction() {
     let database = Database::create().await;
     let (mut first, mut second) = (migrated(&database).await, connect(&database.config()).await);
     let earlier = first.transaction().await.unwrap();

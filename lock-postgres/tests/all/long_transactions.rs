@@ -1,4 +1,4 @@
-//! What a busy key costs while the server has to keep all old versions of its row.
+//! The cost of a busy key while a long transaction preserves its old row versions.
 
 use lock_postgres::schema_sql;
 
@@ -11,7 +11,7 @@ const CYCLE: &str = "
     ASSERT (locks.release(NULL, 'k', 'me', 0)).held;";
 
 #[tokio::test]
-async fn a_request_reads_no_old_versions_of_its_row() {
+async fn request_reads_no_old_row_versions() {
     let database = Database::create().await;
     database.run(&schema_sql("locks").unwrap()).await;
     let (long, busy) = (connect(&database.config()).await, connect(&database.config()).await);
@@ -28,5 +28,5 @@ async fn a_request_reads_no_old_versions_of_its_row() {
     let before = number(entries).await;
     busy.batch_execute(&format!("DO $$ BEGIN {CYCLE} END $$")).await.unwrap();
     let read = number(entries).await - before;
-    assert!((4..20).contains(&read), "four requests have read {read} entries of the index");
+    assert!((4..20).contains(&read), "four requests read {read} index entries");
 }

@@ -1,4 +1,4 @@
-//! The ordinary tests. They are one program, so that they wait for their servers at the same time.
+//! The default tests. They share one binary so that they wait for their servers concurrently.
 
 #![allow(
     clippy::unwrap_used,

@@ -1,4 +1,4 @@
-//! Likely mistakes in the SQL of a lock, and the test that finds each of them.
+//! Plausible bugs injected into the SQL, and the test that catches each one.
 
 use crate::support::subject::with_mistake;
 use crate::support::{Database, connect, until};
@@ -9,7 +9,7 @@ use lock_testkit::{Pace, cases, check};
 fn is_caught(right: &'static str, wrong: &'static str, by: &str) {
     let case = cases::named(by);
     let outcome = check("mistakes", Pace::default(), case, move || with_mistake(right, wrong));
-    assert!(outcome.is_err(), "{by} does not find `{wrong}`");
+    assert!(outcome.is_err(), "{by} does not catch `{wrong}`");
 }
 
 /// Declares tests: the name, the replaced text, its replacement, and the case that must fail.
@@ -25,14 +25,14 @@ macro_rules! caught {
 }
 
 caught! {
-    a_missing_lock_on_the_key_is_caught: "PERFORM pg_advisory_xact_lock(" => "PERFORM abs("
+    missing_key_lock_is_caught: "PERFORM pg_advisory_xact_lock(" => "PERFORM abs("
         by m1_bm3_racing_readers_and_writers_never_get_in_together;
-    an_ignored_tombstone_is_caught: "RETURN EXISTS (" => "RETURN false AND EXISTS ("
+    ignored_tombstone_is_caught: "RETURN EXISTS (" => "RETURN false AND EXISTS ("
         by u1_an_undone_owner_can_never_acquire;
 }
 
-/// Acquires a key that another session has locked, as a slow verb would. Returns whether the lease
-/// begins after that session has unlocked the key.
+/// Acquires a key that another session has locked, as a slow operation would. Returns whether the
+/// lease starts only after that session unlocks it.
 async fn begins_after_the_wait(change: impl Fn(String) -> String) -> bool {
     let database = Database::create().await;
     let (other, client) = (connect(&database.config()).await, connect(&database.config()).await);
@@ -54,9 +54,10 @@ async fn begins_after_the_wait(change: impl Fn(String) -> String) -> bool {
     other.query_one(began, &[]).await.unwrap().get::<_, i64>(0) >= unlocked
 }
 
+/// Covers T1.
 #[tokio::test]
-async fn t1_a_lease_begins_after_the_wait_for_another_verb() {
+async fn lease_starts_after_the_wait_for_another_operation() {
     assert!(begins_after_the_wait(|sql| sql).await);
-    let standing = |sql: String| sql.replace("clock_timestamp()", "statement_timestamp()");
-    assert!(!begins_after_the_wait(standing).await, "the test does not notice a clock that stands");
+    let frozen = |sql: String| sql.replace("clock_timestamp()", "statement_timestamp()");
+    assert!(!begins_after_the_wait(frozen).await, "the test misses a frozen clock");
 }

@@ -25,7 +25,7 @@ fn ms(millis: u64) -> Duration {
 }
 
 /// Creates a schema and a user with this name.
-async fn part(name: &str) -> (Arc<Server>, PostgresConfig) {
+async fn schema_and_user(name: &str) -> (Arc<Server>, PostgresConfig) {
     let server = common_server();
     server.run(&schema_sql(name).unwrap()).await;
     server.run(&format!("CREATE ROLE {name} LOGIN; {}", privileges(name, name))).await;
@@ -39,8 +39,9 @@ fn own(server: &Server) -> PostgresConfig {
     PostgresConfig::new(server.config()).migrate(true)
 }
 
+/// Covers E1, R-4.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn e1_r4_a_lock_and_its_waiter_survive_a_restart() {
+async fn lock_and_its_waiter_survive_a_restart() {
     let mut server = Server::start();
     let (locks, others) = (patient(own(&server)).await, patient(own(&server)).await);
     let guard = locks.lock("k").ttl(TTL).renew_every(ms(20)).acquire().await.unwrap();
@@ -52,7 +53,7 @@ async fn e1_r4_a_lock_and_its_waiter_survive_a_restart() {
     server.start_again();
     renewed(&guard).await;
     assert_eq!(inspected(&locks, "k").await.holder().unwrap().fencing(), first);
-    assert!(!waiter.is_finished(), "the waiter got a key that is held");
+    assert!(!waiter.is_finished(), "the waiter got a held key");
     released(guard).await;
     let next = soon(waiter).await.unwrap().unwrap();
     assert!(next.fencing_token() > first);
@@ -62,8 +63,9 @@ async fn e1_r4_a_lock_and_its_waiter_survive_a_restart() {
 /// With these settings, the server flushes its WAL only for transactions that wait for the flush.
 const LAZY: [&str; 2] = ["fsync=on", "wal_writer_delay=10s"];
 
+/// Covers E1, R-4.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn e1_r4_every_reported_grant_survives_a_crash() {
+async fn every_reported_grant_survives_a_crash() {
     let mut server = Server::with(&LAZY);
     let (locks, others) = (patient(own(&server)).await, patient(own(&server)).await);
     let mut guards = Vec::new();
@@ -77,14 +79,15 @@ async fn e1_r4_every_reported_grant_survives_a_crash() {
         let key = guard.key().as_str();
         let holder = inspected(&others, key).await.holder().cloned().expect("a holder");
         assert_eq!(holder.fencing(), guard.fencing_token());
-        let refused = soon(others.lock(key).no_wait().acquire()).await.unwrap_err();
-        assert!(refused.is_contended(), "{refused:#}");
+        let error = soon(others.lock(key).no_wait().acquire()).await.unwrap_err();
+        assert!(error.is_contended(), "{error:#}");
         released(guard).await;
     }
 }
 
+/// Covers T1, R-4.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn t1_r4_the_ttl_frees_a_key_whose_release_a_crash_has_undone() {
+async fn ttl_frees_a_key_whose_release_was_lost_in_a_crash() {
     let mut server = Server::with(&LAZY);
     let locks = patient(own(&server)).await;
     let ttl = Duration::from_secs(4);
@@ -102,8 +105,9 @@ async fn t1_r4_the_ttl_frees_a_key_whose_release_a_crash_has_undone() {
     released(next).await;
 }
 
+/// Covers G3, R-13.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g3_r13_locks_survive_a_freeze_that_is_shorter_than_the_ttl() {
+async fn locks_survive_a_freeze_shorter_than_the_ttl() {
     let server = Server::start();
     let locks = patient(own(&server)).await;
     let mut guards = Vec::new();
@@ -124,8 +128,9 @@ async fn g3_r13_locks_survive_a_freeze_that_is_shorter_than_the_ttl() {
     }
 }
 
+/// Covers G2, U1, R-13.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g2_u1_r13_after_a_long_freeze_late_requests_lock_nothing() {
+async fn late_requests_lock_nothing_after_a_long_freeze() {
     let server = Server::start();
     let provider = PostgresProvider::connect(own(&server)).await.unwrap();
     let locks = LockClient::builder(provider)
@@ -164,9 +169,10 @@ async fn g2_u1_r13_after_a_long_freeze_late_requests_lock_nothing() {
     released(next).await;
 }
 
+/// Covers E1, F1, R-14.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn e1_f1_r14_all_clients_get_turns_while_sessions_are_ended() {
-    let (server, config) = part("terminated").await;
+async fn all_clients_get_turns_while_sessions_are_terminated() {
+    let (server, config) = schema_and_user("terminated").await;
     let mut contest = Contest::default();
     for _ in 0..4 {
         contest.enter(patient(config.clone()).await);
@@ -184,17 +190,18 @@ async fn e1_f1_r14_all_clients_get_turns_while_sessions_are_ended() {
     contest.end().await;
 }
 
+/// Covers N1, R-41.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn n1_r41_a_release_wakes_a_waiter_whose_session_has_ended() {
-    let (server, config) = part("cut").await;
+async fn release_wakes_a_waiter_whose_session_was_terminated() {
+    let (server, config) = schema_and_user("cut").await;
     let (locks, others) = (patient(config.clone()).await, unhurried(config).await);
     let guard = locks.lock("k").ttl(TTL).acquire().await.unwrap();
     // The waiter polls too rarely to notice the release in time.
     let acquire = others.lock("k").wait_forever().retry(Backoff::fixed(TTL));
     let waiter = tokio::spawn(acquire.acquire());
     let admin = connect(&server.config()).await;
-    // A subscription that ends within its first second is not opened again at once. The client
-    // counts that second from the answer to `LISTEN`, which it has got before it queues.
+    // A subscription that ends within its first second is not reopened immediately. That second
+    // starts with the response to `LISTEN`, which arrives before the client queues.
     until(async || inspected(&locks, "k").await.waiting() == Some(1)).await;
     tokio::time::sleep(ms(1_100)).await;
     let cut = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity
@@ -205,15 +212,16 @@ async fn n1_r41_a_release_wakes_a_waiter_whose_session_has_ended() {
     released(next).await;
 }
 
+/// Covers W3.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn w3_a_statement_that_fails_after_its_write_has_no_effect() {
-    let (server, config) = part("failing").await;
+async fn statement_that_fails_after_its_write_has_no_effect() {
+    let (server, config) = schema_and_user("failing").await;
     let provider = PostgresProvider::connect(config).await.unwrap();
     let lock = provider.lock(Claim::mint("k", TTL).unwrap());
     server
         .run(
             "CREATE FUNCTION failing.fail() RETURNS trigger LANGUAGE plpgsql AS
-             $$ BEGIN RAISE EXCEPTION 'the write is refused'; END $$",
+             $$ BEGIN RAISE EXCEPTION 'write rejected'; END $$",
         )
         .await;
     for trigger in [
@@ -233,7 +241,7 @@ async fn w3_a_statement_that_fails_after_its_write_has_no_effect() {
     }
 }
 
-/// Locks the key `k` of a schema, as a slow verb would. Returns the session, which keeps the key
+/// Locks the key `k` of a schema, as a slow operation would. Returns the session, which keeps the key
 /// locked until it is dropped, and a function that counts the requests that wait for it.
 async fn stalled(server: &Server, schema: &str) -> (Client, impl AsyncFn() -> i64) {
     let (stalling, admin) = (connect(&server.config()).await, connect(&server.config()).await);
@@ -246,9 +254,10 @@ async fn stalled(server: &Server, schema: &str) -> (Client, impl AsyncFn() -> i6
     (stalling, async move || admin.query_one(&waiting, &[]).await.unwrap().get(0))
 }
 
+/// Covers U1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn u1_requests_that_are_dropped_leave_the_key_free() {
-    let (server, config) = part("dropped").await;
+async fn dropped_requests_leave_the_key_free() {
+    let (server, config) = schema_and_user("dropped").await;
     let locks = patient(config.connections(40)).await; // one key may use a fifth of them
     let (stalling, waiting) = stalled(&server, "dropped").await;
     let mut attempts = JoinSet::new();
@@ -269,9 +278,10 @@ async fn u1_requests_that_are_dropped_leave_the_key_free() {
     released(soon(locks.lock("k").try_acquire()).await.unwrap()).await;
 }
 
+/// Covers U1, R-13.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn u1_r13_a_request_that_is_executed_after_its_undo_is_refused() {
-    let (server, config) = part("late").await;
+async fn request_executed_after_its_undo_is_rejected() {
+    let (server, config) = schema_and_user("late").await;
     let locks = patient(config).await;
     // This prepares the statement in the session, so the next request is a single message.
     let other = locks.lock("other").ttl(TTL).no_renewal().acquire().await.unwrap();
@@ -298,9 +308,10 @@ async fn u1_r13_a_request_that_is_executed_after_its_undo_is_refused() {
     released(other).await;
 }
 
+/// Covers R-25.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn r25_a_request_that_hangs_in_a_pool_of_one_delays_no_renewal() {
-    let (server, config) = part("single").await;
+async fn hung_request_in_a_pool_of_one_delays_no_renewal() {
+    let (server, config) = schema_and_user("single").await;
     let locks = unhurried(config.connections(1)).await;
     let held = locks.lock("held").ttl(ms(30_000)).no_renewal().acquire().await.unwrap();
     let (stalling, waiting) = stalled(&server, "single").await;
@@ -312,9 +323,10 @@ async fn r25_a_request_that_hangs_in_a_pool_of_one_delays_no_renewal() {
     released(held).await;
 }
 
+/// Covers G5.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g5_no_session_keeps_waiting_after_its_client_has_gone() {
-    let (server, config) = part("gone").await;
+async fn no_session_keeps_waiting_after_its_client_is_gone() {
+    let (server, config) = schema_and_user("gone").await;
     let (stalling, waiting) = stalled(&server, "gone").await;
     let client = tokio::runtime::Runtime::new().unwrap();
     client.spawn({
@@ -338,8 +350,10 @@ async fn g5_no_session_keeps_waiting_after_its_client_has_gone() {
 }
 
 /// The application holds the only connection of its pool.
+///
+/// Covers G3, R-25.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g3_r25_a_lock_is_renewed_while_the_pool_is_exhausted() {
+async fn lock_is_renewed_while_the_pool_is_exhausted() {
     let database = Database::create().await;
     let manager = deadpool_postgres::Manager::new(database.config(), NO_TLS);
     let pool = deadpool_postgres::Pool::builder(manager).max_size(1).build().unwrap();
@@ -352,9 +366,11 @@ async fn g3_r25_a_lock_is_renewed_while_the_pool_is_exhausted() {
 }
 
 /// The pool has one connection. The next request must not wait behind the one that was dropped.
+///
+/// Covers W2.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn w2_a_connection_with_a_pending_answer_is_not_used_again() {
-    let (server, config) = part("pending").await;
+async fn connection_with_a_pending_response_is_not_reused() {
+    let (server, config) = schema_and_user("pending").await;
     let provider = PostgresProvider::connect(config.connections(1)).await.unwrap();
     let (stalling, waiting) = stalled(&server, "pending").await;
     let hanging = provider.lock(Claim::mint("k", TTL).unwrap());
@@ -363,8 +379,8 @@ async fn w2_a_connection_with_a_pending_answer_is_not_used_again() {
     attempt.abort();
     assert!(attempt.await.unwrap_err().is_cancelled());
     let other = provider.lock(Claim::mint("other", TTL).unwrap());
-    let answer = tokio::time::timeout(ms(20_000), other.try_acquire()).await;
-    let answer = answer.expect("the request waits behind the dropped one").unwrap();
-    assert!(matches!(answer, Attempt::Granted(_)), "{answer:?}");
+    let attempt = tokio::time::timeout(ms(20_000), other.try_acquire()).await;
+    let attempt = attempt.expect("the request waits behind the dropped one").unwrap();
+    assert!(matches!(attempt, Attempt::Granted(_)), "{attempt:?}");
     drop(stalling);
 }

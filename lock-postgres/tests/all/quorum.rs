@@ -11,8 +11,9 @@ use lock_postgres::{PostgresConfig, PostgresProvider};
 use lock_quorum::Quorum;
 use lock_redis::{RedisConfig, RedisProvider};
 
+/// Covers Q1, E1, F1.
 #[tokio::test(flavor = "multi_thread")]
-async fn q1_e1_f1_a_quorum_of_three_stores_survives_the_loss_of_one() {
+async fn quorum_of_three_stores_survives_the_loss_of_one() {
     let database = Database::create().await;
     let config = PostgresConfig::new(database.config()).migrate(true);
     let postgres = PostgresProvider::connect(config).await.unwrap();
@@ -34,7 +35,10 @@ async fn q1_e1_f1_a_quorum_of_three_stores_survives_the_loss_of_one() {
             let (locks, held) = (locks.clone(), Arc::clone(&held));
             tokio::spawn(async move {
                 let guard = locks.lock("job").wait_at_most(PATIENCE).acquire().await.unwrap();
-                assert!(!held.swap(true, Ordering::SeqCst), "law E1: two workers hold the lock");
+                assert!(
+                    !held.swap(true, Ordering::SeqCst),
+                    "guaranteeE1: two workers hold the lock"
+                );
                 tokio::task::yield_now().await;
                 held.store(false, Ordering::SeqCst);
                 let token = guard.fencing_token();
@@ -47,8 +51,8 @@ async fn q1_e1_f1_a_quorum_of_three_stores_survives_the_loss_of_one() {
             tokens.push(worker.await.unwrap());
         }
         tokens.sort();
-        assert!(tokens.is_sorted_by(|one, next| one < next), "law F1: {tokens:?}");
-        assert!(last < tokens[0], "law F1: {last:?}, then {tokens:?}");
+        assert!(tokens.is_sorted_by(|one, next| one < next), "guaranteeF1: {tokens:?}");
+        assert!(last < tokens[0], "guaranteeF1: {last:?}, then {tokens:?}");
         last = tokens[3];
     }
     assert!(redis.is_none());

@@ -1,5 +1,4 @@
-//! Clients that are stopped while they wait in the queue, and how much they delay those behind
-//! them.
+//! How much stopped clients in the queue delay the waiters behind them.
 
 use std::time::{Duration, Instant};
 
@@ -62,17 +61,20 @@ impl Queue {
     }
 }
 
+/// Covers B-P5.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bp5_stopped_clients_delay_a_live_one_by_two_seconds() {
+async fn stopped_clients_delay_a_live_one_by_two_seconds() {
     let idle = Queue::of_stopped_clients(6, 2).await.idle().await;
-    // The windows take 1,937 ms in all, instead of twelve seconds; the rest is for a loaded
-    // machine.
+    // The confirmation windows total 1,937 ms rather than twelve seconds. The rest is slack for a
+    // loaded machine.
     assert!(idle < Duration::from_secs(4), "idle for {idle:?}");
 }
 
-/// Nobody who waits in the queue is alive.
+/// Every waiter in the queue is stopped.
+///
+/// Covers B-P5.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bp5_a_client_that_does_not_queue_gets_past_stopped_ones() {
+async fn client_that_does_not_queue_gets_past_stopped_ones() {
     let queue = Queue::of_stopped_clients(12, 1).await;
     let began = queue.release().await;
     until(async || queue.locks.lock("k").try_acquire().await.is_ok()).await;

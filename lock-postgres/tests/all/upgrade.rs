@@ -38,14 +38,14 @@ fn hash(sql: &str) -> u64 {
 }
 
 #[test]
-fn a_change_of_the_sql_raises_the_version() {
+fn changing_the_sql_raises_the_version() {
     assert_eq!(hash(FIRST), HASHES[0], "`tests/released/v1.sql` has changed");
     let (version, hash) = (HASHES.len(), hash(include_str!("../../src/schema.sql")));
     let raised = upgrade_sql("locks").unwrap().contains(&format!("'SELECT {version}'"));
     assert!(
         raised && hash == HASHES[version - 1],
-        "`src/schema.sql` is not that of version {version}, so a database with this version would \
-         not get the change. Add an entry to `FLAWS` in `src/schema.rs`, which raises the version, \
+        "`src/schema.sql` differs from version {version}, so a database with this version would \
+         not get the change. Add an entry to `DEFECTS` in `src/schema.rs`, which raises the version, \
          and {hash:#x} to the end of `HASHES` in `{}`.",
         file!(),
     );
@@ -59,7 +59,7 @@ pub(crate) async fn old_database(schema: &str) -> Database {
     database
 }
 
-/// Replaces the functions by those of version 1, and drops the table that it lacks.
+/// Restores the functions of version 1, and drops the table that it lacks.
 async fn downgrade(admin: &Client) {
     let sql = FIRST.replace("{schema}", "locks");
     let functions = &sql[sql.find("CREATE FUNCTION").unwrap()..];
@@ -109,8 +109,9 @@ async fn released_names_and_signatures_stay() {
     }
 }
 
+/// Covers E1, F1, U1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn e1_f1_u1_what_an_older_version_stored_survives_an_upgrade() {
+async fn stored_data_survives_an_upgrade() {
     let database = old_database("locks").await;
     let config = database.config();
     let (locks, others) = (
@@ -127,7 +128,7 @@ async fn e1_f1_u1_what_an_older_version_stored_survives_an_upgrade() {
         .unwrap();
     admin.batch_execute("SELECT locks.fence('ledger', 5)").await.unwrap();
 
-    // Several clients start at once.
+    // Several clients start concurrently.
     let upgrade = PostgresConfig::new(config).migrate(true);
     let starting = [(); 8].map(|()| tokio::spawn(PostgresProvider::connect(upgrade.clone())));
     for started in starting {
@@ -151,9 +152,11 @@ async fn e1_f1_u1_what_an_older_version_stored_survives_an_upgrade() {
     released(next).await;
 }
 
-/// Requests that are under way go on in the functions that they began with, and call new ones.
+/// In-flight requests continue in the old functions, but call the new ones.
+///
+/// Covers E1, F1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn e1_f1_no_request_fails_during_an_upgrade() {
+async fn no_request_fails_during_an_upgrade() {
     let database = old_database("locks").await;
     let config = database.config();
     let mut contest = Contest::default();
@@ -205,7 +208,7 @@ async fn granted_privileges_survive_an_upgrade() {
     released(guard).await;
 }
 
-/// What all tests of this process have logged as warnings.
+/// The warnings logged by all tests in this process.
 #[derive(Clone, Default)]
 struct Log(Arc<Mutex<Vec<u8>>>);
 
@@ -232,11 +235,11 @@ static LOG: LazyLock<Log> = LazyLock::new(|| {
     let log = Log::default();
     let writer = log.clone();
     let subscriber = tracing_subscriber::fmt().with_max_level(tracing::Level::WARN);
-    // The digits of a time could be those that a test looks for.
+    // A timestamp could contain the digits that a test searches for.
     let subscriber = subscriber.without_time().with_ansi(false).with_writer(move || writer.clone());
     // Unlike `init`, this leaves the logger of the `log` crate to the tests of values.
     tracing::subscriber::set_global_default(subscriber.finish()).unwrap();
-    // Other tests may have reached a place that logs, which is then remembered as unobserved.
+    // Callsites that other tests have already hit are cached as disabled.
     tracing::callsite::rebuild_interest_cache();
     log
 });
@@ -248,7 +251,7 @@ async fn works(config: PostgresConfig) {
 }
 
 #[tokio::test]
-async fn a_client_works_on_an_older_schema_and_logs_what_is_missing() {
+async fn client_works_on_an_older_schema_and_logs_what_is_missing() {
     let database = old_database("older").await;
     let mut config = database.config();
     let admin = connect(&config).await;
@@ -266,8 +269,9 @@ async fn a_client_works_on_an_older_schema_and_logs_what_is_missing() {
     }
 }
 
+/// Covers T3.
 #[tokio::test]
-async fn t3_only_an_upgraded_schema_gets_batches() {
+async fn only_an_upgraded_schema_gets_batches() {
     let database = old_database("locks").await;
     for (migrates, has_batches) in [(false, false), (true, true), (false, true)] {
         let config = PostgresConfig::new(database.config()).migrate(migrates);
@@ -277,7 +281,7 @@ async fn t3_only_an_upgraded_schema_gets_batches() {
 }
 
 #[tokio::test]
-async fn a_client_works_on_a_newer_schema_and_does_not_change_it() {
+async fn client_works_on_a_newer_schema_without_changing_it() {
     let database = old_database("locks").await;
     let config = database.config();
     let admin = connect(&config).await;
@@ -296,7 +300,7 @@ async fn a_client_works_on_a_newer_schema_and_does_not_change_it() {
 
 /// The owner of a schema needs no privilege on the database.
 #[tokio::test]
-async fn the_owner_of_a_schema_can_create_and_upgrade_its_content() {
+async fn schema_owner_can_install_and_upgrade() {
     let database = Database::create().await;
     let admin = connect(&database.config()).await;
     let roles = "CREATE ROLE owning LOGIN; CREATE SCHEMA locks AUTHORIZATION owning";
@@ -314,13 +318,13 @@ async fn the_owner_of_a_schema_can_create_and_upgrade_its_content() {
 
 /// Some tools run one statement at a time, without a transaction around them.
 #[tokio::test]
-async fn the_statements_can_run_one_by_one_and_again() {
+async fn statements_can_run_separately_and_repeatedly() {
     let database = Database::create().await;
     let admin = connect(&database.config()).await;
     let sql = schema_sql("locks").unwrap();
     let (first, second) = sql.split_once(';').unwrap();
     for _ in 0..2 {
-        // The extended protocol refuses several statements at once.
+        // The extended protocol accepts only one statement at a time.
         admin.execute(first, &[]).await.unwrap();
         admin.execute(second, &[]).await.unwrap();
     }

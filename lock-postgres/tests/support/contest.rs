@@ -15,7 +15,7 @@ pub(crate) struct Contest {
     contenders: JoinSet<()>,
     grants: Vec<Arc<AtomicUsize>>,
     tokens: Arc<Mutex<Vec<FencingToken>>>,
-    /// Whether a contender is at work.
+    /// Whether a contender is in its critical section.
     busy: Arc<AtomicBool>,
     over: CancellationToken,
 }
@@ -29,14 +29,14 @@ impl Contest {
         let over = self.over.clone();
         self.contenders.spawn(async move {
             while !over.is_cancelled() {
-                // No lease ends during the contest.
+                // No lease expires during the contest.
                 let attempt = locks.lock("k").ttl(Duration::from_secs(300)).wait_forever();
                 let guard = match attempt.cancelled_by(over.clone()).acquire().await {
                     Ok(guard) => guard,
                     Err(error) if error.is_cancelled() => return,
                     Err(error) => panic!("{error:#}"),
                 };
-                assert!(!busy.swap(true, Ordering::SeqCst), "two hold the key");
+                assert!(!busy.swap(true, Ordering::SeqCst), "two clients hold the key");
                 tokens.lock().unwrap().push(guard.fencing_token().expect("fencing"));
                 count.fetch_add(1, Ordering::SeqCst);
                 tokio::time::sleep(Duration::from_millis(2)).await;
@@ -61,6 +61,6 @@ impl Contest {
         }
         let tokens = self.tokens.lock().unwrap();
         let grow = tokens.is_sorted_by(|one, next| one < next);
-        assert!(grow, "a token has not grown: {tokens:?}");
+        assert!(grow, "tokens did not increase: {tokens:?}");
     }
 }

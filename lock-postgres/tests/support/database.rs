@@ -1,4 +1,4 @@
-//! Databases on the server that the tests have in common.
+//! Databases on the shared test server.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -23,7 +23,7 @@ impl Database {
         Self { server, name }
     }
 
-    /// Returns the configuration of the superuser.
+    /// Returns the superuser's configuration.
     pub(crate) fn config(&self) -> Config {
         let mut config = self.server.config();
         config.dbname(&self.name);
@@ -36,7 +36,7 @@ impl Database {
     }
 }
 
-/// Returns the statements that give a user the privileges of the README.
+/// Returns the statements that grant a user the documented privileges.
 pub(crate) fn privileges(name: &str, schema: &str) -> String {
     format!(
         "GRANT USAGE ON SCHEMA {schema} TO {name};

@@ -28,11 +28,11 @@ use lock_postgres::{PostgresConfig, PostgresProvider};
 
 pub(crate) const NO_TLS: NoTls = NoTls;
 
-/// The limit for an event that a test waits for. On a loaded machine, even a server may stand still
-/// for a minute.
+/// The timeout for an event that a test waits for. On a loaded machine, even a server can stall for
+/// a minute.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(180);
 
-/// The time between two looks at something that a test waits for.
+/// The polling interval for a condition.
 const PAUSE: Duration = Duration::from_millis(5);
 
 /// Returns the server for tests that affect only their own database, schema and user.
@@ -63,12 +63,12 @@ impl Admin for Server {
     }
 }
 
-/// Waits for an event, with a limit.
+/// Waits for an event, with a timeout.
 pub(crate) async fn soon<T>(event: impl Future<Output = T>) -> T {
-    tokio::time::timeout(PATIENCE, event).await.expect("it comes in time")
+    tokio::time::timeout(PATIENCE, event).await.expect("timed out")
 }
 
-/// Waits until a condition holds, with a limit.
+/// Polls until a condition holds, with a timeout.
 pub(crate) async fn until(mut holds: impl AsyncFnMut() -> bool) {
     soon(async {
         while !holds().await {
@@ -84,27 +84,27 @@ pub(crate) async fn patient(config: PostgresConfig) -> LockClient {
     LockClient::builder(provider).unavailable_after(PATIENCE).build().unwrap()
 }
 
-/// Connects a client whose requests do not fail on a slow machine. After a failure, a waiter that
-/// relies on notifications would only ask again after its backoff.
+/// Connects a client whose requests do not time out on a slow machine. After a failure, a waiter
+/// that relies on notifications would retry only after its backoff.
 pub(crate) async fn unhurried(config: PostgresConfig) -> LockClient {
     let provider = soon(PostgresProvider::connect(config)).await.unwrap();
     LockClient::builder(provider).request_timeout(PATIENCE).build().unwrap()
 }
 
-/// Reports who holds a key, once the server answers.
+/// Reports who holds a key, once the server responds.
 pub(crate) async fn inspected(locks: &LockClient, key: &str) -> Occupancy {
     soon(async {
         loop {
             match locks.inspect(key).await {
                 Err(error) if error.is_unavailable() => tokio::time::sleep(PAUSE).await,
-                answer => return answer.unwrap(),
+                result => return result.unwrap(),
             }
         }
     })
     .await
 }
 
-/// Renews a lock once the server answers. The lock must not be lost meanwhile.
+/// Renews a lock once the server responds. The lock must not be lost meanwhile.
 pub(crate) async fn renewed(guard: &LockGuard) {
     soon(async {
         while let Err(error) = guard.renew().await {
@@ -115,7 +115,7 @@ pub(crate) async fn renewed(guard: &LockGuard) {
     .await;
 }
 
-/// Releases a lock once the server answers. The lock must not be lost meanwhile.
+/// Releases a lock once the server responds. The lock must not be lost meanwhile.
 pub(crate) async fn released(guard: LockGuard) {
     soon(async {
         let mut releasing = guard.release_or_keep().await;
@@ -129,7 +129,7 @@ pub(crate) async fn released(guard: LockGuard) {
 
 /// Opens a connection that is closed when the client is dropped.
 pub(crate) async fn connect(config: &Config) -> Client {
-    let (client, connection) = config.connect(NoTls).await.expect("the server lets us in");
+    let (client, connection) = config.connect(NoTls).await.expect("failed to connect");
     tokio::spawn(connection);
     client
 }

@@ -28,13 +28,13 @@ pub(crate) fn schema(change: impl Fn(String) -> String) -> String {
     format!("{schema}; {role}; {}", privileges("cases", "cases"))
 }
 
-/// What belongs to one case: a user, keys with a prefix, and the way to the server.
+/// One case's user, key prefix and proxy.
 #[derive(Clone)]
 struct Case {
     /// Keeps the server running.
     _server: Arc<Server>,
     proxy: Proxy,
-    /// The name of the user. It is also the prefix of the keys, with a colon behind it.
+    /// The user name. Followed by a colon, it is also the key prefix.
     name: String,
     admin: Arc<Client>,
 }
@@ -57,7 +57,7 @@ impl Case {
         self.admin.batch_execute(&sql.replace("{name}", &self.name)).await.unwrap();
     }
 
-    /// Locks the key, as a slow verb would.
+    /// Locks the key, as a slow operation would.
     async fn stall(&self, key: &LockKey, on: bool) {
         let verb = if on { "pg_advisory_lock" } else { "pg_advisory_unlock" };
         self.run(&format!(
@@ -87,13 +87,12 @@ pub(crate) fn elsewhere(config: &Config, port: u16) -> Config {
     other
 }
 
-/// Returns a subject with every hook. It has its own user with the privileges of the README, and a
-/// proxy to the server.
+/// Returns a subject with every hook, a proxy, and its own user with the documented privileges.
 pub(crate) async fn with_every_hook() -> Subject {
     in_database(common_server().config(), native).await
 }
 
-/// Returns the same subject, with a mistake in the SQL of its schema.
+/// Returns the same subject with a bug injected into its schema.
 pub(crate) async fn with_mistake(right: &str, wrong: &str) -> Subject {
     let database = Database::create().await;
     let change = |sql: String| {
@@ -154,7 +153,7 @@ pub(crate) async fn in_database(
         })
         .lose_data_with(move || {
             let case = losing.clone();
-            // Without the lock, a request that is under way could bring back a row.
+            // Without the lock, an in-flight request could restore a row.
             let lose = "LOCK TABLE cases.keys IN ACCESS EXCLUSIVE MODE;
                         DELETE FROM cases.keys WHERE starts_with(key, '{name}:');
                         DELETE FROM cases.tombstones WHERE starts_with(key, '{name}:')";
@@ -170,7 +169,7 @@ pub(crate) async fn in_database(
         })
 }
 
-/// Returns a subject whose schema is that of all cases. Its only hook ends leases.
+/// Returns a subject in a schema that all cases share. Its only hook expires leases.
 pub(crate) async fn in_one_schema(
     server: Arc<Server>,
     connect: impl AsyncFn() -> PostgresProvider,
