@@ -63,7 +63,8 @@ async fn both_drivers_share_locks_and_notifications() {
     assert!(matches!(waiter.try_acquire().await.unwrap(), Attempt::Granted(_)));
 }
 
-/// The user has its privileges only through `after_connect`, which the reserve must run too.
+/// The user has its privileges only through `after_connect`, which the reserve must run too. The
+/// pool gives up sooner than a renewal turns to the reserve.
 ///
 ///
 #[tokio::test]
@@ -74,16 +75,40 @@ async fn renewals_and_releases_bypass_an_exhausted_pool() {
     database.run(&format!("{schema}; {roles}; {grants}")).await;
     let pool = PgPoolOptions::new()
         .max_connections(1)
+        .acquire_timeout(Duration::from_millis(400))
         .after_connect(|db, _| Box::pin(async { db.execute("SET ROLE locker").await.map(drop) }))
         .connect_lazy_with(options(&database.config()).username("app"));
     let provider = provider(&pool).await;
     let held = acquire(&provider, "held").await;
 
-    let _taken = pool.acquire().await.unwrap();
+    let mut taken = None;
+    until(async || {
+        taken = pool.acquire().await.ok();
+        taken.is_some()
+    })
+    .await;
     let error = lock(&provider, "other").try_acquire().await.unwrap_err();
     assert!(error.is_unavailable() && error.to_string().contains("exhausted"), "{error}");
     let renewal = soon(held.renew(Ttl::new(TTL).unwrap())).await.unwrap();
     assert!(matches!(renewal, Renewal::Renewed(_)));
+    assert_eq!(soon(held.release()).await.unwrap(), Release::Released);
+}
+
+#[tokio::test]
+async fn rejected_login_is_temporary_until_the_pool_gets_new_options() {
+    let database = Database::create().await;
+    database.run("CREATE ROLE rotated LOGIN SUPERUSER").await;
+    let pool = pool(database.config().user("rotated"), 1);
+    let provider = provider(&pool).await;
+    let held = acquire(&provider, "k").await;
+    database.run("ALTER ROLE rotated NOLOGIN").await;
+    pool.acquire().await.unwrap().close().await.unwrap();
+    let error = held.renew(Ttl::new(TTL).unwrap()).await.unwrap_err();
+    assert!(error.is_unavailable() && error.is_login_pending(), "{error:#}");
+
+    pool.set_connect_options(options(&database.config()));
+    let _taken = pool.acquire().await.unwrap();
+    let _subscription = soon(held.as_hints().unwrap().subscribe()).await.unwrap();
     assert_eq!(soon(held.release()).await.unwrap(), Release::Released);
 }
 

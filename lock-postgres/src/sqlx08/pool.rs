@@ -6,9 +6,10 @@ use std::time::Duration;
 use async_trait::async_trait;
 use lock_core::Result;
 use lock_core::connection::{Credentials, Login};
+use sqlx_core::Error as SqlxError;
 use sqlx_postgres::{PgConnectOptions, PgPool};
 use tokio::runtime::Handle;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::connection::SqlxConnection;
 use super::error::translate_connecting;
@@ -48,7 +49,7 @@ impl SqlxPool {
     }
 
     /// Translates the outcome of connecting, with a grace period for a password that is rotating.
-    pub(super) fn observe<T>(&self, result: Result<T, sqlx_core::Error>) -> Result<T> {
+    pub(super) fn observe<T>(&self, result: Result<T, SqlxError>) -> Result<T> {
         self.login.observe(result.map_err(translate_connecting))
     }
 }
@@ -56,9 +57,13 @@ impl SqlxPool {
 #[async_trait]
 impl Driver for SqlxPool {
     async fn checkout(&self) -> Result<Box<dyn Connection>> {
-        let mut retries = self.pool.size();
+        let (mut retries, start) = (self.pool.size(), Instant::now());
         loop {
-            let acquired = self.observe(self.pool.acquire().await)?;
+            let acquired = match self.pool.acquire().await {
+                // A short `acquire_timeout` must not fail a renewal before it tries the reserve.
+                Err(SqlxError::PoolTimedOut) if start.elapsed() < CONNECT_TIMEOUT => continue,
+                result => self.observe(result)?,
+            };
             let mut connection = SqlxConnection::new(acquired, &self.pool);
             match connection.check_idle().await {
                 Ok(()) => return Ok(Box::new(connection)),
