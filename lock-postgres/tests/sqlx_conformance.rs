@@ -27,6 +27,7 @@ client_conformance!(
     support::clients::subject(async |server| {
         SqlxConfig::new(pool(&server, 10)).migrate(true).connect().await
     })
+    .pin_skips(include_str!("skips/sqlx_client.txt"))
 );
 
 static POOLED: Shared<(Arc<Server>, Pooler)> = Shared::new();
