@@ -4,15 +4,16 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use deadpool_postgres::Pool;
-use lock_core::Result;
+use lock_core::connection::CredentialSource;
+use lock_core::{Error, Result};
 use tokio_postgres::Config;
 #[cfg(doc)]
 use tokio_postgres::config::SslMode;
 
-use crate::error::misconfigured;
 use crate::schema::check_name;
+use crate::tls::Tls;
 
-/// Describes the database that stores the locks, and the settings of the provider.
+/// The database that stores the locks, and the provider's settings.
 ///
 /// # Examples
 ///
@@ -42,19 +43,13 @@ pub struct PostgresConfig {
     pub(crate) idle_ttl: Duration,
     pub(crate) connections: usize,
     pub(crate) listen: Option<Config>,
-    pub(crate) certificates: Certificates,
+    pub(crate) tls: Tls,
+    pub(crate) credentials: Option<CredentialSource>,
+    /// The password files to search if there is no other password.
+    pub(crate) password_files: Vec<PathBuf>,
 }
 
-/// The PEM files for TLS.
-#[derive(Clone, Default)]
-pub(crate) struct Certificates {
-    /// The roots by which the server is verified, instead of those of the system.
-    pub(crate) ca: Option<PathBuf>,
-    /// The certificate of the client, and its key.
-    pub(crate) client: Option<(PathBuf, PathBuf)>,
-}
-
-/// What opens the connections.
+/// Where connections come from.
 #[derive(Clone)]
 pub(crate) enum Source {
     Server(Box<Config>),
@@ -62,10 +57,11 @@ pub(crate) enum Source {
 }
 
 impl PostgresConfig {
-    /// Configures a provider that connects to a server with a pool of its own.
+    /// Configures a provider that opens its own connection pool.
     ///
-    /// **TLS is used only if the [`SslMode`] is `Require`.** If there are several hosts, or a name
-    /// leads to several addresses, the provider connects to the primary among them.
+    /// **TLS is used only if the [`SslMode`] is `Require`**, or if you call `tls_config`. If there
+    /// are several hosts, or a name resolves to several addresses, the provider connects to the
+    /// primary. Unlike [`from_url`](Self::from_url), this ignores environment variables.
     pub fn new(server: Config) -> Self {
         Self::with_source(Source::Server(Box::new(server)))
     }
@@ -73,7 +69,7 @@ impl PostgresConfig {
     /// Configures a provider that uses the application's pool.
     ///
     /// Waiters poll unless [`listen`](Self::listen) is set, because a pooled connection cannot
-    /// listen. The pool determines the number of connections and the certificates.
+    /// listen. The pool determines the number of connections, their credentials and TLS.
     ///
     /// # Examples
     ///
@@ -99,30 +95,31 @@ impl PostgresConfig {
             idle_ttl: Duration::from_secs(3600),
             connections: 10,
             listen: None,
-            certificates: Certificates::default(),
+            tls: Tls::default(),
+            credentials: None,
+            password_files: Vec::new(),
         }
     }
 
-    /// Sets the schema of the tables and functions. The default is `locks`.
+    /// Sets the schema that contains the tables and functions. The default is `locks`.
     pub fn schema(mut self, schema: impl Into<String>) -> Self {
         self.schema = schema.into();
         self
     }
 
-    /// Sets whether connecting creates the tables and functions if they are missing, and upgrades
-    /// them if they are older. The default is `false`.
+    /// Sets whether connecting creates or upgrades the schema. The default is `false`.
     ///
-    /// The user must own the schema, or be allowed to create it. Otherwise, connecting fails if the
-    /// schema is missing, and logs a warning if it is older. Alternatively, run the SQL of
+    /// The user must own the schema or be allowed to create it. Otherwise, connecting fails if the
+    /// schema is missing, and logs a warning if it is outdated. Alternatively, run the SQL from
     /// [`schema_sql`](crate::schema_sql) yourself.
     pub fn migrate(mut self, migrate: bool) -> Self {
         self.migrate = migrate;
         self
     }
 
-    /// Sets how long a key that nobody uses keeps its row. The default is one hour.
+    /// Sets how long an unused key keeps its row. The default is one hour.
     ///
-    /// Only the size of the table depends on this. Fencing tokens keep growing in any case.
+    /// This affects only the size of the table. Fencing tokens keep increasing regardless.
     pub fn idle_ttl(mut self, ttl: Duration) -> Self {
         self.idle_ttl = ttl;
         self
@@ -131,14 +128,14 @@ impl PostgresConfig {
     /// Sets the maximum size of the provider's own pool. The default is 10.
     ///
     /// Each request occupies one connection while it runs. One more connection listens for
-    /// notifications once somebody waits. While the pool is exhausted, renewals and releases open
+    /// notifications once a caller waits. While the pool is exhausted, renewals and releases open
     /// up to four more.
-    pub fn connections(mut self, most: usize) -> Self {
-        self.connections = most;
+    pub fn connections(mut self, max: usize) -> Self {
+        self.connections = max;
         self
     }
 
-    /// Sets the address for the listening connection, which must lead to the server itself.
+    /// Sets the server's direct address, for the connection that listens for notifications.
     ///
     /// Without it, waiters behind a pooler poll.
     pub fn listen(mut self, server: Config) -> Self {
@@ -146,29 +143,66 @@ impl PostgresConfig {
         self
     }
 
-    /// Sets the PEM file with the root certificates for verifying the server. The default is the
-    /// system's roots.
+    /// Sets a source that supplies the user and password for each new connection.
     ///
-    /// It matters only if the [`SslMode`] of the server is `Require`.
-    #[cfg(feature = "tls")]
-    #[cfg_attr(docsrs, doc(cfg(feature = "tls")))]
-    pub fn ca(mut self, file: impl Into<PathBuf>) -> Self {
-        self.certificates.ca = Some(file.into());
+    /// It also applies to [`listen`](Self::listen), unless that has a different password. It does
+    /// not apply to the application's [`pool`](Self::pool).
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use lock_core::connection::{CredentialSource, Credentials};
+    /// use lock_postgres::PostgresConfig;
+    ///
+    /// let secret = CredentialSource::from_fn(|_| async {
+    ///     std::fs::read_to_string("/run/secrets/db").map(Credentials::from_password)
+    /// });
+    /// let config = PostgresConfig::new("host=db-1 user=app".parse()?).credentials(secret);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn credentials(mut self, source: CredentialSource) -> Self {
+        self.credentials = Some(source);
         self
     }
 
-    /// Sets the PEM files with the certificate of the client and its key, for servers that require
-    /// one.
+    /// Sets the PEM file with the root certificates that verify the server. The default is the
+    /// system's roots.
     ///
-    /// It matters only if the [`SslMode`] of the server is `Require`.
-    #[cfg(feature = "tls")]
-    #[cfg_attr(docsrs, doc(cfg(feature = "tls")))]
+    /// This does not turn TLS on; set the [`SslMode`] to `Require`. The file is read again after a
+    /// failed login.
+    #[cfg(feature = "tls-no-provider")]
+    #[cfg_attr(docsrs, doc(cfg(any(feature = "tls", feature = "tls-no-provider"))))]
+    pub fn ca(mut self, file: impl Into<PathBuf>) -> Self {
+        self.tls.files.ca = Some(file.into());
+        self.tls.keeps_system_roots = false;
+        self
+    }
+
+    /// Sets the PEM files with the client certificate and its key, for servers that require one.
+    ///
+    /// This does not turn TLS on; set the [`SslMode`] to `Require`. The files are read again after
+    /// a failed login.
+    #[cfg(feature = "tls-no-provider")]
+    #[cfg_attr(docsrs, doc(cfg(any(feature = "tls", feature = "tls-no-provider"))))]
     pub fn client_certificate(
         mut self,
         certificate: impl Into<PathBuf>,
         key: impl Into<PathBuf>,
     ) -> Self {
-        self.certificates.client = Some((certificate.into(), key.into()));
+        self.tls.files.client = Some((certificate.into(), key.into()));
+        self
+    }
+
+    /// Uses the application's TLS configuration instead of [`ca`](Self::ca),
+    /// [`client_certificate`](Self::client_certificate) and the default crypto provider.
+    ///
+    /// TCP connections then require TLS, unless the [`SslMode`] is `Disable` or the URL or
+    /// `PGSSLMODE` says `prefer`. Certificates are verified only as `config` specifies.
+    #[cfg(feature = "tls-no-provider")]
+    #[cfg_attr(docsrs, doc(cfg(any(feature = "tls", feature = "tls-no-provider"))))]
+    pub fn tls_config(mut self, config: rustls::ClientConfig) -> Self {
+        self.tls.custom = Some(tokio_postgres_rustls::MakeRustlsConnect::new(config));
+        self.tls.files = lock_core::connection::TlsFiles::default();
         self
     }
 
@@ -176,7 +210,7 @@ impl PostgresConfig {
     pub(crate) fn check(&self) -> Result<()> {
         check_name(&self.schema)?;
         if !(1..=1000).contains(&self.connections) {
-            return Err(misconfigured("`connections` must be between 1 and 1000"));
+            return Err(Error::misconfigured("`connections` must be between 1 and 1000"));
         }
         Ok(())
     }

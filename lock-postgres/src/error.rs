@@ -1,160 +1,116 @@
 //! Translates PostgreSQL errors: their kind, and whether the statement took effect.
 
 use std::borrow::Cow;
+use std::error::Error as _;
 
-use deadpool_postgres::PoolError;
-use lock_core::backend::{Effect, explain_tls};
-use lock_core::{Error, ErrorKind};
+use deadpool::managed::PoolError;
+use lock_core::backend::Effect;
+use lock_core::{Error, ErrorKind, connection};
 use tokio_postgres::error::{DbError, Severity, SqlState};
+use tokio_postgres::tls::NoTlsError;
 
-/// The SQLSTATE of a request that arrived after its deadline.
-const LATE: &str = "LK001";
-
-/// Returns an error about invalid settings.
-pub(crate) fn misconfigured(message: impl Into<Cow<'static, str>>) -> Error {
-    Error::new(ErrorKind::Misconfigured, message)
-}
-
-/// Reports whether only the statement failed, so that the connection can be reused.
-pub(crate) fn is_of_a_statement(error: &tokio_postgres::Error) -> bool {
-    error.as_db_error().is_some_and(|error| {
-        error.parsed_severity() == Some(Severity::Error)
-            // The server has become a standby. The next connection may find the new primary.
-            && *error.code() != SqlState::READ_ONLY_SQL_TRANSACTION
-            // A pooler has lost its connection to the server.
-            && !error.code().code().starts_with("08")
-    })
-}
-
-/// Reports whether the server refused a request because it arrived after its deadline.
-pub(crate) fn is_late(error: &tokio_postgres::Error) -> bool {
-    error.code().is_some_and(|code| code.code() == LATE)
-}
-
-/// Returns whether a statement was rolled back because it reached its `lock_timeout`.
-pub(crate) fn is_lock_timeout(error: &tokio_postgres::Error) -> bool {
-    error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE)
-}
-
-/// Like [`is_lock_timeout`], for a translated error.
-pub(crate) fn has_waited_for_a_row(error: &Error) -> bool {
-    server_error(error).is_some_and(|error| *error.code() == SqlState::LOCK_NOT_AVAILABLE)
+/// Returns whether only the statement failed, so that the connection can be reused.
+fn is_statement_error(error: &DbError) -> bool {
+    error.parsed_severity() == Some(Severity::Error)
+        // The server has become a standby. The next connection may find the new primary.
+        && *error.code() != SqlState::READ_ONLY_SQL_TRANSACTION
+        // A pooler has lost its connection to the server.
+        && !error.code().code().starts_with("08")
 }
 
 /// Returns the server's report behind a translated error, if there is one.
 pub(crate) fn server_error(error: &Error) -> Option<&DbError> {
-    std::error::Error::source(error)?.downcast_ref::<tokio_postgres::Error>()?.as_db_error()
+    error.source()?.downcast_ref::<tokio_postgres::Error>()?.as_db_error()
 }
 
-const READ_ONLY: &str = "the server does not accept writes: it is a standby, or in read-only mode, \
-    for instance because its disk is full; if the address is that of a pooler, it must send \
-    everything to the primary";
+const READ_ONLY: &str = "the server does not accept writes: it is a standby or in read-only mode, \
+    perhaps because its disk is full; a pooler must send every statement to the primary";
 
 /// Returns the error for a response that was discarded because it came from a read-only server.
 pub(crate) fn read_only() -> Error {
-    let error = Error::new(ErrorKind::Unavailable, READ_ONLY);
+    let error = unavailable(READ_ONLY);
     error.with_effect(Effect::NotApplied).with_disconnected(true)
+}
+
+fn unavailable(message: &'static str) -> Error {
+    Error::new(ErrorKind::Unavailable, message)
 }
 
 /// Translates the error of a statement that was sent.
 pub(crate) fn translate(error: tokio_postgres::Error) -> Error {
-    let translated = match error.as_db_error() {
-        Some(refused) => {
-            let (kind, message) = classify(refused);
-            Error::new(kind, message)
-        }
-        None if format!("{error:?}").contains("CaUsedAsEndEntity") => misconfigured(
-            "the server's certificate has signed itself; set `ca` to the PEM file with that certificate",
-        ),
-        None => explain_tls(&error).unwrap_or_else(|| {
-            // The driver identifies these kinds of errors only by their texts.
-            if ["invalid configuration", "authentication error"].contains(&&*error.to_string()) {
-                let cause = std::error::Error::source(&error).map(ToString::to_string);
-                if cause.as_deref() == Some("password missing") {
-                    return misconfigured("the server requires a password, and none was given");
-                }
-                return misconfigured(format!("cannot connect: {}", cause.unwrap_or_default()));
-            }
-            Error::new(ErrorKind::Unavailable, "the connection to the server failed")
-        }),
-    };
-    // The server rolls back a statement that fails. All other errors have ended the connection.
-    let disconnected = !is_of_a_statement(&error);
+    let (kind, message) = error.as_db_error().map_or_else(
+        || (ErrorKind::Unavailable, "the connection to the server failed".into()),
+        classify,
+    );
+    // The server rolls back a statement that fails. Any other error has ended the connection.
+    let disconnected = !error.as_db_error().is_some_and(is_statement_error);
     let effect = if disconnected { Effect::Unknown } else { Effect::NotApplied };
-    translated.with_effect(effect).with_disconnected(disconnected).with_source(error)
+    Error::new(kind, message).with_effect(effect).with_disconnected(disconnected).with_source(error)
 }
 
-/// Translates an error of opening a connection. No statement was sent yet.
+/// Translates an error from opening a connection, before any statement was sent.
 pub(crate) fn translate_connecting(error: tokio_postgres::Error) -> Error {
-    use std::io::ErrorKind::{ConnectionRefused, NotFound, PermissionDenied};
-    let cause = std::error::Error::source(&error);
-    let cause = cause.and_then(|cause| cause.downcast_ref::<std::io::Error>());
-    if error.as_db_error().is_none() && speaks_another_protocol(&error) {
-        return misconfigured(
-            "what answers there does not speak the protocol of PostgreSQL; check the host and the port",
-        )
-        .with_effect(Effect::NotApplied);
-    }
-    let message = match cause.map(|cause| (cause.kind(), cause.to_string())) {
-        Some((ConnectionRefused, _)) => {
-            "the server refused the connection; check the host and the port, and whether the server is \
-             running"
-        }
-        Some((NotFound, _)) => {
-            "there is no socket in this folder; check it, the port, and the server"
-        }
-        Some((PermissionDenied, text)) if text.contains("does not allow writes") => {
-            "none of the servers accepts writes, so none is the primary at present"
-        }
-        Some((_, text)) if text.contains("lookup address") => {
-            "the name of the host cannot be resolved; check it"
-        }
-        _ => return translate(error).with_effect(Effect::NotApplied).with_disconnected(false),
+    let translated = match explain(&error) {
+        Some(explained) => explained.with_source(error),
+        None => translate(error),
     };
-    Error::new(ErrorKind::Unavailable, message).with_effect(Effect::NotApplied).with_source(error)
+    translated.with_effect(Effect::NotApplied).with_disconnected(false)
 }
 
-/// The driver identifies these kinds of errors only by their texts.
-fn speaks_another_protocol(error: &tokio_postgres::Error) -> bool {
-    let text = format!("{error:?}");
-    ["unknown message tag", "bytes remaining", "invalid message length"]
-        .iter()
-        .any(|part| text.contains(part))
-}
-
-pub(crate) fn translate_pool(error: PoolError) -> Error {
-    match error {
-        PoolError::Backend(error) => translate_connecting(error),
-        PoolError::Timeout(_) => too_slow(),
-        error => Error::new(ErrorKind::Unavailable, "the pool cannot provide a connection")
-            .with_effect(Effect::NotApplied)
-            .with_source(error),
+/// Explains the driver's own connect errors, which it distinguishes only by their text.
+fn explain(error: &tokio_postgres::Error) -> Option<Error> {
+    if error.as_db_error().is_some() {
+        return None;
     }
+    let (cause, details) = (error.source()?.to_string(), format!("{error:?}"));
+    let garbled = ["unknown message tag", "bytes remaining", "invalid message length"];
+    Some(if garbled.iter().any(|part| details.contains(part)) {
+        connection::wrong_protocol("PostgreSQL")
+    } else if details.contains("CaUsedAsEndEntity") {
+        Error::misconfigured("the server's certificate is self-signed; set `ca` to its PEM file")
+    } else if cause.contains("does not allow writes") {
+        unavailable("none of the servers accepts writes, so there is currently no primary")
+    } else if cause == "password missing" {
+        Error::misconfigured("the server requires a password, and none was given")
+    } else if ["invalid configuration", "authentication error"].contains(&&*error.to_string()) {
+        Error::misconfigured(format!("cannot connect: {cause}"))
+    } else {
+        return connection::explain(error);
+    })
 }
 
-/// Returns an error about a connection that took too long to open.
-pub(crate) fn too_slow() -> Error {
-    Error::new(
-        ErrorKind::Unavailable,
-        "opening a connection to the server took too long; the host cannot be reached or is overloaded, or a \
-         pooler waits for its server",
-    )
-    .with_effect(Effect::NotApplied)
+/// Returns whether connecting failed because TLS is unavailable on the server or in this build.
+pub(crate) fn lacks_tls(error: &tokio_postgres::Error) -> bool {
+    error.source().is_some_and(|cause| {
+        cause.is::<NoTlsError>() || cause.to_string() == "server does not support TLS"
+    })
+}
+
+/// Translates a pool's error, using `backend` if a connection failed to open.
+pub(crate) fn translate_pool<E>(error: PoolError<E>, backend: fn(E) -> Error) -> Error {
+    let message = match error {
+        PoolError::Backend(error) => return backend(error),
+        PoolError::Timeout(_) => return connection::timed_out(),
+        PoolError::Closed => "the pool is closed; release all locks before closing it",
+        PoolError::NoRuntimeSpecified => "the pool has timeouts but no runtime; set its `runtime`",
+        PoolError::PostCreateHook(_) => "the pool's `post_create` hook failed",
+    };
+    unavailable(message).with_effect(Effect::NotApplied)
 }
 
 const LOGIN: &str =
-    "the server refused the login; check the user name, the password and `pg_hba.conf`";
+    "the server rejected the login; check the user name, the password and `pg_hba.conf`";
 const NO_DATABASE: &str = "the server has no database of this name";
 
-/// Errors that poolers and managed services report with codes of another meaning, by a part of
-/// their text in lower case.
+/// Errors that poolers and managed services report with misleading codes, identified by a lowercase
+/// fragment of their message.
 const BY_TEXT: [(&str, ErrorKind, &str); 12] = [
     ("host \"[local]\"", ErrorKind::Denied, LOGIN),
     (
         "no encryption",
         ErrorKind::Misconfigured,
-        "`pg_hba.conf` has no line for this user, database and address without TLS; add `sslmode=require` if \
-         the server has TLS, otherwise add such a line",
+        "`pg_hba.conf` has no unencrypted entry for this user, database and address; add \
+         `sslmode=require` if the server supports TLS, or else add an entry",
     ),
     (
         "valid client certificate",
@@ -181,8 +137,8 @@ const BY_TEXT: [(&str, ErrorKind, &str); 12] = [
 ];
 const NEEDS_TLS: &str = "the server requires TLS; add `sslmode=require`";
 
-/// Says which privilege is missing.
-fn needed(error: &DbError) -> &'static str {
+/// Explains how to grant the missing privilege.
+fn remedy(error: &DbError) -> &'static str {
     let text = error.message();
     if error.detail().is_some_and(|detail| detail.contains("CONNECT")) {
         "run `GRANT CONNECT ON DATABASE … TO …`"
@@ -191,20 +147,20 @@ fn needed(error: &DbError) -> &'static str {
     } else if text.contains("for function") {
         "as the owner of the schema, run `GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA … TO …`"
     } else {
-        "users need USAGE on the schema of the locks and all rights on its tables; `migrate=on` needs the owner \
-         of the schema"
+        "users need USAGE on the lock schema and all privileges on its tables, and `migrate=on` \
+         must run as the schema's owner"
     }
 }
 
 /// Classifies the errors that the server reports, by their
 /// [codes](https://www.postgresql.org/docs/current/errcodes-appendix.html).
 ///
-/// [`Unavailable`](ErrorKind::Unavailable) is only what a later attempt can mend.
+/// [`Unavailable`](ErrorKind::Unavailable) is reserved for errors that a retry may resolve.
 fn classify(error: &DbError) -> (ErrorKind, Cow<'static, str>) {
     use ErrorKind::{Corrupt, Denied, Invalid, Misconfigured, Unavailable, Unsupported};
     let (code, text) = (error.code().code(), error.message());
     let class = code.get(..2).unwrap_or_default();
-    // Keys and notes are in errors of statements, so these texts mean something only at the login.
+    // A statement's error can quote a key or note, so the text is matched only for login errors.
     if matches!(class, "08" | "28" | "XX")
         && let text = text.to_lowercase()
         && let Some((_, kind, message)) = BY_TEXT.iter().find(|(part, ..)| text.contains(part))
@@ -212,7 +168,7 @@ fn classify(error: &DbError) -> (ErrorKind, Cow<'static, str>) {
         return (*kind, (*message).into());
     }
     let (kind, message) = match code {
-        "42501" => return (Denied, format!("{text}; {}", needed(error)).into()),
+        "42501" => return (Denied, format!("{text}; {}", remedy(error)).into()),
         "3D000" => (Misconfigured, NO_DATABASE),
         "26000" | "42P05" => (
             Misconfigured,
@@ -222,14 +178,14 @@ fn classify(error: &DbError) -> (ErrorKind, Cow<'static, str>) {
         "25006" => (Unavailable, READ_ONLY),
         "22021" | "22P05" => (
             Invalid,
-            "the database cannot store a character of the key or of the metadata; use a database with the \
+            "the database cannot store a character in the key or metadata; use a database with the \
              encoding UTF8",
         ),
-        "53100" => (Unavailable, "the disk of the server is full"),
+        "53100" => (Unavailable, "the server's disk is full"),
         "53300" => (
             Unavailable,
-            "the server accepts no more connections; see `max_connections`, and the `CONNECTION LIMIT` of the \
-             role and the database",
+            "the server has too many connections; check `max_connections`, and the role's and \
+             database's `CONNECTION LIMIT`",
         ),
         "57P03" if error.detail().is_some_and(|detail| detail.contains("ot standby")) => (
             Misconfigured,
@@ -237,30 +193,30 @@ fn classify(error: &DbError) -> (ErrorKind, Cow<'static, str>) {
         ),
         "08P01" | "57014" if text.contains("query_wait_timeout") => (
             Unavailable,
-            "the pooler had no free connection to the server; raise its `pool_size`, or find out who occupies \
-             them",
+            "the pooler has no free server connection; raise its `pool_size`, or find out what is \
+             holding its connections",
         ),
         "42P07" | "42710" | "42723" => (
             Misconfigured,
-            "the schema contains tables or functions of another application; name another one with `schema`",
+            "the schema contains tables or functions of another application; set `schema` to a \
+             different name",
         ),
         "42704" | "42939" => {
             return (
                 Misconfigured,
-                format!("the server refused a setting or a name: {text}").into(),
+                format!("the server rejected a setting or name: {text}").into(),
             );
         }
         "57P01" | "57P02" | "57P05" => (Unavailable, "the server has ended the session"),
-        "57P03" => (Unavailable, "the server is starting, or shutting down"),
-        "XX001" | "XX002" => (Corrupt, "the server has found damaged data"),
-        LATE => (Unavailable, "the request arrived at the server after its deadline"),
+        "57P03" => (Unavailable, "the server is starting or shutting down"),
+        "XX001" | "XX002" => (Corrupt, "the server has detected corrupt data"),
+        "LK001" => (Unavailable, "the request arrived at the server after its deadline"),
         _ => match class {
             "28" => (Denied, LOGIN),
             "3F" | "42" => (
                 Misconfigured,
-                "the schema of the locks is missing in this database, or was changed; if it is \
-                 missing, connect to the database once with `migrate=on`, or run the SQL that \
-                 `schema_sql` returns",
+                "the lock schema is missing from this database or has been altered; to create it, \
+                 connect once with `migrate=on` or run the SQL from `schema_sql`",
             ),
             "40" => (Unavailable, "the transaction conflicted with another one; retry it"),
             "08" | "25" | "53" | "55" | "57" | "58" | "XX" => {
@@ -270,9 +226,12 @@ fn classify(error: &DbError) -> (ErrorKind, Cow<'static, str>) {
                 );
             }
             "0A" => return (Unsupported, format!("the server lacks a feature: {text}").into()),
-            "22" | "54" => return (Invalid, format!("the server refused a value: {text}").into()),
+            "22" | "54" => return (Invalid, format!("the server rejected a value: {text}").into()),
             _ => {
-                return (Misconfigured, format!("the server refused the statement: {text}").into());
+                return (
+                    Misconfigured,
+                    format!("the server rejected the statement: {text}").into(),
+                );
             }
         },
     };

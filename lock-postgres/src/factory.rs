@@ -30,7 +30,7 @@ pub fn factory() -> PostgresFactory {
     PostgresFactory
 }
 
-/// Connects providers to `postgres://` and `postgresql://` URLs. See [`factory`].
+/// Creates providers for `postgres://` and `postgresql://` URLs. See [`factory`].
 ///
 /// # Examples
 ///
@@ -63,7 +63,7 @@ impl ProviderFactory for PostgresFactory {
     fn describe(&self, url: &ProviderUrl) -> Result<Option<(ProviderInfo, Capabilities)>> {
         use Capability::{FencingFloor, HandOver, Hints, Inspect, List, Queue, Revoke, Values};
         let config = PostgresConfig::from_url(url)?;
-        // Without the option, only the server shows whether a connection can listen.
+        // Without `listen`, it takes a connection to find out whether notifications work.
         let listens = config.listen.as_ref().map(|_| [Hints, Queue]);
         let traits = [FencingFloor, HandOver, Inspect, List, Revoke, Values].into_iter();
         let traits = traits.chain(listens.into_iter().flatten());

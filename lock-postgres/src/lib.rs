@@ -3,13 +3,11 @@
 
 // `xtask/src/check/order.rs` lists the order in which these modules may import each other.
 mod batch;
-#[cfg(feature = "sqlx08")]
 mod checks;
 mod config;
 mod connect;
 mod dial;
 mod driver;
-#[allow(dead_code, reason = "`driver` supersedes three of its predicates")]
 mod error;
 mod examine;
 mod factory;
@@ -20,6 +18,7 @@ mod listener;
 mod lock;
 mod manage;
 mod native;
+mod pgpass;
 mod provider;
 mod schema;
 #[cfg(feature = "sqlx08")]
@@ -37,6 +36,9 @@ pub use deadpool_postgres;
 pub use factory::{PostgresFactory, factory};
 pub use fence::{fence, fence_reader};
 pub use provider::PostgresProvider;
+/// The TLS library whose configuration [`PostgresConfig::tls_config`] takes.
+#[cfg(feature = "tls-no-provider")]
+pub use rustls;
 pub use schema::{fence_sql, schema_sql, upgrade_sql};
 /// The driver whose configuration [`PostgresConfig::new`] takes, in the matching version.
 pub use tokio_postgres;

@@ -3,40 +3,91 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use deadpool::managed;
-use deadpool_postgres::{ClientWrapper, Object, Pool};
-use lock_core::Result;
+use deadpool::managed::{Manager, Metrics, Object, Pool, PoolError, RecycleError, RecycleResult};
+use deadpool_postgres::ClientWrapper;
+use lock_core::connection::{Credentials, Login};
+use lock_core::{Error, Result};
 
+use crate::dial::Dialer;
 use crate::driver::{Argument, Connection, Driver, Row};
 use crate::error::{translate, translate_connecting, translate_pool};
 
+impl Manager for Dialer {
+    type Type = ClientWrapper;
+    type Error = Error;
+
+    async fn create(&self) -> Result<ClientWrapper> {
+        let (client, mut messages) = self.open().await?;
+        let task = tokio::spawn(async move { while messages.next().await.is_some() {} });
+        Ok(ClientWrapper::new(client, task))
+    }
+
+    async fn recycle(&self, client: &mut ClientWrapper, _: &Metrics) -> RecycleResult<Error> {
+        if client.is_closed() { Err(RecycleError::message("closed")) } else { Ok(()) }
+    }
+}
+
+/// The provider's own pool, or the application's.
+pub(crate) struct NativePool<M: Manager> {
+    pool: Pool<M>,
+    translate: fn(M::Error) -> Error,
+    /// Gives the application's pool a grace period for rejected logins. A [`Dialer`] has its own.
+    login: Option<Login>,
+}
+
+impl NativePool<Dialer> {
+    pub(crate) fn own(dialer: Dialer, size: usize) -> Result<Self> {
+        let pool = Pool::builder(dialer).max_size(size).build().map_err(|error| {
+            Error::misconfigured("failed to create the connection pool").with_source(error)
+        })?;
+        Ok(Self { pool, translate: std::convert::identity, login: None })
+    }
+}
+
+impl NativePool<deadpool_postgres::Manager> {
+    pub(crate) fn shared(pool: deadpool_postgres::Pool) -> Self {
+        let login = Login::new("the application's pool", Credentials::default());
+        Self { pool, translate: translate_connecting, login: Some(login) }
+    }
+}
+
+impl<M: Manager> NativePool<M> {
+    fn observe<T>(&self, result: Result<T, PoolError<M::Error>>) -> Result<T> {
+        let result = result.map_err(|error| translate_pool(error, self.translate));
+        match &self.login {
+            Some(login) => login.observe(result),
+            None => result,
+        }
+    }
+}
+
 #[async_trait]
-impl Driver for Pool {
+impl<M: Manager<Type = ClientWrapper> + 'static> Driver for NativePool<M> {
     async fn checkout(&self) -> Result<Box<dyn Connection>> {
-        Ok(Box::new(Native::Pooled(self.get().await.map_err(translate_pool)?)))
+        Ok(Box::new(Native::Pooled(self.observe(self.pool.get().await)?)))
     }
 
     async fn open_reserve(&self) -> Result<Box<dyn Connection>> {
-        let opened = managed::Manager::create(self.manager()).await;
-        Ok(Box::new(Native::Reserve(opened.map_err(translate_connecting)?)))
+        let opened = self.pool.manager().create().await.map_err(PoolError::Backend);
+        Ok(Box::new(Native::<M>::Reserve(self.observe(opened)?)))
     }
 
     fn idle(&self) -> usize {
-        self.status().available
+        self.pool.status().available
     }
 
     /// Recently used connections stay, so an overloaded server is not burdened with reconnects.
     fn evict_silent(&self, time: Duration) {
-        drop(self.retain(|_, metrics| metrics.last_used() < time));
+        drop(self.pool.retain(|_, metrics| metrics.last_used() < time));
     }
 }
 
-enum Native {
-    Pooled(Object),
+enum Native<M: Manager> {
+    Pooled(Object<M>),
     Reserve(ClientWrapper),
 }
 
-impl Native {
+impl<M: Manager<Type = ClientWrapper>> Native<M> {
     fn client(&self) -> &ClientWrapper {
         match self {
             Self::Pooled(client) => client,
@@ -46,7 +97,7 @@ impl Native {
 }
 
 #[async_trait]
-impl Connection for Native {
+impl<M: Manager<Type = ClientWrapper>> Connection for Native<M> {
     async fn query(
         &mut self,
         sql: &str,

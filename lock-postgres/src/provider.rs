@@ -11,7 +11,6 @@ use lock_core::{Lock, LockProvider, Result};
 use crate::config::{PostgresConfig, Source};
 use crate::connect::connect;
 use crate::identity::with_alias;
-use crate::listener::NativeListener;
 use crate::lock::PostgresLock;
 use crate::store::{Setup, Store};
 use crate::waiters::Listener;
@@ -59,18 +58,16 @@ impl PostgresProvider {
     pub async fn connect(config: PostgresConfig) -> Result<Self> {
         require_runtime()?;
         let connections = connect(&config).await?;
-        let listener =
-            connections.listen.clone().map(|server| NativeListener::new(server, &config));
-        let mut info = with_alias(info(connections.pool.status().max_size), &config);
+        let mut info = with_alias(info(connections.size), &config);
         if let Some(id) = connections.store_id.as_deref() {
             info = info.with_store_id(id);
         }
         let setup = Setup {
-            driver: Arc::new(connections.pool),
+            driver: connections.driver,
             is_shared: matches!(config.source, Source::Pool(_)),
             prepares: !connections.pooled,
             has_batches: connections.has_batches,
-            listener: listener.map(Listener::new),
+            listener: connections.listen.map(Listener::new),
             schema: config.schema,
             idle_ttl: config.idle_ttl,
         };

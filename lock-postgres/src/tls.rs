@@ -1,89 +1,158 @@
-//! TLS, with certificates that are always verified.
+//! TLS settings, and the connector that implements them.
 
-use lock_core::Result;
+use lock_core::connection::{TlsFiles, TlsMode};
+use tokio_postgres::Config;
+use tokio_postgres::config::{Host, SslMode};
 
-use crate::config::Certificates;
-use crate::error::misconfigured;
+#[cfg(feature = "tls-no-provider")]
+pub(crate) use enabled::connector;
 
-#[cfg(not(feature = "tls"))]
-pub(crate) fn tls(_: &Certificates) -> Result<tokio_postgres::NoTls> {
-    Err(misconfigured("TLS requires the `tls` feature of `leasehold` or `lock-postgres`"))
+/// The TLS settings that the driver's `Config` does not cover.
+#[derive(Clone, Default)]
+pub(crate) struct Tls {
+    pub(crate) files: TlsFiles,
+    /// Whether `ca` adds to the system's roots instead of replacing them, as `PGSSLROOTCERT` does.
+    pub(crate) keeps_system_roots: bool,
+    /// Whether the user asked for `prefer`. The driver's `Config` cannot tell, since that is its
+    /// default.
+    pub(crate) is_preferred: bool,
+    /// The application's own configuration, which replaces `files`.
+    #[cfg(feature = "tls-no-provider")]
+    pub(crate) custom: Option<tokio_postgres_rustls::MakeRustlsConnect>,
 }
 
-#[cfg(feature = "tls")]
-pub(crate) use verified::tls;
+impl Tls {
+    /// Returns the mode for connections to `server`.
+    pub(crate) fn mode(&self, server: &Config) -> TlsMode {
+        match server.get_ssl_mode() {
+            SslMode::Require => TlsMode::Require,
+            SslMode::Prefer if is_socket(server) => TlsMode::Disable,
+            SslMode::Prefer if self.is_preferred => TlsMode::Prefer,
+            #[cfg(feature = "tls-no-provider")]
+            SslMode::Prefer if self.custom.is_some() => TlsMode::Require,
+            _ => TlsMode::Disable,
+        }
+    }
+}
 
-#[cfg(feature = "tls")]
-mod verified {
-    use std::path::Path;
-    use std::sync::Arc;
+/// Returns whether `server` is reached only through Unix sockets, where PostgreSQL offers no TLS.
+pub(crate) fn is_socket(server: &Config) -> bool {
+    server.get_hostaddrs().is_empty()
+        && !server.get_hosts().iter().any(|host| matches!(host, Host::Tcp(_)))
+}
 
+#[cfg(not(feature = "tls-no-provider"))]
+pub(crate) fn connector(
+    _: &Tls,
+    mode: TlsMode,
+    _: &lock_core::connection::Certificates,
+) -> lock_core::Result<tokio_postgres::NoTls> {
+    match mode {
+        TlsMode::Require => Err(lock_core::connection::tls_not_enabled("lock-postgres")),
+        _ => Ok(tokio_postgres::NoTls),
+    }
+}
+
+#[cfg(feature = "tls-no-provider")]
+mod enabled {
+    use std::sync::{Arc, Once};
+
+    use lock_core::connection::{Certificates, TlsMode, no_crypto_provider};
+    use lock_core::{Error, Result};
     use rustls::client::WebPkiServerVerifier;
     use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-    use rustls::pki_types::pem::PemObject as _;
-    use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem};
-    use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+    use rustls::crypto::{self, CryptoProvider};
+    use rustls::pki_types::pem::{self, PemObject as _};
+    use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+    use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
     use tokio_postgres_rustls::MakeRustlsConnect;
 
-    use super::{Certificates, Result, misconfigured};
+    use super::Tls;
 
-    /// Creates the TLS connector.
-    pub(crate) fn tls(given: &Certificates) -> Result<MakeRustlsConnect> {
-        let known = given.ca.as_deref().map(|file| certificates("ca", file)).transpose()?;
-        let mut roots = RootCertStore::empty();
-        let trusted =
-            known.clone().unwrap_or_else(|| rustls_native_certs::load_native_certs().certs);
-        if roots.add_parsable_certificates(trusted).0 == 0 {
-            return Err(misconfigured("there is no root certificate to verify the server against"));
+    /// Returns the connector for the current contents of the certificate files.
+    pub(crate) fn connector(
+        tls: &Tls,
+        mode: TlsMode,
+        files: &Certificates,
+    ) -> Result<MakeRustlsConnect> {
+        match &tls.custom {
+            Some(custom) => Ok(custom.clone()),
+            None => files.connector(|files| build(tls, mode, files).map(MakeRustlsConnect::new)),
         }
-        let cannot = |error: Error| misconfigured("TLS cannot be set up").with_source(error);
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let usual =
-            WebPkiServerVerifier::builder_with_provider(roots.into(), Arc::clone(&provider));
-        let usual = usual.build().map_err(|error| cannot(Error::General(error.to_string())))?;
-        let verifier = Verifier { usual, known: known.unwrap_or_default() };
+    }
+
+    fn provider() -> Result<Arc<CryptoProvider>> {
+        let installed = CryptoProvider::get_default().cloned();
+        #[cfg(feature = "tls")]
+        let installed = installed.or_else(|| Some(crypto::ring::default_provider().into()));
+        installed.ok_or_else(no_crypto_provider)
+    }
+
+    fn build(tls: &Tls, mode: TlsMode, files: &Certificates) -> Result<ClientConfig> {
+        let provider = provider()?;
+        let pinned = files.ca().map(|pem| certificates("ca", pem)).transpose()?.unwrap_or_default();
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(pinned.clone());
+        if files.ca().is_none() || tls.keeps_system_roots {
+            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        }
+        let webpki = WebPkiServerVerifier::builder_with_provider(roots.into(), provider.clone());
+        let (webpki, is_optional) = (webpki.build().ok(), mode == TlsMode::Prefer);
+        let is_optional = is_optional && files.ca().is_none();
+        if webpki.is_none() && !is_optional {
+            return Err(Error::misconfigured(
+                "found no root certificate to verify the server with; set `ca` to a PEM file",
+            ));
+        }
+        let verifier = Verifier {
+            webpki,
+            pinned,
+            is_optional,
+            warning: Once::new(),
+            provider: provider.clone(),
+        };
         let client = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
-            .map_err(cannot)?
-            .dangerous() // the verifier is ours
+            .map_err(|error| Error::misconfigured("unusable crypto provider").with_source(error))?
+            .dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier));
-        let client = match &given.client {
-            None => client.with_no_client_auth(),
-            Some((certificate, key)) => {
-                let chain = certificates("cert", certificate)?;
-                let key = PrivateKeyDer::from_pem_file(key)
-                    .map_err(|error| unreadable("key", key, error))?;
-                client.with_client_auth_cert(chain, key).map_err(|error| {
-                    let message = match error.to_string().contains("UnsupportedCertVersion") {
-                        true => {
-                            "the certificate in `cert` has the outdated version 1; make a new one, with \
-                             extensions"
-                        }
-                        false => "`cert` and `key` do not fit together",
-                    };
-                    misconfigured(message).with_source(error)
-                })?
-            }
-        };
-        Ok(MakeRustlsConnect::new(client))
+        let Some((chain, key)) = files.client() else { return Ok(client.with_no_client_auth()) };
+        let key = PrivateKeyDer::from_pem_slice(key).map_err(|error| invalid_pem("key", &error))?;
+        client.with_client_auth_cert(certificates("cert", chain)?, key).map_err(|error| {
+            let message = match error.to_string().contains("UnsupportedCertVersion") {
+                true => "the certificate in `cert` is X.509 version 1; reissue it with extensions",
+                false => "the certificate in `cert` does not match `key`",
+            };
+            Error::misconfigured(message).with_source(error)
+        })
     }
 
-    fn certificates(name: &str, file: &Path) -> Result<Vec<CertificateDer<'static>>> {
-        let all = CertificateDer::pem_file_iter(file).and_then(Iterator::collect);
-        all.map_err(|error| unreadable(name, file, error))
+    fn certificates(option: &str, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>> {
+        let all: Result<_, _> = CertificateDer::pem_slice_iter(pem).collect();
+        all.map_err(|error| invalid_pem(option, &error))
     }
 
-    fn unreadable(name: &str, file: &Path, error: pem::Error) -> lock_core::Error {
-        let file = file.display();
-        misconfigured(format!("the file `{file}` in `{name}` cannot be read")).with_source(error)
+    /// Omits the parser's error, which can quote a line of a private key.
+    fn invalid_pem(option: &str, error: &pem::Error) -> Error {
+        Error::misconfigured(match error {
+            pem::Error::NoItemsFound => format!("`{option}` contains no unencrypted private key"),
+            _ => format!("`{option}` is not valid PEM"),
+        })
     }
 
-    /// Verifies a server as usual, and also accepts one whose own certificate is in `ca`. Only that
-    /// server has the key for it. `rustls` itself refuses a certificate that has signed itself.
+    /// Verifies certificates as rustls does, with two exceptions.
     #[derive(Debug)]
     struct Verifier {
-        usual: Arc<WebPkiServerVerifier>,
-        known: Vec<CertificateDer<'static>>,
+        /// `None` if there are no roots.
+        webpki: Option<Arc<WebPkiServerVerifier>>,
+        /// The certificates in `ca`. A server may present one of them, which rustls would reject if
+        /// it is self-signed. The handshake still proves that the server has the key.
+        pinned: Vec<CertificateDer<'static>>,
+        /// Whether a failed verification is only logged, as for `prefer` without `ca`. An impostor
+        /// could simply decline TLS in that mode, so rejecting it would protect nothing.
+        is_optional: bool,
+        warning: Once,
+        provider: Arc<CryptoProvider>,
     }
 
     impl ServerCertVerifier for Verifier {
@@ -94,11 +163,20 @@ mod verified {
             name: &ServerName<'_>,
             ocsp: &[u8],
             now: UnixTime,
-        ) -> Result<ServerCertVerified, Error> {
-            if self.known.contains(server) {
-                return Ok(ServerCertVerified::assertion());
+        ) -> Result<ServerCertVerified, rustls::Error> {
+            let verified = match &self.webpki {
+                _ if self.pinned.contains(server) => Ok(ServerCertVerified::assertion()),
+                Some(webpki) => webpki.verify_server_cert(server, intermediates, name, ocsp, now),
+                None => Err(rustls::CertificateError::UnknownIssuer.into()),
+            };
+            match verified {
+                Err(error) if self.is_optional => {
+                    let message = "`sslmode=prefer`: the server's certificate is not verified";
+                    self.warning.call_once(|| tracing::warn!(%error, "{message}"));
+                    Ok(ServerCertVerified::assertion())
+                }
+                verified => verified,
             }
-            self.usual.verify_server_cert(server, intermediates, name, ocsp, now)
         }
 
         fn verify_tls12_signature(
@@ -106,8 +184,9 @@ mod verified {
             message: &[u8],
             server: &CertificateDer<'_>,
             signed: &DigitallySignedStruct,
-        ) -> Result<HandshakeSignatureValid, Error> {
-            self.usual.verify_tls12_signature(message, server, signed)
+        ) -> Result<HandshakeSignatureValid, rustls::Error> {
+            let algorithms = &self.provider.signature_verification_algorithms;
+            crypto::verify_tls12_signature(message, server, signed, algorithms)
         }
 
         fn verify_tls13_signature(
@@ -115,12 +194,13 @@ mod verified {
             message: &[u8],
             server: &CertificateDer<'_>,
             signed: &DigitallySignedStruct,
-        ) -> Result<HandshakeSignatureValid, Error> {
-            self.usual.verify_tls13_signature(message, server, signed)
+        ) -> Result<HandshakeSignatureValid, rustls::Error> {
+            let algorithms = &self.provider.signature_verification_algorithms;
+            crypto::verify_tls13_signature(message, server, signed, algorithms)
         }
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-            self.usual.supported_verify_schemes()
+            self.provider.signature_verification_algorithms.supported_schemes()
         }
     }
 }

@@ -1,19 +1,20 @@
-//! Reads a configuration from a URL.
+//! Reads a configuration from a URL and libpq's environment variables.
 
+use std::net::IpAddr;
 use std::path::PathBuf;
-use std::time::Duration;
 
-use lock_core::Result;
 use lock_core::backend::{ProviderUrl, UrlOptions};
+use lock_core::connection::{Credentials, TlsMode};
+use lock_core::{Error, Result};
 use tokio_postgres::Config;
 use tokio_postgres::config::{ChannelBinding, SslMode};
 
 use crate::config::PostgresConfig;
-use crate::error::misconfigured;
+use crate::tls::{Tls, is_socket};
 
 const PORT: u16 = 5432;
 
-/// The options of a URL.
+/// The options that error messages list.
 const OPTIONS: [&str; 13] = [
     "schema",
     "migrate",
@@ -30,27 +31,24 @@ const OPTIONS: [&str; 13] = [
     "options",
 ];
 
-/// What libpq, JDBC, Prisma, SQLAlchemy and consoles write, and what it is called here.
-const OF_OTHERS: [(&str, &str); 17] = [
+/// Options from libpq, sqlx, JDBC, Prisma and hosting consoles, with our name for each.
+const ALIASES: [(&str, &str); 11] = [
     ("host", "socket"),
+    ("hostaddr", "hostaddr"),
     ("port", "port"),
-    ("user", "user"),
-    ("username", "user"),
-    ("password", "password"),
     ("dbname", "dbname"),
     ("database", "dbname"),
-    ("ssl", "sslmode"),
-    ("sslrootcert", "ca"),
-    ("sslcert", "cert"),
-    ("sslkey", "key"),
+    ("options[]", "options[]"),
     ("channel_binding", "channel_binding"),
     ("target_session_attrs", "target_session_attrs"),
-    ("connection_limit", "connections"),
-    // These say that the address is that of a pooler, which is found out anyway.
+    // Ignored: poolers are detected automatically, and GSSAPI is not supported.
     ("pgbouncer", "pgbouncer"),
     ("supa", "supa"),
     ("gssencmode", "gssencmode"),
 ];
+
+/// Looks up an environment variable.
+type Env<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 impl PostgresConfig {
     /// Reads a configuration from a URL.
@@ -66,23 +64,26 @@ impl PostgresConfig {
     /// | `migrate` (`on` or `off`) | [`migrate`](Self::migrate) |
     /// | `idle_ttl` (such as `1h`) | [`idle_ttl`](Self::idle_ttl) |
     /// | `connections` (a number) | [`connections`](Self::connections) |
-    /// | `connect_timeout` (such as `500ms`, or a number of seconds; `2s` by default) | how long opening a connection may take |
-    /// | `sslmode` | `disable` (the default): no TLS. `require`, `verify-ca` or `verify-full`: TLS, and the certificate is always verified |
-    /// | `ca` (a path) | the root certificates, instead of those of the system |
-    /// | `cert` and `key` (paths) | the certificate of the client |
-    /// | `listen` (`[user[:password]@]host[:port][/database]`, or several hosts with commas) | [`listen`](Self::listen); what is left out is as in the URL |
-    /// | `application_name` (`lock-postgres` by default) | the name of the sessions in `pg_stat_activity` and in the server's log |
-    /// | `options` | further settings of the sessions, such as `-c search_path=app` |
+    /// | `connect_timeout` (such as `500ms`, or a number of seconds; `2s` by default) | the timeout for opening a connection |
+    /// | `sslmode` | `disable` (the default): no TLS. `require`, `verify-ca` or `verify-full`: TLS with a verified certificate. `prefer`: TLS if available, verified only if `ca` is set |
+    /// | `ca` (a path) | the root certificates to use instead of the system's |
+    /// | `cert` and `key` (paths) | the client certificate |
+    /// | `listen` (`[user[:password]@]host[:port][/database]`, or several hosts with commas) | [`listen`](Self::listen); omitted parts are taken from the URL |
+    /// | `application_name` (`lock-postgres` by default) | the session name in `pg_stat_activity` and the server log |
+    /// | `options` | additional session settings, such as `-c search_path=app` |
     ///
-    /// The options of libpq with the names `host`, `port`, `user`, `password`, `dbname`,
-    /// `sslrootcert`, `sslcert`, `sslkey`, `channel_binding` and `target_session_attrs` are
-    /// accepted too, and so are `ssl=true`, `connection_limit` and `pgbouncer`. So most URLs of
-    /// consoles and frameworks can be used as they are.
+    /// The spellings of libpq and sqlx are accepted too, such as `host`, `hostaddr`, `port`,
+    /// `user`, `password`, `dbname`, `sslrootcert`, `options[name]`, `channel_binding` and
+    /// `target_session_attrs`, so most URLs from consoles and frameworks work unchanged.
+    ///
+    /// Settings that the URL omits are taken from `PGSSLMODE`, `PGSSLROOTCERT`, `PGSSLCERT`,
+    /// `PGSSLKEY`, `PGPASSWORD`, `PGPASSFILE` and `~/.pgpass`. Variables that could select another
+    /// server or database, such as `PGHOST` and `PGUSER`, are ignored.
     ///
     /// # Errors
     ///
-    /// [`Misconfigured`](lock_core::ErrorKind::Misconfigured) if the URL is invalid. The message
-    /// says how to correct it.
+    /// Returns [`Misconfigured`](lock_core::ErrorKind::Misconfigured) if the URL or `PGSSLMODE` is
+    /// invalid.
     ///
     /// # Examples
     ///
@@ -96,11 +97,31 @@ impl PostgresConfig {
     /// # }
     /// ```
     pub fn from_url(url: &ProviderUrl) -> Result<Self> {
-        let given = url.options_or(&OPTIONS, &OF_OTHERS)?;
-        let server = server(url, &given)?;
-        let uses_tls = server.get_ssl_mode() == SslMode::Require;
-        let listen = given.get("listen").map(|address| listener(address, &server, &given));
+        Self::parse(url, &|name| std::env::var(name).ok().filter(|value| !value.is_empty()))
+    }
+
+    fn parse(url: &ProviderUrl, env: Env<'_>) -> Result<Self> {
+        let given = url.connection_options(&OPTIONS, &ALIASES)?;
+        let mut credentials = given.credentials(url)?;
+        credentials.password = credentials.password.or_else(|| env("PGPASSWORD"));
+        let mut server = Config::new();
+        add_hosts(&mut server, url, &given)?;
+        add_login(&mut server, credentials, given.beside("dbname", database(url))?);
+        let mut mode = add_settings(&mut server, &given, env)?;
+        let listen = given.get("listen").map(|address| listener(address, &server)).transpose()?;
         let mut config = Self::new(server);
+        if let Some(mut listen) = listen {
+            mode = mode.or(add_settings(&mut listen, &given, env)?);
+            config = config.listen(listen);
+        }
+        config.tls = tls(mode, &given, env)?;
+        config.credentials = url.credential_source().cloned();
+        let default_file = match cfg!(windows) {
+            true => env("APPDATA").map(|home| PathBuf::from(home).join("postgresql/pgpass.conf")),
+            false => env("HOME").map(|home| PathBuf::from(home).join(".pgpass")),
+        };
+        config.password_files.extend(env("PGPASSFILE").map(PathBuf::from));
+        config.password_files.extend(default_file);
         if let Some(schema) = given.get("schema") {
             config = config.schema(schema);
         }
@@ -110,86 +131,67 @@ impl PostgresConfig {
         if let Some(ttl) = given.duration("idle_ttl")? {
             config = config.idle_ttl(ttl);
         }
-        if let Some(most) = given.number("connections")? {
-            config = config.connections(most);
-        }
-        // libpq knows `system` as a name of the default.
-        config.certificates.ca = given.get("ca").filter(|ca| *ca != "system").map(PathBuf::from);
-        let client = given.pair("cert", "key")?;
-        config.certificates.client =
-            client.map(|(certificate, key)| (certificate.into(), key.into()));
-        if !uses_tls && config.certificates.client.is_some() {
-            return Err(misconfigured("`cert` and `key` are for TLS; add `sslmode=require`"));
-        }
-        if !uses_tls && config.certificates.ca.is_some() {
-            tracing::warn!(
-                "`ca` has no effect without `sslmode=require`: connections are not encrypted"
-            );
-        }
-        if let Some(listen) = listen {
-            config = config.listen(listen?);
+        if let Some(max) = given.number("connections")? {
+            config = config.connections(max);
         }
         config.check()?;
         Ok(config)
     }
 }
 
-/// Builds the driver's configuration from the URL.
-fn server(url: &ProviderUrl, given: &UrlOptions) -> Result<Config> {
-    match given.get("target_session_attrs") {
-        None | Some("any" | "read-write" | "primary") => {}
-        Some(_) => {
-            return Err(misconfigured(
-                "the option `target_session_attrs` must be `read-write`, because only the primary grants \
-                 locks",
-            ));
-        }
+/// Collects the certificate files.
+fn tls(mode: Option<TlsMode>, given: &UrlOptions, env: Env<'_>) -> Result<Tls> {
+    let mut tls = Tls { files: given.tls_files()?, ..Tls::default() };
+    if mode.is_none() && tls.files.client.is_some() {
+        return Err(Error::misconfigured("`cert` and `key` require TLS; add `sslmode=require`"));
     }
-    let mut server = Config::new();
-    add_hosts(&mut server, url, given)?;
-    let password = given.beside("password", url.password())?.map(String::into_bytes);
-    let user = given.beside("user", url.username())?;
-    identify(&mut server, user, password, given.beside("dbname", database(url))?);
-    add_settings(&mut server, given)?;
-    Ok(server)
+    if matches!(mode, None | Some(TlsMode::Disable)) {
+        if !tls.files.is_empty() {
+            tracing::warn!(
+                "certificates have no effect without `sslmode=require`: connections are not \
+                 encrypted"
+            );
+        }
+        return Ok(tls);
+    }
+    tls.is_preferred = mode == Some(TlsMode::Prefer);
+    // As in sqlx, the variable adds a root, and has no effect on `prefer`. It may be meant for
+    // another server, so it must not break a connection that works without it.
+    if !tls.is_preferred && given.get("ca").is_none() {
+        tls.files.ca = env("PGSSLROOTCERT").filter(|ca| ca != "system").map(PathBuf::from);
+        tls.keeps_system_roots = true;
+    }
+    let client = env("PGSSLCERT").map(PathBuf::from).zip(env("PGSSLKEY").map(PathBuf::from));
+    tls.files.client = tls.files.client.take().or(client);
+    Ok(tls)
 }
 
-/// Builds the configuration of the listening connection. What its address leaves out is as for the
-/// others.
-fn listener(address: &str, others: &Config, given: &UrlOptions) -> Result<Config> {
+/// Parses the `listen` address, taking the parts that it omits from `pool`.
+fn listener(address: &str, pool: &Config) -> Result<Config> {
     let address = address.split_once("://").map_or(address, |(_, address)| address);
     let url = ProviderUrl::parse(&format!("postgres://{address}"))?;
-    let mut server = Config::new();
-    add_hosts(&mut server, &url, &url.options(&[])?)?;
-    let text = |text: Option<&str>| text.map(str::to_owned);
-    let password = url.password().map(String::into_bytes);
-    identify(
-        &mut server,
-        url.username().or_else(|| text(others.get_user())),
-        password.or_else(|| others.get_password().map(<[u8]>::to_vec)),
-        database(&url).or_else(|| text(others.get_dbname())),
-    );
-    add_settings(&mut server, given)?;
+    let (mut server, no_options) = (Config::new(), url.options(&[])?);
+    add_hosts(&mut server, &url, &no_options)?;
+    let mut own = no_options.credentials(&url)?;
+    let inherited = pool.get_password().map(|bytes| String::from_utf8_lossy(bytes).into_owned());
+    own.user = own.user.or(pool.get_user().map(str::to_owned));
+    own.password = own.password.or(inherited);
+    add_login(&mut server, own, database(&url).or(pool.get_dbname().map(str::to_owned)));
     Ok(server)
 }
 
-/// Returns the database that the path of a URL names.
+/// Returns the database in a URL's path.
 fn database(url: &ProviderUrl) -> Option<String> {
     let path = url.path();
     let name = path.trim_matches('/');
     (!name.is_empty()).then(|| name.to_owned())
 }
 
-fn identify(
-    server: &mut Config,
-    user: Option<String>,
-    password: Option<Vec<u8>>,
-    database: Option<String>,
-) {
-    if let Some(user) = user {
+fn add_login(server: &mut Config, credentials: Credentials, database: Option<String>) {
+    if let Some(user) = credentials.user {
         server.user(user);
     }
-    if let Some(password) = password {
+    if let Some(password) = credentials.password {
         server.password(password);
     }
     if let Some(database) = database {
@@ -197,88 +199,89 @@ fn identify(
     }
 }
 
-/// Adds the settings that every connection has.
-fn add_settings(server: &mut Config, given: &UrlOptions) -> Result<()> {
-    if let Some(limit) = connect_timeout(given)? {
-        server.connect_timeout(limit);
+/// Adds the settings that all connections share, and returns the TLS mode if one was chosen.
+fn add_settings(server: &mut Config, given: &UrlOptions, env: Env<'_>) -> Result<Option<TlsMode>> {
+    if !matches!(given.get("target_session_attrs"), None | Some("any" | "read-write" | "primary")) {
+        return Err(Error::misconfigured(
+            "`target_session_attrs` must be `read-write`, because only the primary grants locks",
+        ));
+    }
+    if let Some(timeout) = given.connect_timeout()? {
+        server.connect_timeout(timeout);
     }
     if let Some(name) = given.get("application_name") {
         server.application_name(name);
     }
-    if let Some(options) = given.get("options") {
-        server.options(options);
-    }
-    server.ssl_mode(match given.get("sslmode") {
-        None | Some("disable" | "false" | "0") => SslMode::Disable,
-        Some("require" | "verify-ca" | "verify-full" | "true" | "1") => SslMode::Require,
-        Some(_) => {
-            return Err(misconfigured(
-                "the option `sslmode` must be `disable` or `require`; no mode falls back to plain text, as \
-                 `prefer` does elsewhere",
-            ));
-        }
+    // sqlx 0.8 leaves it to the user to escape spaces, and 0.9 does it itself. Both forms work.
+    let settings = given.bracketed("options").map(|(name, value)| {
+        format!("-c {name}={}", value.replace("\\ ", " ").replace(' ', "\\ "))
     });
+    let options: Vec<_> =
+        given.get("options").map(Into::into).into_iter().chain(settings).collect();
+    if !options.is_empty() {
+        server.options(options.join(" "));
+    }
     server.channel_binding(match given.get("channel_binding") {
         None | Some("prefer") => ChannelBinding::Prefer,
         Some("disable") => ChannelBinding::Disable,
         Some("require") => ChannelBinding::Require,
         Some(_) => {
-            return Err(misconfigured(
-                "the option `channel_binding` must be `disable`, `prefer` or `require`",
+            return Err(Error::misconfigured(
+                "invalid value for `channel_binding`: expected `disable`, `prefer` or `require`",
             ));
         }
     });
-    Ok(())
+    let mode = match (given.tls_mode()?, env("PGSSLMODE")) {
+        // libpq also ignores the variable for a Unix socket.
+        (None, Some(mode)) if !is_socket(server) => Some(TlsMode::parse("PGSSLMODE", &mode)?),
+        (mode, _) => mode,
+    };
+    server.ssl_mode(match mode {
+        Some(TlsMode::Disable) => SslMode::Disable,
+        Some(TlsMode::Require) => SslMode::Require,
+        // `Tls::mode` tells these two apart.
+        Some(TlsMode::Prefer) | None => SslMode::Prefer,
+    });
+    Ok(mode)
 }
 
-/// Adds the hosts, or the folder of a socket.
+/// Adds the hosts, or the directory of a Unix socket.
 fn add_hosts(server: &mut Config, url: &ProviderUrl, given: &UrlOptions) -> Result<()> {
     let port = given.number("port")?;
-    let hosts = url.hosts();
-    // Some consoles write `localhost` in front of a socket, because their clients need a host.
-    let is_placeholder = matches!(hosts, [(host, None)] if host == "localhost");
-    match given.get("socket") {
-        Some(folder) if folder.starts_with('/') && (hosts.is_empty() || is_placeholder) => {
-            if cfg!(not(unix)) {
-                return Err(misconfigured(
-                    "Unix sockets are not supported on this platform; write \
-                     `postgres://host/database`",
-                ));
-            }
-            // On Unix, the driver treats a host that starts with `/` as a socket directory.
-            server.host(folder).port(port.unwrap_or(PORT));
-        }
-        Some(names) if !names.starts_with('/') && hosts.is_empty() => {
-            for name in names.split(',') {
-                server.host(name).port(port.unwrap_or(PORT));
+    let address = given.get("hostaddr").map(str::parse::<IpAddr>).transpose();
+    let address = address.map_err(|_| Error::misconfigured("`hostaddr` must be an IP address"))?;
+    // As in sqlx, the option replaces a single host, which is often just a placeholder.
+    let hosts: Vec<(String, _)> = match (given.get("socket"), url.hosts()) {
+        (None, []) => address.iter().map(|address| (address.to_string(), port)).collect(),
+        (None, hosts) => hosts.iter().map(|(host, own)| (host.clone(), own.or(port))).collect(),
+        (Some(names), hosts @ ([] | [_])) => {
+            let port = port.or(hosts.first().and_then(|(_, own)| *own));
+            match names.starts_with('/') {
+                true => vec![(names.into(), port)],
+                false => names.split(',').map(|name| (name.into(), port)).collect(),
             }
         }
-        None if !hosts.is_empty() => {
-            for (host, own) in hosts {
-                server.host(host.trim_matches(['[', ']'])).port(own.or(port).unwrap_or(PORT));
-            }
-        }
-        _ => {
-            return Err(misconfigured(
-                "write `postgres://host/database`, or `postgres:///database?socket=/folder` for a \
-                 unix socket",
+        (Some(_), _) => Vec::new(),
+    };
+    if hosts.is_empty() {
+        return Err(Error::misconfigured(
+            "expected `postgres://host/database`, or `postgres:///database?socket=/directory` for \
+             a Unix socket",
+        ));
+    }
+    for (host, port) in hosts {
+        if cfg!(not(unix)) && host.starts_with('/') {
+            return Err(Error::misconfigured(
+                "Unix sockets are not supported on this platform; use `postgres://host/database`",
             ));
         }
+        // On Unix, the driver treats a host that starts with `/` as a socket directory.
+        server.host(host.trim_matches(['[', ']'])).port(port.unwrap_or(PORT));
+    }
+    if let Some(address) = address {
+        server.hostaddr(address);
     }
     Ok(())
-}
-
-/// Reads the time limit. A number without a unit means seconds, as in libpq.
-fn connect_timeout(given: &UrlOptions) -> Result<Option<Duration>> {
-    let seconds = given.get("connect_timeout").and_then(|text| text.parse().ok());
-    let limit = match seconds {
-        Some(seconds) => Some(Duration::from_secs(seconds)),
-        None => given.duration("connect_timeout")?,
-    };
-    if limit.is_some_and(|limit| limit.is_zero()) {
-        return Err(misconfigured("`connect_timeout` is zero; give connections some time to open"));
-    }
-    Ok(limit)
 }
 
 #[cfg(test)]
@@ -287,14 +290,72 @@ mod tests {
     use crate::config::Source;
 
     fn read(url: &str) -> Result<(Config, PostgresConfig)> {
-        let config = PostgresConfig::from_url(&ProviderUrl::parse(url)?)?;
+        read_with(url, "")
+    }
+
+    /// `vars` has the form `NAME=value NAME=value`.
+    fn read_with(url: &str, vars: &str) -> Result<(Config, PostgresConfig)> {
+        let env = |name: &str| {
+            vars.split(' ').find_map(|var| Some(var.strip_prefix(name)?.strip_prefix('=')?.into()))
+        };
+        let config = PostgresConfig::parse(&ProviderUrl::parse(url)?, &env)?;
         let Source::Server(server) = &config.source else { unreachable!("a URL has no pool") };
         Ok(((**server).clone(), config))
     }
 
-    /// What consoles, frameworks and other clients print.
     #[test]
-    fn urls_of_others_are_accepted() {
+    fn pgsslmode_applies_when_the_url_is_silent() {
+        use TlsMode::{Disable, Prefer, Require};
+        for (url, vars, expected) in [
+            ("postgres://h", "", Disable),
+            ("postgres://h", "PGSSLMODE=verify-full", Require),
+            ("postgres://h", "PGSSLMODE=prefer", Prefer),
+            ("postgres://h", "PGSSLMODE=allow PGSSLCERT=/c PGSSLKEY=/k", Disable),
+            ("postgres://h?sslmode=disable", "PGSSLMODE=require", Disable),
+            ("postgres://h?sslmode=require", "PGSSLMODE=nonsense", Require),
+            #[cfg(unix)]
+            ("postgres:///db?host=/run/pg", "PGSSLMODE=require", Disable),
+        ] {
+            let (server, config) = read_with(url, vars).unwrap();
+            assert_eq!(config.tls.mode(&server), expected, "{url} with {vars}");
+        }
+        let (_, config) = read_with("postgres://h?listen=i", "PGSSLMODE=require").unwrap();
+        assert_eq!(config.tls.mode(config.listen.as_ref().unwrap()), Require);
+        let error = read_with("postgres://h", "PGSSLMODE=verify-ful").unwrap_err();
+        assert!(error.to_string().contains("`PGSSLMODE`"), "{error}");
+    }
+
+    #[test]
+    fn environment_supplies_secrets_but_never_the_address() {
+        let vars = "PGPASSWORD=env PGSSLROOTCERT=/env PGSSLCERT=/c PGSSLKEY=/k PGPASSFILE=/file \
+                    PGHOST=other PGPORT=1 PGDATABASE=other PGUSER=other";
+        let (server, config) = read_with("postgres://h?sslmode=require", vars).unwrap();
+        assert_eq!(server.get_password(), Some(&b"env"[..]));
+        assert_eq!((server.get_user(), server.get_dbname()), (None, None));
+        assert_eq!((server.get_hosts().len(), server.get_ports()), (1, &[5432][..]));
+        assert_eq!(config.password_files, [PathBuf::from("/file")]);
+        assert_eq!(
+            (config.tls.files.ca, config.tls.keeps_system_roots),
+            (Some("/env".into()), true)
+        );
+        assert_eq!(config.tls.files.client, Some(("/c".into(), "/k".into())));
+
+        let (server, config) = read_with("postgres://a:url@h?ssl=true&ca=/url", vars).unwrap();
+        assert_eq!(server.get_password(), Some(&b"url"[..]));
+        assert_eq!(
+            (config.tls.files.ca, config.tls.keeps_system_roots),
+            (Some("/url".into()), false)
+        );
+    }
+
+    #[test]
+    fn bracketed_options_become_session_settings() {
+        let url = "postgres://h?options=-c%20a=1&options[b]=x%20y&options%5Bc%5D=x%5C%20y";
+        assert_eq!(read(url).unwrap().0.get_options(), Some(r"-c a=1 -c b=x\ y -c c=x\ y"));
+    }
+
+    #[test]
+    fn accepts_urls_from_consoles_and_other_clients() {
         for url in [
             "postgresql://neondb_owner:pw@ep-x-pooler.eu.aws.neon.tech/neondb?sslmode=require&channel_binding=require",
             "postgres://postgres.ref:pw@aws-0-eu.pooler.supabase.com:6543/postgres?sslmode=require&supa=base-pooler.x&pgbouncer=true",
@@ -303,6 +364,8 @@ mod tests {
             "postgres://app:pw@db-1/app?ssl=true",
             "jdbc:postgresql://db-1:5432/app?user=app&password=pw&ssl=true",
             "postgresql:///app?host=db-1&port=5432&user=app&password=pw&target_session_attrs=read-write",
+            "postgres://app:pw@placeholder/app?host=db-1&statement-cache-capacity=0",
+            "postgres:///app?hostaddr=127.0.0.1&user=app&password=pw&ssl-mode=allow",
             "postgres://app:pw@db-1/app/?gssencmode=disable",
         ] {
             let (server, _) = read(url).unwrap_or_else(|error| panic!("{url}: {error}"));
@@ -312,12 +375,12 @@ mod tests {
             assert!(["app", "neondb", "postgres"].contains(&database), "{url}: {database}");
         }
         let (_, config) = read("postgres://db-1?connection_limit=5&sslrootcert=/ca.pem").unwrap();
-        assert_eq!((config.connections, config.certificates.ca), (5, Some("/ca.pem".into())));
+        assert_eq!((config.connections, config.tls.files.ca), (5, Some("/ca.pem".into())));
     }
 
     #[test]
     #[cfg(unix)]
-    fn a_socket_has_a_user_a_password_and_a_port() {
+    fn socket_urls_keep_the_user_and_port() {
         use tokio_postgres::config::Host;
 
         for url in [
@@ -337,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn the_address_to_listen_on_can_name_another_user_and_database() {
+    fn listen_can_name_another_user_and_database() {
         let listen = |option: &str| {
             let (_, config) =
                 read(&format!("postgres://a.ref:pw@pooler:6543/tx?listen={option}")).unwrap();
@@ -352,20 +415,21 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_option_is_refused_with_what_would_be_right() {
+    fn invalid_options_are_rejected_with_advice() {
         for (url, says) in [
-            ("postgres://h?sslmode=prefer", "must be `disable` or `require`"),
+            ("postgres://h?sslmode=maybe", "`disable`, `prefer` or `require`"),
+            ("postgres://h?hostaddr=db-1", "must be an IP address"),
             ("postgres://h?cert=/c.pem", "`cert` and `key` must be set together"),
             ("postgres://a@h?user=b", "sets `user` twice"),
             ("postgres://h?target_session_attrs=standby", "must be `read-write`"),
             ("postgres://h?connect_timeout=0", "`connect_timeout` is zero"),
             ("postgres://h?connections=many", "must be a number"),
             ("postgres://h?prefx=a", "available: schema, migrate"),
-            ("postgres:///app", "?socket=/folder"),
+            ("postgres:///app", "?socket=/directory"),
             ("postgres://h?ssl=true&sslmode=require", "`sslmode` is given twice"),
         ] {
-            let refused = read(url).err().unwrap_or_else(|| panic!("{url} is accepted"));
-            assert!(refused.is_misconfigured() && refused.to_string().contains(says), "{refused}");
+            let error = read(url).err().unwrap_or_else(|| panic!("{url} is accepted"));
+            assert!(error.is_misconfigured() && error.to_string().contains(says), "{error}");
         }
     }
 }

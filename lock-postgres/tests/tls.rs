@@ -1,4 +1,4 @@
-//! Locks over TLS 1.2 and 1.3.
+//! TLS: protocol versions, `prefer`, custom configurations and replaced certificates.
 //!
 //! Run this as `cargo test -p lock-postgres --features tls --test tls`. In a workspace build, other
 //! crates enable `rustls` features that a user of this crate would not get.
@@ -8,9 +8,12 @@
 use std::time::Duration;
 
 use lock_core::LockClient;
+use lock_core::backend::ProviderUrl;
 use lock_core::registry::ProviderRegistry;
 use lock_harness::postgres::Server;
-use lock_harness::{Tls, ca};
+use lock_harness::{Tls, ca, certificate};
+use lock_postgres::rustls::pki_types::{CertificateDer, pem::PemObject as _};
+use lock_postgres::{PostgresConfig, PostgresProvider, rustls};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -20,7 +23,7 @@ async fn client(url: &str) -> LockClient {
     LockClient::builder(provider).request_timeout(TIMEOUT).build().unwrap()
 }
 
-async fn a_lock_changes_hands(tls: Tls) {
+async fn lock_changes_hands(tls: Tls) {
     let server = Server::tls(tls, &[]);
     server.add_rule("hostnossl all all all reject");
     let port = server.port;
@@ -39,10 +42,78 @@ async fn a_lock_changes_hands(tls: Tls) {
 
 #[tokio::test]
 async fn locks_on_a_server_with_only_tls_1_2() {
-    a_lock_changes_hands(Tls::V1_2).await;
+    lock_changes_hands(Tls::V1_2).await;
 }
 
 #[tokio::test]
 async fn locks_on_a_server_with_only_tls_1_3() {
-    a_lock_changes_hands(Tls::V1_3).await;
+    lock_changes_hands(Tls::V1_3).await;
+}
+
+fn url(server: &Server, options: &str) -> String {
+    let port = server.port;
+    format!("postgres://postgres@localhost:{port}/postgres?migrate=on&connect_timeout=60{options}")
+}
+
+fn config(server: &Server, options: &str) -> PostgresConfig {
+    PostgresConfig::from_url(&ProviderUrl::parse(&url(server, options)).unwrap()).unwrap()
+}
+
+#[tokio::test]
+async fn prefer_falls_back_only_if_the_server_has_no_tls() {
+    let plain = Server::start();
+    client(&url(&plain, "&sslmode=prefer")).await.inspect("k").await.unwrap();
+
+    let server = Server::tls(Tls::ANY.presenting("self"), &[]);
+    let locks = client(&url(&server, "&sslmode=prefer")).await;
+    let encrypted = "SELECT bool_and(ssl) FROM pg_stat_ssl JOIN pg_stat_activity USING (pid) \
+                     WHERE application_name = 'lock-postgres'";
+    assert_eq!(server.psql(encrypted).trim(), "t");
+    drop(locks);
+
+    let wrong_ca = config(&server, "&sslmode=prefer").ca(ca());
+    assert!(PostgresProvider::connect(wrong_ca).await.unwrap_err().is_misconfigured());
+}
+
+#[tokio::test]
+async fn client_config_turns_tls_on() {
+    let server = Server::tls(Tls::ANY, &[]);
+    server.add_rule("hostnossl all all all reject");
+    let trusting = |file| {
+        let mut roots = rustls::RootCertStore::empty();
+        roots.add(CertificateDer::from_pem_file(file).unwrap()).unwrap();
+        let tls = rustls::ClientConfig::builder().with_root_certificates(roots);
+        PostgresProvider::connect(config(&server, "").tls_config(tls.with_no_client_auth()))
+    };
+    trusting(ca()).await.unwrap();
+    let error = trusting(certificate("self.crt")).await.unwrap_err();
+    assert!(error.to_string().contains("certificate"), "{error}");
+}
+
+#[tokio::test]
+async fn replaced_client_certificate_is_read_after_a_rejection() {
+    let files = [(); 3].map(|()| tempfile::NamedTempFile::new().unwrap());
+    let [trusted, cert, key] = files.each_ref().map(|file| file.path().display());
+    let install = |issuer, name: &str| {
+        let sources =
+            [issuer, certificate(&format!("{name}.crt")), certificate(&format!("{name}.key"))];
+        for (source, file) in sources.iter().zip(&files) {
+            std::fs::copy(source, file).unwrap();
+        }
+    };
+    install(certificate("self.crt"), "self");
+    let server = Server::tls(Tls::ANY, &[&format!("ssl_ca_file={trusted}")]);
+    let rule = "hostssl all all all trust clientcert=verify-ca";
+    server.add_rule(rule);
+    let options = format!("&sslmode=require&ca={}&cert={cert}&key={key}", ca().display());
+    let locks = client(&url(&server, &options)).await;
+    let guard = locks.lock("k").ttl(TIMEOUT).acquire().await.unwrap();
+
+    install(ca(), "server");
+    server.add_rule(rule); // reloads `ssl_ca_file`
+    server.psql(
+        "SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity \
+         WHERE application_name = 'lock-postgres'",
+    );
+    guard.release().await.unwrap();
 }

@@ -190,7 +190,7 @@ async fn w3_the_schema_of_an_application_is_left_alone() {
     let response = b"HTTP/1.1 400 Bad Request\r\n\r\n";
     let web = Proxy::with_filter(None, |_| |_, _: &[u8]| Action::Reject(response.to_vec()));
     let url = format!("postgres://app@127.0.0.1:{}/app", web.port);
-    refused(url, ErrorKind::Misconfigured, "does not speak the protocol").await;
+    refused(url, ErrorKind::Misconfigured, "does not speak the PostgreSQL").await;
 }
 
 /// Nothing that a later attempt could mend.

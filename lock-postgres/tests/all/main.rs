@@ -12,6 +12,7 @@ mod clients;
 mod conformance;
 mod connecting;
 mod contained;
+mod credentials;
 mod deployments;
 mod duplicates;
 mod events;

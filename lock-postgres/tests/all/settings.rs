@@ -60,7 +60,7 @@ async fn w3_the_error_says_what_to_check_if_nothing_listens() {
     let mut server = Config::new();
     server.host("127.0.0.1").port(reserved.number()).user("app");
     let refusal = refused(PostgresConfig::new(server)).await;
-    assert!(refusal.to_string().contains("check the host and the port"), "{refusal}");
+    assert!(refusal.to_string().contains("check the host and port"), "{refusal}");
 }
 
 #[tokio::test]

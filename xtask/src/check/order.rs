@@ -50,9 +50,9 @@ const ORDERS: [(&str, &[&str]); 3] = [
     (
         "lock-postgres",
         &[
-            "error", "driver", "native", "checks", "schema", "config", "url", "dial", "tls",
-            "identity", "connect", "lender", "waiters", "listener", "store", "lock", "batch",
-            "values", "provider", "manage", "examine", "fence", "factory", "sqlx08",
+            "error", "driver", "checks", "schema", "tls", "pgpass", "config", "url", "dial",
+            "native", "identity", "connect", "lender", "waiters", "listener", "store", "lock",
+            "batch", "values", "provider", "manage", "examine", "fence", "factory", "sqlx08",
         ],
     ),
 ];

@@ -1,0 +1,85 @@
+//! Credentials that change at run time, beyond the test kit's password rotation.
+
+use std::sync::{Arc, Mutex};
+
+use lock_core::connection::{CredentialSource, Credentials};
+use lock_core::registry::{LocksConfig, ProviderRegistry};
+use lock_core::{Backoff, LockClient};
+use lock_harness::postgres::Server;
+use lock_postgres::{PostgresConfig, deadpool_postgres};
+
+use crate::support::{Admin as _, NO_TLS, PATIENCE, inspected, patient, released, soon, until};
+
+fn start() -> Server {
+    let server = Server::start();
+    server.psql("CREATE ROLE locks LOGIN SUPERUSER PASSWORD 'old'");
+    server
+}
+
+/// Waits in the queue, which requires a listening connection, until a notification arrives.
+async fn wait_for_notification(holder: &LockClient, waiter: &LockClient) {
+    let guard = holder.lock("k").ttl(2 * PATIENCE).acquire().await.unwrap();
+    let waiting = waiter.lock("k").retry(Backoff::fixed(2 * PATIENCE)).wait_forever();
+    let waiting = tokio::spawn(waiting.acquire());
+    until(async || inspected(holder, "k").await.waiting() == Some(1)).await;
+    released(guard).await;
+    released(soon(waiting).await.unwrap().unwrap()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn listener_logs_in_with_the_rotated_password() {
+    let server = start();
+    let holder = patient(PostgresConfig::new(server.config()).migrate(true)).await;
+    let registry = ProviderRegistry::new().register(lock_postgres::factory()).unwrap();
+    let (file, host) =
+        (tempfile::NamedTempFile::new().unwrap(), format!("127.0.0.1:{}", server.port));
+    let publish = |password: &str, listen: &str| {
+        let url = format!("postgres://locks:{password}@{host}/postgres?connect_timeout=60{listen}");
+        std::fs::write(&file, url).unwrap();
+        server.psql(&format!("ALTER ROLE locks PASSWORD '{password}'"));
+    };
+    for listen in [String::new(), format!("&listen={host}")] {
+        publish("old", &listen);
+        let vars = [("LOCK_APP_URL_FILE", file.path().display().to_string())];
+        let waiter =
+            registry.connect_default(&LocksConfig::from_vars(vars).unwrap()).await.unwrap();
+        publish("new", &listen);
+        wait_for_notification(&holder, &waiter).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn listener_beside_the_applications_pool_uses_the_callback() {
+    let server = start();
+    let manager = deadpool_postgres::Manager::new(server.config(), NO_TLS);
+    let pool = deadpool_postgres::Pool::builder(manager).max_size(2).build().unwrap();
+    let password = Arc::new(Mutex::new("old"));
+    let current = Arc::clone(&password);
+    let source = CredentialSource::from_fn(move |_| {
+        std::future::ready(Ok::<_, ()>(Credentials::new("locks", *current.lock().unwrap())))
+    });
+    let config = PostgresConfig::pool(pool).listen(server.config()).migrate(true);
+    let waiter = patient(config.credentials(source)).await;
+    server.psql("ALTER ROLE locks PASSWORD 'new'");
+    *password.lock().unwrap() = "new";
+    wait_for_notification(&patient(PostgresConfig::new(server.config())).await, &waiter).await;
+    let listener = "SELECT usename FROM pg_stat_activity \
+                    WHERE query LIKE '%LISTEN locks_%' AND pid <> pg_backend_pid()";
+    assert_eq!(server.psql(listener).trim(), "locks");
+}
+
+/// The application's pool logs in by itself, so only the grace period applies.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rejected_login_of_the_applications_pool_is_temporary() {
+    let server = start();
+    let config = server.config().user("locks").password("old").clone();
+    let manager = deadpool_postgres::Manager::new(config, NO_TLS);
+    let pool = deadpool_postgres::Pool::builder(manager).build().unwrap();
+    let locks = patient(PostgresConfig::pool(pool.clone()).migrate(true)).await;
+    server.psql("ALTER ROLE locks PASSWORD 'new'");
+    drop(pool.retain(|_, _| false));
+    let error = locks.inspect("k").await.unwrap_err();
+    assert!(error.is_unavailable(), "{error}");
+    server.psql("ALTER ROLE locks PASSWORD 'old'");
+    inspected(&locks, "k").await;
+}
