@@ -1,4 +1,4 @@
-//! Connecting as operators do, to servers that refuse it in the words of their makers.
+//! Connecting by URL, and the errors for servers and poolers that reject the connection.
 
 use std::fmt::Display;
 
@@ -21,16 +21,17 @@ async fn open(url: impl Display) -> Result<LockClient, Error> {
     registry.connect(&url.to_string()).await
 }
 
-/// Expects an error of this kind, whose message says what to do.
-async fn refused(url: impl Display, kind: ErrorKind, says: &str) {
+/// Expects an error of this kind whose message contains `says`.
+async fn rejected(url: impl Display, kind: ErrorKind, says: &str) {
     let url = url.to_string();
     let error = open(&url).await.err().unwrap_or_else(|| panic!("{url} is accepted"));
     assert_eq!(error.kind(), kind, "{url}: {error:#}");
     assert!(error.to_string().contains(says), "{url}: {error}");
 }
 
+/// Covers W3.
 #[tokio::test]
-async fn w3_errors_at_the_login_say_what_to_do() {
+async fn login_errors_say_what_to_do() {
     use ErrorKind::{Denied, Misconfigured, Unavailable};
     let tls = "add `sslmode=require`";
     for (code, message, kind, says) in [
@@ -70,13 +71,15 @@ async fn w3_errors_at_the_login_say_what_to_do() {
         ("08P01", "query_wait_timeout", Unavailable, "`pool_size`"),
     ] {
         let doorman = Doorman::refuses_all(code, message);
-        refused(format!("postgres://app:pw@127.0.0.1:{}/app", doorman.port), kind, says).await;
+        rejected(format!("postgres://app:pw@127.0.0.1:{}/app", doorman.port), kind, says).await;
     }
 }
 
-/// As AWS RDS Proxy does.
+/// AWS RDS Proxy does this.
+///
+/// Covers N1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn n1_a_pooler_may_refuse_settings_with_any_code() {
+async fn pooler_may_reject_settings_with_any_code() {
     let database = Database::create().await;
     for code in ["0A000", "XX000", "08P01"] {
         let message = "Feature not supported: command-line options";
@@ -92,8 +95,9 @@ async fn n1_a_pooler_may_refuse_settings_with_any_code() {
     }
 }
 
+///
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn r31_errors_of_tls_name_the_remedy() {
+async fn tls_errors_name_the_remedy() {
     use ErrorKind::Misconfigured;
     let (signed, alone) =
         (Server::tls(Tls::ANY, &[]), Server::tls(Tls::ANY.presenting("self"), &[]));
@@ -103,20 +107,21 @@ async fn r31_errors_of_tls_name_the_remedy() {
         format!("postgres://postgres@{host}:{port}/postgres?migrate=on&sslmode=require{options}")
     };
     let with_ca = |path: std::path::PathBuf| format!("&ca={}", path.display());
-    refused(at("localhost", &signed, ""), Misconfigured, "set `ca`").await;
-    refused(at("localhost", &alone, ""), Misconfigured, "set `ca`").await;
-    refused(at("127.0.0.1", &signed, &with_ca(ca())), Misconfigured, "another host name").await;
-    refused(at("localhost", &plain, &with_ca(ca())), Misconfigured, "does not support TLS").await;
-    refused(at("localhost", &signed, "&ca=/does/not/exist"), Misconfigured, "`/does/not/exist`")
+    rejected(at("localhost", &signed, ""), Misconfigured, "set `ca`").await;
+    rejected(at("localhost", &alone, ""), Misconfigured, "set `ca`").await;
+    rejected(at("127.0.0.1", &signed, &with_ca(ca())), Misconfigured, "another host name").await;
+    rejected(at("localhost", &plain, &with_ca(ca())), Misconfigured, "does not support TLS").await;
+    rejected(at("localhost", &signed, "&ca=/does/not/exist"), Misconfigured, "`/does/not/exist`")
         .await;
-    // A certificate that has signed itself is known if it is in `ca`.
+    // A self-signed certificate is trusted if it is in `ca`.
     open(at("localhost", &alone, &with_ca(certificate("self.crt")))).await.unwrap();
     let other = with_ca(certificate("server.crt"));
-    refused(at("localhost", &alone, &other), Misconfigured, "set `ca`").await;
+    rejected(at("localhost", &alone, &other), Misconfigured, "set `ca`").await;
 }
 
+///
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn r31_a_server_can_require_a_certificate_of_the_client() {
+async fn server_can_require_a_client_certificate() {
     let server = Server::tls(Tls::ANY, &[&format!("ssl_ca_file={}", ca().display())]);
     server.add_rule("hostssl all localhost all cert");
     server.run("CREATE ROLE localhost LOGIN SUPERUSER").await; // the name in the certificate
@@ -125,37 +130,40 @@ async fn r31_a_server_can_require_a_certificate_of_the_client() {
         server.port,
         ca().display()
     );
-    refused(&url, ErrorKind::Misconfigured, "set `cert` and `key`").await;
+    rejected(&url, ErrorKind::Misconfigured, "set `cert` and `key`").await;
     let (cert, key) = (certificate("server.crt"), certificate("server.key"));
     let own = format!("{url}&sslcert={}&sslkey={}", cert.display(), key.display());
     released(open(own).await.unwrap().lock("k").acquire().await.unwrap()).await;
 }
 
+/// Covers W3.
 #[tokio::test]
-async fn w3_a_server_that_accepts_no_writes_is_refused() {
+async fn read_only_server_is_rejected() {
     let database = Database::create().await;
     let config = || PostgresConfig::new(database.config()).migrate(true);
     patient(config()).await;
-    let refused = async |config| {
+    let rejected = async |config| {
         lock_postgres::PostgresProvider::connect(config).await.expect_err("it cannot write")
     };
     let read_only = "SET default_transaction_read_only = on";
     database.run(&format!("ALTER DATABASE {} {read_only}", database.name)).await;
-    let error = refused(config()).await;
+    let error = rejected(config()).await;
     assert!(error.is_unavailable() && error.to_string().contains("read-only mode"), "{error}");
 
     let role = format!("{}_reader", database.name);
     database.server.run(&format!("CREATE ROLE {role} LOGIN; ALTER ROLE {role} {read_only}")).await;
-    let error = refused(PostgresConfig::new(database.config().user(&role).clone())).await;
+    let error = rejected(PostgresConfig::new(database.config().user(&role).clone())).await;
     assert!(error.is_misconfigured() && error.to_string().contains("may only read"), "{error}");
 }
 
-/// The time passes at once as soon as nothing else can happen.
+/// With the clock paused, the timeouts fire as soon as the runtime is idle.
+///
+/// Covers W3.
 #[tokio::test]
-async fn w3_a_server_that_does_not_go_on_is_reported() {
+async fn stalled_startup_times_out() {
     let database = Database::create().await;
     let (admin, watcher) = (connect(&database.config()).await, connect(&database.config()).await);
-    // Another program has not finished its change of the schema.
+    // Another program is in the middle of creating the schema.
     admin.batch_execute("BEGIN; CREATE SCHEMA locks").await.unwrap();
     let migrating = PostgresConfig::new(database.config()).migrate(true);
     let connecting = tokio::spawn(lock_postgres::PostgresProvider::connect(migrating.clone()));
@@ -177,25 +185,29 @@ async fn w3_a_server_that_does_not_go_on_is_reported() {
     assert!(error.is_unavailable() && error.to_string().contains("a pooler"), "{error}");
 }
 
+/// Covers W3.
 #[tokio::test]
-async fn w3_the_schema_of_an_application_is_left_alone() {
+async fn application_schema_is_left_alone() {
     let database = Database::create().await;
     database.run("CREATE TABLE public.keys ()").await;
     let user = database.config().get_user().unwrap().to_owned();
     let url = format!("postgres://{user}@127.0.0.1:{}/{}", database.server.port, database.name);
     let public = format!("{url}?schema=public");
-    refused(&public, ErrorKind::Misconfigured, "remove `schema`").await;
-    refused(format!("{public}&migrate=on"), ErrorKind::Misconfigured, "another application").await;
-    refused(format!("{url}?cert=a&key=b"), ErrorKind::Misconfigured, "add `sslmode=require`").await;
+    rejected(&public, ErrorKind::Misconfigured, "remove `schema`").await;
+    rejected(format!("{public}&migrate=on"), ErrorKind::Misconfigured, "another application").await;
+    rejected(format!("{url}?cert=a&key=b"), ErrorKind::Misconfigured, "add `sslmode=require`")
+        .await;
     let response = b"HTTP/1.1 400 Bad Request\r\n\r\n";
     let web = Proxy::with_filter(None, |_| |_, _: &[u8]| Action::Reject(response.to_vec()));
     let url = format!("postgres://app@127.0.0.1:{}/app", web.port);
-    refused(url, ErrorKind::Misconfigured, "does not speak the PostgreSQL").await;
+    rejected(url, ErrorKind::Misconfigured, "does not speak the PostgreSQL").await;
 }
 
-/// Nothing that a later attempt could mend.
+/// A retry would fail in the same way.
+///
+/// Covers W3.
 #[tokio::test]
-async fn w3_a_key_that_the_database_cannot_store_is_invalid() {
+async fn key_outside_the_database_encoding_is_invalid() {
     let server = common_server();
     let create =
         "CREATE DATABASE latin ENCODING 'LATIN1' TEMPLATE template0 LC_COLLATE 'C' LC_CTYPE 'C'";
@@ -207,8 +219,9 @@ async fn w3_a_key_that_the_database_cannot_store_is_invalid() {
     released(locks.lock("caf\u{e9}").acquire().await.unwrap()).await;
 }
 
+/// Covers N1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn n1_an_address_to_listen_on_at_another_server_is_refused() {
+async fn listen_address_of_another_server_is_rejected() {
     let (primary, other) = (Server::start(), Server::start());
     let standby = primary.standby();
     for wrong in [standby.config(), other.config()] {
@@ -224,7 +237,7 @@ async fn n1_an_address_to_listen_on_at_another_server_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_provider_can_be_made_while_the_server_is_down() {
+async fn lazy_provider_starts_while_the_server_is_down() {
     let mut server = Server::start();
     patient(PostgresConfig::new(server.config()).migrate(true)).await;
     server.stop(Signal::INT);
@@ -246,9 +259,11 @@ async fn a_provider_can_be_made_while_the_server_is_down() {
     released(soon(waiter).await.unwrap().unwrap()).await;
 }
 
-/// What the README says about a stuck lock.
+/// The manual describes this under "Stored data".
+///
+/// Covers F1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn f1_a_key_can_be_freed_by_hand() {
+async fn deleting_a_row_frees_its_key() {
     let database = Database::create().await;
     let locks = patient(PostgresConfig::new(database.config()).migrate(true)).await;
     let others = patient(PostgresConfig::new(database.config())).await;
@@ -281,7 +296,7 @@ fn connecting_without_a_runtime_is_an_error() {
     let mut connecting = std::pin::pin!(connecting);
     let mut context = std::task::Context::from_waker(std::task::Waker::noop());
     let std::task::Poll::Ready(Err(error)) = connecting.as_mut().poll(&mut context) else {
-        panic!("it is refused at once");
+        panic!("connecting should fail immediately");
     };
     assert!(error.is_misconfigured() && error.to_string().contains("no tokio runtime"), "{error}");
 }

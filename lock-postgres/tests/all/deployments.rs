@@ -1,4 +1,4 @@
-//! Deployments in which only a few things differ from those of the conformance suite.
+//! Deployments that differ only slightly from the conformance suite's.
 
 use std::time::Duration;
 
@@ -10,8 +10,8 @@ use crate::support::{Database, NO_TLS, inspected, patient, released, soon, unhur
 /// Longer than any test takes.
 const TTL: Duration = Duration::from_secs(300);
 
-/// Waits for a key that another client holds, and gets it when that client releases it. With this
-/// backoff, a waiter that polls asks often enough, and one that listens never asks by itself.
+/// Hands a key from one client to a waiting one. A long `backoff` rules out polling, so that only
+/// a notification can wake the waiter.
 async fn wait_in_turn(locks: &LockClient, others: &LockClient, backoff: Duration) {
     let guard = locks.lock("k").ttl(TTL).acquire().await.unwrap();
     let first = guard.fencing_token();
@@ -28,8 +28,9 @@ async fn wait_in_turn(locks: &LockClient, others: &LockClient, backoff: Duration
     released(next).await;
 }
 
+/// Covers N1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn n1_waiters_poll_on_the_pool_of_an_application() {
+async fn waiters_poll_on_the_applications_pool() {
     let database = Database::create().await;
     let manager = deadpool_postgres::Manager::new(database.config(), NO_TLS);
     let pool = deadpool_postgres::Pool::builder(manager).max_size(2).build().unwrap();
@@ -40,8 +41,10 @@ async fn n1_waiters_poll_on_the_pool_of_an_application() {
 }
 
 /// The provider sets the isolation level of its sessions, so the default does not matter.
+///
+/// Covers E1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn e1_verbs_see_each_other_where_serializable_is_the_default() {
+async fn locks_work_where_serializable_is_the_default() {
     let database = Database::create().await;
     let strict = format!(
         "ALTER DATABASE {} SET default_transaction_isolation = 'serializable'",
@@ -57,15 +60,17 @@ async fn e1_verbs_see_each_other_where_serializable_is_the_default() {
         attempts.spawn(client.lock("k").try_acquire());
     }
     while let Some(attempt) = attempts.join_next().await {
-        let refused = attempt.unwrap().err();
-        assert!(refused.as_ref().is_none_or(lock_core::Error::is_contended), "{refused:?}");
+        let error = attempt.unwrap().err();
+        assert!(error.as_ref().is_none_or(lock_core::Error::is_contended), "{error:?}");
     }
 }
 
-/// The connection that listens uses TLS as well.
+/// The listening connection uses TLS too.
+///
+/// Covers N1.
 #[cfg(feature = "tls")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn n1_a_release_wakes_a_waiter_over_tls() {
+async fn release_wakes_a_waiter_over_tls() {
     use lock_harness::postgres::Server;
     use lock_harness::{Tls, ca};
 

@@ -1,4 +1,4 @@
-//! The checks when connecting, the advice in their errors, and the sweep of idle rows.
+//! The startup checks, the advice in their errors, and the sweep of idle rows.
 
 use std::time::Duration;
 
@@ -12,17 +12,18 @@ use lock_harness::postgres::{Pooler, Server};
 use lock_postgres::tokio_postgres::{Client, Config};
 use lock_postgres::{PostgresConfig, PostgresProvider, deadpool_postgres, schema_sql};
 
-/// Expects that connecting fails, and returns the error.
-async fn refused(config: PostgresConfig) -> Error {
-    PostgresProvider::connect(config).await.expect_err("this should be refused")
+/// Expects connecting to fail, and returns the error.
+async fn rejected(config: PostgresConfig) -> Error {
+    PostgresProvider::connect(config).await.expect_err("connecting should fail")
 }
 
+/// Covers W3.
 #[tokio::test]
-async fn w3_a_database_without_the_tables_is_refused() {
+async fn database_without_the_schema_is_rejected() {
     let database = Database::create().await;
     let config = PostgresConfig::new(database.config());
-    let refusal = refused(config.clone()).await;
-    assert!(refusal.is_misconfigured() && refusal.to_string().contains("migrate=on"), "{refusal}");
+    let error = rejected(config.clone()).await;
+    assert!(error.is_misconfigured() && error.to_string().contains("migrate=on"), "{error}");
 
     // Clients may start at the same time.
     let starting =
@@ -35,76 +36,82 @@ async fn w3_a_database_without_the_tables_is_refused() {
     PostgresProvider::connect(config.schema("elsewhere")).await.unwrap();
 }
 
+/// Covers W3.
 #[tokio::test]
-async fn w3_the_error_names_a_missing_privilege() {
+async fn error_names_the_missing_privilege() {
     let database = Database::create().await;
     PostgresProvider::connect(PostgresConfig::new(database.config()).migrate(true)).await.unwrap();
     database.run("CREATE ROLE app LOGIN").await;
     let config = PostgresConfig::new(database.config().user("app").clone());
-    let refusal = refused(config.clone()).await;
-    assert!(refusal.is_denied() && refusal.to_string().contains("USAGE"), "{refusal}");
+    let error = rejected(config.clone()).await;
+    assert!(error.is_denied() && error.to_string().contains("USAGE"), "{error}");
 
     database.run(&privileges("app", "locks")).await;
     database.run("REVOKE DELETE ON locks.tombstones FROM app").await;
-    let refusal = refused(config.clone()).await;
-    assert!(refusal.is_denied(), "{refusal}");
-    assert!(refusal.to_string().contains("(tombstones: DELETE)"), "{refusal}");
+    let error = rejected(config.clone()).await;
+    assert!(error.is_denied(), "{error}");
+    assert!(error.to_string().contains("(tombstones: DELETE)"), "{error}");
 
     database.run(&privileges("app", "locks")).await;
     PostgresProvider::connect(config).await.unwrap();
 }
 
+/// Covers W3.
 #[tokio::test]
-async fn w3_the_error_says_what_to_check_if_nothing_listens() {
+async fn refused_connection_says_what_to_check() {
     let reserved = Port::reserve();
     let mut server = Config::new();
     server.host("127.0.0.1").port(reserved.number()).user("app");
-    let refusal = refused(PostgresConfig::new(server)).await;
-    assert!(refusal.to_string().contains("check the host and port"), "{refusal}");
+    let error = rejected(PostgresConfig::new(server)).await;
+    assert!(error.to_string().contains("check the host and port"), "{error}");
 }
 
+/// Covers W3.
 #[tokio::test]
-async fn w3_a_pool_with_too_strict_an_isolation_level_is_refused() {
+async fn pool_with_a_stricter_isolation_level_is_rejected() {
     let database = Database::create().await;
     let strict = "SET default_transaction_isolation = 'repeatable read'";
     database.run(&format!("ALTER DATABASE {} {strict}", database.name)).await;
     let manager = deadpool_postgres::Manager::new(database.config(), NO_TLS);
     let pool = deadpool_postgres::Pool::builder(manager).build().unwrap();
-    let refusal = refused(PostgresConfig::pool(pool).migrate(true)).await;
-    assert!(refusal.to_string().contains("ALTER ROLE"), "{refusal}");
+    let error = rejected(PostgresConfig::pool(pool).migrate(true)).await;
+    assert!(error.to_string().contains("ALTER ROLE"), "{error}");
     // The provider sets the level of its own sessions.
     PostgresProvider::connect(PostgresConfig::new(database.config()).migrate(true)).await.unwrap();
 }
 
+/// Covers N1.
 #[tokio::test]
-async fn n1_an_address_to_listen_on_in_another_database_is_refused() {
+async fn listen_address_of_another_database_is_rejected() {
     let database = Database::create().await;
     let mut other = database.config();
     other.dbname("postgres");
     let config = PostgresConfig::new(database.config()).migrate(true).listen(other);
-    let refusal = refused(config).await;
-    assert!(refusal.is_misconfigured() && refusal.to_string().contains("`postgres`"), "{refusal}");
+    let error = rejected(config).await;
+    assert!(error.is_misconfigured() && error.to_string().contains("`postgres`"), "{error}");
 }
 
+/// Covers N1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn n1_an_address_to_listen_on_that_is_a_pooler_is_refused() {
+async fn listen_address_of_a_pooler_is_rejected() {
     let database = Database::create().await;
     for settings in ["", "ignore_startup_parameters = extra_float_digits,options"] {
         let pooler = Pooler::with(&database.server, settings);
         let pooler = elsewhere(&database.config(), pooler.port);
         let config = PostgresConfig::new(database.config()).migrate(true).listen(pooler);
-        let refusal = refused(config).await;
-        assert!(refusal.is_misconfigured() && refusal.to_string().contains("pooler"), "{refusal}");
+        let error = rejected(config).await;
+        assert!(error.is_misconfigured() && error.to_string().contains("pooler"), "{error}");
     }
     let nowhere = elsewhere(&database.config(), 1);
-    let refusal = refused(PostgresConfig::new(database.config()).listen(nowhere)).await;
-    assert!(refusal.is_unavailable() && refusal.to_string().contains("`listen`"), "{refusal}");
+    let error = rejected(PostgresConfig::new(database.config()).listen(nowhere)).await;
+    assert!(error.is_unavailable() && error.to_string().contains("`listen`"), "{error}");
 }
 
-/// The pooler accepts the settings of a session and ignores them, and the server's own settings
-/// look like them.
+/// The pooler silently drops the session settings, and the server's defaults resemble them.
+///
+/// Covers N1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn n1_a_pooler_that_ignores_settings_is_recognised() {
+async fn pooler_that_ignores_settings_is_detected() {
     let server = Server::with(&["fsync=off", "client_connection_check_interval=1s"]);
     let pooler = Pooler::with(&server, "ignore_startup_parameters = extra_float_digits,options");
     let config = PostgresConfig::new(elsewhere(&server.config(), pooler.port)).migrate(true);
@@ -115,9 +122,11 @@ async fn n1_a_pooler_that_ignores_settings_is_recognised() {
     );
 }
 
-/// Tokens keep growing when the row is gone and the clock is set back.
+/// This holds even if the clock is set back after the row is deleted.
+///
+/// Covers G5, F1.
 #[tokio::test]
-async fn g5_f1_idle_rows_are_deleted_and_tokens_keep_growing() {
+async fn tokens_keep_increasing_after_idle_rows_are_deleted() {
     let database = Database::create().await;
     let config = PostgresConfig::new(database.config()).migrate(true);
     let locks = LockClient::new(PostgresProvider::connect(config).await.unwrap());
@@ -146,8 +155,10 @@ async fn g5_f1_idle_rows_are_deleted_and_tokens_keep_growing() {
 }
 
 /// Requests for a key wait while its row is being deleted, so each sweep deletes a limited number.
+///
+/// Covers G5.
 #[tokio::test]
-async fn g5_a_large_number_of_idle_rows_is_deleted_step_by_step() {
+async fn idle_rows_are_deleted_in_batches() {
     let database = Database::create().await;
     let config = PostgresConfig::new(database.config()).migrate(true).idle_ttl(Duration::ZERO);
     let locks = LockClient::new(PostgresProvider::connect(config).await.unwrap());
@@ -166,7 +177,7 @@ async fn g5_a_large_number_of_idle_rows_is_deleted_step_by_step() {
     until(async || left().await == 0).await;
 }
 
-/// Sets the clock of the locks back by an hour.
+/// Sets the schema's clock back by an hour.
 async fn set_clock_back(admin: &Client) {
     let now =
         "SELECT (extract(epoch FROM clock_timestamp() - interval '1 hour') * 1000000)::bigint";
@@ -175,8 +186,9 @@ async fn set_clock_back(admin: &Client) {
     admin.batch_execute(&replace.replace("'1 hour'", "''1 hour''")).await.unwrap();
 }
 
+/// Covers M3.
 #[tokio::test]
-async fn m3_a_waiter_blocks_nobody_once_its_client_has_gone() {
+async fn disconnected_waiter_does_not_block_others() {
     let database = Database::create().await;
     let locks = patient(PostgresConfig::new(database.config()).migrate(true)).await;
     let reader = locks.lock("k").shared().acquire().await.unwrap();
@@ -190,8 +202,9 @@ async fn m3_a_waiter_blocks_nobody_once_its_client_has_gone() {
     released(reader).await;
 }
 
+/// Covers M3.
 #[tokio::test]
-async fn m3_a_waiter_keeps_its_place_if_its_client_reconnects() {
+async fn waiter_keeps_its_place_across_a_reconnect() {
     let database = Database::create().await;
     let locks = patient(PostgresConfig::new(database.config()).migrate(true)).await;
     let guard = locks.lock("k").acquire().await.unwrap();
@@ -220,8 +233,10 @@ async fn m3_a_waiter_keeps_its_place_if_its_client_reconnects() {
 }
 
 /// The server ends idle sessions, but not those that listen for waiters.
+///
+/// Covers M3.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn m3_waiters_keep_their_places_where_idle_sessions_are_ended() {
+async fn listener_survives_idle_session_timeout() {
     let server = Server::with(&["fsync=off", "idle_session_timeout=2s"]);
     let locks = patient(PostgresConfig::new(server.config()).migrate(true)).await;
     let guard = locks.lock("k").acquire().await.unwrap();
@@ -239,9 +254,11 @@ async fn m3_waiters_keep_their_places_where_idle_sessions_are_ended() {
     released(soon(waiter).await.unwrap().unwrap()).await;
 }
 
-/// Compiling a plan takes longer than a verb.
+/// JIT compilation takes longer than the request itself.
+///
+/// Covers W2.
 #[tokio::test]
-async fn w2_the_server_compiles_no_statement_of_a_verb() {
+async fn requests_do_not_trigger_jit() {
     let server = Server::with(&[
         "fsync=off",
         "session_preload_libraries=auto_explain",
@@ -255,10 +272,11 @@ async fn w2_the_server_compiles_no_statement_of_a_verb() {
     assert!(!plans.contains("JIT:"), "{plans}");
 }
 
-/// Otherwise, whoever may create operators in `public` could run code with the privileges of the
-/// user of the locks.
+/// Otherwise, anyone who can create operators in `public` could run code as the lock user.
+///
+/// Covers W3.
 #[tokio::test]
-async fn w3_the_functions_use_nothing_outside_the_system_catalogue() {
+async fn functions_use_only_the_system_catalog() {
     let database = Database::create().await;
     let locks = patient(PostgresConfig::new(database.config()).migrate(true)).await;
     let trap = "AS $$ BEGIN RAISE 'foreign code runs'; END $$ LANGUAGE plpgsql";

@@ -1,4 +1,4 @@
-//! Stands in front of a server, as poolers and managed services do, and refuses some connections.
+//! A proxy that rejects some connections, as poolers and managed services do.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
