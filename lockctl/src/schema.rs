@@ -14,7 +14,11 @@ pub(crate) fn print(store: &StoreArgs, args: &SchemaArgs, json: bool) -> Result<
     let sql = match args.database.filter(|_| !is_selected) {
         Some(Database::Postgres) if schema.is_none() => {
             let default = Store::from_default()?;
-            sql(Database::Postgres, default.as_ref().and_then(|store| store.option("schema")))?
+            sql(
+                Database::Postgres,
+                args.fencing_only,
+                default.as_ref().and_then(|store| store.option("schema")),
+            )?
         }
         Some(database) => sql(database, args.fencing_only, schema)?,
         None => {
