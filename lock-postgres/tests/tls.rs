@@ -117,3 +117,39 @@ async fn replaced_client_certificate_is_read_after_a_rejection() {
     );
     guard.release().await.unwrap();
 }
+
+/// Reruns itself in child processes, since the environment and the crypto provider are global.
+#[tokio::test]
+async fn process_environment_and_crypto_provider_are_used() {
+    if let Ok(url) = std::env::var("CHILD_URL") {
+        if std::env::var_os("CHILD_TLS_1_3").is_some() {
+            let mut provider = rustls::crypto::ring::default_provider();
+            provider.cipher_suites.retain(|suite| suite.tls13().is_some());
+            provider.install_default().unwrap();
+        }
+        client(&url).await;
+        return;
+    }
+    let server = Server::tls(Tls::V1_2, &[]);
+    server.psql("CREATE ROLE locks LOGIN SUPERUSER PASSWORD 'se:cret'");
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, r"localhost:*:postgres:locks:se\:cret").unwrap();
+    let ca = ca();
+    let password = ("PGPASSWORD", "se:cret");
+    let (verify, root) = (("PGSSLMODE", "verify-full"), ("PGSSLROOTCERT", ca.to_str().unwrap()));
+    for (vars, expected) in [
+        (&[password, verify][..], "unknown authority"),
+        (&[password, verify, root], "1 passed"),
+        (&[password, verify, root, ("CHILD_TLS_1_3", "on")], "Misconfigured"),
+        (&[("PGPASSFILE", file.path().to_str().unwrap())], "1 passed"),
+    ] {
+        let output = std::process::Command::new(std::env::current_exe().unwrap())
+            .args(["--exact", "process_environment_and_crypto_provider_are_used"])
+            .env("CHILD_URL", url(&server, "").replace("postgres@", "locks@"))
+            .envs(vars.iter().copied())
+            .output()
+            .unwrap();
+        let output = String::from_utf8_lossy(&output.stdout);
+        assert!(output.contains(expected), "{vars:?}: {output}");
+    }
+}
