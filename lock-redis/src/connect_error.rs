@@ -36,8 +36,7 @@ pub(crate) fn explain(error: RedisError, peer: Peer, over_tls: Option<bool>) -> 
     }
     if error.kind() == RedisKind::Parse && !is_truncated(&error) && !is_tls_alert(&error) {
         // Omit the source, which would only show the first bytes as numbers.
-        let message = "the peer is not a Redis server; check the host and port";
-        return reject(ErrorKind::Misconfigured, message.into());
+        return lock_core::connection::wrong_protocol("Redis").with_effect(Effect::NotApplied);
     }
     if peer == Peer::Sentinels { explain_sentinels(error) } else { translate(error) }
 }

@@ -1,7 +1,5 @@
 //! The provider for every topology except Redlock.
 
-#[cfg(not(feature = "cluster"))]
-use std::convert::Infallible;
 use std::fmt;
 use std::sync::Arc;
 
@@ -14,11 +12,11 @@ use lock_core::{
     Capabilities, Capability, FencingToken, Lock, LockKey, LockProvider, Occupancy, Result,
 };
 use redis::Value;
-#[cfg(feature = "cluster")]
-use redis::cluster::ClusterClient;
 
 use crate::config::aliases::with_client_alias;
+use crate::config::driver::Connector;
 use crate::config::{RedisConfig, RedisOptions};
+use crate::error::misconfigured;
 use crate::keys::Prefix;
 use crate::net::call::Call;
 use crate::net::checks::ServerChecks;
@@ -86,9 +84,11 @@ impl RedisProvider {
     pub async fn connect(config: RedisConfig) -> Result<Self> {
         require_runtime()?;
         let options = config.options().clone();
+        let connector = Connector::new(config.clone())?;
         let provider = match config.is_cluster() {
-            true => Self::with_cluster(config.cluster_client()?, options).await?,
-            false => Self::with_endpoint(Endpoint::new(config.clone())?, options).await?,
+            #[cfg(feature = "cluster")]
+            true => Self::with_cluster(connector, options).await?,
+            _ => Self::with_endpoint(Endpoint::Config(connector), options).await?,
         };
         Ok(Self { info: config.with_aliases(provider.info), ..provider })
     }
@@ -136,18 +136,13 @@ impl RedisProvider {
     }
 
     #[cfg(feature = "cluster")]
-    async fn with_cluster(client: ClusterClient, options: RedisOptions) -> Result<Self> {
+    async fn with_cluster(connector: Arc<Connector>, options: RedisOptions) -> Result<Self> {
         options.reject_replicas("a cluster")?;
         let prefix = Prefix::new(&options.prefix)?;
-        let subscriber = Subscriber::for_cluster(&client)?;
+        let subscriber = Subscriber::for_cluster(&connector)?;
         let replaced = subscriber.close_hook();
-        let links = Links::for_cluster(&client, &replaced, options.checks).await?;
+        let links = Links::for_cluster(&connector, &replaced, options.checks).await?;
         Ok(Self::over(links, Some(subscriber), prefix, &options))
-    }
-
-    #[cfg(not(feature = "cluster"))]
-    async fn with_cluster(client: Infallible, _: RedisOptions) -> Result<Self> {
-        match client {}
     }
 
     /// Connects using an existing `deadpool-redis` pool.
@@ -225,7 +220,10 @@ impl RedisProvider {
     ) -> Result<Self> {
         let options = config.options().clone();
         let info = config.with_aliases(info());
-        let endpoint = Endpoint::new(config)?;
+        if config.is_cluster() {
+            return misconfigured("a quorum node must be a single server, not a cluster");
+        }
+        let endpoint = Endpoint::Config(Connector::new(config)?);
         options.reject_replicas("a node of a quorum")?;
         let prefix = Prefix::new(&options.prefix)?;
         // Waiters on a quorum poll, so there is no subscriber.

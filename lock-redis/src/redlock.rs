@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lock_core::backend::{ProviderInfo, ProviderUrl, Ttl, require_runtime};
+use lock_core::connection::CredentialSource;
 use lock_core::{Capabilities, Error, ErrorKind, LockProvider, Result};
 use lock_quorum::Quorum;
 use tokio::task::JoinSet;
@@ -84,6 +85,13 @@ impl RedlockConfig {
         self
     }
 
+    /// Gets every server's user and password from `source`, which is asked for each server
+    /// separately. See [`RedisConfig::credentials`].
+    pub fn credentials(mut self, source: CredentialSource) -> Self {
+        self.nodes = self.nodes.into_iter().map(|node| node.credentials(source.clone())).collect();
+        self
+    }
+
     /// Parses a configuration from a URL.
     ///
     /// The format is
@@ -117,7 +125,7 @@ impl RedlockConfig {
         let mut known = URL_OPTIONS.to_vec();
         known.extend(tls.then_some(TLS_OPTIONS).into_iter().flatten());
         known.extend(["node_timeout", "settle"]);
-        let given = url.options_or(&known, &OPTION_ALIASES)?;
+        let given = url.connection_options(&known, &OPTION_ALIASES)?;
         let nodes = url
             .hosts()
             .iter()

@@ -12,7 +12,8 @@ type Login<'a> = (i64, Option<&'a str>, Option<&'a str>);
 impl RedisConfig {
     /// Adds an alias for each configured address.
     pub(crate) fn with_aliases(&self, info: ProviderInfo) -> ProviderInfo {
-        let login = (self.database.into(), self.user.as_deref(), self.password.as_deref());
+        let login =
+            (self.database.into(), self.login.user.as_deref(), self.login.password.as_deref());
         let tcp = |host: &str, port| ConnectionAddr::Tcp(host.to_owned(), port).to_string();
         let addresses = match &self.topology {
             Topology::Tcp { host, port } => vec![tcp(host, *port)],

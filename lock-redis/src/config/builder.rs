@@ -1,17 +1,22 @@
 //! The [`RedisConfig`] builder.
 
+use std::convert::Infallible;
 use std::fmt;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::path::Path;
 use std::time::Duration;
 
 #[cfg(doc)]
 use lock_core::ErrorKind;
 use lock_core::Result;
+use lock_core::connection::{CredentialSource, Credentials, TlsFiles};
 
 use super::options::RedisOptions;
 use super::topology::{Sentinels, Topology};
 use crate::error::misconfigured;
+
+pub(super) const NO_PASSWORD: &str = "the user has no password, so the driver would connect as \
+    `default`; if the value is a password, put `:` before it; otherwise set a password too (any \
+    text works for a `nopass` user)";
 
 /// Connection settings and lock options for a Redis deployment.
 ///
@@ -32,32 +37,18 @@ use crate::error::misconfigured;
 pub struct RedisConfig {
     pub(super) topology: Topology,
     pub(super) over_tls: bool,
-    pub(super) ca: Option<PathBuf>,
-    /// Paths of the client certificate and its private key.
-    pub(super) client_certificate: Option<(PathBuf, PathBuf)>,
-    pub(super) user: Option<String>,
-    pub(super) password: Option<String>,
-    /// Overrides `password`. When set, a new driver client is built for each connection.
-    pub(super) password_source: Option<Arc<dyn Fn() -> String + Send + Sync>>,
+    pub(super) files: TlsFiles,
+    pub(super) login: Credentials,
+    /// Overrides `login`.
+    pub(super) source: Option<CredentialSource>,
     pub(super) database: u32,
     pub(super) options: RedisOptions,
 }
 
 impl RedisConfig {
     fn at(topology: Topology) -> Self {
-        let (over_tls, ca, client_certificate, user, password) = Default::default();
-        let (password_source, database, options) = Default::default();
-        Self {
-            topology,
-            over_tls,
-            ca,
-            client_certificate,
-            user,
-            password,
-            password_source,
-            database,
-            options,
-        }
+        let (over_tls, files, login, source, database, options) = Default::default();
+        Self { topology, over_tls, files, login, source, database, options }
     }
 
     /// Creates a configuration for a single server over unencrypted TCP.
@@ -95,8 +86,8 @@ impl RedisConfig {
         sentinels: impl IntoIterator<Item = (H, u16)>,
     ) -> Self {
         let hosts = sentinels.into_iter().map(|(host, port)| (host.into(), port)).collect();
-        let (user, password) = Default::default();
-        Self::at(Topology::Sentinel(Sentinels { service: service.into(), hosts, user, password }))
+        let (service, login) = (service.into(), Credentials::default());
+        Self::at(Topology::Sentinel(Sentinels { service, hosts, login }))
     }
 
     /// Creates a configuration for a Redis Cluster from a list of seed nodes.
@@ -129,7 +120,7 @@ impl RedisConfig {
     /// ```
     pub fn sentinel_user(mut self, user: impl Into<String>) -> Self {
         if let Topology::Sentinel(sentinels) = &mut self.topology {
-            sentinels.user = Some(user.into());
+            sentinels.login.user = Some(user.into());
         }
         self
     }
@@ -137,7 +128,7 @@ impl RedisConfig {
     /// Sets the password for authenticating with the sentinels. Ignored in other topologies.
     pub fn sentinel_password(mut self, password: impl Into<String>) -> Self {
         if let Topology::Sentinel(sentinels) = &mut self.topology {
-            sentinels.password = Some(password.into());
+            sentinels.login.password = Some(password.into());
         }
         self
     }
@@ -146,7 +137,7 @@ impl RedisConfig {
     ///
     /// The server's certificate is always verified.
     ///
-    /// Requires the `tls` feature. Without it, connecting fails with
+    /// Requires the `tls` or `tls-no-provider` feature. Otherwise, connecting fails with
     /// [`Unsupported`](ErrorKind::Unsupported) rather than falling back to plaintext.
     pub fn over_tls(mut self) -> Self {
         self.over_tls = true;
@@ -155,7 +146,7 @@ impl RedisConfig {
 
     /// Trusts the root certificates in this PEM file instead of the system's. Ignored without TLS.
     pub fn ca(mut self, pem: impl AsRef<Path>) -> Self {
-        self.ca = Some(pem.as_ref().into());
+        self.files.ca = Some(pem.as_ref().into());
         self
     }
 
@@ -175,19 +166,19 @@ impl RedisConfig {
         certificate: impl AsRef<Path>,
         key: impl AsRef<Path>,
     ) -> Self {
-        self.client_certificate = Some((certificate.as_ref().into(), key.as_ref().into()));
+        self.files.client = Some((certificate.as_ref().into(), key.as_ref().into()));
         self
     }
 
     /// Sets the ACL username. A password must be set as well.
     pub fn user(mut self, user: impl Into<String>) -> Self {
-        self.user = Some(user.into());
+        self.login.user = Some(user.into());
         self
     }
 
     /// Sets the password.
     pub fn password(mut self, password: impl Into<String>) -> Self {
-        self.password = Some(password.into());
+        self.login.password = Some(password.into());
         self
     }
 
@@ -196,8 +187,7 @@ impl RedisConfig {
     /// The callback runs each time a connection is opened and overrides
     /// [`password`](Self::password). Existing connections stay authenticated.
     ///
-    /// Redis Cluster is not supported: connecting fails with
-    /// [`Misconfigured`](ErrorKind::Misconfigured).
+    /// Use [`credentials`](Self::credentials) if the callback is async or can fail.
     ///
     /// # Examples
     ///
@@ -207,8 +197,22 @@ impl RedisConfig {
     ///     .user("locks")
     ///     .password_from(|| std::fs::read_to_string("/run/secrets/redis").unwrap_or_default());
     /// ```
-    pub fn password_from(mut self, source: impl Fn() -> String + Send + Sync + 'static) -> Self {
-        self.password_source = Some(Arc::new(source));
+    pub fn password_from(self, source: impl Fn() -> String + Send + Sync + 'static) -> Self {
+        self.credentials(CredentialSource::from_fn(move |_| {
+            std::future::ready(Ok::<_, Infallible>(Credentials::from_password(source())))
+        }))
+    }
+
+    /// Gets the user and password for new connections from `source`, such as Vault or an IAM token.
+    ///
+    /// They override [`user`](Self::user) and [`password`](Self::password). Sentinels never receive
+    /// them; see [`CredentialSource::with_sentinel`].
+    pub fn credentials(mut self, source: CredentialSource) -> Self {
+        let earlier = self.source.as_ref().and_then(CredentialSource::sentinel);
+        self.source = Some(match earlier.filter(|_| source.sentinel().is_none()) {
+            Some(sentinel) => source.with_sentinel(sentinel.clone()),
+            None => source,
+        });
         self
     }
 
@@ -261,18 +265,26 @@ impl RedisConfig {
     /// Validates the options, and rejects settings that would be silently misinterpreted.
     pub(super) fn check(&self) -> Result<()> {
         self.options.check()?;
-        let nameless = self.user.is_some() && self.password.is_none();
-        if nameless && self.password_source.is_none() {
-            return misconfigured(
-                "the user has no password, so the driver would connect as `default`; if the value \
-                 is a password, put `:` before it; otherwise set a password too (any text works \
-                 for a `nopass` user)",
-            );
+        let source = self.source.as_ref();
+        let lacks_password = |login: &Credentials, source: Option<&CredentialSource>| {
+            login.user.is_some()
+                && login.password.is_none()
+                && !source.is_some_and(CredentialSource::is_callback)
+        };
+        if lacks_password(&self.login, source) {
+            return misconfigured(NO_PASSWORD);
         }
         match &self.topology {
-            Topology::Sentinel(Sentinels { user: Some(_), password: None, .. }) => misconfigured(
-                "`sentinel_user` is set without a password; set `sentinel_password` too",
-            ),
+            Topology::Sentinel(Sentinels { login, .. })
+                if lacks_password(login, source.and_then(CredentialSource::sentinel)) =>
+            {
+                misconfigured(
+                    "`sentinel_user` is set without a password; set `sentinel_password` too",
+                )
+            }
+            Topology::Unix { .. } if self.over_tls => {
+                misconfigured("a Unix socket does not support TLS; use TCP, or turn TLS off")
+            }
             Topology::Cluster { .. } if self.database != 0 => misconfigured(
                 "locks in a cluster always use database 0, the only one before Valkey 9; remove \
                  `database`",
@@ -300,11 +312,10 @@ impl fmt::Debug for RedisConfig {
         f.debug_struct("RedisConfig")
             .field("topology", &self.topology)
             .field("over_tls", &self.over_tls)
-            .field("ca", &self.ca)
-            .field("client_certificate", &self.client_certificate)
-            .field("user", &self.user)
-            .field("password", &self.password.as_ref().map(|_| "***"))
-            .field("password_source", &self.password_source.as_ref().map(|_| "…"))
+            .field("files", &self.files)
+            .field("user", &self.login.user)
+            .field("password", &self.login.password.as_ref().map(|_| "***"))
+            .field("source", &self.source)
             .field("database", &self.database)
             .field("options", &self.options)
             .finish()
@@ -317,7 +328,7 @@ mod tests {
 
     #[test]
     fn rejects_settings_that_would_be_misinterpreted() {
-        let why = |config: RedisConfig| config.reusable_client().err().unwrap().to_string();
+        let why = |config: RedisConfig| config.check().err().unwrap().to_string();
         let here = || RedisConfig::tcp("h", 1);
         assert!(why(here().user("locks")).contains("set a password too"));
         assert!(why(here().connect_timeout(Duration::ZERO)).contains("`connect_timeout` is zero"));
@@ -326,7 +337,7 @@ mod tests {
         let sentinels = RedisConfig::sentinel("s", [("h", 1)]).sentinel_user("locks");
         assert!(why(sentinels).contains("set `sentinel_password` too"));
         let cluster = RedisConfig::cluster([("h", 1)]).database(3);
-        let error = cluster.cluster_client().err().unwrap();
+        let error = cluster.check().err().unwrap();
         assert!(error.to_string().contains("database 0"), "{error}");
     }
 }

@@ -1,29 +1,27 @@
-//! Builds `redis` clients from a [`RedisConfig`].
+//! Builds `redis` clients from a [`RedisConfig`] and the current credentials.
 
-#[cfg(not(feature = "cluster"))]
-use std::convert::Infallible;
-#[cfg(feature = "tls")]
-use std::path::Path;
+use std::sync::Arc;
 #[cfg(any(feature = "cluster", feature = "sentinel"))]
 use std::time::Duration;
 #[cfg(feature = "sentinel")]
 use std::time::Instant;
 
-#[cfg(any(feature = "tls", not(all(feature = "sentinel", feature = "cluster"))))]
-use lock_core::Error;
-use lock_core::{ErrorKind, Result};
+use lock_core::connection::{Login, Secrets};
+use lock_core::{Error, ErrorKind, Result};
+#[cfg(feature = "cluster")]
+use redis::cluster::{ClusterClient, ClusterClientBuilder};
 use redis::io::tcp::TcpSettings;
 use redis::io::tcp::socket2::TcpKeepalive;
 #[cfg(feature = "sentinel")]
 use redis::sentinel::{SentinelClient, SentinelClientBuilder, SentinelServerType};
 use redis::{Client, ConnectionAddr, IntoConnectionInfo, ProtocolVersion, RedisConnectionInfo};
 
-#[cfg(feature = "cluster")]
-use redis::cluster::{ClusterClient, ClusterClientBuilder};
-
-use super::builder::RedisConfig;
+use super::builder::{NO_PASSWORD, RedisConfig};
 use super::timeouts::Timeouts;
-use super::topology::{Sentinels, Topology};
+use super::tls;
+#[cfg(feature = "sentinel")]
+use super::topology::Sentinels;
+use super::topology::Topology;
 #[cfg(feature = "sentinel")]
 use crate::connect_error::{Peer, explain};
 use crate::error::{misconfigured, translate};
@@ -42,54 +40,115 @@ const RETRIES: u32 = 5;
 #[cfg(feature = "sentinel")]
 const MASTER_RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 
-impl RedisConfig {
-    /// Returns a single-server client that all connections can share, or `None` if each connection
-    /// needs a new client because the master or the password may change.
-    ///
-    /// The settings are validated in either case.
-    pub(crate) fn reusable_client(&self) -> Result<Option<Client>> {
-        self.check()?;
-        match &self.topology {
-            Topology::Cluster { .. } => {
-                misconfigured("a quorum node must be a single server, not a cluster")
-            }
-            Topology::Sentinel(sentinels) => self.sentinel_client(sentinels).map(|_| None),
-            Topology::Tcp { .. } | Topology::Unix { .. } => {
-                let client = self.server_client(self.fixed_address()?)?;
-                Ok(self.password_source.is_none().then_some(client))
-            }
+/// A validated configuration with its logins, shared by all of a provider's connections.
+pub(crate) struct Connector {
+    pub(crate) config: RedisConfig,
+    login: Login,
+    #[cfg(feature = "sentinel")]
+    sentinel_login: Login,
+}
+
+impl Connector {
+    pub(crate) fn new(config: RedisConfig) -> Result<Arc<Self>> {
+        config.check()?;
+        let missing = |name: &str, feature: &str| {
+            let message = format!("Redis {name} requires the `{feature}` feature of `lock-redis`");
+            Err(Error::new(ErrorKind::Unsupported, message))
+        };
+        if config.is_cluster() && !cfg!(feature = "cluster") {
+            return missing("Cluster", "cluster");
         }
+        if config.has_sentinels() && !cfg!(feature = "sentinel") {
+            return missing("Sentinel", "sentinel");
+        }
+        let server = config.topology.addresses().join(",");
+        let mut login =
+            Login::new(&server, config.login.clone()).with_source(config.source.clone());
+        if config.over_tls {
+            tls::require_provider()?;
+            login = login.with_files(config.files.clone());
+        }
+        #[cfg(feature = "sentinel")]
+        let sentinel_login = match &config.topology {
+            Topology::Sentinel(sentinels) => Login::new(server, sentinels.login.clone())
+                .with_source(config.source.as_ref().and_then(|source| source.sentinel().cloned())),
+            _ => Login::new(server, Default::default()),
+        };
+        Ok(Arc::new(Self {
+            config,
+            login,
+            #[cfg(feature = "sentinel")]
+            sentinel_login,
+        }))
     }
 
+    /// Calls `connect` with a client for the current master and credentials.
+    pub(crate) async fn open<T, F>(&self, connect: impl Fn(Client) -> F) -> Result<T>
+    where
+        F: Future<Output = Result<T>>,
+    {
+        let (config, connect) = (&self.config, &connect);
+        // The driver does not say whether the sentinels or their master rejected a login, so the
+        // two logins are nested.
+        #[cfg(feature = "sentinel")]
+        if let Topology::Sentinel(sentinels) = &config.topology {
+            let open = |theirs: Secrets| {
+                self.login.open(move |secrets| {
+                    let client = config.sentinel_client(sentinels, &secrets, &theirs);
+                    async move { connect(config.find_master(client?).await?).await }
+                })
+            };
+            return self.sentinel_login.open(open).await;
+        }
+        self.login
+            .open(|secrets| async move { connect(config.server_client(&secrets)?).await })
+            .await
+    }
+
+    /// Calls `connect` with a cluster client that has the current credentials.
+    #[cfg(feature = "cluster")]
+    pub(crate) async fn open_cluster<T, F>(&self, connect: impl Fn(ClusterClient) -> F) -> Result<T>
+    where
+        F: Future<Output = Result<T>>,
+    {
+        let (config, connect) = (&self.config, &connect);
+        self.login
+            .open(|secrets| async move { connect(config.cluster_client(&secrets)?).await })
+            .await
+    }
+}
+
+/// Returns the user and password. The driver ignores a user who has no password.
+fn auth(secrets: &Secrets) -> Result<(Option<&str>, Option<&str>)> {
+    match (secrets.user(), secrets.password()) {
+        (Some(_), None) => misconfigured(NO_PASSWORD),
+        both => Ok(both),
+    }
+}
+
+impl RedisConfig {
     /// Returns a client for the current master.
     ///
     /// There is no subscription to Sentinel events, because requests to a lost master start failing
     /// at least as soon as an event would arrive.
-    pub(crate) async fn client(&self) -> Result<Client> {
-        match &self.topology {
-            #[cfg(feature = "sentinel")]
-            Topology::Sentinel(sentinels) => {
-                let mut sentinels = self.sentinel_client(sentinels)?;
-                let began = Instant::now();
-                loop {
-                    let asked = Instant::now();
-                    let client = sentinels.async_get_client().await;
-                    // The driver ignores our timeouts here and allows one second to connect and
-                    // half a second to respond, so retry until `connect_timeout` has elapsed.
-                    let is_late = client.as_ref().is_err_and(|error| {
-                        // The driver sends `ROLE` and falls back to `INFO` if that is denied. If
-                        // `INFO` then times out, it reports the denial instead of the timeout.
-                        let is_denied = error.code() == Some("NOPERM");
-                        error.is_timeout()
-                            || is_denied && asked.elapsed() >= MASTER_RESPONSE_TIMEOUT
-                    });
-                    if !is_late || began.elapsed() >= self.options.connect_timeout {
-                        return client
-                            .map_err(|error| explain(error, Peer::Sentinels, Some(self.over_tls)));
-                    }
-                }
+    #[cfg(feature = "sentinel")]
+    async fn find_master(&self, mut sentinels: SentinelClient) -> Result<Client> {
+        let began = Instant::now();
+        loop {
+            let asked = Instant::now();
+            let client = sentinels.async_get_client().await;
+            // The driver ignores our timeouts here and allows one second to connect and half a
+            // second to respond, so retry until `connect_timeout` has elapsed.
+            let is_late = client.as_ref().is_err_and(|error| {
+                // The driver sends `ROLE` and falls back to `INFO` if that is denied. If `INFO`
+                // then times out, it reports the denial instead of the timeout.
+                let is_denied = error.code() == Some("NOPERM");
+                error.is_timeout() || is_denied && asked.elapsed() >= MASTER_RESPONSE_TIMEOUT
+            });
+            if !is_late || began.elapsed() >= self.options.connect_timeout {
+                return client
+                    .map_err(|error| explain(error, Peer::Sentinels, Some(self.over_tls)));
             }
-            _ => self.server_client(self.fixed_address()?),
         }
     }
 
@@ -103,12 +162,6 @@ impl RedisConfig {
         }
     }
 
-    /// Returns the password from the callback if there is one, or else the fixed password.
-    fn current_password(&self) -> Option<String> {
-        let asked = self.password_source.as_ref().map(|source| source());
-        asked.or_else(|| self.password.clone())
-    }
-
     fn address(&self, host: &str, port: u16) -> ConnectionAddr {
         let host = host.to_owned();
         if self.over_tls {
@@ -118,33 +171,38 @@ impl RedisConfig {
         }
     }
 
-    fn server_client(&self, address: ConnectionAddr) -> Result<Client> {
+    fn server_client(&self, secrets: &Secrets) -> Result<Client> {
+        let (name, password) = auth(secrets)?;
         let mut user = RedisConnectionInfo::default()
             .set_protocol(ProtocolVersion::RESP3)
             // Most users are not permitted to run `CLIENT SETINFO`, and every denial would show up
             // in the server's `ACL LOG`.
             .set_skip_set_lib_name()
             .set_db(self.database.into());
-        if let Some(name) = &self.user {
+        if let Some(name) = name {
             user = user.set_username(name);
         }
-        if let Some(password) = self.current_password() {
+        if let Some(password) = password {
             user = user.set_password(password);
         }
-        let info = address.into_connection_info().map_err(translate)?;
+        let info = self.fixed_address()?.into_connection_info().map_err(translate)?;
         let info = info.set_redis_settings(user).set_tcp_settings(tcp());
-        let client = match self.over_tls {
-            false => Client::open(info),
-            #[cfg(feature = "tls")]
-            true => Client::build_with_tls(info, self.certificates()?),
-            #[cfg(not(feature = "tls"))]
-            true => return no_tls(),
-        };
-        client.map_err(translate)
+        #[cfg(feature = "tls-no-provider")]
+        if self.over_tls {
+            let certificates = tls::certificates(&self.files, secrets.certificates())?;
+            return Client::build_with_tls(info, certificates).map_err(translate);
+        }
+        Client::open(info).map_err(translate)
     }
 
     #[cfg(feature = "sentinel")]
-    fn sentinel_client(&self, sentinels: &Sentinels) -> Result<SentinelClient> {
+    fn sentinel_client(
+        &self,
+        sentinels: &Sentinels,
+        secrets: &Secrets,
+        sentinel_secrets: &Secrets,
+    ) -> Result<SentinelClient> {
+        let (name, password) = auth(secrets)?;
         let addresses = sentinels.hosts.iter().map(|(host, port)| self.address(host, *port));
         let master = SentinelServerType::Master;
         let builder = SentinelClientBuilder::new(addresses, &sentinels.service, master);
@@ -154,47 +212,38 @@ impl RedisConfig {
             .set_client_to_redis_db(self.database.into())
             .set_client_to_redis_tcp_settings(tcp())
             .set_client_to_sentinel_tcp_settings(tcp());
-        if let Some(name) = &self.user {
+        if let Some(name) = name {
             builder = builder.set_client_to_redis_username(name);
         }
-        if let Some(password) = self.current_password() {
+        if let Some(password) = password {
             builder = builder.set_client_to_redis_password(password);
         }
-        if let Some(name) = &sentinels.user {
+        let (name, password) = auth(sentinel_secrets)?;
+        if let Some(name) = name {
             builder = builder.set_client_to_sentinel_username(name);
         }
-        if let Some(password) = &sentinels.password {
+        if let Some(password) = password {
             builder = builder.set_client_to_sentinel_password(password);
         }
-        match self.over_tls {
-            false => {}
-            #[cfg(feature = "tls")]
-            true => {
-                builder = builder
-                    .set_client_to_redis_tls_mode(redis::TlsMode::Secure)
-                    .set_client_to_redis_certificates(self.certificates()?)
-                    .set_client_to_sentinel_tls_mode(redis::TlsMode::Secure)
-                    .set_client_to_sentinel_certificates(self.certificates()?);
-            }
-            #[cfg(not(feature = "tls"))]
-            true => return no_tls(),
+        #[cfg(feature = "tls-no-provider")]
+        if self.over_tls {
+            let certificates = tls::certificates(&self.files, secrets.certificates())?;
+            builder = builder
+                .set_client_to_redis_tls_mode(redis::TlsMode::Secure)
+                .set_client_to_redis_certificates(certificates.clone())
+                .set_client_to_sentinel_tls_mode(redis::TlsMode::Secure)
+                .set_client_to_sentinel_certificates(certificates);
         }
         builder.build().map_err(translate)
     }
 
     /// Builds the cluster client.
     #[cfg(feature = "cluster")]
-    pub(crate) fn cluster_client(&self) -> Result<ClusterClient> {
-        self.check()?;
+    fn cluster_client(&self, secrets: &Secrets) -> Result<ClusterClient> {
+        let (name, password) = auth(secrets)?;
         let Topology::Cluster { nodes } = &self.topology else {
             return misconfigured("expected a cluster configuration; use `cluster`");
         };
-        if self.password_source.is_some() {
-            return misconfigured(
-                "a cluster does not support `password_from`; use `password`, and give the user \
-                 two passwords on the servers during a rotation",
-            );
-        }
         let nodes = nodes.iter().map(|(host, port)| self.address(host, *port));
         let mut builder = ClusterClientBuilder::new(nodes)
             .use_protocol(ProtocolVersion::RESP3)
@@ -205,33 +254,17 @@ impl RedisConfig {
             .retries(RETRIES)
             .min_retry_wait(20)
             .max_retry_wait(200);
-        if let Some(name) = &self.user {
+        if let Some(name) = name {
             builder = builder.username(name);
         }
-        if let Some(password) = &self.password {
+        if let Some(password) = password {
             builder = builder.password(password);
         }
-        match self.over_tls {
-            false => {}
-            #[cfg(feature = "tls")]
-            true => builder = builder.certs(self.certificates()?),
-            #[cfg(not(feature = "tls"))]
-            true => return no_tls(),
+        #[cfg(feature = "tls-no-provider")]
+        if self.over_tls {
+            builder = builder.certs(tls::certificates(&self.files, secrets.certificates())?);
         }
         builder.build().map_err(translate)
-    }
-
-    #[cfg(not(feature = "cluster"))]
-    pub(crate) fn cluster_client(&self) -> Result<Infallible> {
-        self.check()?;
-        let message = "Redis Cluster requires the `cluster` feature of `lock-redis`";
-        Err(Error::new(ErrorKind::Unsupported, message))
-    }
-
-    #[cfg(not(feature = "sentinel"))]
-    fn sentinel_client(&self, _: &Sentinels) -> Result<()> {
-        let message = "Redis Sentinel requires the `sentinel` feature of `lock-redis`";
-        Err(Error::new(ErrorKind::Unsupported, message))
     }
 }
 
@@ -250,45 +283,4 @@ fn tcp() -> TcpSettings {
 pub(crate) fn keepalive() -> TcpKeepalive {
     let limit = Timeouts::default().response;
     TcpKeepalive::new().with_time(limit).with_interval(limit / 5)
-}
-
-#[cfg(feature = "tls")]
-impl RedisConfig {
-    /// Loads the root certificates and the client identity from their PEM files.
-    fn certificates(&self) -> Result<redis::TlsCertificates> {
-        // This does nothing if the application has already installed a crypto provider.
-        let _ = rustls::crypto::ring::default_provider().install_default();
-        let read = |option: &str, content: &str, path: &Path| {
-            let file = format!("the `{option}` file `{}`", path.display());
-            let text = std::fs::read(path).map_err(|source| {
-                let message = format!("failed to read {file}");
-                Error::new(ErrorKind::Misconfigured, message).with_source(source)
-            })?;
-            // Each PEM section states its type in its header line.
-            match String::from_utf8_lossy(&text).contains(&format!("{content}-----")) {
-                true => Ok(text),
-                false => misconfigured(format!(
-                    "{file} has no `{content}` section; use a PEM file that contains one"
-                )),
-            }
-        };
-        let root_cert =
-            self.ca.as_deref().map(|path| read("ca", "CERTIFICATE", path)).transpose()?;
-        let client_tls = match &self.client_certificate {
-            None => None,
-            Some((certificate, key)) => Some(redis::ClientTlsConfig {
-                client_cert: read("cert", "CERTIFICATE", certificate)?,
-                client_key: read("key", "PRIVATE KEY", key)?,
-            }),
-        };
-        Ok(redis::TlsCertificates { client_tls, root_cert })
-    }
-}
-
-#[cfg(not(feature = "tls"))]
-fn no_tls<T>() -> Result<T> {
-    Err(lock_core::Error::new(
-        ErrorKind::Unsupported,
-        "TLS requires the `tls` feature of `leasehold` or `lock-redis`; there is no plaintext fallback",
-    ))
 }

@@ -1,7 +1,8 @@
 //! The supported deployment topologies.
 
-use std::fmt;
 use std::path::PathBuf;
+
+use lock_core::connection::Credentials;
 
 /// How the deployment is laid out, with the addresses of its servers.
 #[derive(Clone, Debug)]
@@ -13,21 +14,26 @@ pub(super) enum Topology {
 }
 
 /// The sentinels to query for the master, and their credentials.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub(super) struct Sentinels {
     pub(super) service: String,
     pub(super) hosts: Vec<(String, u16)>,
-    pub(super) user: Option<String>,
-    pub(super) password: Option<String>,
+    pub(super) login: Credentials,
 }
 
-impl fmt::Debug for Sentinels {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Sentinels")
-            .field("service", &self.service)
-            .field("hosts", &self.hosts)
-            .field("user", &self.user)
-            .field("password", &self.password.as_ref().map(|_| "***"))
-            .finish()
+impl Topology {
+    /// Returns the configured addresses, each as `host:port` or the path of a socket.
+    pub(super) fn addresses(&self) -> Vec<String> {
+        let tcp = |host: &str, port: u16| match host.contains(':') {
+            true => format!("[{host}]:{port}"),
+            false => format!("{host}:{port}"),
+        };
+        match self {
+            Self::Tcp { host, port } => vec![tcp(host, *port)],
+            Self::Unix { path } => vec![path.display().to_string()],
+            Self::Sentinel(Sentinels { hosts, .. }) | Self::Cluster { nodes: hosts } => {
+                hosts.iter().map(|(host, port)| tcp(host, *port)).collect()
+            }
+        }
     }
 }

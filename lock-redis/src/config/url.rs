@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use lock_core::Result;
 use lock_core::backend::{ProviderUrl, UrlOptions};
+use lock_core::connection::TlsMode;
 
 use super::builder::RedisConfig;
 use crate::error::misconfigured;
@@ -18,19 +19,9 @@ pub(crate) const URL_OPTIONS: [&str; 5] =
 /// Options accepted only with TLS.
 pub(crate) const TLS_OPTIONS: [&str; 3] = ["ca", "cert", "key"];
 
-/// Option names used by redis-py, Celery and ioredis, each paired with our name for it.
-pub(crate) const OPTION_ALIASES: [(&str, &str); 10] = [
-    ("keyPrefix", "prefix"),
-    ("username", "user"),
-    ("user", "user"),
-    ("password", "password"),
-    ("ssl_ca_certs", "ca"),
-    ("ssl_certfile", "cert"),
-    ("ssl_keyfile", "key"),
-    ("ssl_cert_reqs", "ssl_cert_reqs"),
-    ("protocol", "protocol"),
-    ("family", "family"),
-];
+/// Options of other Redis clients, each paired with our name for it.
+pub(crate) const OPTION_ALIASES: [(&str, &str); 3] =
+    [("keyPrefix", "prefix"), ("protocol", "protocol"), ("family", "family")];
 
 /// Options for topologies with a single master.
 const REPLICAS_OPTIONS: [&str; 2] = ["replicas", "replicas_timeout"];
@@ -63,7 +54,8 @@ impl RedisConfig {
     /// | `sentinel_user` | [`sentinel_user`](Self::sentinel_user) |
     /// | `sentinel_password` | [`sentinel_password`](Self::sentinel_password) |
     ///
-    /// The equivalent redis-py option names, such as `ssl_ca_certs`, are also accepted.
+    /// The [common connection options](ProviderUrl::connection_options) are also accepted. For
+    /// example, `redis://…?ssl=true` is equivalent to `rediss://…`.
     ///
     /// # Errors
     ///
@@ -106,11 +98,7 @@ impl RedisConfig {
             _ => &["db"],
         });
         known.extend((topology != "cluster").then_some(REPLICAS_OPTIONS).into_iter().flatten());
-        let mut others = OPTION_ALIASES.to_vec();
-        // Recognize the TLS options in a plaintext URL too, to give a better error than "unknown
-        // option".
-        others.extend(TLS_OPTIONS.map(|option| (option, option)));
-        let given = url.options_or(&known, &others)?;
+        let given = url.connection_options(&known, &OPTION_ALIASES)?;
         let config = match topology {
             "unix" => {
                 if !url.hosts().is_empty() {
@@ -172,7 +160,7 @@ impl RedisConfig {
         given: &UrlOptions,
         tls: bool,
     ) -> Result<Self> {
-        if tls {
+        if uses_tls(given, tls)? {
             self = self.over_tls();
         } else if let Some(option) = TLS_OPTIONS.iter().find(|option| given.get(option).is_some()) {
             return misconfigured(format!(
@@ -180,12 +168,7 @@ impl RedisConfig {
                  `redis`"
             ));
         }
-        if let Some(ca) = given.get("ca") {
-            self = self.ca(ca);
-        }
-        if let Some((certificate, key)) = given.pair("cert", "key")? {
-            self = self.client_certificate(certificate, key);
-        }
+        self.files = given.tls_files()?;
         if let Some(prefix) = given.get("prefix") {
             self = self.prefix(prefix);
         }
@@ -195,7 +178,7 @@ impl RedisConfig {
         if let Some(on) = given.switch("eviction_check")? {
             self = self.eviction_check(on);
         }
-        if let Some(limit) = given.duration("connect_timeout")? {
+        if let Some(limit) = given.connect_timeout()? {
             self = self.connect_timeout(limit);
         }
         if let Some(time) = given.duration("fencing_ttl")? {
@@ -214,27 +197,27 @@ impl RedisConfig {
                  remove it",
             );
         }
-        self.user = given.beside("user", url.username())?;
-        self.password = given.beside("password", url.password())?;
-        reject_weaker_settings(given)?;
+        if !matches!(given.get("protocol"), None | Some("3" | "resp3")) {
+            return misconfigured("only RESP3 is supported; remove `protocol`");
+        }
+        self.login = given.credentials(url)?;
+        self.source = url.credential_source().cloned();
         Ok(self)
     }
 }
 
-/// Rejects other clients' options when they ask for unverified TLS or an older protocol.
-fn reject_weaker_settings(given: &UrlOptions) -> Result<()> {
-    match given.get("ssl_cert_reqs").map(str::to_lowercase).as_deref() {
-        None | Some("required" | "cert_required") => {}
-        Some(_) => {
-            return misconfigured(
-                "certificates are always verified; remove `ssl_cert_reqs`, and set `ca` to the \
-                 server's CA certificate",
-            );
+/// Returns whether the scheme or `sslmode` enables TLS.
+fn uses_tls(given: &UrlOptions, by_scheme: bool) -> Result<bool> {
+    match given.tls_mode()? {
+        None => Ok(by_scheme),
+        Some(TlsMode::Require) => Ok(true),
+        Some(TlsMode::Disable) if !by_scheme => Ok(false),
+        Some(TlsMode::Disable) => {
+            misconfigured("the scheme enables TLS, but `sslmode` disables it; remove `sslmode`")
         }
-    }
-    match given.get("protocol") {
-        None | Some("3" | "resp3") => Ok(()),
-        Some(_) => misconfigured("only RESP3 is supported; remove `protocol`"),
+        Some(TlsMode::Prefer) => {
+            misconfigured("Redis cannot negotiate TLS; set `sslmode` to `require` or `disable`")
+        }
     }
 }
 
@@ -306,7 +289,7 @@ mod tests {
         assert_eq!(shown("redis://h"), r#"Tcp { host: "h", port: 6379 }"#);
         assert_eq!(shown("redis://[::1]:7/3"), r#"Tcp { host: "::1", port: 7 }"#);
         let config = read("rediss://h?ca=/etc/ca.pem").unwrap();
-        assert!(config.over_tls && config.ca == Some("/etc/ca.pem".into()));
+        assert!(config.over_tls && config.files.ca == Some("/etc/ca.pem".into()));
         let sentinels = shown("redis+sentinel://a,[::1]:7/main?sentinel_password=hunter2");
         assert!(sentinels.contains(r#"service: "main", hosts: [("a", 26379), ("::1", 7)]"#));
         assert_eq!(shown("redis+unix:///run/r.sock"), r#"Unix { path: "/run/r.sock" }"#);
@@ -314,7 +297,7 @@ mod tests {
         assert_eq!(read("redis://h?db=3").unwrap().database, 3);
         let config = read("redis://:p%40ss@h/3?prefix=a%3A&connect_timeout=250ms").unwrap();
         assert_eq!(config.database, 3);
-        assert_eq!(config.password.as_deref(), Some("p@ss"));
+        assert_eq!(config.login.password.as_deref(), Some("p@ss"));
         assert_eq!(config.options.prefix, "a:");
         assert_eq!(config.options.connect_timeout, Duration::from_millis(250));
     }
@@ -339,20 +322,22 @@ mod tests {
         assert!(why("redis://a:b@h?password=c").contains("sets `password` twice"));
         assert!(why("redis://h?ca=x").contains("`ca` is for TLS"));
         assert!(why("redis://h?server_checks=no").contains("expected `on` or `off`"));
-        assert!(why("redis://h?connect_timeout=5").contains("must be a duration such as"));
+        assert!(why("redis://h?connect_timeout=x").contains("must be a duration such as"));
+        assert!(why("rediss://h?sslmode=disable").contains("remove `sslmode`"));
+        assert!(why("redis://h?sslmode=prefer").contains("cannot negotiate TLS"));
     }
 
     /// URLs as printed by cloud consoles, frameworks and other clients.
     #[test]
     fn accepts_urls_of_other_clients() {
         let config = read("rediss://default:pw@eu1-x.upstash.io:6379").unwrap();
-        assert!(config.over_tls && config.password.as_deref() == Some("pw"));
+        assert!(config.over_tls && config.login.password.as_deref() == Some("pw"));
         let config = read("rediss://:pw@x.cache.amazonaws.com:6379/0?ssl_cert_reqs=CERT_REQUIRED");
-        assert_eq!(config.unwrap().user, None);
+        assert_eq!(config.unwrap().login.user, None);
         let config = read("redis+unix://app@/run/r.sock?db=2&password=pw").unwrap();
-        assert_eq!((config.user.as_deref(), config.database), (Some("app"), 2));
+        assert_eq!((config.login.user.as_deref(), config.database), (Some("app"), 2));
         let config = read("rediss://h?ssl_ca_certs=/ca&ssl_certfile=/c&ssl_keyfile=/k").unwrap();
-        assert_eq!(config.client_certificate, Some(("/c".into(), "/k".into())));
+        assert_eq!(config.files.client, Some(("/c".into(), "/k".into())));
         let config = read("redis://default:pw@redis.railway.internal:6379?family=0").unwrap();
         assert!(!config.over_tls);
         assert_eq!(read("redis://h/0?keyPrefix=app:").unwrap().options.prefix, "app:");

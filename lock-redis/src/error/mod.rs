@@ -7,7 +7,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 use lock_core::backend::{Effect, explain_tls};
-use lock_core::{Error, ErrorKind, Result};
+use lock_core::{Error, ErrorKind, Result, connection};
 use redis::{ErrorKind as RedisKind, RedisError, ServerErrorKind};
 
 use self::server::{NO_RESP3, classify_code, classify_server};
@@ -15,8 +15,18 @@ pub(crate) use self::server::{is_read_only, missing_command};
 
 /// Converts a driver or server error, keeping it as the source where that is safe and helpful.
 pub(crate) fn translate(error: RedisError) -> Error {
+    if is_about_system_roots(&error) {
+        let message = "failed to load the system's root certificates, which the driver does even \
+            with `ca`; unset `SSL_CERT_FILE` and `SSL_CERT_DIR`, or point them at existing paths";
+        return Error::misconfigured(message).with_effect(Effect::NotApplied).with_source(error);
+    }
     if let Some(explained) = explain_tls(&error) {
         return explained.with_effect(Effect::Unknown).with_source(error);
+    }
+    if error.kind() == RedisKind::Io
+        && let Some(explained) = connection::explain(&error)
+    {
+        return explained.with_source(error);
     }
     if let Some(command) = missing_command(&error).filter(|command| *command != "HELLO") {
         let message = format!(
@@ -50,12 +60,14 @@ pub(crate) fn crosses_slots(error: &Error) -> bool {
 
 /// Returns a `Misconfigured` error.
 pub(crate) fn misconfigured<T>(message: impl Into<Cow<'static, str>>) -> Result<T> {
-    Err(Error::new(ErrorKind::Misconfigured, message))
+    Err(Error::misconfigured(message))
 }
 
 /// Prefixes an error with the server it came from, for deployments with several.
 pub(crate) fn at(server: impl Display, error: &Error) -> Error {
-    Error::new(error.kind(), format!("{server}: {error:#}")).with_effect(error.effect())
+    Error::new(error.kind(), format!("{server}: {error:#}"))
+        .with_effect(error.effect())
+        .with_login_pending(error.is_login_pending())
 }
 
 /// Returns the error kind, the command's effect and a message.
@@ -69,15 +81,6 @@ fn classify(error: &RedisError) -> (ErrorKind, Effect, &'static str) {
     match error.kind() {
         RedisKind::AuthenticationFailed => {
             (Denied, NotApplied, "the server rejected the user name or password")
-        }
-        RedisKind::Io if is_missing_socket(error) => {
-            (Unavailable, NotApplied, "the server's socket does not exist")
-        }
-        RedisKind::Io if error.is_connection_refusal() => {
-            (Unavailable, NotApplied, "the server refused the connection")
-        }
-        RedisKind::Io if error.to_string().contains("lookup address") => {
-            (Unavailable, NotApplied, "failed to resolve the host name; check its spelling")
         }
         RedisKind::Io if error.is_timeout() => (Unavailable, Unknown, "the server did not respond"),
         RedisKind::Io => (Unavailable, Unknown, "the connection to the server failed"),
@@ -141,11 +144,14 @@ pub(crate) fn is_tls_alert(error: &RedisError) -> bool {
     error.to_string().contains(r"\u{15}")
 }
 
-fn is_missing_socket(error: &RedisError) -> bool {
-    io_kind(error) == Some(std::io::ErrorKind::NotFound)
+/// Whether `rustls-native-certs` failed to read a file or directory.
+fn is_about_system_roots(error: &RedisError) -> bool {
+    let contexts = ["failed to read PEM from file", "opening directory"];
+    error.kind() == RedisKind::Io && contexts.iter().any(|part| error.to_string().contains(part))
 }
 
 /// Returns the kind of the underlying I/O error, if there is one.
+#[cfg(feature = "cluster")]
 pub(crate) fn io_kind(error: &RedisError) -> Option<std::io::ErrorKind> {
     // The driver wraps the source in an `Arc`.
     let shared = std::error::Error::source(error)?;

@@ -1,10 +1,11 @@
 //! Connections to a Redis Cluster. The driver routes each key to its node.
 
+use std::collections::HashSet;
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use lock_core::backend::Effect;
+use lock_core::backend::{Effect, explain_tls};
 use lock_core::{Error, ErrorKind, Result};
 use redis::cluster::{ClusterClient, ClusterConfig};
 use redis::cluster_async::ClusterConnection;
@@ -19,6 +20,7 @@ use super::listener::{Hook, Listener};
 use super::mutex::locked;
 use super::scan::{self, Scanned};
 use super::shards::Shards;
+use crate::config::driver::Connector;
 use crate::config::timeouts::Timeouts;
 use crate::connect_error::explain_cluster;
 use crate::error::{io_kind, translate};
@@ -38,11 +40,14 @@ const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
 /// Requests for a silent master are kept away from the driver. If it has no connection to that
 /// master, each of them makes it refresh its slot map, which stalls the requests to all other nodes
 /// for a connect timeout.
+///
+/// The driver also keeps the credentials and certificates that it started with, so it is replaced
+/// when a node rejects them.
 #[derive(Clone)]
 pub(crate) struct Nodes(Arc<Inner>);
 
 struct Inner {
-    client: ClusterClient,
+    connector: Arc<Connector>,
     /// Called after the connections have been replaced.
     replaced: Hook,
     /// Receives push messages. `None` for connections that only carry requests.
@@ -60,23 +65,29 @@ struct Current {
     shards: Shards,
     /// How many times the connections have been replaced.
     generation: u64,
+    /// The shards that the driver cannot log in to. Requests for the others still go through.
+    locked_out: HashSet<u64>,
 }
 
 impl Nodes {
     /// Connects to the nodes of a cluster.
     pub(crate) async fn connect(
-        client: &ClusterClient,
+        connector: &Arc<Connector>,
         replaced: &Hook,
         listener: Option<Arc<dyn Listener>>,
     ) -> Result<Self> {
-        let opened = open(client, listener.as_ref()).await;
-        let mut connection = opened.map_err(explain_cluster)?;
+        let mut connection = open(connector, listener.as_ref()).await?;
         let shards = Shards::discover(&mut connection).await.unwrap_or_default();
         Ok(Self(Arc::new(Inner {
-            client: client.clone(),
+            connector: Arc::clone(connector),
             replaced: Arc::clone(replaced),
             listener,
-            current: Mutex::new(Current { connection, shards, generation: 0 }),
+            current: Mutex::new(Current {
+                connection,
+                shards,
+                generation: 0,
+                locked_out: HashSet::new(),
+            }),
             opening: Arc::default(),
         })))
     }
@@ -132,7 +143,8 @@ impl Nodes {
         let node = SingleNodeRoutingInfo::ByAddress { host: host.to_owned(), port };
         let command = scan::command(pattern, cursor);
         let node = RoutingInfo::SingleNode(node);
-        let reply = self.connection().route_command(command, node).await.map_err(translate)?;
+        let reply = self.connection().route_command(command, node).await;
+        let reply = reply.inspect_err(|error| self.reopen_after(error)).map_err(translate)?;
         let mut scanned = scan::read(reply)?;
         scanned.next = match scanned.next {
             Some(cursor) => Some(format!("{masters} {number} {cursor}")),
@@ -173,7 +185,7 @@ impl Nodes {
     }
 
     /// Sends a request. Reconnects if the slot's node has been silent for too long, or if the driver
-    /// has no connections left.
+    /// has no connections left or cannot log in.
     ///
     /// The effect of a failure is unknown: the driver may retry and reports only the last error, so
     /// an earlier try may have been applied.
@@ -182,6 +194,15 @@ impl Nodes {
         slot: u16,
         request: impl AsyncFnOnce(&mut ClusterConnection) -> RedisResult<T>,
     ) -> Result<T> {
+        let locked_out = {
+            let current = locked(&self.0.current);
+            let shards = &current.locked_out;
+            (!shards.is_empty() && shards.contains(&current.shards.id(slot)))
+                .then_some(current.generation)
+        };
+        if let Some(generation) = locked_out {
+            Box::pin(self.log_in(slot, generation)).await?;
+        }
         self.wait_for_master(Some(slot)).await?;
         let (mut connection, generation) = {
             let mut current = locked(&self.0.current);
@@ -193,16 +214,45 @@ impl Nodes {
         in_flight.has_response = !reply.as_ref().is_err_and(RedisError::is_timeout);
         drop(in_flight);
         let reply = match reply {
-            Err(error) if has_no_connections(&error) => {
-                let _one_at_a_time = self.0.opening.lock().await;
-                if locked(&self.0.current).generation == generation {
-                    self.0.replace(true).await;
-                }
-                Err(translate(error).with_disconnected(true))
+            Err(error) if needs_new_driver(&error) => {
+                // This request may have been applied, so a rejected login is left for its resent
+                // copy to report.
+                let _ = Box::pin(self.log_in(slot, generation)).await;
+                let message = "the connection to a cluster node was lost";
+                let lost = Error::new(ErrorKind::Unavailable, message);
+                Err(lost.with_source(translate(error)).with_disconnected(true))
             }
             reply => reply.map_err(translate),
         };
         reply.map_err(|error| error.with_effect(Effect::Unknown))
+    }
+
+    /// Replaces the connections of `generation`, and fails only if the login is rejected. In that
+    /// case, requests for the slot's shard come here before they are sent.
+    async fn log_in(&self, slot: u16, generation: u64) -> Result<()> {
+        let _one_at_a_time = self.0.opening.lock().await;
+        if locked(&self.0.current).generation != generation {
+            return Ok(());
+        }
+        let replaced = self.0.replace(true).await;
+        let mut current = locked(&self.0.current);
+        let shard = current.shards.id(slot);
+        match replaced {
+            Err(error) if error.is_login_pending() || !error.is_unavailable() => {
+                current.locked_out.insert(shard);
+                Err(error.with_effect(Effect::NotApplied))
+            }
+            _ => {
+                current.locked_out.remove(&shard);
+                Ok(())
+            }
+        }
+    }
+
+    fn reopen_after(&self, error: &RedisError) {
+        if needs_new_driver(error) {
+            self.reopen();
+        }
     }
 
     /// Reconnects in the background. The current connections stay in use until that succeeds.
@@ -216,7 +266,8 @@ impl Nodes {
         let shared = Arc::clone(&self.0);
         runtime.spawn(async move {
             let _until_done = one_at_a_time;
-            if !shared.replace(is_forced).await {
+            // A failure is ignored here, because later requests will report it.
+            if !shared.replace(is_forced).await.unwrap_or(false) {
                 sleep(RECONNECT_PAUSE).await;
             }
         });
@@ -224,23 +275,20 @@ impl Nodes {
 }
 
 impl Inner {
-    /// Replaces all connections, unless the new ones would be no better. Returns whether it did. A
-    /// failure is ignored here, because later requests will report it.
-    async fn replace(&self, is_forced: bool) -> bool {
-        let Ok(mut connection) = open(&self.client, self.listener.as_ref()).await else {
-            return false;
-        };
+    /// Replaces all connections, unless the new ones would be no better. Returns whether it did.
+    async fn replace(&self, is_forced: bool) -> Result<bool> {
+        let mut connection = open(&self.connector, self.listener.as_ref()).await?;
         let shards = Shards::discover(&mut connection).await;
         {
             let mut current = locked(&self.current);
             if !is_forced && current.shards.is_same_outage(shards.as_ref()) {
-                return false;
+                return Ok(false);
             }
             let (shards, generation) = (shards.unwrap_or_default(), current.generation + 1);
-            *current = Current { connection, shards, generation };
+            *current = Current { connection, shards, generation, locked_out: HashSet::new() };
         }
         (self.replaced)();
-        true
+        Ok(true)
     }
 }
 
@@ -248,10 +296,13 @@ fn no_masters() -> Error {
     Error::new(ErrorKind::Unavailable, "the cluster has no master at the requested address")
 }
 
-/// Whether the driver has lost every connection, or its task was dropped with its runtime.
-fn has_no_connections(error: &RedisError) -> bool {
+/// Whether the driver has lost every connection, its task was dropped with its runtime, or a node
+/// rejects its password or certificates. It keeps some of the nodes' errors only as text.
+fn needs_new_driver(error: &RedisError) -> bool {
     error.kind() == redis::ErrorKind::ClusterConnectionNotFound
         || io_kind(error) == Some(std::io::ErrorKind::BrokenPipe)
+        || ["WRONGPASS", "NOAUTH"].iter().any(|code| error.to_string().contains(code))
+        || explain_tls(error).is_some()
 }
 
 /// Triggers a reconnect if a request is abandoned or times out after its node has been silent for
@@ -279,23 +330,31 @@ impl Drop for InFlight<'_> {
 }
 
 async fn open(
-    client: &ClusterClient,
+    connector: &Connector,
     listener: Option<&Arc<dyn Listener>>,
-) -> RedisResult<ClusterConnection> {
+) -> Result<ClusterConnection> {
+    connector.open_cluster(|client| connect(client, listener.cloned())).await
+}
+
+async fn connect(
+    client: ClusterClient,
+    listener: Option<Arc<dyn Listener>>,
+) -> Result<ClusterConnection> {
     let mut config = ClusterConfig::new();
-    if let Some(listener) = listener.cloned() {
+    if let Some(listener) = listener {
         config = config.set_push_sender(move |push| {
             listener.on_push(&push);
             Ok::<_, Infallible>(())
         });
     }
-    client.get_async_connection_with_config(config).await
+    client.get_async_connection_with_config(config).await.map_err(explain_cluster)
 }
 
 /// Returns the address and `INFO` output of every master.
 pub(crate) async fn infos(nodes: &Nodes) -> Result<Vec<(String, InfoDict)>> {
     let masters = RoutingInfo::MultiNode((MultipleNodeRoutingInfo::AllMasters, None));
     let reply = nodes.connection().route_command(redis::cmd("INFO"), masters).await;
+    let reply = reply.inspect_err(|error| nodes.reopen_after(error));
     let Value::Map(replies) = reply.map_err(translate_info_error)? else {
         return Err(Error::new(
             ErrorKind::Corrupt,

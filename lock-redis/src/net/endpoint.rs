@@ -8,8 +8,7 @@ use redis::aio::MultiplexedConnection;
 use redis::io::tcp::TcpSettings;
 use redis::{AsyncConnectionConfig, Client, ConnectionAddr, ProtocolVersion, PushInfo, RedisError};
 
-use crate::config::RedisConfig;
-use crate::config::driver::keepalive;
+use crate::config::driver::{Connector, keepalive};
 use crate::config::timeouts::Timeouts;
 use crate::connect_error::{Peer, explain};
 use crate::error::translate;
@@ -20,11 +19,11 @@ const PROBES: u32 = 3;
 /// Where to open new connections.
 #[derive(Clone)]
 pub(crate) enum Endpoint {
-    /// The server of a fixed client.
+    /// The server of the application's client.
     Client(Box<Client>),
-    /// Resolved from the configuration for each connection, because the master or the password may
+    /// Resolved from the configuration for each connection, because the master or the secrets may
     /// change.
-    Config(Arc<RedisConfig>),
+    Config(Arc<Connector>),
     /// The server behind the application's pool. These connections do not count towards the pool's
     /// limit, so an exhausted pool cannot cause a held lock to be lost. The pool's manager opens
     /// them with its own settings, which means they cannot receive push messages.
@@ -33,19 +32,11 @@ pub(crate) enum Endpoint {
 }
 
 impl Endpoint {
-    /// Creates the endpoint for a configuration.
-    pub(crate) fn new(config: RedisConfig) -> Result<Self> {
-        Ok(match config.reusable_client()? {
-            Some(client) => Self::Client(Box::new(client)),
-            None => Self::Config(Arc::new(config)),
-        })
-    }
-
     /// Whether every connection goes to the same address. The server at that address may still
     /// change.
     pub(crate) fn is_fixed(&self) -> bool {
         match self {
-            Self::Config(config) => !config.has_sentinels(),
+            Self::Config(connector) => !connector.config.has_sentinels(),
             _ => true,
         }
     }
@@ -58,30 +49,41 @@ impl Endpoint {
         listens: bool,
         report: impl Fn(&PushInfo) + Send + Sync + 'static,
     ) -> Result<MultiplexedConnection> {
-        let mut client = match self {
-            Self::Client(client) => Client::clone(client),
-            Self::Config(config) => config.client().await?,
+        let report: Report = Arc::new(report);
+        let connect = |client| connect(client, timeouts, listens, Arc::clone(&report));
+        match self {
+            Self::Client(client) => connect(Client::clone(client)).await,
+            Self::Config(connector) => connector.open(connect).await,
             #[cfg(feature = "deadpool")]
             Self::Pool(pool) => {
-                let opened = deadpool::managed::Manager::create(pool.manager()).await;
-                return opened.map_err(translate);
+                deadpool::managed::Manager::create(pool.manager()).await.map_err(translate)
             }
-        };
-        if listens {
-            client = listening(&client)?;
         }
-        let mut config = AsyncConnectionConfig::new()
-            .set_connection_timeout(Some(timeouts.connect))
-            .set_response_timeout(Some(timeouts.response));
-        if client.get_connection_info().redis_settings().protocol() != ProtocolVersion::RESP2 {
-            config = config.set_push_sender(move |push| {
-                report(&push);
-                Ok::<_, Infallible>(())
-            });
-        }
-        let opened = client.get_multiplexed_async_connection_with_config(&config).await;
-        opened.map_err(|error| explain_address(error, client.get_connection_info().addr()))
     }
+}
+
+type Report = Arc<dyn Fn(&PushInfo) + Send + Sync>;
+
+async fn connect(
+    mut client: Client,
+    timeouts: Timeouts,
+    listens: bool,
+    report: Report,
+) -> Result<MultiplexedConnection> {
+    if listens {
+        client = listening(&client)?;
+    }
+    let mut config = AsyncConnectionConfig::new()
+        .set_connection_timeout(Some(timeouts.connect))
+        .set_response_timeout(Some(timeouts.response));
+    if client.get_connection_info().redis_settings().protocol() != ProtocolVersion::RESP2 {
+        config = config.set_push_sender(move |push| {
+            report(&push);
+            Ok::<_, Infallible>(())
+        });
+    }
+    let opened = client.get_multiplexed_async_connection_with_config(&config).await;
+    opened.map_err(|error| explain_address(error, client.get_connection_info().addr()))
 }
 
 /// Translates an error from connecting to a single server.

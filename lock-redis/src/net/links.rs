@@ -9,8 +9,6 @@ use deadpool_redis::Pool;
 use lock_core::backend::Effect;
 use lock_core::{Error, ErrorKind, Result};
 use redis::aio::MultiplexedConnection;
-#[cfg(feature = "cluster")]
-use redis::cluster::ClusterClient;
 use redis::{InfoDict, Value};
 
 use super::call::Call;
@@ -26,6 +24,8 @@ use super::endpoint::Endpoint;
 use super::identity::Database;
 use super::listener::Hook;
 use super::scan::{self, Scanned};
+#[cfg(feature = "cluster")]
+use crate::config::driver::Connector;
 #[cfg(feature = "cluster")]
 use crate::config::options::EnabledChecks;
 use crate::config::options::Replicas;
@@ -219,13 +219,13 @@ impl Links {
     /// on.
     #[cfg(feature = "cluster")]
     pub(crate) async fn for_cluster(
-        client: &ClusterClient,
+        connector: &Arc<Connector>,
         replaced: &Hook,
         checks: EnabledChecks,
     ) -> Result<Self> {
         let (acquire, hold) = tokio::try_join!(
-            Nodes::connect(client, replaced, None),
-            Nodes::connect(client, replaced, None)
+            Nodes::connect(connector, replaced, None),
+            Nodes::connect(connector, replaced, None)
         )?;
         let mut masters = Vec::new();
         if checks.server {

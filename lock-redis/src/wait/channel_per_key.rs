@@ -8,11 +8,11 @@ use async_trait::async_trait;
 use lock_core::Result;
 use lock_core::backend::Subscription;
 use redis::Cmd;
-use redis::cluster::ClusterClient;
 use tokio::sync::{OnceCell, RwLock};
 
 use super::channel::Channel;
 use super::waiters::{WaiterId, Waiters};
+use crate::config::driver::Connector;
 use crate::keys::Keys;
 use crate::net::cluster::Nodes;
 use crate::net::listener::{Hook, Listener};
@@ -29,7 +29,7 @@ const MAX_IDLE: usize = 100;
 /// response to the oldest request: the notice that a channel has moved, and each confirmation of a
 /// multi-channel subscription. That must never happen to a grant.
 pub(super) struct ChannelPerKey {
-    client: ClusterClient,
+    connector: Arc<Connector>,
     /// The provider-specific part of every channel name.
     name: String,
     waiters: Arc<Waiters>,
@@ -45,11 +45,11 @@ pub(super) struct ChannelPerKey {
 }
 
 impl ChannelPerKey {
-    pub(super) fn new(client: &ClusterClient, name: String, waiters: &Arc<Waiters>) -> Self {
+    pub(super) fn new(connector: &Arc<Connector>, name: String, waiters: &Arc<Waiters>) -> Self {
         let (nodes, open, subscribing) = Default::default();
-        let (client, waiters) = (client.clone(), Arc::clone(waiters));
+        let (connector, waiters) = (Arc::clone(connector), Arc::clone(waiters));
         Self {
-            client,
+            connector,
             name,
             waiters,
             nodes,
@@ -66,7 +66,7 @@ impl ChannelPerKey {
     async fn nodes(&self) -> Result<&Nodes> {
         let connect = || async {
             let listener = Arc::clone(&self.waiters) as Arc<dyn Listener>;
-            Nodes::connect(&self.client, &self.close_hook(), Some(listener)).await
+            Nodes::connect(&self.connector, &self.close_hook(), Some(listener)).await
         };
         self.nodes.get_or_try_init(connect).await
     }

@@ -7,14 +7,14 @@ use std::time::{Duration, Instant};
 use lock_core::backend::{Claim, Subscription};
 use lock_core::{Error, ErrorKind, OwnerToken, Result};
 use redis::Cmd;
-#[cfg(feature = "cluster")]
-use redis::cluster::ClusterClient;
 
 use super::channel::Channel;
 #[cfg(feature = "cluster")]
 use super::channel_per_key::ChannelPerKey;
 use super::one_channel::OneChannel;
 use super::waiters::{Place, WaiterId, WaiterState, Waiters, letter};
+#[cfg(feature = "cluster")]
+use crate::config::driver::Connector;
 use crate::config::timeouts::Timeouts;
 use crate::keys::{Keys, Prefix};
 use crate::net::endpoint::Endpoint;
@@ -47,9 +47,9 @@ impl Subscriber {
 
     /// Creates a subscriber for a cluster.
     #[cfg(feature = "cluster")]
-    pub(crate) fn for_cluster(client: &ClusterClient) -> Result<Self> {
+    pub(crate) fn for_cluster(connector: &Arc<Connector>) -> Result<Self> {
         let waiters = Arc::default();
-        let channel = Box::new(ChannelPerKey::new(client, unique()?, &waiters));
+        let channel = Box::new(ChannelPerKey::new(connector, unique()?, &waiters));
         Ok(Self { waiters, channel, denied: Mutex::default(), moved: Mutex::default() })
     }
 

@@ -62,11 +62,11 @@ async fn dead_server_is_reported_with_its_address() {
     let error = connect(&format!("redis://me:hunter2@127.0.0.1:{port}")).await;
     assert!(error.is_unavailable(), "{error:?}");
     let named = format!("connect to redis://127.0.0.1:{port}: the server refused the connection");
-    assert_eq!(error.to_string(), named);
+    assert!(error.to_string().starts_with(&named), "{error}");
     assert!(error.source().is_some());
     let error = connect(&format!("redis+unix://{}", path.display())).await;
     assert!(error.is_unavailable(), "{error:?}");
-    assert!(error.to_string().ends_with("the server's socket does not exist"), "{error}");
+    assert!(error.to_string().contains("socket not found"), "{error}");
 }
 
 #[tokio::test]
@@ -156,7 +156,7 @@ async fn tls_is_verified_and_never_falls_back() {
     let missing = RedisConfig::tls("localhost", port).ca("/does/not/exist.pem");
     let error = expect_error(RedisProvider::connect(missing)).await;
     assert!(
-        error.to_string().contains("failed to read the `ca` file `/does/not/exist.pem`"),
+        error.to_string().contains("the `ca` file `/does/not/exist.pem` cannot be read"),
         "{error}"
     );
 }

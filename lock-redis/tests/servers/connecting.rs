@@ -123,7 +123,8 @@ async fn connecting_to_the_wrong_kind_of_server_is_explained() {
             let _ = browser.read(&mut [0; 1024]).await;
         }
     });
-    assert_fails(format!("redis://{address}"), Misconfigured, "not a Redis server").await;
+    assert_fails(format!("redis://{address}"), Misconfigured, "does not speak the Redis protocol")
+        .await;
 }
 
 /// Covers W3.

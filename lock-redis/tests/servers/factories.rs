@@ -1,12 +1,13 @@
 //! The factory suite on real servers, for every URL scheme.
 
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use lock_harness::redis::{Cluster, PASSWORD, REDLOCK_ACL, Sentinels, Server};
 use lock_harness::{Shared, Tls, ca};
-use lock_testkit::{FactorySubject, factory_conformance};
+use lock_testkit::{FactorySubject, Rotation, factory_conformance};
 
 const WRONG_PASSWORD: &str = "hunter2";
 
@@ -30,6 +31,7 @@ fn subject(scheme: &str, hosts: &str, path: &str, options: &str) -> FactorySubje
         .option("connect_timeout", "30s")
         .option("server_checks", "on")
         .option("fencing_ttl", "25h")
+        .common_options()
         .time_limit(Duration::from_secs(60))
         .pin_skips("")
 }
@@ -57,18 +59,52 @@ fn with_user(server: Server, more: &str) -> Server {
     server
 }
 
+/// Returns the hooks that rotate the password of `locks` on a deployment's data servers.
+fn rotation<D: 'static>(url: &str, deployment: D, servers: fn(&D) -> &[Server]) -> Rotation {
+    let url = url.replacen("://", &format!("://locks:{PASSWORD}@"), 1);
+    let separator = if url.contains('?') { '&' } else { '?' };
+    let deployment = Rc::new(deployment);
+    let same = Rc::clone(&deployment);
+    Rotation::new(
+        format!("{url}{separator}{}&{LONG_TIMEOUT}", prefix()),
+        move |password| {
+            for server in servers(&deployment) {
+                server.ok(&["ACL", "SETUSER", "locks", "resetpass", &format!(">{password}")]);
+            }
+            async {}
+        },
+        move || {
+            for server in servers(&same) {
+                server.command("CLIENT KILL USER locks");
+            }
+            async {}
+        },
+    )
+}
+
+/// Adds the TLS cases, which enable TLS by options in a URL with a plaintext scheme.
+fn with_tls(subject: FactorySubject, scheme: &str, address: &str) -> FactorySubject {
+    let url = format!("{scheme}://locks:{PASSWORD}@{address}?{}&{LONG_TIMEOUT}", prefix());
+    let node_timeout = if scheme == "redlock" { "&node_timeout=1s" } else { "" };
+    subject.tls(format!("{url}{node_timeout}"), ca())
+}
+
 static TCP: Shared<Server> = Shared::new();
 static TLS: Shared<Server> = Shared::new();
 
 factory_conformance!(redis, || async {
     let server = TCP.get(Server::acl);
     let subject = subject("redis", &hosts("127.0.0.1", [&*server]), "/3", "");
-    subject.option("replicas", "1").guarded_by(server)
+    subject.option("replicas", "1").guarded_by(server).rotation(|| async {
+        let server = Server::acl();
+        rotation(&server.url(), server, std::slice::from_ref)
+    })
 });
 
 factory_conformance!(rediss, || async {
     let server = TLS.get(|| with_user(Server::tls(Tls::ANY), ""));
     let subject = subject("rediss", &hosts("localhost", [&*server]), "", &with_ca());
+    let subject = with_tls(subject, "redis", &hosts("localhost", [&*server]));
     subject.option("ca", ca().display().to_string()).guarded_by(server)
 });
 
@@ -110,12 +146,18 @@ fn quorum(scheme: &str, name: &str, nodes: Arc<Vec<Server>>, options: &str) -> F
 }
 
 factory_conformance!(redlock, || async {
-    quorum("redlock", "127.0.0.1", THREE.get(|| three(Server::start)), "")
+    quorum("redlock", "127.0.0.1", THREE.get(|| three(Server::start)), "").rotation(|| async {
+        let nodes = three(Server::start);
+        let url = format!("redlock://{}?node_timeout=1s", hosts("127.0.0.1", &nodes));
+        rotation(&url, nodes, Vec::as_slice)
+    })
 });
 
 factory_conformance!(redlocks, || async {
     let nodes = THREE_TLS.get(|| three(|| Server::tls(Tls::ANY)));
-    quorum("redlocks", "localhost", nodes, &with_ca()).option("ca", ca().display().to_string())
+    let address = hosts("localhost", &*nodes);
+    with_tls(quorum("redlocks", "localhost", nodes, &with_ca()), "redlock", &address)
+        .option("ca", ca().display().to_string())
 });
 
 mod sentinel {
@@ -135,6 +177,10 @@ mod sentinel {
             .several_hosts(several)
             .option("db", "0")
             .guarded_by(deployment)
+            .rotation(|| async {
+                let deployment = Sentinels::start(Duration::from_secs(60));
+                rotation(&deployment.url(), deployment, |deployment| &deployment.servers)
+            })
     });
 
     factory_conformance!(rediss_sentinel, || async {
@@ -144,7 +190,8 @@ mod sentinel {
             servers
         });
         let sentinel = hosts("localhost", &servers.sentinels);
-        subject("rediss+sentinel", &sentinel, "/main", &with_ca()).guarded_by(servers)
+        let subject = subject("rediss+sentinel", &sentinel, "/main", &with_ca());
+        with_tls(subject, "redis+sentinel", &format!("{sentinel}/main")).guarded_by(servers)
     });
 }
 
@@ -157,12 +204,16 @@ mod cluster {
     factory_conformance!(redis_cluster, || async {
         let cluster = CLUSTER.get(|| Cluster::start(60_000));
         let masters = hosts("127.0.0.1", &cluster.servers);
-        subject("redis+cluster", &masters, "", "").guarded_by(cluster)
+        subject("redis+cluster", &masters, "", "").guarded_by(cluster).rotation(|| async {
+            let cluster = Cluster::start(60_000);
+            rotation(&cluster.url(), cluster, |cluster| &cluster.servers)
+        })
     });
 
     factory_conformance!(rediss_cluster, || async {
         let cluster = CLUSTER_TLS.get(|| Cluster::tls(Tls::ANY));
         let masters = hosts("localhost", &cluster.servers);
-        subject("rediss+cluster", &masters, "", &with_ca()).guarded_by(cluster)
+        let subject = subject("rediss+cluster", &masters, "", &with_ca());
+        with_tls(subject, "redis+cluster", &masters).guarded_by(cluster)
     });
 }

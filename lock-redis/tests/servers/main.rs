@@ -26,6 +26,7 @@ mod partial_outages;
 mod planned_failover;
 mod redlock;
 mod replicas;
+mod rotation;
 mod sentinel;
 mod smoke;
 #[path = "../support/mod.rs"]

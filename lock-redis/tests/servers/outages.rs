@@ -249,7 +249,7 @@ async fn password_rotation_does_not_affect_held_locks() {
         loop {
             match locks.lock("other").try_acquire().await {
                 Ok(_) => panic!("the old password was accepted"),
-                Err(error) if error.is_denied() => break error,
+                Err(error) if error.is_login_pending() => break error,
                 Err(_) => tokio::task::yield_now().await,
             }
         }

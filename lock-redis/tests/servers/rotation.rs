@@ -1,0 +1,93 @@
+//! Rotations that the test kit's case leaves out: subscriptions, sentinels and certificates.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use lock_core::LockClient;
+use lock_core::connection::{CredentialSource, Credentials};
+use lock_harness::redis::{Cluster, PASSWORD, Sentinels, Server};
+use lock_harness::{Tls, ca, certificate};
+use lock_redis::{RedisConfig, RedisProvider};
+
+use crate::support::{Connect as _, released, soon, until};
+
+async fn client(config: RedisConfig) -> LockClient {
+    LockClient::new(RedisProvider::connect(config).await.unwrap())
+}
+
+async fn waiter_resubscribes(config: RedisConfig, servers: &[Server], channels: &str) {
+    let known = Arc::new(Mutex::new(PASSWORD.to_owned()));
+    let (source, config) = (Arc::clone(&known), config.prefix("app:"));
+    let holder = client(config.clone()).await;
+    let guard = holder.lock("k").ttl(Duration::from_secs(600)).acquire().await.unwrap();
+    let config = config.user("locks").password_from(move || source.lock().unwrap().clone());
+    let waiter = tokio::spawn(client(config).await.lock("k").wait_forever().acquire());
+    let is_subscribed = || servers.iter().any(|server| server.command(channels).contains("app:"));
+    until(is_subscribed).await;
+    for server in servers {
+        server.command("ACL SETUSER locks resetpass >new");
+        server.command("CLIENT KILL USER locks");
+    }
+    assert!(!is_subscribed());
+    *known.lock().unwrap() = "new".into();
+    until(is_subscribed).await;
+    released(guard).await;
+    released(soon(waiter).await.unwrap().unwrap()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn waiter_resubscribes_with_the_new_password() {
+    let server = Server::acl();
+    waiter_resubscribes(server.config(), &[server], "PUBSUB CHANNELS").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn cluster_waiter_resubscribes_with_the_new_password() {
+    let cluster = Cluster::start(60_000);
+    waiter_resubscribes(cluster.config(), &cluster.servers, "PUBSUB SHARDCHANNELS").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn sentinel_password_can_be_rotated() {
+    let deployment = Sentinels::start(Duration::from_secs(60));
+    let known = Arc::new(Mutex::new(String::new()));
+    let rotate = |password: &str| {
+        for sentinel in &deployment.sentinels {
+            sentinel.command(&format!("ACL SETUSER observer on resetpass >{password} +@all"));
+        }
+        *known.lock().unwrap() = password.into();
+    };
+    let source = |user: &'static str, password: Arc<Mutex<String>>| {
+        CredentialSource::from_fn(move |_| {
+            std::future::ready(Ok::<_, ()>(Credentials::new(user, &*password.lock().unwrap())))
+        })
+    };
+    rotate("old");
+    let data = source("locks", Arc::new(Mutex::new(PASSWORD.into())));
+    let both = data.with_sentinel(source("observer", Arc::clone(&known)));
+    // The sentinels would also accept a client that sends no password, but not this one.
+    let config = deployment.config().sentinel_password("x").sentinel_user("nobody");
+    let locks = client(config.prefix("app:").credentials(both)).await;
+    rotate("new");
+    deployment.servers[0].command("CLIENT KILL USER locks");
+    released(soon(locks.lock("k").acquire()).await.unwrap()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn client_certificate_is_reread_after_a_rejection() {
+    let (server, directory) = (Server::tls(Tls::ANY), tempfile::tempdir().unwrap());
+    let [cert, key] = ["crt", "key"].map(|name| directory.path().join(name));
+    let install = |name: &str| {
+        std::fs::copy(certificate(&format!("{name}.crt")), &cert).unwrap();
+        std::fs::copy(certificate(&format!("{name}.key")), &key).unwrap();
+    };
+    install("self");
+    let config =
+        RedisConfig::tls("localhost", server.port).ca(ca()).client_certificate(&cert, &key);
+    let locks = client(config.connect_timeout(Duration::from_secs(30))).await;
+    server.ok(&["CONFIG", "SET", "tls-auth-clients", "yes"]);
+    server.command("CLIENT KILL TYPE normal");
+    assert!(locks.inspect("k").await.is_err(), "the self-signed certificate was accepted");
+    install("server");
+    released(soon(locks.lock("k").acquire()).await.unwrap()).await;
+}
