@@ -3,7 +3,11 @@
 use std::fmt;
 use std::time::Duration;
 
+use lock_core::connection::CredentialSource;
+use lock_core::{Error, Result};
 use mysql_async::{Opts, Pool};
+
+use crate::tls::Tls;
 
 /// Configuration for a [`MysqlProvider`](crate::MysqlProvider).
 ///
@@ -21,6 +25,10 @@ pub struct MysqlConfig {
     pub(crate) migrate: bool,
     pub(crate) connections: usize,
     pub(crate) connect_timeout: Duration,
+    pub(crate) credentials: Option<CredentialSource>,
+    pub(crate) cleartext: bool,
+    /// Set only by a URL. Driver options carry their own TLS settings.
+    pub(crate) tls: Option<Tls>,
 }
 
 #[derive(Clone)]
@@ -51,7 +59,15 @@ impl MysqlConfig {
     }
 
     fn with_source(source: Source) -> Self {
-        Self { source, migrate: false, connections: 10, connect_timeout: Duration::from_secs(5) }
+        Self {
+            source,
+            migrate: false,
+            connections: 10,
+            connect_timeout: Duration::from_secs(5),
+            credentials: None,
+            cleartext: false,
+            tls: None,
+        }
     }
 
     /// Sets whether to create missing tables when connecting. The default is `false`.
@@ -73,6 +89,49 @@ impl MysqlConfig {
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.connect_timeout = timeout;
         self
+    }
+
+    /// Sets a source that supplies the user and password for each new connection.
+    ///
+    /// An application's [pool](Self::pool) keeps logging in with its own credentials. The source
+    /// applies to the dedicated connections that take over when those are rejected.
+    #[must_use]
+    pub fn credentials(mut self, source: CredentialSource) -> Self {
+        self.credentials = Some(source);
+        self
+    }
+
+    /// Sets whether to send the password unhashed if the server asks for `mysql_clear_password`,
+    /// as it does for IAM tokens, PAM and LDAP. The default is `false`.
+    ///
+    /// Connecting fails with [`Misconfigured`](lock_core::ErrorKind::Misconfigured) unless TLS is
+    /// required.
+    #[must_use]
+    pub fn cleartext_password(mut self, allow: bool) -> Self {
+        self.cleartext = allow;
+        self
+    }
+
+    /// Returns the driver options, which a pool does not reveal.
+    pub(crate) fn server(&self) -> Option<&Opts> {
+        match &self.source {
+            Source::Server(server) => Some(server),
+            Source::Pool(_) => None,
+        }
+    }
+
+    /// Fails if a clear-text password could reach `server` without TLS.
+    pub(crate) fn check_cleartext(&self, server: &Opts) -> Result<()> {
+        let requires_tls = match &self.tls {
+            Some(tls) => !tls.is_optional,
+            // The driver skips TLS on a Unix socket.
+            None => server.ssl_opts().is_some() && server.socket().is_none(),
+        };
+        if self.cleartext && !requires_tls {
+            let message = "`cleartext_password` is allowed only over TLS; use `sslmode=require`";
+            return Err(Error::misconfigured(message));
+        }
+        Ok(())
     }
 }
 

@@ -11,8 +11,9 @@ use tokio::runtime::{Handle, Id};
 use tokio::time::{Instant, timeout};
 
 use crate::config::{MysqlConfig, Source};
-use crate::error::{is_broken, is_read_only, misconfigured, translate};
-use crate::session::{Session, harden};
+use crate::dial::Dialer;
+use crate::error::{is_broken, is_read_only, translate};
+use crate::session::Session;
 use crate::slots::{SERVER_TIMEOUT, Slot, Slots};
 use crate::statement::{Response, Statement};
 
@@ -29,12 +30,11 @@ const SUSPECT_AFTER: Duration = Duration::from_millis(25);
 
 /// A client's connections to one server.
 pub(crate) struct Connections {
-    pool: Option<Pool>,
-    /// The options for dedicated connections. With a pool, they are copied from its first one.
-    server: OnceLock<Opts>,
+    config: MysqlConfig,
+    /// Opens dedicated connections. With a pool, its options are copied from the first connection.
+    dialer: OnceLock<Dialer>,
     /// Whether the pool may have replaced its TCP connections with a local socket.
     pool_prefers_socket: OnceLock<bool>,
-    connect_timeout: Duration,
     slots: Arc<Slots>,
     state: Mutex<State>,
 }
@@ -59,28 +59,20 @@ impl Drop for State {
 }
 
 impl Connections {
-    pub(crate) fn new(config: &MysqlConfig) -> Arc<Self> {
-        let (pool, server) = match &config.source {
-            Source::Server(server) => (None, OnceLock::from(harden(server.clone()))),
-            Source::Pool(pool) => (Some(pool.clone()), OnceLock::new()),
-        };
-        #[cfg(feature = "tls")]
-        if server.get().is_some_and(|server| server.ssl_opts().is_some()) {
-            crate::tls::install_crypto_provider();
-        }
-        Arc::new(Self {
-            pool,
-            server,
+    pub(crate) fn new(config: &MysqlConfig) -> Result<Arc<Self>> {
+        let dialer = config.server().map(|server| Dialer::new(server, config)).transpose()?;
+        Ok(Arc::new(Self {
+            config: config.clone(),
+            dialer: dialer.map_or_else(OnceLock::new, OnceLock::from),
             pool_prefers_socket: OnceLock::new(),
-            connect_timeout: config.connect_timeout,
             slots: Slots::new(config.connections),
             state: Mutex::default(),
-        })
+        }))
     }
 
     /// Returns the driver options. A pool's options are unknown until it has lent a connection.
     pub(crate) fn server(&self) -> Option<&Opts> {
-        self.server.get()
+        self.dialer.get().map(Dialer::server)
     }
 
     pub(crate) fn pool_prefers_socket(&self) -> bool {
@@ -108,7 +100,7 @@ impl Connections {
             Some(session) => self.check_out(session, slot, true),
             None => {
                 let opening = Box::pin(Arc::clone(self).open(slot));
-                self.finish_even_if_dropped(self.connect_timeout, opening).await?
+                self.finish_even_if_dropped(self.config.connect_timeout, opening).await?
             }
         };
         self.finish_even_if_dropped(SERVER_TIMEOUT, Box::pin(checkout.run(work))).await
@@ -143,54 +135,63 @@ impl Connections {
     }
 
     fn usable_pool(&self) -> Option<&Pool> {
-        let pool = self.pool.as_ref()?;
+        let Source::Pool(pool) = &self.config.source else { return None };
         let is_bypassed = self.state().bypass_pool_until.is_some_and(|end| Instant::now() < end);
         (!is_bypassed).then_some(pool)
     }
 
     async fn open(self: Arc<Self>, slot: Slot) -> Result<Checkout> {
-        let session = timeout(self.connect_timeout, self.borrow_or_connect()).await.map_err(|_| {
-            let message = "timed out connecting; the server is overloaded or unreachable, or the \
-                           application's pool is exhausted";
-            Error::new(ErrorKind::Unavailable, message).with_effect(Effect::NotApplied)
-        })??;
+        let session = self.borrow_or_connect().await?;
         slot.restart();
         let is_reused = session.is_borrowed();
         Ok(self.check_out(session, slot, is_reused))
     }
 
     async fn borrow_or_connect(&self) -> Result<Session> {
-        let (server, borrowed) = match (self.server.get(), &self.pool) {
-            (Some(server), _) => match self.usable_pool() {
-                Some(pool) => (server, timeout(POOL_TIMEOUT, Session::borrow(pool)).await.ok()),
-                None => return Session::open(server.clone()).await,
-            },
-            (None, Some(pool)) => {
-                let first = Session::borrow(pool).await?;
-                (self.adopt(first.options()), Some(Ok(first)))
+        let pool = self.usable_pool();
+        let (dialer, borrowed) = match (self.dialer.get(), pool) {
+            (Some(dialer), Some(pool)) => {
+                (dialer, timeout(POOL_TIMEOUT, Session::borrow(pool)).await.ok())
             }
-            (None, None) => return Err(misconfigured("neither a server nor a pool is configured")),
+            (Some(dialer), None) => return self.dial(dialer).await,
+            (None, Some(pool)) => {
+                let first = timeout(self.config.connect_timeout, Session::borrow(pool)).await;
+                let first = first.map_err(|_| pool_timed_out())??;
+                (self.adopt(first.options())?, Some(Ok(first)))
+            }
+            (None, None) => unreachable!("a pool is never bypassed before it has a dialer"),
         };
-        match borrowed.transpose()? {
+        match borrowed {
             // A different socket means that the driver has switched to one by itself.
-            Some(session)
+            Some(Ok(session))
                 if session.autocommits() == Some(true)
-                    && session.options().socket() == server.socket() =>
+                    && session.options().socket() == dialer.server().socket() =>
             {
                 self.state().close_idle();
                 Ok(session)
             }
-            // Held locks must not depend on what the application does with its pool.
+            Some(Err(error)) if !is_rejected_login(&error) => Err(error),
+            // Held locks must not depend on what the application does with its pool, or on the
+            // password that the pool was created with.
             unusable => {
                 drop(unusable);
                 self.state().bypass_pool_until = Some(Instant::now() + POOL_BYPASS);
-                Session::open(server.clone()).await
+                self.dial(dialer).await
             }
         }
     }
 
+    async fn dial(&self, dialer: &Dialer) -> Result<Session> {
+        let outcome = dialer.open().await;
+        if outcome.as_ref().is_err_and(is_rejected_login) {
+            // The pool's open connections may be the only ones that still work.
+            self.state().bypass_pool_until = None;
+        }
+        outcome
+    }
+
     /// Copies the options of the pool's first connection.
-    fn adopt(&self, options: &Opts) -> &Opts {
+    fn adopt(&self, options: &Opts) -> Result<&Dialer> {
         let prefers_socket = options.prefer_socket() && options.socket().is_some();
         if self.pool_prefers_socket.set(prefers_socket).is_ok() && prefers_socket {
             tracing::warn!(
@@ -198,7 +199,9 @@ impl Connections {
                  different server than its host; set `prefer_socket=false`"
             );
         }
-        self.server.get_or_init(|| harden(options.clone()))
+        let dialer = Dialer::new(options, &self.config)?;
+        dialer.note_pool_login();
+        Ok(self.dialer.get_or_init(|| dialer))
     }
 
     fn check_out(self: &Arc<Self>, session: Session, slot: Slot, is_reused: bool) -> Checkout {
@@ -210,7 +213,7 @@ impl Connections {
     fn distrust_idle(&self) {
         let mut state = self.state();
         state.close_idle();
-        if self.server.get().is_some() {
+        if self.dialer.get().is_some() {
             state.bypass_pool_until = Some(Instant::now() + POOL_BYPASS);
         }
     }
@@ -218,6 +221,16 @@ impl Connections {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn is_rejected_login(error: &Error) -> bool {
+    error.is_denied() || error.is_misconfigured() || error.is_login_pending()
+}
+
+fn pool_timed_out() -> Error {
+    let message = "timed out connecting; the server is overloaded or unreachable, or the \
+                   application's pool is exhausted";
+    Error::new(ErrorKind::Unavailable, message).with_effect(Effect::NotApplied)
 }
 
 /// A session in use. Dropping it returns the connection if it is clean, and closes it otherwise.
@@ -244,7 +257,7 @@ impl Checkout {
                 let error = if session.is_borrowed() {
                     Error::new(ErrorKind::Unavailable, message).with_disconnected(true)
                 } else {
-                    misconfigured(message)
+                    Error::misconfigured(message)
                 };
                 self.discard();
                 Err(error.with_effect(Effect::Unknown))

@@ -1,14 +1,11 @@
 //! Translates server and driver errors into lock errors.
 
-use std::borrow::Cow;
+use std::any::Any;
 
 use lock_core::backend::{Effect, explain_tls};
+use lock_core::connection::{explain, no_crypto_provider, wrong_protocol};
 use lock_core::{Error, ErrorKind};
 use mysql_async::{DriverError, ServerError};
-
-pub(crate) fn misconfigured(message: impl Into<Cow<'static, str>>) -> Error {
-    Error::new(ErrorKind::Misconfigured, message)
-}
 
 pub(crate) const UNEXPECTED_COLUMNS: &str =
     "a lock table has unexpected columns; compare it with `lock_mysql::SCHEMA`";
@@ -85,42 +82,25 @@ pub(crate) fn translate(error: mysql_async::Error) -> Error {
 
 /// Translates an error that occurred while connecting, before any statement was sent.
 pub(crate) fn translate_connecting(error: mysql_async::Error) -> Error {
-    use std::io::ErrorKind::{ConnectionRefused, NotFound};
-    if let Some(explained) = classify_tls(&error).or_else(|| classify_login(&error)) {
-        return explained.with_effect(Effect::NotApplied).with_source(error);
+    // The parser's error can quote a line of a private key, so it is not attached.
+    #[cfg(feature = "tls-no-provider")]
+    if let mysql_async::Error::Io(mysql_async::IoError::Tls(mysql_async::TlsError::Pem(_))) = error
+    {
+        return Error::misconfigured("`ca`, `cert` or `key` is not valid PEM");
     }
-    let message = match &error {
-        mysql_async::Error::Io(mysql_async::IoError::Io(io)) => match io.kind() {
-            ConnectionRefused => {
-                "the server refused the connection; check the host and port, and that the server \
-                 is running"
-            }
-            NotFound => "socket not found; check the path, and that the server is running",
-            _ if io.to_string().contains("lookup address") => {
-                "the host name cannot be resolved; check it for typos"
-            }
-            _ => "cannot connect to the server",
-        },
-        mysql_async::Error::Driver(
-            DriverError::UnexpectedPacket { .. } | DriverError::PacketOutOfOrder,
-        ) => {
-            return misconfigured(
-                "the server does not speak the MySQL protocol; check the host and port",
-            )
-            .with_source(error);
-        }
-        #[cfg(feature = "tls")]
-        mysql_async::Error::Driver(DriverError::NoKeyFound) => {
-            return misconfigured("the `key` file has no PEM private key").with_source(error);
-        }
-        mysql_async::Error::Driver(DriverError::NoClientSslFlagFromServer) => {
-            let message = "the server does not support TLS; enable it there, or remove `sslmode`";
-            return misconfigured(message).with_source(error);
-        }
-        mysql_async::Error::Driver(_) => "cannot connect to the server",
+    let explained = match (classify_tls(&error).or_else(|| classify_login(&error)), &error) {
+        (Some(explained), _) => explained,
+        (
+            None,
+            mysql_async::Error::Driver(
+                DriverError::UnexpectedPacket { .. } | DriverError::PacketOutOfOrder,
+            ),
+        ) => wrong_protocol("MySQL"),
+        (None, mysql_async::Error::Io(_) | mysql_async::Error::Driver(_)) => explain(&error)
+            .unwrap_or_else(|| Error::new(ErrorKind::Unavailable, "cannot connect to the server")),
         _ => return translate(error).with_effect(Effect::NotApplied).with_disconnected(false),
     };
-    Error::new(ErrorKind::Unavailable, message).with_effect(Effect::NotApplied).with_source(error)
+    explained.with_effect(Effect::NotApplied).with_source(error)
 }
 
 /// Returns `true` if the code means that the server or a proxy has closed the connection.
@@ -128,10 +108,16 @@ fn is_connection_lost(code: u16) -> bool {
     matches!(code, 1053 | 1152..=1161 | 1184 | 1927 | 2006 | 2013 | 2055 | 3169 | 4031)
 }
 
-pub(crate) fn login_panicked() -> Error {
+pub(crate) fn login_panicked(panic: &(dyn Any + Send)) -> Error {
+    // A pool does not reveal whether it uses TLS, so its provider cannot be checked in advance.
+    let text = panic.downcast_ref::<String>().map(String::as_str);
+    let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
+    if text.is_some_and(|text| text.contains("CryptoProvider")) {
+        return no_crypto_provider();
+    }
     let message = "the driver cannot perform this login; a password longer than 214 bytes \
                    requires TLS (`sslmode=require`) or a `socket`";
-    misconfigured(message).with_effect(Effect::NotApplied)
+    Error::misconfigured(message).with_effect(Effect::NotApplied)
 }
 
 /// Classifies a failed login. MariaDB and MySQL give some of these codes other meanings elsewhere.
@@ -150,7 +136,10 @@ fn classify_login(error: &mysql_async::Error) -> Option<Error> {
             DriverError::UnknownAuthPlugin { name } => {
                 unsupported(&format!("the authentication plugin `{}`", name.escape_debug()))
             }
-            DriverError::CleartextPluginDisabled => unsupported("a password in clear text"),
+            DriverError::CleartextPluginDisabled => denied(
+                "the server asked for a password in clear text; check the user name, or allow it \
+                 with `cleartext_password=on` and `sslmode=require`",
+            ),
             DriverError::MysqlOldPasswordDisabled => unsupported("`mysql_old_password`"),
             DriverError::InvalidParsecSalt => unsupported("a variant of `parsec`"),
             _ => None,
@@ -178,7 +167,7 @@ fn classify_login(error: &mysql_async::Error) -> Option<Error> {
 /// Explains a TLS failure, with extra advice for the certificates that servers generate.
 fn classify_tls(error: &mysql_async::Error) -> Option<Error> {
     if error.to_string().contains("not valid for any names") {
-        return Some(misconfigured(
+        return Some(Error::misconfigured(
             "the server's certificate has no host name, like the one MySQL generates for itself, \
              and the host name is always verified; issue one in the server's data directory with \
              `openssl req -newkey rsa:2048 -nodes -subj /CN=HOST -addext subjectAltName=DNS:HOST \
@@ -187,13 +176,21 @@ fn classify_tls(error: &mysql_async::Error) -> Option<Error> {
              and `ssl_cert` to these files",
         ));
     }
-    #[cfg(feature = "tls")]
-    if let mysql_async::Error::Io(mysql_async::IoError::Tls(_)) = error {
-        let message =
-            "invalid TLS settings; check the host name and the `ca`, `cert` and `key` files";
-        return explain_tls(error).or_else(|| Some(misconfigured(message)));
-    }
-    explain_tls(error)
+    let message = match error {
+        mysql_async::Error::Driver(DriverError::NoClientSslFlagFromServer) => {
+            "the server does not support TLS; enable it there, or remove `sslmode`"
+        }
+        #[cfg(feature = "tls-no-provider")]
+        mysql_async::Error::Driver(DriverError::NoKeyFound) => {
+            "the `key` file has no PEM private key"
+        }
+        #[cfg(feature = "tls-no-provider")]
+        mysql_async::Error::Io(mysql_async::IoError::Tls(_)) => {
+            "invalid TLS settings; check the host name and the `ca`, `cert` and `key` files"
+        }
+        _ => return explain_tls(error),
+    };
+    explain_tls(error).or_else(|| Some(Error::misconfigured(message)))
 }
 
 /// Classifies the errors after which nothing was written. MariaDB and MySQL share these codes.

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use lock_core::backend::{ProviderFactory, ProviderInfo, ProviderUrl};
-use lock_core::{Capabilities, Capability, LockProvider, Result};
-use lock_register::Limits;
+use lock_core::{Capabilities, LockProvider, Result};
+use lock_register::RegisterFactory;
 
-use crate::config::{MysqlConfig, Source};
-use crate::identity::with_alias;
-use crate::provider::{MysqlProvider, info};
+use crate::config::MysqlConfig;
+use crate::identity::info;
+use crate::provider::MysqlProvider;
 
 /// Returns the factory to register with a
 /// [`ProviderRegistry`](lock_core::registry::ProviderRegistry).
@@ -54,16 +54,17 @@ impl ProviderFactory for MysqlFactory {
     }
 
     fn describe(&self, url: &ProviderUrl) -> Result<Option<(ProviderInfo, Capabilities)>> {
-        let config = MysqlConfig::from_url(url)?;
-        let mut info = info(config.connections);
-        if let Source::Server(server) = &config.source {
-            info = with_alias(info, server);
-        }
-        let (info, traits) = lock_register::describe_listing(info, Limits::default());
-        Ok(Some((info, traits.iter().chain([Capability::Values]).collect())))
+        generic().describe(url)
     }
 
     async fn connect(&self, url: &ProviderUrl) -> Result<Arc<dyn LockProvider>> {
-        Ok(Arc::new(MysqlProvider::connect(MysqlConfig::from_url(url)?).await?))
+        generic().connect(url).await
     }
+}
+
+fn generic() -> RegisterFactory<MysqlConfig> {
+    RegisterFactory::new(MysqlFactory.schemes(), MysqlConfig::from_url, MysqlProvider::connect)
+        .lazy(|config| info(config, config.server()))
+        .with_listing()
+        .with_values()
 }

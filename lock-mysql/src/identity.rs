@@ -5,6 +5,7 @@ use std::sync::Arc;
 use lock_core::backend::ProviderInfo;
 use mysql_async::Opts;
 
+use crate::config::MysqlConfig;
 use crate::connections::Connections;
 use crate::statement::Statement;
 
@@ -26,8 +27,10 @@ pub(crate) async fn store_id(connections: &Arc<Connections>) -> Option<String> {
     Some(format!("mysql {server}"))
 }
 
-/// Adds the alias that is known without connecting.
-pub(crate) fn with_alias(info: ProviderInfo, server: &Opts) -> ProviderInfo {
+/// Describes the provider, with the alias that is known without connecting.
+pub(crate) fn info(config: &MysqlConfig, server: Option<&Opts>) -> ProviderInfo {
+    let info = ProviderInfo::new("mysql").with_max_requests(config.connections);
+    let Some(server) = server else { return info };
     let address = (server.ip_or_hostname(), server.tcp_port(), server.socket());
     // Proxies can choose the server by the user.
     info.with_store_alias(("mysql", address, server.user(), server.pass(), server.db_name()))

@@ -3,6 +3,7 @@
 
 mod config;
 mod connections;
+mod dial;
 mod error;
 mod examine;
 mod factory;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use lock_core::backend::{ProviderInfo, require_runtime};
+use lock_core::backend::require_runtime;
 use lock_core::{Error, ErrorKind, LockProvider, Result, forward};
 use lock_register::RegisterProvider;
 use tokio::time::timeout;
@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use crate::config::MysqlConfig;
 use crate::connections::Connections;
 use crate::error::{is_lock_timeout, is_table_inaccessible, translate};
-use crate::identity::{store_id, with_alias};
+use crate::identity::{info, store_id};
 use crate::register::Table;
 use crate::schema::{SCHEMA, TABLES};
 use crate::statement::{Statement, select_if_writable};
@@ -46,7 +46,7 @@ impl MysqlProvider {
     /// * [`ErrorKind::Unsupported`] if the server is too old.
     pub async fn connect(config: MysqlConfig) -> Result<Self> {
         require_runtime()?;
-        let connections = Connections::new(&config);
+        let connections = Connections::new(&config)?;
         let preparing = async {
             match prepare(&connections, config.migrate).await {
                 // A connection from the pool was unusable, and the next one will be new.
@@ -62,10 +62,7 @@ impl MysqlProvider {
                            has locked the lock tables";
             Error::new(ErrorKind::Unavailable, message)
         })??;
-        let mut info = info(config.connections);
-        if let Some(server) = connections.server() {
-            info = with_alias(info, server);
-        }
+        let mut info = info(&config, connections.server());
         if let Ok(Some(id)) = timeout(config.connect_timeout, store_id(&connections)).await {
             info = info.with_store_id(id);
         }
@@ -131,10 +128,6 @@ fn is_too_old(version: &str) -> bool {
     let mut numbers = version.split(['.', '-']).map_while(|part| part.parse::<u32>().ok());
     let major_minor = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
     major_minor < if version.contains("MariaDB") { (10, 6) } else { (8, 0) }
-}
-
-pub(crate) fn info(connections: usize) -> ProviderInfo {
-    ProviderInfo::new("mysql").with_max_requests(connections)
 }
 
 #[deny(clippy::missing_trait_methods)]

@@ -6,15 +6,15 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use lock_core::Result;
 use lock_core::backend::{Effect, Examine};
+use lock_core::{Error, Result};
 use lock_register::{
     Batches, Change, Found, Listed, Records, Register, Replacement, Scanned, Sweep, Time,
     VALUE_SUFFIX, Write,
 };
 
 use crate::connections::Connections;
-use crate::error::{UNEXPECTED_COLUMNS, is_conflict, is_duplicate, misconfigured};
+use crate::error::{UNEXPECTED_COLUMNS, is_conflict, is_duplicate};
 use crate::statement::{Parameter, Response, Statement, select_if_writable};
 
 /// The time at which the statement began, in microseconds and independent of the time zone. Being
@@ -90,7 +90,7 @@ fn select_one(name: &str) -> Statement {
 
 fn decode_one(response: Response) -> Result<Found<u64>> {
     let (now, version, record): (u64, Option<u64>, Option<Vec<u8>>) =
-        response.decode()?.pop().ok_or_else(|| misconfigured(UNEXPECTED_COLUMNS))?;
+        response.decode()?.pop().ok_or_else(|| Error::misconfigured(UNEXPECTED_COLUMNS))?;
     Ok(Found { record: version.zip(record), time: Time::of_day(Duration::from_micros(now)) })
 }
 

@@ -2,13 +2,12 @@
 
 use std::borrow::Cow;
 use std::panic::AssertUnwindSafe;
-use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use lock_core::Result;
 use mysql_async::consts::StatusFlags;
 use mysql_async::prelude::Queryable as _;
-use mysql_async::{Conn, Opts, OptsBuilder, Pool, Row, Value};
+use mysql_async::{Conn, Opts, Pool, Row, Value};
 use tokio::task::unconstrained;
 
 use crate::error::{is_broken, login_panicked, read_only_error, translate_connecting};
@@ -24,21 +23,6 @@ const STALL_TIMEOUTS: [&str; 3] = ["wait_timeout", "net_read_timeout", "net_writ
 
 /// The value of all these timeouts, which is the smallest that both servers accept.
 const TIMEOUT_SECONDS: u32 = 1;
-
-/// Short enough to keep NAT gateways and load balancers from forgetting an idle connection.
-const KEEPALIVE: Duration = Duration::from_secs(30);
-
-/// Overrides the driver options that are unsafe for locks.
-pub(crate) fn harden(server: Opts) -> Opts {
-    let keepalive = server.tcp_keepalive().unwrap_or(KEEPALIVE);
-    OptsBuilder::from_opts(server)
-        // The driver would open the server's socket path locally, where another server may listen.
-        .prefer_socket(false)
-        // A session keeps its prepared statements, which the driver's cache could close.
-        .stmt_cache_size(0)
-        .tcp_keepalive(Some(keepalive))
-        .into()
-}
 
 /// An open connection.
 pub(crate) struct Session {
@@ -231,7 +215,7 @@ impl Session {
 /// for the server's RSA key, and the client cannot know in advance which method the server picks.
 async fn log_in<T>(connecting: impl Future<Output = mysql_async::Result<T>>) -> Result<T> {
     let outcome = AssertUnwindSafe(connecting).catch_unwind().await;
-    outcome.map_err(|_| login_panicked())?.map_err(translate_connecting)
+    outcome.map_err(|panic| login_panicked(&*panic))?.map_err(translate_connecting)
 }
 
 /// Builds a statement that saves the session's timeouts and then shortens them.

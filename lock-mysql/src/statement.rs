@@ -3,11 +3,11 @@
 use std::borrow::Cow;
 use std::fmt::Write as _;
 
-use lock_core::Result;
+use lock_core::{Error, Result};
 use mysql_async::prelude::FromRow;
 use mysql_async::{Row, Value, from_row_opt};
 
-use crate::error::{UNEXPECTED_COLUMNS, misconfigured};
+use crate::error::UNEXPECTED_COLUMNS;
 
 /// An expression that is true on a primary.
 ///
@@ -128,7 +128,7 @@ pub(crate) struct Response {
 impl Response {
     pub(crate) fn decode<T: FromRow>(self) -> Result<Vec<T>> {
         // The driver's error is dropped because it prints the row, including owner tokens.
-        let decode = |row| from_row_opt(row).map_err(|_| misconfigured(UNEXPECTED_COLUMNS));
+        let decode = |row| from_row_opt(row).map_err(|_| Error::misconfigured(UNEXPECTED_COLUMNS));
         self.rows.into_iter().map(decode).collect()
     }
 }

@@ -1,77 +1,98 @@
 //! TLS configuration.
 
-use lock_core::Result;
 use lock_core::backend::UrlOptions;
-use mysql_async::OptsBuilder;
+use lock_core::connection::{self, Certificates, TlsFiles, TlsMode};
+use lock_core::{Error, Result};
+use mysql_async::Opts;
 
-use crate::error::misconfigured;
+/// The TLS settings of a URL. They become driver options only when a connection is opened, because
+/// the files may change.
+#[derive(Clone)]
+pub(crate) struct Tls {
+    pub(crate) files: TlsFiles,
+    /// Whether to use plain text if the server offers no TLS.
+    pub(crate) is_optional: bool,
+}
 
-/// Applies a URL's TLS options to the driver options.
-pub(crate) fn configure(server: OptsBuilder, options: &UrlOptions) -> Result<OptsBuilder> {
-    let client = options.pair("cert", "key")?;
-    let mode = options.get("sslmode").map(|mode| mode.to_lowercase().replace('_', "-"));
-    match mode.as_deref() {
-        None | Some("disable" | "disabled" | "false") => {
-            if options.get("ca").is_some() || client.is_some() {
-                let message = "`ca`, `cert` and `key` require TLS; add `sslmode=require`";
-                return Err(misconfigured(message));
+impl Tls {
+    /// Parses a URL's TLS options, and returns `None` for plain text.
+    pub(crate) fn from_options(options: &UrlOptions) -> Result<Option<Self>> {
+        let files = options.tls_files()?;
+        let has_socket = options.get("socket").is_some();
+        match options.tls_mode()?.unwrap_or(TlsMode::Disable) {
+            TlsMode::Disable if files.is_empty() => Ok(None),
+            TlsMode::Disable => Err(Error::misconfigured(
+                "`ca`, `cert` and `key` require TLS; add `sslmode=require`",
+            )),
+            TlsMode::Prefer if has_socket => Ok(None),
+            _ if has_socket => {
+                Err(Error::misconfigured("TLS is not used over a Unix `socket`; remove `sslmode`"))
             }
-            Ok(server)
-        }
-        Some("require" | "required" | "verify-ca" | "verify-full" | "verify-identity" | "true") => {
-            if options.get("socket").is_some() {
-                let message = "TLS is not used over a Unix `socket`; remove `sslmode`";
-                return Err(misconfigured(message));
+            _ if cfg!(not(feature = "tls-no-provider")) => {
+                Err(connection::tls_not_enabled("lock-mysql"))
             }
-            enable(server, options.get("ca"), client)
+            mode => Ok(Some(Self { files, is_optional: mode == TlsMode::Prefer })),
         }
-        Some(_) => Err(misconfigured(
-            "invalid value for `sslmode`: expected `disable` or `require`; modes that fall back to \
-             plain text, such as `preferred`, are not supported",
-        )),
     }
-}
 
-#[cfg(not(feature = "tls"))]
-fn enable(_: OptsBuilder, _: Option<&str>, _: Option<(&str, &str)>) -> Result<OptsBuilder> {
-    Err(misconfigured("TLS requires the `tls` feature of `leasehold` or `lock-mysql`"))
-}
+    #[cfg(not(feature = "tls-no-provider"))]
+    #[allow(clippy::unused_self, reason = "the signature is the same with and without TLS")]
+    pub(crate) fn apply(&self, _: &Opts, _: &Certificates) -> Result<Opts> {
+        Err(connection::tls_not_enabled("lock-mysql"))
+    }
 
-#[cfg(feature = "tls")]
-fn enable(
-    server: OptsBuilder,
-    ca: Option<&str>,
-    client: Option<(&str, &str)>,
-) -> Result<OptsBuilder> {
-    use mysql_async::{ClientIdentity, SslOpts};
+    /// Returns `server` with TLS enabled, given the current contents of the files.
+    #[cfg(feature = "tls-no-provider")]
+    pub(crate) fn apply(&self, server: &Opts, contents: &Certificates) -> Result<Opts> {
+        use mysql_async::{ClientIdentity, OptsBuilder, SslOpts};
 
-    let read = |name: &str, file: &str| {
-        std::fs::read(file).map_err(|error| {
-            misconfigured(format!("the `{name}` file `{file}` cannot be read")).with_source(error)
-        })
-    };
-    let mut tls = SslOpts::default();
-    if let Some(file) = ca {
-        let roots = read("ca", file)?;
-        // The driver treats anything that is not PEM as DER, and then blames the server.
-        let is_der = roots.starts_with(&[0x30]);
-        if !is_der && !String::from_utf8_lossy(&roots).contains("BEGIN CERTIFICATE") {
-            let message = format!("the `ca` file `{file}` has no certificate; use a PEM file");
-            return Err(misconfigured(message));
+        let roots = match contents.ca() {
+            Some(ca) => vec![self.check_ca(ca)?.to_vec().into()],
+            None => system_roots().map(Into::into).collect(),
+        };
+        let identity = contents.client().map(|(certificate, key)| {
+            ClientIdentity::new(certificate.to_vec().into(), key.to_vec().into())
+        });
+        let tls = SslOpts::default()
+            .with_root_certs(roots)
+            .with_disable_built_in_roots(contents.ca().is_some())
+            .with_client_identity(identity);
+        Ok(OptsBuilder::from_opts(server.clone()).ssl_opts(tls).into())
+    }
+
+    /// The driver treats anything that is not PEM as DER, and then blames the server.
+    #[cfg(feature = "tls-no-provider")]
+    fn check_ca<'a>(&self, ca: &'a [u8]) -> Result<&'a [u8]> {
+        let is_der = ca.starts_with(&[0x30]);
+        if is_der || String::from_utf8_lossy(ca).contains("BEGIN CERTIFICATE") {
+            return Ok(ca);
         }
-        tls = tls.with_root_certs(vec![roots.into()]).with_disable_built_in_roots(true);
+        // Inline PEM text is left out, since it may be a private key.
+        let path = self.files.ca.as_deref().map(std::path::Path::to_string_lossy);
+        let path = path.filter(|path| !path.contains("-----BEGIN")).unwrap_or("…".into());
+        let message = format!("the `ca` file `{path}` has no certificate; use a PEM file");
+        Err(Error::misconfigured(message))
     }
-    if let Some((certificate, key)) = client {
-        let identity =
-            ClientIdentity::new(read("cert", certificate)?.into(), read("key", key)?.into());
-        tls = tls.with_client_identity(Some(identity));
-    }
-    Ok(server.ssl_opts(tls))
 }
 
-/// Installs a default crypto provider, without which `rustls` can panic. Does nothing if the
-/// application has already installed one.
-#[cfg(feature = "tls")]
-pub(crate) fn install_crypto_provider() {
+/// Loads the system's root certificates as DER, skipping those that rustls cannot parse. A single
+/// one of those would make the driver fail every connection.
+#[cfg(feature = "tls-no-provider")]
+fn system_roots() -> impl Iterator<Item = Vec<u8>> {
+    let roots = rustls_native_certs::load_native_certs().certs.into_iter();
+    roots
+        .filter(|root| rustls::RootCertStore::empty().add(root.clone()).is_ok())
+        .map(|root| root.to_vec())
+}
+
+/// Makes sure that the process has a default crypto provider. The driver cannot be given one, and
+/// may panic if there is none.
+#[allow(clippy::unnecessary_wraps, reason = "it can fail only with `tls-no-provider`")]
+pub(crate) fn ensure_crypto_provider() -> Result<()> {
+    // This does nothing if the application has already installed one.
+    #[cfg(feature = "tls")]
     let _ = rustls::crypto::ring::default_provider().install_default();
+    #[cfg(feature = "tls-no-provider")]
+    rustls::crypto::CryptoProvider::get_default().ok_or_else(connection::no_crypto_provider)?;
+    Ok(())
 }

@@ -1,41 +1,38 @@
 //! URL parsing.
 
-use lock_core::Result;
 use lock_core::backend::{ProviderUrl, UrlOptions};
-use mysql_async::OptsBuilder;
+use lock_core::{Error, Result};
+use mysql_async::{Opts, OptsBuilder};
 
 use crate::config::MysqlConfig;
-use crate::error::misconfigured;
-use crate::tls;
+use crate::tls::Tls;
 
 const DEFAULT_PORT: u16 = 3306;
 
-const OPTIONS: [&str; 8] =
-    ["migrate", "connections", "connect_timeout", "socket", "sslmode", "ca", "cert", "key"];
+const OPTIONS: [&str; 9] = [
+    "migrate",
+    "connections",
+    "connect_timeout",
+    "socket",
+    "sslmode",
+    "ca",
+    "cert",
+    "key",
+    "cleartext_password",
+];
 
-/// Option names used by MySQL's clients, Rails, Django and SQLAlchemy, mapped to ours.
-const ALIASES: [(&str, &str); 20] = [
-    ("user", "user"),
-    ("username", "user"),
-    ("password", "password"),
-    ("ssl-mode", "sslmode"),
-    ("ssl_mode", "sslmode"),
-    ("sslMode", "sslmode"),
-    ("tls", "sslmode"),
-    ("ssl-ca", "ca"),
-    ("ssl_ca", "ca"),
-    ("sslca", "ca"),
-    ("ssl-cert", "cert"),
-    ("ssl_cert", "cert"),
-    ("ssl-key", "key"),
-    ("ssl_key", "key"),
-    ("unix_socket", "socket"),
-    ("pool", "connections"),
+/// Option names that only clients of MySQL use, mapped to ours.
+const ALIASES: [(&str, &str); 9] = [
+    ("allowCleartextPasswords", "cleartext_password"),
+    ("enable-cleartext-plugin", "cleartext_password"),
+    ("enable_cleartext_plugin", "cleartext_password"),
     // Accepted and ignored, because the lock tables have no text or date columns.
     ("charset", "charset"),
     ("encoding", "charset"),
     ("collation", "collation"),
     ("parseTime", "parseTime"),
+    ("timezone", "timezone"),
+    ("time-zone", "timezone"),
 ];
 
 impl MysqlConfig {
@@ -47,9 +44,10 @@ impl MysqlConfig {
     /// | `connections` | `10` | see [`connections`](Self::connections) |
     /// | `connect_timeout` | `5s` | see [`connect_timeout`](Self::connect_timeout) |
     /// | `socket` | none | the path of a Unix socket, instead of a host |
-    /// | `sslmode` | `disable` | `require` enables TLS, and always verifies the certificate |
-    /// | `ca` | Mozilla's roots | a PEM file with the root certificates to trust |
+    /// | `sslmode` | `disable` | `require` or `prefer` enables TLS, and always verifies the certificate |
+    /// | `ca` | the system's and Mozilla's roots | a PEM file with the root certificates to trust |
     /// | `cert` and `key` | none | PEM files with a client certificate and its key |
+    /// | `cleartext_password` | `off` | see [`cleartext_password`](Self::cleartext_password) |
     ///
     /// Most URLs written for other clients work unchanged, including options such as
     /// `ssl-mode=VERIFY_IDENTITY`, `ssl-ca` and `charset`.
@@ -58,34 +56,47 @@ impl MysqlConfig {
     ///
     /// Returns [`Misconfigured`](lock_core::ErrorKind::Misconfigured) if the URL is invalid.
     pub fn from_url(url: &ProviderUrl) -> Result<Self> {
-        let options = url.options_or(&OPTIONS, &ALIASES)?;
+        let options = url.connection_options(&OPTIONS, &ALIASES)?;
         let (host, port) = address(url, &options)?;
         let path = url.path();
         let database = path.trim_start_matches('/');
         if database.is_empty() || database.contains('/') {
-            return Err(misconfigured("the URL has no database; expected `mysql://app@db-1/app`"));
+            return Err(Error::misconfigured(
+                "the URL has no database; expected `mysql://app@db-1/app`",
+            ));
         }
-        let server = OptsBuilder::default()
+        let credentials = options.credentials(url)?;
+        let server: Opts = OptsBuilder::default()
             .ip_or_hostname(host)
             .tcp_port(port)
-            .user(options.beside("user", url.username())?)
-            .pass(options.beside("password", url.password())?)
+            .user(credentials.user)
+            .pass(credentials.password)
             .db_name(Some(database))
             .prefer_socket(false)
-            .socket(options.get("socket"));
-        let mut config = Self::new(tls::configure(server, &options)?);
+            .socket(options.get("socket"))
+            .into();
+        let mut config = Self::new(server.clone());
+        config.credentials = url.credential_source().cloned();
+        config.tls = Tls::from_options(&options)?;
+        config.cleartext = match options.get("cleartext_password") {
+            // Other clients' spellings of the option take these values.
+            Some("true" | "1") => true,
+            Some("false" | "0") | None => false,
+            Some(_) => options.switch("cleartext_password")? == Some(true),
+        };
+        config.check_cleartext(&server)?;
         if let Some(migrate) = options.switch("migrate")? {
             config = config.migrate(migrate);
         }
         if let Some(max) = options.number("connections")? {
             if max == 0 {
-                return Err(misconfigured(
+                return Err(Error::misconfigured(
                     "invalid value for `connections`: expected at least `1`",
                 ));
             }
             config = config.connections(max);
         }
-        if let Some(timeout) = options.duration("connect_timeout")? {
+        if let Some(timeout) = options.connect_timeout()? {
             config = config.connect_timeout(timeout);
         }
         Ok(config)
@@ -100,11 +111,13 @@ fn address<'a>(url: &'a ProviderUrl, options: &UrlOptions) -> Result<(&'a str, u
         ([], Some(_)) => Ok(("localhost", DEFAULT_PORT)),
         // Some clients require a host even when they use a socket.
         ([(host, None)], Some(_)) if host == "localhost" => Ok((host, DEFAULT_PORT)),
-        ([], None) => Err(misconfigured("the URL has no host; expected `mysql://app@db-1/app`")),
-        ([_], Some(_)) => Err(misconfigured(
+        ([], None) => {
+            Err(Error::misconfigured("the URL has no host; expected `mysql://app@db-1/app`"))
+        }
+        ([_], Some(_)) => Err(Error::misconfigured(
             "the URL has both a host and a `socket`; choose one, as in `mysql://app@/app?socket=…`",
         )),
-        _ => Err(misconfigured("the URL has several hosts; specify only the primary")),
+        _ => Err(Error::misconfigured("the URL has several hosts; specify only the primary")),
     }
 }
 
@@ -124,6 +137,8 @@ mod tests {
             "mysql2://app:pw@db-1/app?encoding=utf8mb4&pool=5",
             "mysql+pymysql://app:pw@localhost/app?charset=utf8mb4&unix_socket=/run/mysqld/mysqld.sock",
             "mysql://app:pw@db-1/app?ssl-mode=DISABLED",
+            "mysql://app:pw@db-1/app?ssl-mode=PREFERRED&timezone=%2B00:00",
+            "mysql://app:pw@db-1/app?tls=true&allowCleartextPasswords=true",
             "jdbc:mariadb://db-1/app?user=app&password=pw",
             "mariadb://app@localhost/app?socket=/run/mysqld/mysqld.sock",
         ] {
@@ -141,7 +156,10 @@ mod tests {
             ("mysql://app@db-1,db-2/app", "only the primary"),
             ("mysql://db-1/app?connections=0", "at least `1`"),
             ("mysql://db-1/app?connections=x", "must be a number"),
-            ("mysql://db-1/app?sslmode=PREFERRED", "expected `disable` or `require`"),
+            ("mysql://db-1/app?sslmode=skip-verify", "expected `disable`, `prefer` or `require`"),
+            ("mysql://db-1/app?cleartext_password=on", "only over TLS"),
+            ("mysql://db-1/app?cleartext_password=on&sslmode=prefer", "only over TLS"),
+            ("mysql:///app?cleartext_password=on&socket=/s", "only over TLS"),
             ("mysql://db-1/app?sslmode=require&cert=/c", "must be set together"),
             ("mysql://db-1/app?ca=/ca.pem", "add `sslmode=require`"),
         ] {

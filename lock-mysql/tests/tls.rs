@@ -5,12 +5,13 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use std::process::Command;
 use std::time::Duration;
 
 use lock_core::LockClient;
 use lock_core::registry::ProviderRegistry;
 use lock_harness::mysql::Server;
-use lock_harness::{Tls, ca, certificate};
+use lock_harness::{Tls, ca, certificate, directory};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -53,4 +54,29 @@ async fn error_names_a_ca_file_without_certificates() {
     let registry = ProviderRegistry::new().register(lock_mysql::factory()).unwrap();
     let error = registry.connect(&url).await.unwrap_err();
     assert!(error.to_string().contains("ca.key` has no certificate"), "{error}");
+}
+
+/// Runs again in a child process, whose system roots are the test CA and an invalid certificate.
+#[tokio::test]
+async fn system_roots_are_trusted_unless_ca_is_set() {
+    if let Ok(url) = std::env::var("SYSTEM_ROOTS_URL") {
+        let registry = ProviderRegistry::new().register(lock_mysql::factory()).unwrap();
+        registry.connect(&url).await.unwrap();
+        let other_ca = format!("{url}&ca={}", certificate("self.crt").display());
+        let error = registry.connect(&other_ca).await.unwrap_err();
+        assert!(error.is_misconfigured() && error.to_string().contains("certificate"), "{error}");
+        return;
+    }
+    let (server, files) = (Server::tls(Tls::ANY), directory());
+    let roots = files.path().join("roots.pem");
+    let invalid = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
+    std::fs::write(&roots, std::fs::read_to_string(ca()).unwrap() + invalid).unwrap();
+    let url = server.url().replace("127.0.0.1", "localhost");
+    let output = Command::new(std::env::current_exe().unwrap())
+        .args(["--exact", "system_roots_are_trusted_unless_ca_is_set"])
+        .env("SYSTEM_ROOTS_URL", format!("{url}?migrate=on&sslmode=require&connect_timeout=60"))
+        .env("SSL_CERT_FILE", roots)
+        .output()
+        .unwrap();
+    assert!(String::from_utf8_lossy(&output.stdout).contains("ok. 1 passed"), "{output:?}");
 }

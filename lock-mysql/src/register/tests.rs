@@ -23,7 +23,7 @@ fn options(server: &Server) -> Opts {
 
 async fn connect(config: MysqlConfig) -> Table {
     MysqlProvider::connect(config.clone().migrate(true)).await.unwrap();
-    Table::new(Connections::new(&config))
+    Table::new(Connections::new(&config).unwrap())
 }
 
 async fn table() -> Table {

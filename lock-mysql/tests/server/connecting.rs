@@ -1,21 +1,49 @@
 //! URLs, migration, TLS and server settings.
 
 use std::process::Command;
+use std::sync::Arc;
 use std::time::Duration;
 
 use lock_core::registry::ProviderRegistry;
 use lock_core::{ErrorKind, LockClient, LockProvider as _};
 use lock_harness::mysql::Server;
-use lock_harness::{Tls, certificate, directory};
+use lock_harness::{Shared, Tls, ca, certificate, directory};
 use lock_mysql::mysql_async::OptsBuilder;
 use lock_mysql::mysql_async::prelude::Queryable as _;
 use lock_mysql::{MysqlConfig, MysqlProvider};
-use lock_testkit::{FactorySubject, factory_conformance};
+use lock_testkit::{FactorySubject, Rotation, factory_conformance};
 
+use crate::rotation::{close_connections, create_user, set_password};
 use crate::support::{Connect as _, claim, client, connect_error, grant, provider};
 
+/// Returns a shared server that accepts both TLS and plain text.
+fn server_with_optional_tls() -> Arc<Server> {
+    static SERVER: Shared<Server> = Shared::new();
+    SERVER.get(|| {
+        let certificate_flag = format!("--ssl-cert={}", certificate("server.crt").display());
+        let key_flag = format!("--ssl-key={}", certificate("server.key").display());
+        Server::with(&[&certificate_flag, &key_flag])
+    })
+}
+
+async fn rotation() -> Rotation {
+    let server = server_with_optional_tls();
+    let (url, other) = (create_user(&server, "rotated"), Arc::clone(&server));
+    Rotation::new(
+        format!("{url}?migrate=on"),
+        move |password| {
+            set_password(&server, "rotated", &password);
+            async {}
+        },
+        move || {
+            let server = Arc::clone(&other);
+            async move { close_connections(&server, "rotated").await }
+        },
+    )
+}
+
 factory_conformance!(urls, || async {
-    let server = Server::common();
+    let server = server_with_optional_tls();
     let port = server.port;
     FactorySubject::new(lock_mysql::factory(), format!("{}?migrate=on", server.url()))
         .at(|address| format!("mysql://app:s3cret@{address}/app?connect_timeout=500ms"))
@@ -27,6 +55,9 @@ factory_conformance!(urls, || async {
         .option("connections", "3")
         .option("connect_timeout", "5s")
         .option("prefix", "app:")
+        .common_options()
+        .tls(format!("mysql://app:s3cret@localhost:{port}/app?migrate=on"), ca())
+        .rotation(rotation)
         .guarded_by(server)
         .pin_skips("")
 });
@@ -110,6 +141,25 @@ async fn tls_verifies_the_server() {
         let error = connect(host, &options).await.unwrap_err();
         assert!(error.contains(expected), "{options}: {error}");
     }
+}
+
+#[tokio::test]
+async fn prefer_uses_plain_text_only_if_the_server_offers_no_tls() {
+    let registry = ProviderRegistry::new().register(lock_mysql::factory()).unwrap();
+    let connect = async |server: &Server, options: &str| {
+        let url = server.url().replace("127.0.0.1", "localhost");
+        registry.connect(&format!("{url}?migrate=on&{options}")).await
+    };
+    let offering = server_with_optional_tls();
+    connect(&offering, &format!("sslmode=prefer&ca={}", ca().display())).await.unwrap();
+    let error = connect(&offering, "sslmode=prefer").await.unwrap_err();
+    assert!(error.to_string().contains("set `ca`"), "{error}");
+
+    let plain =
+        Server::with(&[if offering.is_mariadb() { "--skip-ssl" } else { "--tls-version=" }]);
+    connect(&plain, "sslmode=prefer").await.unwrap();
+    let error = connect(&plain, "sslmode=require").await.unwrap_err();
+    assert!(error.to_string().contains("does not support TLS"), "{error}");
 }
 
 /// Runs the command from the error message, to show that the advice works.

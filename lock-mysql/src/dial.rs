@@ -1,0 +1,111 @@
+//! Opens dedicated connections with the current credentials and certificates.
+
+use std::sync::Once;
+use std::time::Duration;
+
+use lock_core::Result;
+use lock_core::connection::{Credentials, Login, Secrets, timed_out};
+use mysql_async::{DriverError, Opts, OptsBuilder};
+use tokio::time::timeout;
+
+use crate::config::MysqlConfig;
+use crate::session::Session;
+use crate::tls::{self, Tls};
+
+/// Short enough to keep NAT gateways and load balancers from forgetting an idle connection.
+const KEEPALIVE: Duration = Duration::from_secs(30);
+
+/// Everything needed to open a connection to one server.
+pub(crate) struct Dialer {
+    server: Opts,
+    login: Login,
+    tls: Option<Tls>,
+    timeout: Duration,
+    fallback_warning: Once,
+}
+
+impl Dialer {
+    /// Creates a dialer for `server`, overriding the driver options that are unsafe for locks.
+    pub(crate) fn new(server: &Opts, config: &MysqlConfig) -> Result<Self> {
+        config.check_cleartext(server)?;
+        if config.tls.is_some() || server.ssl_opts().is_some() {
+            tls::ensure_crypto_provider()?;
+        }
+        let mut credentials = Credentials::default();
+        credentials.user = server.user().map(str::to_owned);
+        credentials.password = server.pass().map(str::to_owned);
+        let login = Login::new(address(server), credentials)
+            .with_source(config.credentials.clone())
+            .with_files(config.tls.as_ref().map(|tls| tls.files.clone()).unwrap_or_default());
+        let hardened = OptsBuilder::from_opts(server.clone())
+            // The driver would open the server's socket path locally, where another server may
+            // listen.
+            .prefer_socket(false)
+            // A session keeps its prepared statements, which the driver's cache could close.
+            .stmt_cache_size(0)
+            .tcp_keepalive(Some(server.tcp_keepalive().unwrap_or(KEEPALIVE)))
+            .enable_cleartext_plugin(config.cleartext || server.enable_cleartext_plugin());
+        Ok(Self {
+            server: hardened.into(),
+            login,
+            tls: config.tls.clone(),
+            timeout: config.connect_timeout,
+            fallback_warning: Once::new(),
+        })
+    }
+
+    /// Returns the driver options, with the credentials that were originally configured.
+    pub(crate) fn server(&self) -> &Opts {
+        &self.server
+    }
+
+    /// Records that the application's pool has logged in, so that a later rejection counts as a
+    /// password rotation.
+    pub(crate) fn note_pool_login(&self) {
+        let _ = self.login.observe(Ok(()));
+    }
+
+    pub(crate) async fn open(&self) -> Result<Session> {
+        let attempt = |secrets| async move {
+            timeout(self.timeout, Box::pin(self.open_with(secrets)))
+                .await
+                .map_err(|_| timed_out())?
+        };
+        self.login.open(attempt).await
+    }
+
+    async fn open_with(&self, secrets: Secrets) -> Result<Session> {
+        let open = |server: &Opts| {
+            let server = OptsBuilder::from_opts(server.clone());
+            Session::open(server.user(secrets.user()).pass(secrets.password()).into())
+        };
+        let Some(tls) = &self.tls else { return open(&self.server).await };
+        // Clones of these options share the driver's TLS connector.
+        let secure = secrets.certificates().connector(|files| tls.apply(&self.server, files))?;
+        match open(&secure).await {
+            Err(error) if tls.is_optional && offers_no_tls(&error) => {
+                self.fallback_warning.call_once(|| {
+                    let server = address(&self.server);
+                    tracing::warn!(%server, "`sslmode=prefer`: no TLS offered; using plain text");
+                });
+                open(&self.server).await
+            }
+            outcome => outcome,
+        }
+    }
+}
+
+fn address(server: &Opts) -> String {
+    match (server.socket(), server.ip_or_hostname(), server.tcp_port()) {
+        (Some(socket), ..) => socket.to_owned(),
+        (None, host, port) if host.contains(':') && !host.starts_with('[') => {
+            format!("[{host}]:{port}")
+        }
+        (None, host, port) => format!("{host}:{port}"),
+    }
+}
+
+fn offers_no_tls(error: &lock_core::Error) -> bool {
+    let cause = std::error::Error::source(error).and_then(|cause| cause.downcast_ref());
+    matches!(cause, Some(mysql_async::Error::Driver(DriverError::NoClientSslFlagFromServer)))
+}
