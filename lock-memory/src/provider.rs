@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use async_trait::async_trait;
 use lock_core::backend::{
-    Attempt, Claim, FencingFloor, Grant, HandOver, Hints, Inspect, List, Page, ProviderInfo, Queue,
-    Release, RenewBatch, Renewal, Revoke, Subscription, Transfer, Ttl, ValueWrite, Values,
-    check_raise,
+    Attempt, Batch, BatchOperation, BatchResponse, Claim, FencingFloor, Grant, HandOver, Hints,
+    Inspect, List, Page, ProviderInfo, Queue, Release, RenewBatch, Renewal, Revoke, Subscription,
+    Transfer, Ttl, ValueWrite, Values, check_raise,
 };
 use lock_core::clock::{Clock, Moment, TokioClock};
 use lock_core::{
@@ -189,6 +189,10 @@ impl LockProvider for MemoryProvider {
         Some(self)
     }
 
+    fn as_batch(&self) -> Option<&dyn Batch> {
+        Some(self)
+    }
+
     fn as_revoke(&self) -> Option<&dyn Revoke> {
         Some(self)
     }
@@ -226,6 +230,13 @@ impl RenewBatch for MemoryProvider {
             };
             claims.iter().map(renew).collect()
         }))
+    }
+}
+
+#[async_trait]
+impl Batch for MemoryProvider {
+    async fn apply_batch(&self, batch: &[BatchOperation]) -> Result<Vec<Option<BatchResponse>>> {
+        Ok(self.inner.apply(|store, now| batch.iter().map(|one| store.batched(one, now)).collect()))
     }
 }
 

@@ -5,7 +5,8 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use lock_core::backend::{
-    Attempt, Claim, Grant, Mode, Release, Renewal, Signal, Subscription, Transfer, Ttl,
+    Attempt, BatchOperation, BatchResponse, Claim, Grant, Mode, Release, Renewal, Signal,
+    Subscription, Transfer, Ttl,
 };
 use lock_core::clock::Moment;
 use lock_core::{FencingToken, LockKey, Occupancy, OwnerToken};
@@ -164,6 +165,22 @@ impl Store {
         }
         self.free(claim, now);
         Release::Released
+    }
+
+    /// Applies one operation of a batch, unless a batch has no response for its outcome.
+    pub(crate) fn batched(&mut self, one: &BatchOperation, now: Moment) -> Option<BatchResponse> {
+        match one {
+            BatchOperation::Acquire(claim) => match self.attempt(claim, Waiting::No, 0, now) {
+                Attempt::Granted(grant) => Some(BatchResponse::Granted(grant)),
+                Attempt::Held(busy) => Some(BatchResponse::Held(busy)),
+                Attempt::Undone => None,
+            },
+            BatchOperation::Release(claim) => {
+                self.live_lease(claim, now)?;
+                let _ = self.release(claim, now);
+                Some(BatchResponse::Released)
+            }
+        }
     }
 
     /// Removes the lease with this fencing token, and gives its owner a tombstone.

@@ -130,6 +130,11 @@ impl LockProvider for Quorum {
         nodes.all(|node| node.provider.as_renew_batch().is_some()).then_some(self as _)
     }
 
+    /// Each acquisition needs its own majority and its own undo on the nodes that fall short.
+    fn as_batch(&self) -> Option<&dyn lock_core::backend::Batch> {
+        None
+    }
+
     fn as_values(&self) -> Option<&dyn lock_core::backend::Values> {
         None
     }

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use async_trait::async_trait;
 
 use super::{
-    Attempt, Capabilities, Capability, Claim, Examine, FencingFloor, HandOver, Hints, Inspect,
-    List, ProviderInfo, Queue, Release, RenewBatch, Renewal, Revoke, Values,
+    Attempt, Batch, Capabilities, Capability, Claim, Examine, FencingFloor, HandOver, Hints,
+    Inspect, List, ProviderInfo, Queue, Release, RenewBatch, Renewal, Revoke, Values,
 };
 use crate::error::Result;
 use crate::value::{LockKey, OwnerToken, Ttl};
@@ -23,7 +23,7 @@ use crate::value::{LockKey, OwnerToken, Ttl};
 ///   acquired, or wait in its place. A lock may cache data, but any state about an owner that must
 ///   persist belongs in the store or the provider.
 /// * The set of optional traits that a provider and its locks expose never changes, except that
-///   [`RenewBatch`] may come and go.
+///   [`RenewBatch`] and [`Batch`] may come and go.
 ///
 /// # For decorators
 ///
@@ -105,6 +105,16 @@ pub trait LockProvider: Debug + Send + Sync + 'static {
     /// Batching is not a [`Capability`], because it affects only the cost of renewals. A decorator
     /// that must see every [`Lock::renew`] call should return `None`.
     fn as_renew_batch(&self) -> Option<&dyn RenewBatch> {
+        None
+    }
+
+    /// Returns the [`Batch`] implementation, if the store can also acquire and release many keys in
+    /// one request.
+    ///
+    /// A provider that returns `Some` must do so from [`as_renew_batch`](Self::as_renew_batch) too.
+    /// A decorator that must see every [`Lock::try_acquire`] or [`Lock::release`] call should
+    /// return `None`.
+    fn as_batch(&self) -> Option<&dyn Batch> {
         None
     }
 }

@@ -17,6 +17,7 @@
 //! | [`Values`] | keep a small value per key | no fenced values, job records or stored responses |
 //! | [`Examine`] | check its server's configuration | `lockctl doctor` reports less |
 //! | [`RenewBatch`] | renew many leases in one request | one request per renewal |
+//! | [`Batch`] | also acquire and release many keys in one request | one request per operation |
 //! | [`Hints`] | notify waiters of releases | waiters poll |
 //! | [`Queue`] | grant a key in arrival order | waiting clients compete |
 //! | [`HandOver`] | release and grant in one step | two requests instead of one |
@@ -41,6 +42,7 @@
 //! backend depends on `lock-core`, plus `lock-testkit` as a dev-dependency. `async_trait` is
 //! re-exported here.
 
+mod batch;
 mod call;
 pub(crate) mod capability;
 mod claim;
@@ -64,6 +66,7 @@ mod subscription;
 mod values;
 mod verb;
 
+pub use batch::{Batch, BatchOperation, BatchResponse};
 pub use call::{limited, require_runtime};
 pub(crate) use capability::{Capabilities, Capability};
 pub use claim::Claim;

@@ -6,7 +6,8 @@ use super::{Claim, Grant};
 use crate::error::Result;
 use crate::value::LockKey;
 
-/// The maximum number of claims in one call to [`RenewBatch::renew_batch`].
+/// The maximum number of claims in one call to [`RenewBatch::renew_batch`] or
+/// [`Batch::apply_batch`](super::Batch::apply_batch).
 ///
 /// A batch of this size already saves 98% of the requests. Larger ones would save little more and
 /// would hold up other requests for longer.

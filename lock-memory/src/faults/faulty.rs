@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use lock_core::backend::{
-    Attempt, Claim, FencingFloor, HandOver, Hints, Inspect, ProviderInfo, Queue, Release,
+    Attempt, Batch, Claim, FencingFloor, HandOver, Hints, Inspect, ProviderInfo, Queue, Release,
     RenewBatch, Renewal, Revoke, Subscription, Transfer, Ttl, ValueWrite, Values, Verb,
 };
 use lock_core::clock::{Clock, SystemClock};
@@ -48,6 +48,11 @@ impl<P: LockProvider> LockProvider for Faulty<P> {
 
     /// Batching is disabled so that each renewal is a separate scripted call.
     fn as_renew_batch(&self) -> Option<&dyn RenewBatch> {
+        None
+    }
+
+    /// Likewise for acquisitions and releases.
+    fn as_batch(&self) -> Option<&dyn Batch> {
         None
     }
 

@@ -6,9 +6,9 @@ use std::sync::{Arc, OnceLock};
 use async_trait::async_trait;
 
 use crate::backend::{
-    Attempt, Capabilities, Capability, Claim, Effect, Examine, FencingFloor, Finding, HandOver,
-    Hints, Inspect, List, Lock, LockProvider, ProviderFactory, ProviderInfo, ProviderUrl, Queue,
-    Release, RenewBatch, Renewal, Revoke, Values,
+    Attempt, Batch, Capabilities, Capability, Claim, Effect, Examine, FencingFloor, Finding,
+    HandOver, Hints, Inspect, List, Lock, LockProvider, ProviderFactory, ProviderInfo, ProviderUrl,
+    Queue, Release, RenewBatch, Renewal, Revoke, Values,
 };
 use crate::error::{Error, ErrorKind, Result};
 use crate::value::Ttl;
@@ -97,6 +97,10 @@ impl LockProvider for Deferred {
     /// There is nothing to renew before the provider has connected.
     fn as_renew_batch(&self) -> Option<&dyn RenewBatch> {
         self.store.provider.get()?.as_renew_batch()
+    }
+
+    fn as_batch(&self) -> Option<&dyn Batch> {
+        self.store.provider.get()?.as_batch()
     }
 
     fn as_revoke(&self) -> Option<&dyn Revoke> {

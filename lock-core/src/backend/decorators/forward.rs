@@ -14,7 +14,7 @@
 /// | at module level | `impl Inspect, List for Lazy: \|this\| this.connect().await?, else error()` | implementations that obtain the wrapped value on each call, and return the error if it lacks the trait |
 ///
 /// The last form does not support [`RenewBatch`](crate::backend::RenewBatch), whose `group` method
-/// cannot wait.
+/// cannot wait, or [`Batch`](crate::backend::Batch), which extends it.
 ///
 /// # Examples
 ///
@@ -54,7 +54,7 @@
 ///         self.0.lock(claim)
 ///     }
 ///
-///     forward!(|this| this.0 => Inspect, List, Values, Examine, RenewBatch);
+///     forward!(|this| this.0 => Inspect, List, Values, Examine, RenewBatch, Batch);
 ///     forward!(|this| this.0 => intercept Revoke);
 /// }
 ///
@@ -80,7 +80,7 @@ macro_rules! forward {
             $inner.lock(claim)
         }
 
-        $crate::forward!(|$this| $inner => Inspect, List, Revoke, Values, Examine, RenewBatch);
+        $crate::forward!(|$this| $inner => Inspect, List, Revoke, Values, Examine, RenewBatch, Batch);
     };
     (|$this:ident| $inner:expr => intercept $($trait:ident),+ $(,)?) => {
         $($crate::__optional_trait!($trait, intercept |$this| $inner);)+
@@ -130,6 +130,9 @@ macro_rules! __optional_trait {
     };
     (RenewBatch, $($form:tt)*) => {
         $crate::__optional_trait!(@RenewBatch as_renew_batch {} $($form)*);
+    };
+    (Batch, $($form:tt)*) => {
+        $crate::__optional_trait!(@Batch as_batch {} $($form)*);
     };
     (Hints, $($form:tt)*) => {
         $crate::__optional_trait!(@Hints as_hints {

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use async_trait::async_trait;
 
 use crate::backend::{
-    Attempt, Claim, Grant, HandOver, Inspect, List, Lock, LockProvider, Occupancy, Page,
-    ProviderInfo, Release, RenewBatch, Renewal, Revoke, Transfer, ValueWrite, Values,
+    Attempt, Batch, BatchOperation, BatchResponse, Claim, Grant, HandOver, Inspect, List, Lock,
+    LockProvider, Occupancy, Page, ProviderInfo, Release, RenewBatch, Renewal, Revoke, Transfer,
+    ValueWrite, Values,
 };
 use crate::error::{Error, ErrorKind, Result};
 use crate::value::{FencedValue, FencingToken, LockKey, Ttl, ValueSnapshot, ValueVersion};
@@ -146,7 +147,7 @@ impl<P: LockProvider> LockProvider for Prefixed<P> {
     }
 
     forward!(|this| this.provider => Examine);
-    forward!(|this| this.provider => intercept Inspect, List, Revoke, Values, RenewBatch);
+    forward!(|this| this.provider => intercept Inspect, List, Revoke, Values, RenewBatch, Batch);
 }
 
 #[async_trait]
@@ -224,6 +225,22 @@ impl<P: LockProvider> RenewBatch for Prefixed<P> {
     fn shard(&self, key: &LockKey) -> u64 {
         let both = self.provider.as_renew_batch().zip(self.prefixed(key).ok());
         both.map_or(0, |(batches, key)| batches.shard(&key))
+    }
+}
+
+#[async_trait]
+#[deny(clippy::missing_trait_methods)]
+impl<P: LockProvider> Batch for Prefixed<P> {
+    async fn apply_batch(
+        &self,
+        operations: &[BatchOperation],
+    ) -> Result<Vec<Option<BatchResponse>>> {
+        let prefixed = |operation: &BatchOperation| {
+            let claim = operation.claim();
+            Ok(operation.with_claim(claim.clone().with_key(self.prefixed(claim.key())?)))
+        };
+        let operations = operations.iter().map(prefixed).collect::<Result<Vec<_>>>()?;
+        self.provider.as_batch().ok_or_else(missing_trait)?.apply_batch(&operations).await
     }
 }
 
