@@ -208,7 +208,8 @@ impl Job {
     /// Returns the marker of an occurrence, which outlasts the time `left` until the next one.
     pub(crate) fn marker(&self, occurrence: &impl Display, left: Duration) -> Marker {
         let ttl = with_clock_margin(left).min(max_ttl(&self.locks)).max(self.remember);
-        Marker { locks: self.locks.clone(), key: format!("{}/done/{occurrence}", self.name), ttl }
+        let key = format!("{}/done/{occurrence}", self.name);
+        Marker { locks: self.locks.clone(), key, ttl, job: Some(self.name.clone()) }
     }
 
     /// The part of a run that holds the lock. Waits for `at_least` until `end`.

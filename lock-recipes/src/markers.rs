@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use lock_core::backend::{Mode, Ttl};
+use lock_core::observe::RecipeEvent;
 use lock_core::{Acquire, Capability, Error, ErrorKind, LockClient, LockKey, Result};
 
 /// The TTL of a probe, which matters only if the process dies before releasing it.
@@ -24,6 +25,8 @@ pub(crate) struct Marker {
     pub(crate) locks: LockClient,
     pub(crate) key: String,
     pub(crate) ttl: Duration,
+    /// The job for which the first failure of a retried request is reported.
+    pub(crate) job: Option<LockKey>,
 }
 
 impl Marker {
@@ -84,10 +87,13 @@ impl Marker {
         request: impl Fn() -> F,
     ) -> Result<T> {
         let clock = self.locks.clock();
-        let end = clock.now().after(RETRY_TIME);
+        let (end, mut unreported) = (clock.now().after(RETRY_TIME), self.job.as_ref());
         loop {
             match request().await {
                 Err(error) if is_transient(&error) && clock.now() < end => {
+                    if let Some(job) = unreported.take() {
+                        self.locks.report(job, RecipeEvent::Retrying(error));
+                    }
                     clock.sleep_until(clock.now().after(Duration::from_millis(250))).await;
                 }
                 result => return result,

@@ -157,7 +157,7 @@ impl Once {
 
     fn marker(&self, key: &str) -> Marker {
         let key = format!("{}/done/{key}", self.prefix);
-        Marker { locks: self.locks.clone(), key, ttl: self.remember }
+        Marker { locks: self.locks.clone(), key, ttl: self.remember, job: None }
     }
 
     /// Takes the work and runs it, if the lock is free and there is no marker. After a success,

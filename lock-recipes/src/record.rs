@@ -6,7 +6,7 @@
 use std::time::{Duration, SystemTime};
 
 use lock_core::backend::Ttl;
-use lock_core::observe::RunOutcome;
+use lock_core::observe::{RecipeEvent, RunOutcome};
 use lock_core::{Error, ErrorKind, Lease, LockClient, Result, ValueSnapshot};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -166,7 +166,7 @@ impl Record {
         now: Millis,
     ) -> Result<ValueSnapshot> {
         let (bytes, clock, mut seen) = (self.encode(now)?, locks.clock(), seen.clone());
-        let end = clock.now().after(WRITE_TIME);
+        let (end, mut is_reported) = (clock.now().after(WRITE_TIME), false);
         loop {
             let error = match lease.set_value(&seen, bytes.as_slice(), RECORD_TTL).await {
                 Err(error) if error.is_unavailable() || error.is_conflict() => error,
@@ -185,6 +185,9 @@ impl Record {
             }
             if clock.now() >= end {
                 return Err(error);
+            }
+            if error.is_unavailable() && !std::mem::replace(&mut is_reported, true) {
+                locks.report(lease.key(), RecipeEvent::Retrying(error));
             }
             clock.sleep(Duration::from_millis(250)).await;
         }

@@ -44,7 +44,7 @@ pub enum RecipeEvent {
     },
     /// A candidate's role in its election changed.
     Election(Role),
-    /// A recipe that runs in the background hit an error, and will try again.
+    /// A recipe hit an error, and will try again.
     Retrying(Error),
 }
 

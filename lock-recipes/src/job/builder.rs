@@ -218,7 +218,8 @@ impl JobBuilder {
     pub fn build(self) -> Result<Job> {
         let name = LockKey::new(&self.name)?;
         let longest = format!("{name}/done/1970-01-01T00:00:00.000000000Z");
-        Marker { locks: self.locks.clone(), key: longest, ttl: self.remember }.check()?;
+        Marker { locks: self.locks.clone(), key: longest, ttl: self.remember, job: None }
+            .check()?;
         let policy = self.policy()?;
         let Self { locks, mut lock, remember, at_least, at_most, grace, .. } = self;
         if at_most.is_some_and(|limit| limit.is_zero()) {

@@ -154,7 +154,7 @@ impl Server<'_> {
         ending: Ending,
         took: Duration,
     ) -> Recording {
-        let (outcome, marker) = match ending {
+        let (outcome, mut marker) = match ending {
             Ending::Succeeded => (RunOutcome::Succeeded, self.current_marker(&view)),
             Ending::Failed(_) => (RunOutcome::Failed, None),
             Ending::Stopped(_) | Ending::NotStarted => (RunOutcome::Interrupted, None),
@@ -170,13 +170,14 @@ impl Server<'_> {
             let (report, mut is_recorded) = (|event| locks.report(&name, event), false);
             let writes = async {
                 // The marker comes first, since it stops a retry even if a later holder has written.
-                while let Some(marker) = marker.clone() {
-                    let Err(error) = marker.write().await else {
+                while let Some(marker) = &mut marker {
+                    let Err(error) = marker.clone().write().await else {
                         is_recorded = true;
                         break;
                     };
                     let is_outage = error.is_unavailable();
                     report(RecipeEvent::Retrying(error));
+                    marker.job = None; // one report per round is enough
                     if !is_outage || locks.clock().now() >= end {
                         break;
                     }

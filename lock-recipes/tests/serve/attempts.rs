@@ -92,6 +92,19 @@ async fn work_that_finishes_during_an_outage_is_not_repeated() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn outage_while_recording_a_success_is_reported_promptly() {
+    for verb in [Verb::TryAcquire, Verb::WriteValue] {
+        let world = World::new();
+        let replica = world.replica().working_for(10 * SECOND);
+        world.until(HOUR + SECOND).await;
+        replica.faults.always(verb, Fault::unavailable());
+        world.until(HOUR + 20 * SECOND).await;
+        let events = replica.events().await;
+        assert!(matches!(&events[..], [one] if one.starts_with("retrying")), "{events:?}");
+    }
+}
+
 /// Covers J1.
 #[tokio::test(start_paused = true)]
 async fn crash_between_the_marker_and_the_record_repeats_nothing() {
