@@ -66,6 +66,8 @@ impl CredentialRequest {
     }
 
     /// Returns `true` if the previous login failed, so that a cached secret should be refreshed.
+    ///
+    /// While the server is unreachable, this is `true` at most every five seconds.
     pub fn after_rejection(&self) -> bool {
         self.after_rejection
     }

@@ -17,6 +17,9 @@ use crate::mutex::lock;
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 const RETRY_INTERVAL_AFTER_GRACE: Duration = Duration::from_secs(2);
 
+/// The interval between rereads of the credential source while connecting fails in other ways.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
+
 /// What one connection attempt logs in with.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Secrets {
@@ -53,7 +56,8 @@ impl Secrets {
 /// | after that, until a login works | the store's own | one every two seconds |
 ///
 /// Between those logins, `open` fails without contacting the server, unless the URL file has
-/// changed. A failing callback is handled like a rejected login.
+/// changed. A failing callback is handled like a rejected login. While connecting fails for other
+/// reasons, the source is reread every five seconds, in case that failure hides a rejection.
 ///
 /// See the [module documentation](super) for an example.
 pub struct Login {
@@ -71,6 +75,10 @@ struct State {
     credentials: Option<Credentials>,
     certificates: Option<Arc<Certificates>>,
     has_worked: bool,
+    /// Whether the last attempt failed in a way that may hide a rejection. A driver that tries
+    /// several addresses reports only one error, which may come from a server that is down.
+    may_be_rejected: bool,
+    last_refresh: Option<Instant>,
     rejection: Option<Rejection>,
 }
 
@@ -135,10 +143,11 @@ impl Login {
         F: Future<Output = Result<T>>,
     {
         let is_retry = self.admit()?;
-        let secrets = self.secrets(is_retry).await.map_err(|error| self.reject(error))?;
+        let refresh = is_retry || self.is_refresh_due();
+        let secrets = self.secrets(refresh).await.map_err(|error| self.reject(error))?;
         let mut result = connect(secrets.clone()).await;
         match result.as_ref().err().map(is_rejection) {
-            Some(true) if !is_retry => {
+            Some(true) if !refresh => {
                 let fresh = self.secrets(true).await.map_err(|error| self.reject(error))?;
                 if fresh != secrets {
                     result = connect(fresh).await;
@@ -148,6 +157,7 @@ impl Login {
             Some(false) => drop(self.certificates(true)),
             _ => {}
         }
+        self.state().may_be_rejected = result.as_ref().is_err_and(|error| !is_rejection(error));
         self.observe(result)
     }
 
@@ -189,6 +199,16 @@ impl Login {
         rejection.was_idle = rejection.last_login.elapsed() >= Self::GRACE_PERIOD;
         rejection.last_login = Instant::now();
         Ok(true)
+    }
+
+    fn is_refresh_due(&self) -> bool {
+        let mut state = self.state();
+        let is_due = state.may_be_rejected
+            && state.last_refresh.is_none_or(|last| last.elapsed() >= REFRESH_INTERVAL);
+        if is_due {
+            state.last_refresh = Some(Instant::now());
+        }
+        is_due
     }
 
     async fn secrets(&self, after_rejection: bool) -> Result<Secrets> {

@@ -226,6 +226,23 @@ async fn callback_is_asked_for_each_connection_and_told_of_rejections() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn source_is_reread_now_and_then_while_a_failure_may_hide_a_rejection() {
+    let refreshes = Arc::new(Mutex::new(Vec::new()));
+    let (seen, start) = (Arc::clone(&refreshes), Instant::now());
+    let source = CredentialSource::from_fn(move |request| {
+        seen.lock().unwrap().extend(request.after_rejection().then(|| start.elapsed().as_secs()));
+        std::future::ready(Ok::<_, Error>(Credentials::default()))
+    });
+    let login = Login::new("h:1", Credentials::default()).with_source(Some(source));
+    for _ in 0..12 {
+        let silent = |_| async { Err::<(), _>(Error::new(ErrorKind::Unavailable, "timed out")) };
+        login.open(silent).await.unwrap_err();
+        sleep(Duration::from_secs(1)).await;
+    }
+    assert_eq!(*refreshes.lock().unwrap(), [1, 6, 11]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn failing_callback_is_unavailable_and_reveals_nothing() {
     for how in ["returned an error", "panicked", "took longer than 5s"] {
         let source = CredentialSource::from_fn(move |_| async move {
