@@ -1,9 +1,31 @@
 //! Parsing hand-written values from environment variables, files and URLs, and listing the valid
 //! ones in errors.
 
+use std::fs::File;
+use std::io::{self, Read as _};
+use std::path::Path;
 use std::time::Duration;
 
 use crate::error::{Error, Result};
+
+/// The size limit of a URL file or certificate file, which is ample for a bundle of all roots.
+const MAX_FILE_MIB: u64 = 16;
+
+/// Reads a file that the user has named. A wrong path, such as `/dev/zero`, fails quickly.
+pub(crate) fn read_file(path: &Path) -> io::Result<Vec<u8>> {
+    let mut file = File::open(path)?.take((MAX_FILE_MIB << 20) + 1);
+    let mut contents = Vec::new();
+    file.read_to_end(&mut contents)?;
+    match file.limit() {
+        0 => Err(io::Error::other(format!("it is larger than {MAX_FILE_MIB} MiB"))),
+        _ => Ok(contents),
+    }
+}
+
+/// Like [`read_file`], for UTF-8 text.
+pub(crate) fn read_text(path: &Path) -> io::Result<String> {
+    String::from_utf8(read_file(path)?).map_err(|_| io::Error::other("it is not UTF-8 text"))
+}
 
 /// Strips surrounding whitespace, and any quotes that a shell would have removed.
 pub(crate) fn tidy(text: &str) -> &str {
@@ -50,6 +72,13 @@ pub(crate) fn listed(names: impl IntoIterator<Item = impl AsRef<str>>) -> String
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[cfg(unix)]
+    #[test]
+    fn endless_file_is_rejected() {
+        let error = read_text("/dev/zero".as_ref()).unwrap_err();
+        assert_eq!(error.to_string(), "it is larger than 16 MiB");
+    }
 
     #[test]
     fn adds_the_terms_of_a_duration_without_overflowing() {

@@ -12,10 +12,11 @@ use crate::error::{Error, Result};
 pub enum TlsMode {
     /// Plain text.
     Disable,
-    /// TLS if the server offers it, and otherwise plain text with a warning. A store whose protocol
-    /// cannot negotiate TLS rejects this mode.
+    /// TLS if the server offers it, and otherwise plain text with a warning. A certificate is
+    /// rejected only if `ca` is set, since an impostor could decline TLS anyway. A store whose
+    /// protocol cannot negotiate TLS rejects this mode.
     Prefer,
-    /// TLS only.
+    /// TLS only, with the certificate and host name verified.
     Require,
 }
 
@@ -94,7 +95,7 @@ fn read(option: &str, file: &Path) -> Result<Vec<u8>> {
     if let Some(pem) = file.to_str().filter(|text| text.contains("-----BEGIN")) {
         return Ok(pem.trim().into());
     }
-    std::fs::read(file).map_err(|error| {
+    crate::text::read_file(file).map_err(|error| {
         let message = format!("the `{option}` file `{}` cannot be read", file.display());
         Error::misconfigured(message).with_source(error)
     })

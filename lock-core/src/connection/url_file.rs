@@ -6,6 +6,7 @@ use super::Credentials;
 use super::provider_url::ProviderUrl;
 use super::tls::is_stream;
 use crate::error::{Error, Result};
+use crate::text::read_text;
 
 /// Options that select the server in place of the URL's host.
 const ADDRESS_OPTIONS: [&str; 5] = ["host", "hostaddr", "port", "socket", "unix_socket"];
@@ -40,7 +41,7 @@ impl UrlFile {
         if is_stream(&self.path) {
             return Err(Error::misconfigured("the URL file is not a regular file"));
         }
-        let text = std::fs::read_to_string(&self.path)
+        let text = read_text(&self.path)
             .map_err(|error| Error::misconfigured(format!("cannot read the URL file: {error}")))?;
         let url = ProviderUrl::parse(&text)?;
         if !is_same_server(&self.running, &url) {

@@ -257,7 +257,7 @@ fn read(variable: &str, file: &str) -> Result<String> {
             format!("{variable} must be a file path, but contains a URL; set {other} instead");
         return Err(Error::misconfigured(message));
     }
-    let text = std::fs::read_to_string(file).map_err(|source| {
+    let text = text::read_text(file.as_ref()).map_err(|source| {
         let message = format!("failed to read `{file}`, named by {variable}: {source}");
         Error::misconfigured(message).with_source(source)
     })?;
