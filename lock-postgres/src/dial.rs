@@ -2,8 +2,8 @@
 
 use std::future::poll_fn;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -11,16 +11,15 @@ use lock_core::Result;
 use lock_core::connection::{
     CredentialSource, Credentials, Login, Secrets, TlsFiles, TlsMode, timed_out,
 };
-use tokio::net::lookup_host;
 use tokio::time::timeout;
-use tokio_postgres::config::{Host, LoadBalanceHosts, SslMode, TargetSessionAttrs};
+use tokio_postgres::config::{Host, SslMode};
 use tokio_postgres::tls::MakeTlsConnect;
 use tokio_postgres::{AsyncMessage, Client, Config, Error, NoTls, Socket};
 
 use crate::config::{PostgresConfig, Source};
-use crate::error::{lacks_tls, translate_connecting};
-use crate::pgpass;
+use crate::error::{is_unreachable, lacks_tls, translate_connecting};
 use crate::tls::{Tls, connector};
+use crate::{addresses, pgpass};
 
 /// How long opening a connection may take, unless configured.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -54,6 +53,9 @@ pub(crate) struct Dialer {
     login: Arc<Login>,
     /// Whether to ignore the user from the credential source.
     keeps_user: bool,
+    /// The database, if none is configured. The server would derive it from each user name, so a
+    /// rotation to another user would move the locks.
+    default_database: Arc<OnceLock<String>>,
     password_files: Vec<PathBuf>,
     tls: Tls,
     /// Whether `prefer` has already fallen back to plain text.
@@ -103,6 +105,7 @@ impl Dialer {
             server,
             login: Arc::new(login),
             keeps_user: false,
+            default_database: Arc::default(),
             password_files: config.password_files.clone(),
             tls: config.tls.clone(),
             has_fallen_back: Arc::default(),
@@ -131,6 +134,11 @@ impl Dialer {
         if let Some(user) = secrets.user().filter(|_| !self.keeps_user) {
             server.user(user);
         }
+        if server.get_dbname().is_none() {
+            let first_user = || pgpass::user(self.server.get_user().or(server.get_user()));
+            let database = self.default_database.get_or_init(first_user);
+            server.dbname(database);
+        }
         let password = secrets.password().map(str::to_owned);
         if let Some(password) = password.or_else(|| pgpass::lookup(&self.password_files, &server)) {
             server.password(password);
@@ -140,101 +148,69 @@ impl Dialer {
             .then(|| connector(&self.tls, mode, secrets.certificates()))
             .transpose()?;
         let opening = async {
-            let Some(tls) = tls else { return dial(&server, NoTls).await };
-            // The driver does not report a fallback, so TLS is required until one is needed.
-            if !self.has_fallen_back.load(Ordering::Relaxed) {
-                match dial(server.ssl_mode(SslMode::Require), Clone::clone(&tls)).await {
-                    Err(error) if mode == TlsMode::Prefer && lacks_tls(&error) => {}
-                    result => return result,
+            let mut failure = None;
+            for address in addresses::split(&server, self.timeout()).await {
+                let opened = match &tls {
+                    None => dial(&address, NoTls).await,
+                    Some(tls) => self.negotiate(address, tls, mode).await,
+                };
+                match opened {
+                    Ok(opened) => return Ok(opened),
+                    // What a server has said matters more than that another one is down.
+                    Err(error) if failure.as_ref().is_none_or(is_unreachable) => {
+                        failure = Some(error);
+                    }
+                    Err(_) => {}
                 }
             }
-            let opened = dial(server.ssl_mode(SslMode::Prefer), tls).await?;
-            if !self.has_fallen_back.swap(true, Ordering::Relaxed) {
-                let server = address(&server);
-                tracing::warn!(server, "`sslmode=prefer`: TLS is unavailable, using plain text");
-            }
-            Ok(opened)
+            Err(failure.map_or_else(timed_out, translate_connecting))
         };
-        let opened = timeout(self.timeout(), opening).await.map_err(|_| timed_out())?;
-        opened.map_err(translate_connecting)
+        timeout(self.timeout(), opening).await.map_err(|_| timed_out())?
     }
-}
 
-fn port(server: &Config, index: usize) -> u16 {
-    let ports = server.get_ports();
-    ports.get(index).or(ports.first()).copied().unwrap_or(5432)
+    /// Connects to one address over TLS, or in plain text if `mode` allows it and there is no TLS.
+    async fn negotiate<T>(
+        &self,
+        mut server: Config,
+        tls: &T,
+        mode: TlsMode,
+    ) -> Result<(Client, Messages), Error>
+    where
+        T: MakeTlsConnect<Socket> + Clone,
+        T::Stream: Send + 'static,
+    {
+        // The driver does not report a fallback, so TLS is required until one is needed.
+        if !self.has_fallen_back.load(Ordering::Relaxed) {
+            match dial(server.ssl_mode(SslMode::Require), tls.clone()).await {
+                Err(error) if mode == TlsMode::Prefer && lacks_tls(&error) => {}
+                result => return result,
+            }
+        }
+        let opened = dial(server.ssl_mode(SslMode::Prefer), tls.clone()).await?;
+        if !self.has_fallen_back.swap(true, Ordering::Relaxed) {
+            let server = address(&server);
+            tracing::warn!(server, "`sslmode=prefer`: TLS is unavailable, using plain text");
+        }
+        Ok(opened)
+    }
 }
 
 /// Describes the server for credential callbacks and logs.
 fn address(server: &Config) -> String {
-    let mut hosts: Vec<_> = server.get_hosts().to_vec();
-    if hosts.is_empty() {
-        hosts.extend(server.get_hostaddrs().iter().map(|ip| Host::Tcp(ip.to_string())));
-    }
-    let hosts = hosts.iter().enumerate().map(|(index, host)| match host {
-        Host::Tcp(name) if name.contains(':') => format!("[{name}]:{}", port(server, index)),
-        Host::Tcp(name) => format!("{name}:{}", port(server, index)),
+    let hosts = addresses::hosts(server).into_iter().map(|(host, port)| match host {
+        Host::Tcp(name) if name.contains(':') => format!("[{name}]:{port}"),
+        Host::Tcp(name) => format!("{name}:{port}"),
         #[cfg(unix)]
         Host::Unix(path) => path.display().to_string(),
     });
     hosts.collect::<Vec<_>>().join(",")
 }
 
-/// Connects to the primary among the addresses that the hosts currently resolve to.
 async fn dial<T>(server: &Config, tls: T) -> Result<(Client, Messages), Error>
 where
     T: MakeTlsConnect<Socket>,
     T::Stream: Send + 'static,
 {
-    let (mut v4, mut v6) = (0, 0);
-    for (index, host) in server.get_hosts().iter().enumerate() {
-        // An explicit `hostaddr` needs no lookup.
-        let name = match host {
-            Host::Tcp(name) if server.get_hostaddrs().is_empty() => name,
-            _ => {
-                v4 += 1;
-                continue;
-            }
-        };
-        // The driver reports a name that cannot be resolved.
-        let addresses = lookup_host((name.as_str(), port(server, index))).await;
-        for address in addresses.into_iter().flatten() {
-            *if address.is_ipv4() { &mut v4 } else { &mut v6 } += 1;
-        }
-    }
-    let (client, mut connection) = spread(server, v4, v6).connect(tls).await?;
+    let (client, mut connection) = server.connect(tls).await?;
     Ok((client, Messages(Box::new(move |context| connection.poll_message(context)))))
-}
-
-/// Divides the timeout among the addresses, so that an unresponsive one leaves time for the others.
-/// The driver would give each of them the whole timeout.
-fn spread(server: &Config, v4: u32, v6: u32) -> Config {
-    let mut server = server.clone();
-    server.connect_timeout(connect_timeout(&server) / (v4 + v6).max(1));
-    if v4 + v6 > 1 {
-        // The driver can hang on a server that accepts the connection but never responds. A random
-        // order lets the next attempt start with another one.
-        server.load_balance_hosts(LoadBalanceHosts::Random);
-    }
-    // An IPv4 and an IPv6 address may belong to the same server.
-    if v4.max(v6) > 1 || server.get_hosts().len() > 1 {
-        server.target_session_attrs(TargetSessionAttrs::ReadWrite);
-    }
-    server
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn addresses_share_the_connect_timeout() {
-        let mut server = Config::new();
-        server.host("db").connect_timeout(Duration::from_secs(6));
-        let limit = |v4, v6| connect_timeout(&spread(&server, v4, v6)).as_secs();
-        assert_eq!((limit(0, 0), limit(1, 0), limit(1, 1), limit(2, 1)), (6, 6, 3, 2));
-        let primary = |v4, v6| spread(&server, v4, v6).get_target_session_attrs();
-        assert_eq!(primary(1, 1), TargetSessionAttrs::Any, "it may be one server");
-        assert_eq!(primary(2, 0), TargetSessionAttrs::ReadWrite);
-    }
 }

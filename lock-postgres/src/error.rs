@@ -86,6 +86,11 @@ pub(crate) fn lacks_tls(error: &tokio_postgres::Error) -> bool {
     })
 }
 
+/// Returns whether connecting failed because a server was down, or was a standby.
+pub(crate) fn is_unreachable(error: &tokio_postgres::Error) -> bool {
+    error.to_string() == "error connecting to server"
+}
+
 /// Translates a pool's error, using `backend` if a connection failed to open.
 pub(crate) fn translate_pool<E>(error: PoolError<E>, backend: fn(E) -> Error) -> Error {
     let message = match error {

@@ -2,6 +2,7 @@
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 // `xtask/src/check/order.rs` lists the order in which these modules may import each other.
+mod addresses;
 mod batch;
 mod checks;
 mod config;

@@ -9,8 +9,7 @@ use tokio_postgres::config::Host;
 ///
 /// The driver sends one password to all hosts, so a file must have the same one for each of them.
 pub(crate) fn lookup(files: &[PathBuf], server: &Config) -> Option<String> {
-    let login_name = std::env::var("USER").unwrap_or_default();
-    let user = server.get_user().unwrap_or(&login_name);
+    let user = &*user(server.get_user());
     let database = server.get_dbname().unwrap_or(user);
     files.iter().find_map(|file| {
         let text = read(file)?;
@@ -26,6 +25,11 @@ pub(crate) fn lookup(files: &[PathBuf], server: &Config) -> Option<String> {
         let first = passwords.next()??;
         passwords.all(|other| other.as_ref() == Some(&first)).then_some(first)
     })
+}
+
+/// Returns the user that the driver logs in as, which defaults to that of the process.
+pub(crate) fn user(configured: Option<&str>) -> String {
+    configured.map_or_else(|| whoami::username().unwrap_or_default(), str::to_owned)
 }
 
 fn read(file: &Path) -> Option<String> {

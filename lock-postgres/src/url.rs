@@ -158,12 +158,23 @@ fn tls(mode: Option<TlsMode>, given: &UrlOptions, env: Env<'_>) -> Result<Tls> {
     // As in sqlx, the variable adds a root, and has no effect on `prefer`. It may be meant for
     // another server, so it must not break a connection that works without it.
     if !tls.is_preferred && given.get("ca").is_none() {
-        tls.files.ca = env("PGSSLROOTCERT").filter(|ca| ca != "system").map(PathBuf::from);
+        tls.files.ca = env("PGSSLROOTCERT").filter(|ca| ca != "system").and_then(if_readable);
         tls.keeps_system_roots = true;
     }
-    let client = env("PGSSLCERT").map(PathBuf::from).zip(env("PGSSLKEY").map(PathBuf::from));
-    tls.files.client = tls.files.client.take().or(client);
+    let file = |name| env(name).and_then(if_readable);
+    tls.files.client = tls.files.client.take().or_else(|| file("PGSSLCERT").zip(file("PGSSLKEY")));
     Ok(tls)
+}
+
+/// Skips a certificate file from the environment that cannot be read.
+fn if_readable(file: String) -> Option<PathBuf> {
+    if !file.contains("-----BEGIN")
+        && let Err(error) = std::fs::File::open(&file)
+    {
+        tracing::warn!(file, %error, "ignoring a file named by a `PGSSL…` variable");
+        return None;
+    }
+    Some(file.into())
 }
 
 /// Parses the `listen` address, taking the parts that it omits from `pool`.
@@ -216,8 +227,12 @@ fn add_settings(server: &mut Config, given: &UrlOptions, env: Env<'_>) -> Result
     let settings = given.bracketed("options").map(|(name, value)| {
         format!("-c {name}={}", value.replace("\\ ", " ").replace(' ', "\\ "))
     });
-    let options: Vec<_> =
-        given.get("options").map(Into::into).into_iter().chain(settings).collect();
+    // Form encoders write spaces as `+`, which is otherwise literal in our URLs.
+    let decoded = |text: &str| match text.starts_with("-c+") {
+        true => text.replace('+', " "),
+        false => text.to_owned(),
+    };
+    let options: Vec<_> = given.get("options").map(decoded).into_iter().chain(settings).collect();
     if !options.is_empty() {
         server.options(options.join(" "));
     }
@@ -233,7 +248,10 @@ fn add_settings(server: &mut Config, given: &UrlOptions, env: Env<'_>) -> Result
     });
     let mode = match (given.tls_mode()?, env("PGSSLMODE")) {
         // libpq also ignores the variable for a Unix socket.
-        (None, Some(mode)) if !is_socket(server) => Some(TlsMode::parse("PGSSLMODE", &mode)?),
+        (None, Some(mode)) if !is_socket(server) => {
+            // The variable must not turn off TLS that the application turns on in code.
+            Some(TlsMode::parse("PGSSLMODE", &mode)?).filter(|mode| *mode != TlsMode::Disable)
+        }
         (mode, _) => mode,
     };
     server.ssl_mode(match mode {
@@ -250,6 +268,10 @@ fn add_hosts(server: &mut Config, url: &ProviderUrl, given: &UrlOptions) -> Resu
     let port = given.number("port")?;
     let address = given.get("hostaddr").map(str::parse::<IpAddr>).transpose();
     let address = address.map_err(|_| Error::misconfigured("`hostaddr` must be an IP address"))?;
+    let overrides = |(_, own): &(_, Option<u16>)| own.zip(port).is_some_and(|(a, b)| a != b);
+    if given.get("socket").is_none() && url.hosts().iter().any(overrides) {
+        tracing::warn!("the URL has two ports; using the one after the host, unlike sqlx");
+    }
     // As in sqlx, the option replaces a single host, which is often just a placeholder.
     let hosts: Vec<(String, _)> = match (given.get("socket"), url.hosts()) {
         (None, []) => address.iter().map(|address| (address.to_string(), port)).collect(),
@@ -327,8 +349,8 @@ mod tests {
 
     #[test]
     fn environment_supplies_secrets_but_never_the_address() {
-        let vars = "PGPASSWORD=env PGSSLROOTCERT=/env PGSSLCERT=/c PGSSLKEY=/k PGPASSFILE=/file \
-                    PGHOST=other PGPORT=1 PGDATABASE=other PGUSER=other";
+        let vars = "PGPASSWORD=env PGSSLROOTCERT=README.md PGSSLCERT=Cargo.toml PGSSLKEY=src/url.rs \
+                    PGPASSFILE=/file PGHOST=other PGPORT=1 PGDATABASE=other PGUSER=other";
         let (server, config) = read_with("postgres://h?sslmode=require", vars).unwrap();
         assert_eq!(server.get_password(), Some(&b"env"[..]));
         assert_eq!((server.get_user(), server.get_dbname()), (None, None));
@@ -336,9 +358,9 @@ mod tests {
         assert_eq!(config.password_files, [PathBuf::from("/file")]);
         assert_eq!(
             (config.tls.files.ca, config.tls.keeps_system_roots),
-            (Some("/env".into()), true)
+            (Some("README.md".into()), true)
         );
-        assert_eq!(config.tls.files.client, Some(("/c".into(), "/k".into())));
+        assert_eq!(config.tls.files.client, Some(("Cargo.toml".into(), "src/url.rs".into())));
 
         let (server, config) = read_with("postgres://a:url@h?ssl=true&ca=/url", vars).unwrap();
         assert_eq!(server.get_password(), Some(&b"url"[..]));
@@ -346,6 +368,24 @@ mod tests {
             (config.tls.files.ca, config.tls.keeps_system_roots),
             (Some("/url".into()), false)
         );
+    }
+
+    #[test]
+    fn stale_variables_break_no_url() {
+        let vars = "PGSSLROOTCERT=/missing PGSSLCERT=/missing PGSSLKEY=/missing";
+        assert!(read_with("postgres://h?sslmode=require", vars).unwrap().1.tls.files.is_empty());
+        let (server, _) = read_with("postgres://h", "PGSSLMODE=disable").unwrap();
+        assert_eq!(server.get_ssl_mode(), SslMode::Prefer, "`tls_config` can still turn TLS on");
+    }
+
+    #[test]
+    fn form_encoded_options_are_decoded() {
+        for (options, expected) in
+            [("-c+a%3D1+-c+b%3D2", "-c a=1 -c b=2"), ("-c%20a=+1", "-c a=+1")]
+        {
+            let (server, _) = read(&format!("postgres://h?options={options}")).unwrap();
+            assert_eq!(server.get_options(), Some(expected));
+        }
     }
 
     #[test]

@@ -5,7 +5,9 @@ use std::sync::{Arc, Mutex};
 use lock_core::connection::{CredentialSource, Credentials};
 use lock_core::registry::{LocksConfig, ProviderRegistry};
 use lock_core::{Backoff, LockClient};
+use lock_harness::Port;
 use lock_harness::postgres::Server;
+use lock_postgres::tokio_postgres::Config;
 use lock_postgres::{PostgresConfig, deadpool_postgres};
 
 use crate::support::{Admin as _, NO_TLS, PATIENCE, inspected, patient, released, soon, until};
@@ -82,4 +84,44 @@ async fn rejected_login_of_the_applications_pool_is_temporary() {
     assert!(error.is_unavailable(), "{error}");
     server.psql("ALTER ROLE locks PASSWORD 'old'");
     inspected(&locks, "k").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn new_user_does_not_move_a_client_to_that_users_database() {
+    let server = start();
+    server.psql("CREATE ROLE clone LOGIN SUPERUSER PASSWORD 'old'");
+    for database in ["locks", "clone"] {
+        server.psql(&format!("CREATE DATABASE {database}"));
+    }
+    let user = Arc::new(Mutex::new("locks"));
+    let current = Arc::clone(&user);
+    let source = CredentialSource::from_fn(move |_| {
+        std::future::ready(Ok::<_, ()>(Credentials::new(*current.lock().unwrap(), "old")))
+    });
+    let mut address = Config::new();
+    address.host("127.0.0.1").port(server.port).connect_timeout(PATIENCE);
+    let locks = patient(PostgresConfig::new(address).migrate(true).credentials(source)).await;
+    let guard = locks.lock("k").ttl(2 * PATIENCE).acquire().await.unwrap();
+    *user.lock().unwrap() = "clone";
+    server.psql(
+        "SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE usename = 'locks'",
+    );
+    released(guard).await;
+}
+
+/// The addresses are tried in random order, so each URL is opened several times.
+#[tokio::test]
+async fn host_that_is_down_hides_no_response_from_another() {
+    let (server, down) = (start(), Port::reserve());
+    server.add_rule("host all locks all password");
+    let registry = ProviderRegistry::new().register(lock_postgres::factory()).unwrap();
+    let url = |password: &str| {
+        let hosts = format!("127.0.0.1:{},127.0.0.1:{}", server.port, down.number());
+        format!("postgres://locks:{password}@{hosts}/postgres?connect_timeout=60&migrate=on")
+    };
+    for _ in 0..8 {
+        let error = registry.connect(&url("wrong")).await.unwrap_err();
+        assert!(error.is_denied(), "{error}");
+        registry.connect(&format!("{}&sslmode=prefer", url("old"))).await.unwrap();
+    }
 }
