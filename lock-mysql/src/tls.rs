@@ -10,7 +10,8 @@ use mysql_async::Opts;
 #[derive(Clone)]
 pub(crate) struct Tls {
     pub(crate) files: TlsFiles,
-    /// Whether to use plain text if the server offers no TLS.
+    /// Whether to use plain text if the server offers no TLS. An impostor could exploit that, so
+    /// verifying its certificate would protect nothing, and is done only if `ca` is set.
     pub(crate) is_optional: bool,
 }
 
@@ -27,6 +28,10 @@ impl Tls {
             TlsMode::Prefer if has_socket => Ok(None),
             _ if has_socket => {
                 Err(Error::misconfigured("TLS is not used over a Unix `socket`; remove `sslmode`"))
+            }
+            TlsMode::Prefer if cfg!(not(feature = "tls-no-provider")) && files.is_empty() => {
+                tracing::warn!("`sslmode=prefer`: this build has no TLS; using plain text");
+                Ok(None)
             }
             _ if cfg!(not(feature = "tls-no-provider")) => {
                 Err(connection::tls_not_enabled("lock-mysql"))
@@ -46,8 +51,15 @@ impl Tls {
     pub(crate) fn apply(&self, server: &Opts, contents: &Certificates) -> Result<Opts> {
         use mysql_async::{ClientIdentity, OptsBuilder, SslOpts};
 
+        let is_unverified = self.is_optional && contents.ca().is_none();
+        if is_unverified {
+            tracing::warn!(
+                "`sslmode=prefer`: the server's certificate is not verified without `ca`"
+            );
+        }
         let roots = match contents.ca() {
             Some(ca) => vec![self.check_ca(ca)?.to_vec().into()],
+            None if is_unverified => Vec::new(),
             None => system_roots().map(Into::into).collect(),
         };
         let identity = contents.client().map(|(certificate, key)| {
@@ -56,6 +68,7 @@ impl Tls {
         let tls = SslOpts::default()
             .with_root_certs(roots)
             .with_disable_built_in_roots(contents.ca().is_some())
+            .with_danger_accept_invalid_certs(is_unverified)
             .with_client_identity(identity);
         Ok(OptsBuilder::from_opts(server.clone()).ssl_opts(tls).into())
     }

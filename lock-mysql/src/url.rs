@@ -44,7 +44,7 @@ impl MysqlConfig {
     /// | `connections` | `10` | see [`connections`](Self::connections) |
     /// | `connect_timeout` | `5s` | see [`connect_timeout`](Self::connect_timeout) |
     /// | `socket` | none | the path of a Unix socket, instead of a host |
-    /// | `sslmode` | `disable` | `require` or `prefer` enables TLS, and always verifies the certificate |
+    /// | `sslmode` | `disable` | `require` enables TLS and verifies the certificate; `prefer` only encrypts, if it can |
     /// | `ca` | the system's and Mozilla's roots | a PEM file with the root certificates to trust |
     /// | `cert` and `key` | none | PEM files with a client certificate and its key |
     /// | `cleartext_password` | `off` | see [`cleartext_password`](Self::cleartext_password) |
@@ -108,15 +108,11 @@ fn address<'a>(url: &'a ProviderUrl, options: &UrlOptions) -> Result<(&'a str, u
     match (url.hosts(), options.get("socket")) {
         // The driver expects IPv6 addresses without brackets.
         ([(host, port)], None) => Ok((host.trim_matches(['[', ']']), port.unwrap_or(DEFAULT_PORT))),
-        ([], Some(_)) => Ok(("localhost", DEFAULT_PORT)),
-        // Some clients require a host even when they use a socket.
-        ([(host, None)], Some(_)) if host == "localhost" => Ok((host, DEFAULT_PORT)),
+        // As in sqlx, the socket replaces a single host, which is often just a placeholder.
+        ([] | [_], Some(_)) => Ok(("localhost", DEFAULT_PORT)),
         ([], None) => {
             Err(Error::misconfigured("the URL has no host; expected `mysql://app@db-1/app`"))
         }
-        ([_], Some(_)) => Err(Error::misconfigured(
-            "the URL has both a host and a `socket`; choose one, as in `mysql://app@/app?socket=…`",
-        )),
         _ => Err(Error::misconfigured("the URL has several hosts; specify only the primary")),
     }
 }
@@ -140,6 +136,7 @@ mod tests {
             "mysql://app:pw@db-1/app?ssl-mode=PREFERRED&timezone=%2B00:00",
             "mysql://app:pw@db-1/app?tls=true&allowCleartextPasswords=true",
             "jdbc:mariadb://db-1/app?user=app&password=pw",
+            "mysql://app@placeholder:3306/app?socket=/s",
             "mariadb://app@localhost/app?socket=/run/mysqld/mysqld.sock",
         ] {
             assert!(parse(url).is_ok(), "{url}: {:?}", parse(url));
@@ -152,7 +149,6 @@ mod tests {
         for (url, expected) in [
             ("mysql://app@/app", "has no host"),
             ("mysql://app@db-1", "has no database"),
-            ("mysql://app@db-1/app?socket=/s", "choose one"),
             ("mysql://app@db-1,db-2/app", "only the primary"),
             ("mysql://db-1/app?connections=0", "at least `1`"),
             ("mysql://db-1/app?connections=x", "must be a number"),

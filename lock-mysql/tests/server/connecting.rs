@@ -152,8 +152,14 @@ async fn prefer_uses_plain_text_only_if_the_server_offers_no_tls() {
     };
     let offering = server_with_optional_tls();
     connect(&offering, &format!("sslmode=prefer&ca={}", ca().display())).await.unwrap();
-    let error = connect(&offering, "sslmode=prefer").await.unwrap_err();
-    assert!(error.to_string().contains("set `ca`"), "{error}");
+    let other_ca = lock_harness::certificate("self.crt");
+    for options in ["sslmode=require", &format!("sslmode=prefer&ca={}", other_ca.display())] {
+        let error = connect(&offering, options).await.unwrap_err();
+        assert!(error.to_string().contains("set `ca`"), "{options}: {error}");
+    }
+    offering.run("CREATE USER encrypted REQUIRE SSL; GRANT ALL ON app.* TO encrypted");
+    let url = format!("mysql://encrypted@127.0.0.1:{}/app?sslmode=prefer", offering.port);
+    registry.connect(&url).await.unwrap();
 
     let plain =
         Server::with(&[if offering.is_mariadb() { "--skip-ssl" } else { "--tls-version=" }]);
