@@ -116,6 +116,12 @@ impl RedisProvider {
     /// # }
     /// ```
     pub async fn with_client(client: &redis::Client, options: RedisOptions) -> Result<Self> {
+        // Without our TLS features, the application may have given the driver another library.
+        if cfg!(feature = "tls-no-provider")
+            && let redis::ConnectionAddr::TcpTls { .. } = client.get_connection_info().addr()
+        {
+            crate::config::tls::require_provider()?;
+        }
         let endpoint = Endpoint::Client(Box::new(client.clone()));
         let provider = Self::with_endpoint(endpoint, options).await?;
         Ok(Self { info: with_client_alias(provider.info, client), ..provider })

@@ -5,7 +5,7 @@ pub(crate) mod builder;
 pub(crate) mod driver;
 pub(crate) mod options;
 pub(crate) mod timeouts;
-mod tls;
+pub(crate) mod tls;
 mod topology;
 pub(crate) mod url;
 

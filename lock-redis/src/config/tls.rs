@@ -10,7 +10,7 @@ use lock_core::{Result, connection};
 /// Makes sure that the process has a crypto provider. The driver cannot be given one, and panics
 /// if it finds none.
 #[cfg(feature = "tls-no-provider")]
-pub(super) fn require_provider() -> Result<()> {
+pub(crate) fn require_provider() -> Result<()> {
     // This does nothing if the application has already installed a provider.
     #[cfg(feature = "tls")]
     let _ = rustls::crypto::ring::default_provider().install_default();
@@ -20,7 +20,7 @@ pub(super) fn require_provider() -> Result<()> {
 }
 
 #[cfg(not(feature = "tls-no-provider"))]
-pub(super) fn require_provider() -> Result<()> {
+pub(crate) fn require_provider() -> Result<()> {
     let message = connection::tls_not_enabled("lock-redis").to_string();
     Err(lock_core::Error::new(lock_core::ErrorKind::Unsupported, message))
 }

@@ -254,9 +254,13 @@ impl Connection {
             }
             Ok((generation, opened))
         });
-        // The task is cancelled if its runtime shuts down while it is connecting.
-        let gone =
-            |gone| Err(translate(std::io::Error::other(gone).into()).with_disconnected(true));
+        // The task is cancelled if its runtime shuts down while it is connecting. It panics if an
+        // application's pool needs TLS and has no provider, which cannot be checked in advance.
+        let gone = |gone: tokio::task::JoinError| match gone.to_string().contains("CryptoProvider")
+        {
+            true => Err(lock_core::connection::no_crypto_provider()),
+            false => Err(translate(std::io::Error::other(gone).into()).with_disconnected(true)),
+        };
         task.await.unwrap_or_else(gone).map_err(|error| error.with_effect(Effect::NotApplied))
     }
 }

@@ -146,7 +146,11 @@ fn quorum(scheme: &str, name: &str, nodes: Arc<Vec<Server>>, options: &str) -> F
 }
 
 factory_conformance!(redlock, || async {
-    quorum("redlock", "127.0.0.1", THREE.get(|| three(Server::start)), "")
+    quorum("redlock", "127.0.0.1", THREE.get(|| three(Server::start)), "").rotation(|| async {
+        let nodes = three(Server::start);
+        let url = format!("redlock://{}?node_timeout=1s", hosts("127.0.0.1", &nodes));
+        rotation(&url, nodes, Vec::as_slice)
+    })
 });
 
 factory_conformance!(redlocks, || async {
