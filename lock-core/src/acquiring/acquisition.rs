@@ -1,7 +1,6 @@
 //! The attempt-and-wait loop of an acquisition, and its cleanup.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use tracing::Level;
 
@@ -14,6 +13,7 @@ use crate::engine::wait_queue::{QueueState, Received, Waiter};
 use crate::engine::{Bound, Engine};
 use crate::error::{Effort, Error, ErrorKind, Operation, Result};
 use crate::holding::{Hold, HoldSettings};
+use crate::limiter::Delay;
 use crate::observe::{AcquireOutcome, EventKind};
 
 /// An acquisition in progress.
@@ -28,9 +28,9 @@ pub(crate) struct Acquisition {
     pub(super) waiter: Option<Waiter>,
     pub(super) listener: Listener,
     pub(super) attempts: u32,
-    /// How long an acquisition without a wait was held up by its own client. This counts towards
-    /// the timeout of its only attempt, since the key may be stuck.
-    pub(super) waited_for_release: Duration,
+    /// How long the next attempt was held up by a batch, or by its own client's release if there is
+    /// no wait. This counts towards the attempt's timeout, since the key may be stuck.
+    pub(super) delay: Option<Delay>,
     /// When the acquisition started using its current owner token.
     pub(super) owner_since: Moment,
     pub(super) observed: Observations,
@@ -80,7 +80,7 @@ impl Acquisition {
             waiter: None,
             listener: Listener::default(),
             attempts: 0,
-            waited_for_release: Duration::ZERO,
+            delay: None,
             owner_since: now,
             observed: Observations::default(),
             undo_state: UndoState::default(),
@@ -175,7 +175,9 @@ impl Acquisition {
             () = clock.sleep(max) => {}
         }
         if self.settings.wait == Wait::No {
-            self.waited_for_release = clock.now().since(self.schedule.started);
+            let since = self.schedule.started;
+            let took = clock.now().since(since);
+            self.delay = (!took.is_zero()).then_some(Delay { since, took });
         }
     }
 

@@ -6,14 +6,15 @@ use std::time::Duration;
 
 use super::acquisition::{Acquisition, UndoState};
 use super::schedule::Wait;
-use crate::backend::{Attempt, Busy, Lock, Mode, Verb};
+use crate::backend::{Attempt, BatchResponse, Busy, Lock, Mode, Verb};
 use crate::clock::Moment;
 use crate::engine::Engine;
+use crate::engine::batch::{Outcome, Reply};
 use crate::engine::wait_queue::{Message, Received, Waiter};
 use crate::error::{Effect, Error, ErrorKind, Result};
 use crate::fairness::Fairness;
 use crate::holding::Hold;
-use crate::limiter::{Demand, Priority, Slot, rest_of};
+use crate::limiter::{Delay, Demand, Priority, Slot};
 
 /// An acquisition switches to a fresh owner token after this long without a response.
 const OWNER_ROTATION_TIMEOUT: Duration = Duration::from_secs(2);
@@ -35,9 +36,48 @@ impl Acquisition {
     ///
     /// Fails if the backend has been failing for too long, or returns a permanent error.
     pub(super) async fn attempt(&mut self) -> Result<Option<Arc<Hold>>> {
-        let engine = Arc::clone(&self.bound.engine);
-        let mut slot = match self.enter(&engine).await {
-            Ok(Entered::Admitted(slot)) => slot,
+        let may_batch = self.attempts == 0 && self.delay.is_none() && self.is_uncontended();
+        if may_batch
+            && self.bound.has_company()
+            && let Some(result) = Box::pin(self.attempt_in_batch()).await
+        {
+            return result;
+        }
+        let (engine, key) = (Arc::clone(&self.bound.engine), self.bound.key().clone());
+        engine.unbatched(may_batch.then_some(&key), pin!(self.attempt_alone(&engine))).await
+    }
+
+    /// Returns whether the claim is exclusive and has never waited, as a batch requires.
+    fn is_uncontended(&self) -> bool {
+        self.waiter.is_none() && self.bound.claim.mode() == Mode::Exclusive
+    }
+
+    /// Makes the attempt as part of a batch. Returns `None` if it must be sent individually.
+    async fn attempt_in_batch(&mut self) -> Option<Result<Option<Arc<Hold>>>> {
+        let now = self.now();
+        let (limit, ttl) = (self.time_left(now), self.bound.claim.ttl().as_duration());
+        let deadline = now.after(limit);
+        let member = self.bound.acquire_in_batch(&mut self.undo_state.stray)?;
+        let Reply { outcome, delay } = member.reply(ttl, deadline).await;
+        let response = match outcome {
+            Outcome::Confirmed(BatchResponse::Granted(grant)) => Ok(Attempt::Granted(grant)),
+            Outcome::Confirmed(BatchResponse::Held(busy)) => Ok(Attempt::Held(busy)),
+            Outcome::Failed(error) => Err(error),
+            Outcome::Confirmed(BatchResponse::Released) | Outcome::Unconfirmed => {
+                self.delay = Some(delay);
+                return None;
+            }
+        };
+        let responded = self.now();
+        (self.attempts, self.schedule.last_attempt) = (1, delay.since);
+        self.observed.cut_short = (responded >= deadline).then_some(limit);
+        Some(self.conclude(response, delay.since, responded))
+    }
+
+    async fn attempt_alone(&mut self, engine: &Engine) -> Result<Option<Arc<Hold>>> {
+        let delay = self.delay.take();
+        let mut slot = match self.enter(engine, delay).await {
+            Ok(Entered::Admitted(slot)) => slot.after(delay, engine.request_timeout),
             Ok(Entered::Granted(hold)) => return Ok(Some(hold)),
             Err(error) if error.is_unavailable() => {
                 return self.record_failure(error).map(|()| None);
@@ -46,8 +86,7 @@ impl Acquisition {
         };
         let sent = self.now();
         let ttl = self.bound.claim.ttl().as_duration();
-        let whole =
-            slot.timeout().min(rest_of(engine.request_timeout, self.waited_for_release)).min(ttl);
+        let whole = slot.timeout().min(ttl);
         let limit = whole.min(self.time_left(sent));
         self.update_queue_state(|state| {
             (state.next_request, state.in_flight) = (sent.after(limit), true);
@@ -65,6 +104,16 @@ impl Acquisition {
         self.update_queue_state(|state| state.end_request(responded));
         self.observed.cut_short =
             (limit < whole && responded >= sent.after(limit)).then_some(limit);
+        self.conclude(response, sent, responded)
+    }
+
+    /// Turns the response to an attempt into the attempt's result.
+    fn conclude(
+        &mut self,
+        response: Result<Attempt>,
+        sent: Moment,
+        responded: Moment,
+    ) -> Result<Option<Arc<Hold>>> {
         if response.is_ok() {
             self.bound.engine.latency.record(responded.since(sent));
         }
@@ -75,9 +124,9 @@ impl Acquisition {
     }
 
     /// Waits for a request slot. A holder in this client may hand the key over in the meantime.
-    async fn enter<'a>(&mut self, engine: &'a Engine) -> Result<Entered<'a>> {
+    async fn enter<'a>(&mut self, engine: &'a Engine, delay: Option<Delay>) -> Result<Entered<'a>> {
         let is_retry = self.observed.failing_since.is_some();
-        let since = (!self.waited_for_release.is_zero()).then_some(self.schedule.started);
+        let since = delay.map(|delay| delay.since);
         let demand = Demand { is_retry, since, ..Demand::new(Priority::Other, self.bound.key()) };
         let ticket = match engine.try_enter(demand) {
             Ok(slot) => return Ok(Entered::Admitted(slot)),
@@ -197,6 +246,7 @@ impl Acquisition {
             let message = "the grant arrived after its lease had expired";
             return Err(Error::new(ErrorKind::Unavailable, message));
         }
+        let is_uncontended = self.attempts == 1 && self.is_uncontended();
         if let Some(waiter) = self.waiter.take() {
             // After the last hold of a turn the store picks the next client, so the next head must
             // queue there. The same applies when other clients may share the key, since one of
@@ -215,7 +265,7 @@ impl Acquisition {
         }
         self.undo_state.granted = true;
         let (bound, stray) = (self.bound.clone(), self.undo_state.stray);
-        Ok(Arc::new(Hold::new(bound, received, &self.holding, stray)))
+        Ok(Arc::new(Hold::new(bound, received, &self.holding, stray, is_uncontended)))
     }
 
     /// Records that another owner holds the key, and warns once if the wait may never end.

@@ -52,11 +52,13 @@ pub async fn limited<T>(
     tokio::select! {
         biased;
         response = request => response,
-        () = clock.sleep(limit) => Err(Error::new(
-            ErrorKind::Unavailable,
-            format!("the backend did not respond within {limit:.1?}"),
-        )),
+        () = clock.sleep(limit) => Err(timed_out(limit)),
     }
+}
+
+/// Builds the error for a request that got no response. Its effect is unknown.
+pub(crate) fn timed_out(limit: Duration) -> Error {
+    Error::new(ErrorKind::Unavailable, format!("the backend did not respond within {limit:.1?}"))
 }
 
 /// Checks that a tokio runtime is available. Call this before connecting, since drivers panic

@@ -104,6 +104,7 @@ impl LockClient {
                 source,
                 wait_queues: Arc::default(),
                 own: OwnKeys::default(),
+                coalescer: Default::default(),
                 foreign: ForeignLockers::default(),
                 latency: Latency::default(),
                 request_timeout,

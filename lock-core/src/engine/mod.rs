@@ -1,5 +1,6 @@
 //! Client state shared by the acquiring and holding code.
 
+pub(crate) mod batch;
 mod bound;
 pub(crate) mod foreign;
 pub(crate) mod latency;
@@ -42,6 +43,8 @@ pub(crate) struct Engine {
     pub(crate) wait_queues: Arc<WaitQueues>,
     /// The keys that this client holds or is releasing.
     pub(crate) own: OwnKeys,
+    /// The acquisitions and releases that may share a request.
+    pub(crate) coalescer: batch::Coalescer,
     /// The keys that other lock libraries compete for.
     pub(crate) foreign: ForeignLockers,
     /// The most recently observed backend latency.

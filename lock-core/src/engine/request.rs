@@ -1,12 +1,12 @@
 //! Sending requests to the backend with a timeout, and reporting their outcomes.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use tracing::{Instrument as _, Level, Span};
 
+use super::batch::request_outcome;
 use super::{Bound, Engine};
-use crate::backend::{Grant, RenewBatch, Verb, limited};
+use crate::backend::{Grant, Verb, limited};
 use crate::clock::Moment;
 use crate::error::{Effect, Result};
 use crate::limiter::{Demand, Priority, Slot, Ticket};
@@ -42,6 +42,13 @@ impl Bound {
         Pending::end(pending, &response);
         response
     }
+
+    /// Reports this claim's share of a coalesced request.
+    pub(super) fn report_request(&self, verb: Verb, sent: Moment, outcome: RequestOutcome) {
+        if let Some(mut pending) = self.engine.pending(verb, self.key(), || Some(self.identity())) {
+            (pending.sent, pending.outcome) = (sent, outcome);
+        }
+    }
 }
 
 impl Engine {
@@ -67,14 +74,8 @@ impl Engine {
         let Some(limiter) = self.provider.info().limiter() else {
             return Ok(Slot::unlimited(self.request_timeout));
         };
-        let shard = demand.key.and_then(|key| self.route(|batches| batches.shard(key)));
+        let shard = demand.key.and_then(|key| self.ask_batches(|batches| batches.shard(key)));
         limiter.enter(shard.unwrap_or_default(), demand, self.request_timeout, &*self.clock)
-    }
-
-    /// Asks the backend where a key belongs. Returns `None` if it has no batches, or if it panics,
-    /// which must not stop the renewals of other locks (bug B-W4).
-    pub(crate) fn route<T>(&self, ask: impl FnOnce(&dyn RenewBatch) -> T) -> Option<T> {
-        catch_unwind(AssertUnwindSafe(|| self.provider.as_renew_batch().map(ask))).ok()?
     }
 
     /// Like [`Bound::request`], for a request that has a key but no claim.
@@ -100,7 +101,7 @@ impl Engine {
         limit: Duration,
         send: impl FnMut(bool) -> F,
     ) -> Result<Vec<Option<Grant>>> {
-        let (verb, claims, provider) = (Verb::Renew, batch.len(), self.provider.info().name());
+        let verb = Verb::Renew;
         if let Some(any) = batch.first() {
             any.release_orphans();
         }
@@ -108,13 +109,11 @@ impl Engine {
             .iter()
             .map(|one| self.pending(verb, one.key(), || Some(one.identity())))
             .collect();
-        let span = tracing::trace_span!("request", verb = verb.name(), claims, provider);
-        let responses = self.send(limit, send).instrument(span).await;
-        // With too few or too many results, none of them can be matched to its claim.
-        let responses =
-            responses.map(|all| if all.len() == claims { all } else { vec![None; claims] });
-        for (index, pending) in pending.into_iter().enumerate() {
-            Pending::end(pending, &responses.as_ref().map(|all| all[index]).map_err(Clone::clone));
+        let responses = self.send_batch(verb.name(), batch.len(), limit, send).await;
+        for (index, mut pending) in pending.into_iter().enumerate() {
+            if let Some(pending) = &mut pending {
+                pending.outcome = request_outcome(&responses, index, |_| RequestOutcome::Renewed);
+            }
         }
         responses
     }
@@ -132,7 +131,7 @@ impl Engine {
 
     /// Sends a request with a timeout, resending it if the connection turns out to be closed or a
     /// [login is pending](crate::Error::is_login_pending).
-    fn send<T, F: Future<Output = Result<T>>>(
+    pub(super) fn send<T, F: Future<Output = Result<T>>>(
         &self,
         limit: Duration,
         mut send: impl FnMut(bool) -> F,

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use super::hold::Hold;
 use super::validity::Sent;
 use crate::backend::Grant;
-use crate::error::{Effect, Error};
+use crate::engine::batch;
+use crate::error::{Effect, Error, Result};
 use crate::limiter::Demand;
 
 /// The result of a batch for one lock.
@@ -74,27 +75,21 @@ async fn request(holds: &[Arc<Hold>], mut report: impl FnMut(&Arc<Hold>, Outcome
     let responses = engine.request_batch(&bounds, limit, send).await;
     slot.record(&responses);
     for (index, ((hold, _change), sent)) in members.into_iter().zip(sent).enumerate() {
-        report(hold, apply(hold, sent, responses.as_ref().map(|all| all[index])));
+        report(hold, apply(hold, sent, &responses, index));
     }
 }
 
 /// Applies the response to one lock. It is ignored if the hold has ended in the meantime.
-fn apply(hold: &Hold, sent: Sent, response: Result<Option<Grant>, &Error>) -> Outcome {
-    match response {
-        Ok(Some(grant)) if grant.fencing == hold.grant.fencing => {
+fn apply(hold: &Hold, sent: Sent, responses: &Result<Vec<Option<Grant>>>, index: usize) -> Outcome {
+    if responses.as_ref().is_err_and(|error| error.effect() == Effect::NotApplied) {
+        let _ = hold.refute(sent);
+    }
+    match batch::Outcome::of(responses, index) {
+        batch::Outcome::Confirmed(grant) if grant.fencing == hold.grant.fencing => {
             let _ = hold.confirm(sent);
             Outcome::Renewed
         }
-        Ok(_) => Outcome::Unconfirmed,
-        Err(error) => {
-            if error.effect() == Effect::NotApplied {
-                let _ = hold.refute(sent);
-            }
-            if error.is_unavailable() {
-                Outcome::Failed(error.clone())
-            } else {
-                Outcome::Unconfirmed
-            }
-        }
+        batch::Outcome::Confirmed(_) | batch::Outcome::Unconfirmed => Outcome::Unconfirmed,
+        batch::Outcome::Failed(error) => Outcome::Failed(error),
     }
 }

@@ -38,12 +38,13 @@ pub(crate) struct Hold {
 
 impl Hold {
     /// Creates a hold from a grant. `stray` is true if a late copy of the acquire request may still
-    /// take effect.
+    /// take effect, and `is_uncontended` if an exclusive claim was granted on its first attempt.
     pub(crate) fn new(
         bound: Bound,
         received: Received,
         settings: &HoldSettings,
         stray: bool,
+        is_uncontended: bool,
     ) -> Self {
         let Received { grant, sent, chain } = received;
         let HoldSettings { renewal_queues, max_hold, renewals } = settings;
@@ -69,7 +70,10 @@ impl Hold {
                 over: None,
                 counted: false,
                 reported_lost: false,
-                releasing: Releasing::default(),
+                releasing: Releasing {
+                    may_batch: is_uncontended && !stray,
+                    ..Releasing::default()
+                },
             }),
             changed: Notify::new(),
         }
@@ -87,7 +91,7 @@ impl Hold {
         match response? {
             Renewal::Renewed(grant) => {
                 let received = Received::new(grant, sent);
-                let hold = Self::new(bound, received, &settings, false);
+                let hold = Self::new(bound, received, &settings, false, false);
                 hold.state().resumed = true;
                 if hold.left().is_zero() {
                     let message = "the response arrived after the resumed lease had expired";

@@ -10,6 +10,7 @@ use super::batch::{self, Outcome};
 use super::hold::Hold;
 use super::interval::After;
 use crate::backend::MAX_BATCH;
+use crate::engine::batch::Route;
 
 /// Starts renewing a hold, unless it is already being renewed (bug B-W16).
 pub(crate) fn keep_alive(hold: &Arc<Hold>) {
@@ -58,13 +59,12 @@ fn dispatch(due: Vec<Arc<Hold>>) {
 ///
 /// A batch uses the shortest timeout among its locks, so only timeouts within a factor of two are
 /// grouped. Otherwise a lock with a short TTL could make the other renewals fail.
-fn class(hold: &Hold) -> Option<(u64, u64, u32)> {
+fn class(hold: &Hold) -> Option<(Route, u32)> {
     if hold.state().cold.as_ref().is_some_and(|cold| cold.avoids_batches()) {
         return None;
     }
-    let key = hold.bound.key();
-    let (shard, group) = hold.bound.engine.route(|store| (store.shard(key), store.group(key)))?;
-    Some((shard, group, hold.renewal_timeout().as_millis().checked_ilog2()?))
+    let route = hold.bound.engine.route(hold.bound.key())?;
+    Some((route, hold.renewal_timeout().as_millis().checked_ilog2()?))
 }
 
 /// Renews one lock and returns whether it succeeded.

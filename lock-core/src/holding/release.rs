@@ -1,6 +1,7 @@
 //! Releasing a lock, either to the backend or to this client's next waiter.
 
 use std::future::Future;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use super::state::ReleaseOutcome;
 use crate::backend::{Busy, HandOver, Mode, Release, Transfer, Verb};
 use crate::clock::Moment;
 use crate::engine::Engine;
+use crate::engine::batch::{Outcome, Reply};
 use crate::engine::wait_queue::{HandOverChain, Received, Successor};
 use crate::error::{Effect, Error, ErrorKind, Operation, Result};
 use crate::fairness::Fairness;
@@ -35,10 +37,8 @@ impl Hold {
 
     /// Releases once, failing with [`ErrorKind::Lost`] if the lock had already been lost (guarantee
     /// G4).
-    pub(crate) async fn release(&self) -> Result<()> {
-        // Many releases may be queued for a slot, so the lease keeps being renewed until then.
-        let slot = self.enter(false).await;
-        let outcome = self.complete_release(slot, false).await;
+    pub(crate) async fn release(self: &Arc<Self>) -> Result<()> {
+        let outcome = self.try_release(false).await;
         let lost = |error: Error| Err(self.bound.explain(error, Operation::Release));
         // Report a known loss even if the backend is not responding now.
         if let Some(HoldOutcome::Lost(_)) = self.over() {
@@ -50,10 +50,61 @@ impl Hold {
         }
     }
 
-    /// Waits for the slot of a release request.
-    async fn enter(&self, is_retry: bool) -> Result<Slot<'_>> {
-        let demand = Demand { is_retry, ..Demand::new(Priority::Release, self.bound.key()) };
-        self.bound.engine.enter(demand).await
+    /// Makes one try at releasing, as part of a batch if possible.
+    async fn try_release(self: &Arc<Self>, is_retry: bool) -> Result<ReleaseOutcome> {
+        let (engine, key) = (&*self.bound.engine, self.bound.key());
+        let may_batch =
+            std::mem::take(&mut self.state().releasing.may_batch) && !engine.wait_queues.has(key);
+        let reply = if may_batch && self.bound.has_company() {
+            Box::pin(self.release_in_batch()).await
+        } else {
+            None
+        };
+        let (slot, delay) = match reply {
+            None => (None, None),
+            Some(Reply { outcome: Outcome::Unconfirmed, delay }) => (None, Some(delay)),
+            Some(Reply { outcome: Outcome::Failed(error), .. }) => (Some(Err(error)), None),
+            // Nothing is left to send, so no slot is needed.
+            Some(_) => (Some(Ok(Slot::unlimited(engine.request_timeout))), None),
+        };
+        let counts_as = (may_batch && slot.is_none()).then_some(key);
+        let rest = pin!(async {
+            // Many releases may be queued for a slot, so the lease keeps being renewed until then.
+            let slot = match slot {
+                Some(slot) => slot,
+                None => {
+                    let since = delay.map(|delay| delay.since);
+                    let demand = Demand { is_retry, since, ..Demand::new(Priority::Release, key) };
+                    engine.enter(demand).await.map(|slot| slot.after(delay, engine.request_timeout))
+                }
+            };
+            self.complete_release(slot, is_retry).await
+        });
+        engine.unbatched(counts_as, rest).await
+    }
+
+    /// Sends the first release request as part of a batch, unless there is none to join.
+    async fn release_in_batch(self: &Arc<Self>) -> Option<Reply> {
+        let prepare = || {
+            let hold = Arc::clone(self);
+            Box::new(move || {
+                // An ended hold sends no renewals, so this need not outlast the call.
+                let Some(_change) = hold.try_begin_change() else { return false };
+                hold.end(HoldOutcome::GivenBack);
+                hold.begin_release_request();
+                true
+            }) as _
+        };
+        let mut stray = false;
+        let member = self.bound.release_in_batch(prepare, &mut stray)?;
+        let reply = member.reply(Duration::MAX, Moment::NEVER).await;
+        // If the batch may have freed the key, a later "not held" is excused.
+        self.state().releasing.unconfirmed = stray;
+        if let Outcome::Confirmed(_) = reply.outcome {
+            self.state().releasing.outcome = Some(ReleaseOutcome::new(Release::Released, false));
+            self.record_release(Release::Released, false);
+        }
+        Some(reply)
     }
 
     /// Returns whether the backend has confirmed that no trace of this lock remains.
@@ -197,6 +248,12 @@ impl Hold {
     ) -> Result<ReleaseOutcome> {
         let release = || (*self.bound.lock).release();
         let (response, excused) = self.request_release(Verb::Release, timeout, release).await?;
+        self.record_release(response, break_is_due);
+        Ok(ReleaseOutcome::new(response, excused))
+    }
+
+    /// Tells this client's waiters about a release.
+    fn record_release(&self, response: Release, break_is_due: bool) {
         let Engine { foreign, wait_queues, .. } = &*self.bound.engine;
         let key = self.bound.key();
         if response == Release::Contested {
@@ -210,7 +267,17 @@ impl Hold {
         // The store grants nothing to its queue while foreign lockers compete, so the head has to
         // make its own attempt.
         wait_queues.record_release(key, response == Release::Released);
-        Ok(ReleaseOutcome::new(response, excused))
+    }
+
+    /// Records that a release request is being sent. Returns whether the first one was late, and
+    /// whether an earlier one is unconfirmed.
+    fn begin_release_request(&self) -> (bool, bool) {
+        let now = self.now();
+        let mut state = self.state();
+        let late = now >= state.validity.deadline();
+        let late = *state.releasing.late.get_or_insert(late);
+        // If the caller stops waiting, `unconfirmed` stays true.
+        (late, std::mem::replace(&mut state.releasing.unconfirmed, true))
     }
 
     /// Sends one release request. Returns the response, and whether a "not held" response is
@@ -227,14 +294,7 @@ impl Hold {
         timeout: Duration,
         mut release: impl FnMut() -> F,
     ) -> Result<(T, bool)> {
-        let (late, unconfirmed) = {
-            let now = self.now();
-            let mut state = self.state();
-            let late = now >= state.validity.deadline();
-            let late = *state.releasing.late.get_or_insert(late);
-            // If this future is dropped, `unconfirmed` stays true.
-            (late, std::mem::replace(&mut state.releasing.unconfirmed, true))
-        };
+        let (late, unconfirmed) = self.begin_release_request();
         let mut repeated = false;
         let send = |stray| {
             repeated |= stray;
@@ -258,10 +318,7 @@ impl Hold {
             let validity = hold.state().validity;
             let lasts = hold.now().after(validity.ttl().as_duration());
             let give_up = if validity.is_in_doubt() { Moment::NEVER } else { lasts };
-            let hold = &*hold;
-            let release = |is_retry| async move {
-                hold.complete_release(hold.enter(is_retry).await, is_retry).await
-            };
+            let release = |is_retry| hold.try_release(is_retry);
             if let Err(cause) = hold.bound.retry_until(give_up, pending_release, release).await {
                 hold.bound.report(EventKind::ReleaseFailed { cause });
             }

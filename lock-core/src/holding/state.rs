@@ -143,6 +143,8 @@ impl State {
 /// The progress of a lock's release.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Releasing {
+    /// The next request is the first, and may be part of a batch.
+    pub(super) may_batch: bool,
     /// Whether the local deadline had passed when the first release request was sent.
     pub(super) late: Option<bool>,
     /// A request may have taken effect without a response.

@@ -59,6 +59,26 @@ impl<'a> Demand<'a> {
     }
 }
 
+/// Time that an operation has already spent on an earlier request, which counts towards the timeout
+/// of its next one.
+#[derive(Clone, Copy)]
+pub(crate) struct Delay {
+    pub(crate) since: Moment,
+    pub(crate) took: Duration,
+}
+
+/// Lets other workers run the task that was just woken or spawned.
+///
+/// That task is in this worker's LIFO slot, where it would be stuck if the caller went on to block.
+/// Spawning moves it to a queue that others steal from.
+pub(crate) fn share_woken_task() {
+    if let Ok(runtime) = Handle::try_current()
+        && runtime.runtime_flavor() == RuntimeFlavor::MultiThread
+    {
+        runtime.spawn(async {});
+    }
+}
+
 /// Returns what is left of a timeout after some waiting. At least a tenth remains, so that the
 /// request can still succeed.
 pub(crate) fn rest_of(timeout: Duration, waited: Duration) -> Duration {
@@ -89,8 +109,8 @@ impl RequestLimiter {
         timeout: Duration,
         clock: &'a dyn Clock,
     ) -> Result<Slot<'a>, Box<Ticket<'a>>> {
-        let Demand { priority, is_retry, since, .. } = demand;
-        let request = Request { priority, lanes: self.lanes(demand), timeout, since };
+        let Demand { priority, is_batch, is_retry, since, .. } = demand;
+        let request = Request { priority, is_batch, lanes: self.lanes(demand), timeout, since };
         let now = clock.now();
         let caller = Caller { limiter: self, clock, shard, since: since.unwrap_or(now), is_retry };
         let entered = caller.with_shard(|shard| {
@@ -223,6 +243,14 @@ impl<'a> Slot<'a> {
         self.timeout
     }
 
+    /// Deducts an earlier request's share of the `whole` request timeout.
+    pub(crate) fn after(mut self, delay: Option<Delay>, whole: Duration) -> Self {
+        if let Some(delay) = delay {
+            self.timeout = self.timeout.min(rest_of(whole, delay.took));
+        }
+        self
+    }
+
     /// Returns when the caller started waiting, if the provider limits its requests.
     pub(crate) fn since(&self) -> Option<Moment> {
         self.taken.map(|(caller, _)| caller.since)
@@ -238,13 +266,8 @@ impl Drop for Slot<'_> {
     fn drop(&mut self) {
         if let Some((caller, entry)) = self.taken {
             let now = caller.clock.now();
-            if caller.with_shard(|shard| shard.leave(entry, self.responded, now))
-                && let Ok(runtime) = Handle::try_current()
-                && runtime.runtime_flavor() == RuntimeFlavor::MultiThread
-            {
-                // The renewal's task is now in this worker's LIFO slot, where it would be stuck if
-                // the caller went on to block. Spawning moves it to a queue that others steal from.
-                runtime.spawn(async {});
+            if caller.with_shard(|shard| shard.leave(entry, self.responded, now)) {
+                share_woken_task();
             }
         }
     }

@@ -29,6 +29,7 @@ pub(super) enum Lane {
 #[derive(Clone, Copy)]
 pub(super) struct Request {
     pub(super) priority: Priority,
+    pub(super) is_batch: bool,
     pub(super) lanes: [Option<Lane>; 2],
     pub(super) timeout: Duration,
     /// When the caller started waiting for an earlier request for the same key, if it did.
@@ -115,7 +116,7 @@ impl Shard {
         lane.unwrap_or(&self.queue).last_response
     }
 
-    /// Frees a slot. Returns whether a renewal was admitted in its place.
+    /// Frees a slot. Returns whether a renewal or a batch was admitted in its place.
     pub(super) fn leave(&mut self, entry: Entry, responded: bool, now: Moment) -> bool {
         for lane in self.end(entry).iter().flatten() {
             if let Some(queue) = self.blocked.get_mut(lane) {
@@ -137,9 +138,9 @@ impl Shard {
     }
 
     /// Admits waiting requests in order of priority, passing over those whose lane is full.
-    /// Returns whether one of them was a renewal.
+    /// Returns whether one of them was a renewal or a batch.
     pub(super) fn admit(&mut self, now: Moment) -> bool {
-        let mut has_renewal = false;
+        let mut is_urgent = false;
         while let Some((&entry @ (abandoned, _), _)) = self.in_flight.first_key_value()
             && abandoned <= now
         {
@@ -160,10 +161,10 @@ impl Shard {
             {
                 self.end(entry);
             } else {
-                has_renewal |= matches!(request.priority, Priority::Renewal(_));
+                is_urgent |= request.is_batch || matches!(request.priority, Priority::Renewal(_));
             }
         }
-        has_renewal
+        is_urgent
     }
 
     /// Iterates over the lanes that have both waiting requests and room for one.

@@ -1,7 +1,7 @@
 //! The outcomes of store requests.
 
 use crate::backend::{
-    Attempt, Grant, Occupancy, Release, Renewal, Subscription, Transfer, ValueWrite,
+    Attempt, BatchResponse, Occupancy, Release, Renewal, Subscription, Transfer, ValueWrite,
 };
 use crate::error::ErrorKind;
 use crate::value::ValueSnapshot;
@@ -23,7 +23,7 @@ pub enum RequestOutcome {
     /// The key was freed.
     Released,
     /// The store responded to some other request, such as an inspect or subscribe, or a batch left
-    /// this renewal unconfirmed.
+    /// this operation unconfirmed.
     Answered,
     /// The request failed with an error of this kind.
     Failed(ErrorKind),
@@ -74,10 +74,13 @@ impl Response for Renewal {
     }
 }
 
-/// The result for one claim in a batch.
-impl Response for Option<Grant> {
+impl Response for BatchResponse {
     fn outcome(&self) -> RequestOutcome {
-        self.map_or(RequestOutcome::Answered, |_| RequestOutcome::Renewed)
+        match self {
+            Self::Granted(_) => RequestOutcome::Granted,
+            Self::Held(_) => RequestOutcome::Held,
+            Self::Released => RequestOutcome::Released,
+        }
     }
 }
 

@@ -12,6 +12,7 @@
 mod batches;
 mod blocking;
 mod chaos;
+mod coalescing;
 mod configuration;
 mod containment;
 mod credentials;

@@ -1,0 +1,227 @@
+//! One caller's share of a coalesced request: its timeout, its cancellation and its event.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+
+use super::coalescer::{Kind, TrafficId};
+use super::{Outcome, sender};
+use crate::backend::{BatchOperation, BatchResponse, Claim, Verb, timed_out};
+use crate::clock::Moment;
+use crate::engine::Bound;
+use crate::error::{Effect, Error, ErrorKind};
+use crate::limiter::{Delay, rest_of};
+use crate::mutex;
+use crate::observe::RequestOutcome;
+use crate::value::LockKey;
+
+/// Runs just before an operation is sent, and returns whether it may still be.
+type Prepare = Box<dyn FnOnce() -> bool + Send>;
+
+#[derive(Clone, Copy)]
+enum Progress {
+    Gathering,
+    Sent {
+        at: Moment,
+        timeout: Duration,
+    },
+    /// The caller has left, so the operation must not be sent.
+    Withdrawn,
+}
+
+/// What a batch tells one of its members.
+pub(super) struct Report {
+    pub(super) outcome: Outcome<BatchResponse>,
+    pub(super) event: RequestOutcome,
+    /// The operation may have taken effect, or may yet, beyond what `outcome` says.
+    pub(super) stray: bool,
+}
+
+/// The batch's side of a [`Member`]. Dropping it makes the member proceed individually.
+pub(super) struct Entry {
+    operation: BatchOperation,
+    prepare: Option<Prepare>,
+    joined: Moment,
+    progress: Arc<Mutex<Progress>>,
+    report: oneshot::Sender<Report>,
+}
+
+impl Entry {
+    pub(super) fn key(&self) -> &LockKey {
+        self.operation.claim().key()
+    }
+
+    pub(super) fn kind(&self) -> Kind {
+        Kind::of(&self.operation)
+    }
+
+    /// Marks the operation as sent, unless its caller has left or objects.
+    ///
+    /// `granted` is what the slot has left of the `whole` request timeout. An operation that joined
+    /// late has not waited as long, and keeps more.
+    pub(super) fn depart(
+        self,
+        at: Moment,
+        granted: Duration,
+        whole: Duration,
+    ) -> Option<(BatchOperation, oneshot::Sender<Report>)> {
+        let mut progress = mutex::lock(&self.progress);
+        if matches!(*progress, Progress::Withdrawn) || self.prepare.is_some_and(|ready| !ready()) {
+            return None;
+        }
+        let timeout = granted.max(rest_of(whole, at.since(self.joined)));
+        *progress = Progress::Sent { at, timeout };
+        Some((self.operation, self.report))
+    }
+}
+
+/// The result of a coalesced operation.
+pub(crate) struct Reply {
+    pub(crate) outcome: Outcome<BatchResponse>,
+    /// The time just before the batch was sent, or else when the operation joined it, and how long
+    /// the batch took.
+    pub(crate) delay: Delay,
+}
+
+/// An operation that has joined a batch. Dropping it affects no other member.
+pub(crate) struct Member<'a> {
+    bound: &'a Bound,
+    id: TrafficId,
+    verb: Verb,
+    joined: Moment,
+    progress: Arc<Mutex<Progress>>,
+    report: oneshot::Receiver<Report>,
+    /// The caller's flag for a request with an unknown outcome, updated even on cancellation.
+    stray: &'a mut bool,
+    has_left: bool,
+}
+
+impl Bound {
+    /// Adds an acquire request to a batch, or returns `None` if it should be sent individually.
+    pub(crate) fn acquire_in_batch<'a>(&'a self, stray: &'a mut bool) -> Option<Member<'a>> {
+        self.join_batch(BatchOperation::Acquire, || None, stray)
+    }
+
+    /// Likewise for a release. The closure from `prepare` runs just before the batch is sent, and
+    /// returns whether the release may be part of it.
+    pub(crate) fn release_in_batch<'a>(
+        &'a self,
+        prepare: impl FnOnce() -> Prepare,
+        stray: &'a mut bool,
+    ) -> Option<Member<'a>> {
+        self.join_batch(BatchOperation::Release, || Some(prepare()), stray)
+    }
+
+    /// Returns whether an operation might join a batch. This is cheap.
+    pub(crate) fn has_company(&self) -> bool {
+        !self.engine.coalescer.is_idle()
+    }
+
+    fn join_batch<'a>(
+        &'a self,
+        operation: fn(Claim) -> BatchOperation,
+        prepare: impl FnOnce() -> Option<Prepare>,
+        stray: &'a mut bool,
+    ) -> Option<Member<'a>> {
+        let engine = &self.engine;
+        let id = engine.traffic_id(self.key())?;
+        let joined = engine.clock.now();
+        let (kind, added, progress, report) = engine.coalescer.with(id, |traffic| {
+            traffic.admits(self.key()).then(|| {
+                let (sender, report) = oneshot::channel();
+                let progress = Arc::new(Mutex::new(Progress::Gathering));
+                let entry = Entry {
+                    operation: operation(self.claim.clone()),
+                    prepare: prepare(),
+                    joined,
+                    progress: Arc::clone(&progress),
+                    report: sender,
+                };
+                (entry.kind(), traffic.add(entry), progress, report)
+            })
+        })?;
+        let verb = match kind {
+            Kind::Acquire => Verb::TryAcquire,
+            Kind::Release => Verb::Release,
+        };
+        let member =
+            Member { bound: self, id, verb, joined, progress, report, stray, has_left: false };
+        sender::spawn(engine, id, kind, added);
+        self.release_orphans();
+        Some(member)
+    }
+}
+
+impl Member<'_> {
+    /// Waits for the operation's result, for at most `limit` after the batch is sent and never
+    /// past `deadline`.
+    ///
+    /// Until it is sent, a batch waits for a slot for as long as the store keeps responding.
+    pub(crate) async fn reply(mut self, limit: Duration, deadline: Moment) -> Reply {
+        let engine = &*self.bound.engine;
+        let limit = limit.min(engine.request_timeout);
+        let mut check_at = self.joined.after(limit).min(deadline);
+        let received = loop {
+            tokio::select! {
+                biased;
+                report = &mut self.report => break Some(report.ok()),
+                () = engine.clock.sleep_until(check_at) => {}
+            }
+            let now = engine.clock.now();
+            check_at = deadline.min(match *mutex::lock(&self.progress) {
+                Progress::Sent { at, timeout } => at.after(timeout.min(limit)),
+                // The shortest timeout that the operation can get once it is sent.
+                _ => now.after(rest_of(engine.request_timeout, Duration::MAX).min(limit)),
+            });
+            if now >= check_at {
+                break None;
+            }
+        };
+        let (sent, now) = (self.leave(), engine.clock.now());
+        let took = sent.map_or(Duration::ZERO, |sent| now.since(sent));
+        let (outcome, event, stray) = match received {
+            Some(Some(Report { outcome, event, stray })) => (outcome, event, stray),
+            Some(None) => (Outcome::Unconfirmed, RequestOutcome::Dropped, true),
+            None => {
+                let error = match sent {
+                    Some(_) => timed_out(took),
+                    None => not_sent(now.since(self.joined)),
+                };
+                (Outcome::Failed(error), RequestOutcome::Failed(ErrorKind::Unavailable), true)
+            }
+        };
+        self.record(sent, event, stray);
+        Reply { outcome, delay: Delay { since: sent.unwrap_or(self.joined), took } }
+    }
+
+    /// Leaves the batch, and returns when the operation was sent, if it was.
+    fn leave(&mut self) -> Option<Moment> {
+        self.has_left = true;
+        let progress = std::mem::replace(&mut *mutex::lock(&self.progress), Progress::Withdrawn);
+        self.bound.engine.coalescer.with(self.id, |traffic| traffic.operations -= 1);
+        let Progress::Sent { at, .. } = progress else { return None };
+        Some(at)
+    }
+
+    fn record(&mut self, sent: Option<Moment>, event: RequestOutcome, stray: bool) {
+        if let Some(sent) = sent {
+            *self.stray |= stray;
+            self.bound.report_request(self.verb, sent, event);
+        }
+    }
+}
+
+impl Drop for Member<'_> {
+    fn drop(&mut self) {
+        if !self.has_left {
+            let sent = self.leave();
+            self.record(sent, RequestOutcome::Dropped, true);
+        }
+    }
+}
+
+fn not_sent(waited: Duration) -> Error {
+    let message = format!("too many requests were in flight to send within {waited:.1?}");
+    Error::new(ErrorKind::Unavailable, message).with_effect(Effect::NotApplied)
+}

@@ -1,0 +1,96 @@
+//! Sending many operations in one request (guarantees T3, T4).
+//!
+//! Renewals, acquisitions and releases follow the same rules. Operations with the same [`Route`]
+//! share a request and a slot, the store confirms the ordinary cases, and every other operation is
+//! sent again individually. They differ only in how they meet: renewals are due at known times and
+//! come from the renewal queue, while the others are gathered by the [`Coalescer`] as they arrive.
+
+mod coalescer;
+mod member;
+mod sender;
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::Duration;
+
+use tracing::Instrument as _;
+
+pub(crate) use self::coalescer::Coalescer;
+pub(crate) use self::member::Reply;
+use super::Engine;
+use crate::backend::RenewBatch;
+use crate::error::{Effect, Error, ErrorKind, Result};
+use crate::observe::RequestOutcome;
+use crate::value::LockKey;
+
+/// Where a key's requests go. Only operations with the same route can share a batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub(crate) struct Route {
+    shard: u64,
+    group: u64,
+}
+
+/// The result of a batch for one of its operations.
+pub(crate) enum Outcome<T> {
+    Confirmed(T),
+    /// The operation must be sent individually.
+    Unconfirmed,
+    /// The store was unavailable, so sending the operation individually would not help.
+    Failed(Error),
+}
+
+impl<T: Copy> Outcome<T> {
+    /// Picks one operation's outcome from the result of [`Engine::send_batch`].
+    pub(crate) fn of(responses: &Result<Vec<Option<T>>>, index: usize) -> Self {
+        match responses {
+            Ok(all) => all[index].map_or(Self::Unconfirmed, Self::Confirmed),
+            Err(error) if error.is_unavailable() => Self::Failed(error.clone()),
+            Err(_) => Self::Unconfirmed,
+        }
+    }
+}
+
+/// Describes one operation's share of a batch for its `Request` event.
+pub(super) fn request_outcome<T>(
+    responses: &Result<Vec<Option<T>>>,
+    index: usize,
+    confirmed: impl FnOnce(&T) -> RequestOutcome,
+) -> RequestOutcome {
+    match responses {
+        Ok(all) => all[index].as_ref().map_or(RequestOutcome::Answered, confirmed),
+        Err(error) => RequestOutcome::Failed(error.kind()),
+    }
+}
+
+/// Builds the error for results that cannot be matched to their operations.
+fn mismatch() -> Error {
+    Error::new(ErrorKind::Corrupt, "the results of a batch do not match its operations")
+        .with_effect(Effect::Unknown)
+}
+
+impl Engine {
+    /// Returns a key's route, or `None` if the backend has no batches.
+    pub(crate) fn route(&self, key: &LockKey) -> Option<Route> {
+        self.ask_batches(|store| Route { shard: store.shard(key), group: store.group(key) })
+    }
+
+    /// Asks the backend where a key belongs. Returns `None` if it has no batches, or if it panics,
+    /// which must not stop the renewals of other locks (bug B-W4).
+    pub(super) fn ask_batches<T>(&self, ask: impl FnOnce(&dyn RenewBatch) -> T) -> Option<T> {
+        catch_unwind(AssertUnwindSafe(|| self.provider.as_renew_batch().map(ask))).ok()?
+    }
+
+    /// Sends a batch of `claims` operations like any other request, and returns exactly one result
+    /// for each.
+    pub(super) async fn send_batch<T, F: Future<Output = Result<Vec<Option<T>>>>>(
+        &self,
+        verb: &'static str,
+        claims: usize,
+        limit: Duration,
+        send: impl FnMut(bool) -> F,
+    ) -> Result<Vec<Option<T>>> {
+        let provider = self.provider.info().name();
+        let span = tracing::trace_span!("request", verb, claims, provider);
+        let responses = self.send(limit, send).instrument(span).await?;
+        if responses.len() == claims { Ok(responses) } else { Err(mismatch()) }
+    }
+}

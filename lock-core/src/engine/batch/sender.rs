@@ -1,0 +1,168 @@
+//! The tasks that send coalesced requests.
+//!
+//! No caller sends a batch itself, because the others would depend on that caller being polled.
+
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::Poll;
+
+use tokio::sync::Notify;
+
+use super::coalescer::{Added, Kind, TrafficId};
+use super::member::{Entry, Report};
+use super::{Outcome, mismatch, request_outcome};
+use crate::backend::{BatchOperation, BatchResponse};
+use crate::engine::Engine;
+use crate::error::{Effect, Error, ErrorKind, Result};
+use crate::limiter::{Demand, Priority, Slot, share_woken_task};
+use crate::observe::Response;
+use crate::value::LockKey;
+
+/// Starts the task that an addition to a gathering calls for, if any.
+pub(super) fn spawn(engine: &Arc<Engine>, id: TrafficId, kind: Kind, added: Added) {
+    match added {
+        Added::Nothing => return,
+        Added::Opened(wake) => {
+            let sender = Sender { engine: Arc::clone(engine), id, kind, is_open: true };
+            tokio::spawn(sender.run(wake));
+        }
+        Added::Filled(entries) => {
+            let engine = Arc::clone(engine);
+            tokio::spawn(async move {
+                let Some(key) = entries.first().map(|entry| entry.key().clone()) else { return };
+                if let Ok(slot) = engine.enter(demand(kind, &key)).await {
+                    send(&engine, id, slot, entries).await;
+                }
+            });
+        }
+    }
+    share_woken_task();
+}
+
+fn demand(kind: Kind, key: &LockKey) -> Demand<'_> {
+    let priority = match kind {
+        Kind::Acquire => Priority::Other,
+        Kind::Release => Priority::Release,
+    };
+    Demand { is_batch: true, ..Demand::new(priority, key) }
+}
+
+/// Sends a gathering that has not filled up. If it is dropped first, because it got no slot or its
+/// runtime shut down, the members proceed individually.
+struct Sender {
+    engine: Arc<Engine>,
+    id: TrafficId,
+    kind: Kind,
+    /// The gathering is still this sender's.
+    is_open: bool,
+}
+
+impl Sender {
+    async fn run(mut self, wake: Arc<Notify>) {
+        let (engine, id, kind) = (Arc::clone(&self.engine), self.id, self.kind);
+        let until = engine.coalescer.with(id, |traffic| traffic.held_back_until());
+        if engine.clock.now() < until {
+            tokio::select! {
+                biased;
+                () = wake.notified() => {}
+                () = engine.clock.sleep_until(until) => {}
+            }
+        }
+        let_ready_tasks_run().await;
+        let key = engine.coalescer.with(id, |traffic| traffic.any_key_or_close(kind));
+        self.is_open = key.is_some();
+        let Some(key) = key else { return };
+        let (slot, has_waited) = match engine.try_enter(demand(kind, &key)) {
+            Ok(slot) => (Ok(slot), false),
+            Err(ticket) => (ticket.wait().await, true),
+        };
+        let Ok(slot) = slot else { return };
+        self.is_open = false;
+        let entries = engine.coalescer.with(id, |traffic| {
+            let mut entries = traffic.close(kind);
+            traffic.top_up(&mut entries);
+            entries
+        });
+        // A lone operation is cheaper on the single path, unless it would queue for a slot again.
+        if entries.len() > 1 || has_waited {
+            send(&engine, id, slot, entries).await;
+        } else {
+            drop(slot);
+        }
+    }
+}
+
+impl Drop for Sender {
+    fn drop(&mut self) {
+        if self.is_open {
+            drop(self.engine.coalescer.with(self.id, |traffic| traffic.close(self.kind)));
+        }
+    }
+}
+
+/// Moves this task behind those that are ready, so that the members of a finished batch can join
+/// the next one. `tokio::task::yield_now` would tie it to a worker that may be about to block.
+async fn let_ready_tasks_run() {
+    let mut has_yielded = false;
+    poll_fn(|context| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
+}
+
+/// Sends one batch and reports to its members. Gives up once all of them have left.
+async fn send(engine: &Engine, id: TrafficId, mut slot: Slot<'_>, entries: Vec<Entry>) {
+    let (now, timeout) = (engine.clock.now(), engine.request_timeout);
+    let depart = |entry: Entry| entry.depart(now, slot.timeout(), timeout);
+    let (operations, mut members): (Vec<_>, Vec<_>) =
+        entries.into_iter().filter_map(depart).unzip();
+    if operations.is_empty() {
+        return;
+    }
+    let _in_flight = engine.coalescer.begin(id, 0, now);
+    let mut is_repeated = false;
+    let request = |stray| {
+        is_repeated |= stray;
+        apply(engine, &operations)
+    };
+    let all_left = async {
+        for member in &mut members {
+            member.closed().await;
+        }
+    };
+    let responses = tokio::select! {
+        biased;
+        responses = engine.send_batch("batch", operations.len(), timeout, request) => responses,
+        () = all_left => return,
+    };
+    slot.record(&responses);
+    drop(slot);
+    let may_resend = engine.provider.info().may_resend();
+    for (index, member) in members.into_iter().enumerate() {
+        let stray = match &responses {
+            // A driver's own first copy may have applied what its second one skipped.
+            Ok(all) => is_repeated || may_resend && all[index].is_none(),
+            Err(error) => error.effect() != Effect::NotApplied,
+        };
+        let event = request_outcome(&responses, index, Response::outcome);
+        let _ = member.send(Report { outcome: Outcome::of(&responses, index), event, stray });
+    }
+}
+
+/// Calls the backend, and rejects all results if one cannot belong to its operation.
+async fn apply(engine: &Engine, batch: &[BatchOperation]) -> Result<Vec<Option<BatchResponse>>> {
+    let Some(store) = engine.provider.as_batch() else {
+        let error = Error::new(ErrorKind::Unsupported, "the store no longer supports batches");
+        return Err(error.with_effect(Effect::NotApplied));
+    };
+    let responses = store.apply_batch(batch).await?;
+    let fits = |(operation, response): (&BatchOperation, &Option<BatchResponse>)| {
+        let is_release = matches!(operation, BatchOperation::Release(_));
+        response.is_none_or(|response| (response == BatchResponse::Released) == is_release)
+    };
+    if batch.iter().zip(&responses).all(fits) { Ok(responses) } else { Err(mismatch()) }
+}
