@@ -11,7 +11,7 @@ use crate::config::{PostgresConfig, Source};
 use crate::dial::{CONNECT_TIMEOUT, Dialer, connect_timeout};
 use crate::driver::{Connection, Driver, column, report};
 use crate::native::NativePool;
-use crate::schema::{FIRST_WITH_BATCHES, installed, prepare};
+use crate::schema::{installed, prepare};
 
 /// Session settings, and the one whose value proves that no pooler has dropped them.
 struct Settings {
@@ -57,8 +57,8 @@ pub(crate) struct Connections {
     pub(crate) pooled: bool,
     /// Opens the listening connection, if notifications are available.
     pub(crate) listen: Option<Dialer>,
-    /// Whether the schema had the function `renew_batch` when the provider connected.
-    pub(crate) has_batches: bool,
+    /// The schema's version when the provider connected.
+    pub(crate) version: usize,
     /// The store id, if the server revealed it.
     pub(crate) store_id: Option<String>,
 }
@@ -77,7 +77,7 @@ pub(crate) async fn connect(config: &PostgresConfig) -> Result<Connections> {
         prepare(pool, schema, installed, config.migrate, limit.saturating_mul(MIGRATION)).await?;
     in_time(limit.saturating_mul(CHECKS), check_privileges(pool, schema)).await?;
     let store_id = timeout(limit, store_id(pool, schema)).await.ok().flatten();
-    Ok(Connections { has_batches: version >= FIRST_WITH_BATCHES, store_id, ..connections })
+    Ok(Connections { version, store_id, ..connections })
 }
 
 async fn in_time<T>(limit: Duration, checks: impl Future<Output = Result<T>>) -> Result<T> {
@@ -111,7 +111,7 @@ async fn open_checked(config: &PostgresConfig) -> Result<Connections> {
         check_listen(listen, &*driver).await?;
     }
     let listen = listen.or(direct);
-    Ok(Connections { driver, size, pooled, listen, has_batches: false, store_id: None })
+    Ok(Connections { driver, size, pooled, listen, version: 0, store_id: None })
 }
 
 /// Opens a pool whose sessions have `settings`, or returns `None` if they cannot be applied.

@@ -184,7 +184,7 @@ pub(crate) struct Parts<'a> {
     pub(crate) owner: &'a str,
     pub(crate) mode: i32,
     pub(crate) ttl: i64,
-    note: &'a [u8],
+    pub(crate) note: &'a [u8],
 }
 
 impl<'a> Parts<'a> {

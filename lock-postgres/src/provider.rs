@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use lock_core::backend::{
-    Claim, Examine, Inspect, List, ProviderInfo, RenewBatch, Revoke, Values, require_runtime,
+    Batch, Claim, Examine, Inspect, List, ProviderInfo, RenewBatch, Revoke, Values, require_runtime,
 };
 use lock_core::{Lock, LockProvider, Result};
 
@@ -12,6 +12,7 @@ use crate::config::{PostgresConfig, Source};
 use crate::connect::connect;
 use crate::identity::with_alias;
 use crate::lock::PostgresLock;
+use crate::schema::{FIRST_WITH_APPLY_BATCH, FIRST_WITH_RENEW_BATCH};
 use crate::store::{Setup, Store};
 use crate::waiters::Listener;
 
@@ -66,7 +67,7 @@ impl PostgresProvider {
             driver: connections.driver,
             is_shared: matches!(config.source, Source::Pool(_)),
             prepares: !connections.pooled,
-            has_batches: connections.has_batches,
+            version: connections.version,
             listener: connections.listen.map(Listener::new),
             schema: config.schema,
             idle_ttl: config.idle_ttl,
@@ -110,7 +111,11 @@ impl LockProvider for PostgresProvider {
     }
 
     fn as_renew_batch(&self) -> Option<&dyn RenewBatch> {
-        self.store.has_batches.then_some(&*self.store)
+        (self.store.version >= FIRST_WITH_RENEW_BATCH).then_some(self)
+    }
+
+    fn as_batch(&self) -> Option<&dyn Batch> {
+        (self.store.version >= FIRST_WITH_APPLY_BATCH).then_some(self)
     }
 
     fn as_revoke(&self) -> Option<&dyn Revoke> {

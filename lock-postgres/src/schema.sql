@@ -14,7 +14,7 @@
 -- the current one is nearly always last. With `key = name`, the planner would drop the ordering and read them all.
 --
 -- Expressions are much cheaper than statements, so the functions avoid statements for a key with one holder or no
--- waiters.
+-- waiters. Long arrays are unnested in the select list, which unlike `FROM unnest` does not copy them first.
 --
 -- Rules for changing this file:
 --
@@ -118,24 +118,30 @@ END IF;
 CREATE OR REPLACE FUNCTION {schema}.now() RETURNS bigint LANGUAGE sql VOLATILE AS
 $$ SELECT (extract(epoch FROM clock_timestamp()) * 1000000::numeric)::bigint $$;
 
+-- Returns whether a listening session still exists. It holds an advisory lock on its number until it ends. The probe
+-- releases that lock immediately, because a sweep may try thousands and the server's lock table is limited.
+CREATE OR REPLACE FUNCTION {schema}.is_listening(listener bigint) RETURNS bool LANGUAGE sql VOLATILE AS $$
+    SELECT NOT CASE WHEN pg_try_advisory_lock_shared(listener) THEN pg_advisory_unlock_shared(listener) ELSE false END
+$$;
+
 -- Returns the waiters whose client still listens. Keeps `me` as well, since that client may be listening on a new
 -- connection.
---
--- A listening session holds an advisory lock on its number until it ends. The probe releases that lock immediately,
--- because a sweep may try thousands and the server's lock table is limited.
 CREATE OR REPLACE FUNCTION {schema}.listening(waiters {schema}.waiter[], me text DEFAULT NULL) RETURNS {schema}.waiter[]
 LANGUAGE plpgsql AS $$
 BEGIN
     IF cardinality(waiters) = 0 THEN
         RETURN waiters;
     END IF;
-    RETURN ARRAY(SELECT w FROM unnest(waiters) w WHERE w.owner = me OR NOT CASE
-        WHEN pg_try_advisory_lock_shared(w.listener) THEN pg_advisory_unlock_shared(w.listener) ELSE false
-    END);
+    RETURN ARRAY(SELECT w FROM unnest(waiters) w WHERE w.owner = me OR {schema}.is_listening(w.listener));
 END $$;
 
--- Locks the key until the transaction ends. Returns its row without expired holders, and without waiters whose
--- client has gone, except `me`.
+-- Locks the key until the transaction ends, and returns its row without expired holders.
+--
+-- Two kinds of cleanup are too slow for every request, and wait for the first one in each second:
+--
+-- * Waiters whose client has gone, except `me`. `serve` checks the ones that it reaches.
+-- * Expired readers, as long as they cannot keep a claim out: the first reader is live, there is room for another, and
+--   the key has no waiters. `place_of` ignores them.
 --
 -- Rejects a request that has passed its deadline, because the tombstone that should stop it may have been deleted. The
 -- delay can come from the network, a pooler, or another operation on the key.
@@ -148,14 +154,17 @@ LANGUAGE plpgsql AS $$
 DECLARE
     k {schema}.keys;
     present bigint;
+    recent bool;
 BEGIN
     PERFORM pg_advisory_xact_lock(hashtextextended(name, '{schema}.keys'::regclass::oid::bigint));
     present := {schema}.now();
     IF present > deadline THEN
         RAISE EXCEPTION 'the request arrived after its deadline' USING ERRCODE = 'LK001';
     END IF;
+    -- Appending nothing decompresses large arrays once, instead of in every expression that uses them.
     WITH none AS (DELETE FROM {schema}.keys WHERE false)
-    SELECT * INTO k FROM {schema}.keys WHERE key BETWEEN name AND name ORDER BY key DESC LIMIT 1;
+    SELECT key, fencing, holders || '{}', waiters || '{}', changed INTO k
+    FROM {schema}.keys WHERE key BETWEEN name AND name ORDER BY key DESC LIMIT 1;
     IF NOT FOUND THEN
         k.key := name;
         SELECT coalesce(max(fencing), 0) INTO k.fencing FROM {schema}.swept;
@@ -163,13 +172,25 @@ BEGIN
         k.waiters := '{}';
         k.changed := 0;
     END IF;
-    IF cardinality(k.holders) > 1 OR k.holders[1].ends <= present THEN
-        k.holders := ARRAY(SELECT h FROM unnest(k.holders) h WHERE h.ends > present);
+    recent := k.changed / 1000000 = present / 1000000;
+    IF k.holders[1].ends <= present OR cardinality(k.holders) > 1 AND NOT (
+        recent AND k.holders[1].mode = -1 AND cardinality(k.holders) < 1024 AND cardinality(k.waiters) = 0
+    ) THEN
+        k.holders := ARRAY(SELECT h FROM (SELECT unnest(k.holders)) every (h) WHERE (h).ends > present);
     END IF;
-    IF cardinality(k.waiters) > 0 THEN
+    IF cardinality(k.waiters) > 0 AND NOT recent THEN
         k.waiters := {schema}.listening(k.waiters, me);
     END IF;
     RETURN k;
+END $$;
+
+-- Makes the transaction compress large rows with LZ4, if the server was built with it. The default method would take
+-- most of a request's time on a key with many holders or waiters. Setting the method on the table would block requests.
+CREATE OR REPLACE FUNCTION {schema}.prefer_lz4() RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM set_config('default_toast_compression', 'lz4', true);
+EXCEPTION WHEN invalid_parameter_value THEN
+    NULL;
 END $$;
 
 -- Writes a row back. If `durable`, the commit waits for the WAL flush. Grants, renewals and tombstones need that. A
@@ -182,6 +203,9 @@ BEGIN
     ELSIF current_setting('synchronous_commit') IN ('off', 'local') THEN
         PERFORM set_config('synchronous_commit', 'on', true);
     END IF;
+    IF cardinality(k.holders) + cardinality(k.waiters) > 16 THEN
+        PERFORM {schema}.prefer_lz4();
+    END IF;
     k.changed := {schema}.now();
     UPDATE {schema}.keys AS old
     SET fencing = k.fencing, holders = k.holders, waiters = k.waiters, changed = k.changed
@@ -193,8 +217,8 @@ BEGIN
     END IF;
 END $$;
 
--- Returns whether a claim of this mode can be granted alongside these holders. A key has at most 1,024 readers, because
--- each request writes the whole row.
+-- Returns whether a claim of this mode can be granted alongside these holders, which are all of one kind. A key has at
+-- most 1,024 readers, because each request writes the whole row.
 CREATE OR REPLACE FUNCTION {schema}.fits(mode int, holders {schema}.holder[]) RETURNS bool
 LANGUAGE plpgsql IMMUTABLE AS $$
 BEGIN
@@ -203,23 +227,30 @@ BEGIN
     ELSIF mode = 0 THEN
         RETURN false;
     ELSIF mode = -1 THEN
-        RETURN cardinality(holders) < 1024 AND -1 = ALL (SELECT h.mode FROM unnest(holders) h);
+        RETURN cardinality(holders) < 1024 AND holders[1].mode = -1;
     END IF;
-    RETURN cardinality(holders) < mode AND 0 < ALL (SELECT h.mode FROM unnest(holders) h);
+    RETURN cardinality(holders) < mode AND holders[1].mode > 0;
 END $$;
 
 -- Returns the position of an owner among the holders, or null. Only a grant of the same kind counts: exclusive,
 -- shared, or a permit.
 CREATE OR REPLACE FUNCTION {schema}.place_of(me text, mode int, holders {schema}.holder[]) RETURNS int
-LANGUAGE plpgsql IMMUTABLE AS $$
+LANGUAGE plpgsql STABLE AS $$
+DECLARE
+    last int := cardinality(holders);
 BEGIN
-    IF cardinality(holders) <= 1 THEN
-        RETURN CASE WHEN holders[1].owner = me AND sign(holders[1].mode) = sign(mode) THEN 1 END;
+    -- The latest holder is the most likely one, because the others have stayed for longer.
+    IF holders[last].owner = me AND sign(holders[last].mode) = sign(mode)
+        AND (mode <> -1 OR holders[last].ends > {schema}.now())
+    THEN
+        RETURN last;
+    ELSIF last <= 1 THEN
+        RETURN NULL;
     END IF;
     RETURN (
-        SELECT h.place FROM unnest(holders) WITH ORDINALITY
-            AS h (owner, mode, seat, fencing, ends, note, place)
-        WHERE h.owner = me AND sign(h.mode) = sign(place_of.mode)
+        SELECT place FROM (SELECT unnest(holders), generate_series(1, last)) every (h, place)
+        WHERE (h).owner = me AND sign((h).mode) = sign(mode) AND (mode <> -1 OR (h).ends > {schema}.now())
+        LIMIT 1
     );
 END $$;
 
@@ -263,8 +294,8 @@ BEGIN
     RETURN k;
 END $$;
 
--- Grants the key to the waiters at the head of the queue. Stops before `asking`, the owner of the current request, and
--- before the first waiter that does not fit.
+-- Grants the key to the waiters at the head of the queue, and drops those whose client has gone. Stops before `asking`,
+-- the owner of the current request, and before the first waiter that does not fit.
 --
 -- The client must confirm each grant within a one-second window. Until then, the claim stays in `waiters`, with the
 -- window as its `ttl`. If such a claim no longer holds the key, its client is stopped or cut off and has let the grant
@@ -278,7 +309,8 @@ DECLARE
     w {schema}.waiter;
 BEGIN
     SELECT coalesce(min(lapsed.ttl) / 2, 1000000) INTO span FROM unnest(k.waiters) lapsed
-    WHERE lapsed.queued IS NULL AND lapsed.owner <> ALL (ARRAY(SELECT h.owner FROM unnest(k.holders) h));
+    WHERE lapsed.queued IS NULL AND lapsed.owner <> ALL (ARRAY(SELECT h.owner FROM unnest(k.holders) h))
+    AND (lapsed.owner = asking OR {schema}.is_listening(lapsed.listener));
     IF span < 60000 THEN
         PERFORM pg_notify('locks_' || other.listener, 'hint ' || other.id)
         FROM unnest(k.waiters) other WHERE other.queued AND other.owner IS DISTINCT FROM asking;
@@ -287,7 +319,12 @@ BEGIN
     END IF;
     FOREACH w IN ARRAY k.waiters LOOP
         CONTINUE WHEN w.queued IS NOT TRUE;
-        EXIT WHEN w.owner = asking OR NOT {schema}.fits(w.mode, k.holders);
+        EXIT WHEN w.owner = asking;
+        IF NOT {schema}.is_listening(w.listener) THEN
+            k.waiters := {schema}.listening(k.waiters, asking);
+            RETURN {schema}.serve(k, asking);
+        END IF;
+        EXIT WHEN NOT {schema}.fits(w.mode, k.holders);
         k := {schema}.add_holder(k, w.owner, w.mode, least(w.ttl, span), w.note, NULL);
         k.waiters := k.waiters || ROW(w.owner, w.mode, span, NULL, NULL, w.listener, w.id)::{schema}.waiter;
         PERFORM pg_notify('locks_' || w.listener, 'granted ' || w.id);
@@ -299,7 +336,7 @@ END $$;
 CREATE OR REPLACE FUNCTION {schema}.serve_after_leaving(k {schema}.keys) RETURNS {schema}.keys
 LANGUAGE plpgsql AS $$
 BEGIN
-    IF cardinality(k.waiters) = 0 OR cardinality(k.waiters) = 1 AND k.waiters[1].queued AND k.holders[1].mode = 0 THEN
+    IF cardinality(k.waiters) = 0 OR k.holders[1].mode = 0 THEN
         RETURN k;
     END IF;
     k := {schema}.serve(k, NULL);
@@ -337,7 +374,17 @@ BEGIN
         answer := 'undone';
         RETURN;
     END IF;
-    IF cardinality(k.waiters) > 0 THEN
+    IF k.holders[1].mode = 0 AND k.holders[1].owner <> me THEN
+        -- Most requests on a contended key are polls by its waiters, which change nothing.
+        IF queue IS NULL OR EXISTS (
+            SELECT FROM (SELECT unnest(k.waiters)) every (w)
+            WHERE (w).owner = me AND (w).queued >= queue AND (w).listener = acquire.listener
+        ) THEN
+            answer := 'held';
+            remaining := k.holders[1].ends - present;
+            RETURN;
+        END IF;
+    ELSIF cardinality(k.waiters) > 0 AND k.holders[1].mode IS DISTINCT FROM 0 THEN
         k := {schema}.serve(k, me);
         SELECT w.owner INTO head FROM unnest(k.waiters) w WHERE w.queued LIMIT 1;
     END IF;
@@ -354,7 +401,9 @@ BEGIN
         IF cardinality(k.waiters) > 0 THEN
             -- This client is alive, so the next grant by the queue has a whole window.
             k.waiters := ARRAY(SELECT w FROM unnest(k.waiters) w WHERE w.queued IS NOT NULL);
-            k := {schema}.serve(k, NULL);
+            IF mode <> 0 THEN
+                k := {schema}.serve(k, NULL);
+            END IF;
         END IF;
         answer := 'granted';
         fencing := k.holders[place].fencing;
@@ -365,7 +414,7 @@ BEGIN
         SELECT CASE WHEN acquire.mode > 0 AND min(h.mode) > 0 THEN min(h.ends) ELSE max(h.ends) END - {schema}.now()
         INTO remaining FROM unnest(k.holders) h;
     END IF;
-    IF place IS NOT NULL OR k IS DISTINCT FROM before THEN
+    IF place IS NOT NULL OR k *<> before THEN
         PERFORM {schema}.save(k, place IS NOT NULL);
     END IF;
 END $$;
@@ -443,7 +492,7 @@ BEGIN
         PERFORM set_config('synchronous_commit', 'on', true);
     END IF;
     -- An operator's open transaction may have one of the rows. `SKIP LOCKED` would write one more WAL record per row.
-    PERFORM set_config('lock_timeout', '100ms', true);
+    PERFORM set_config('lock_timeout', '100ms', true), {schema}.prefer_lz4();
     fencings := array_fill(NULL::bigint, ARRAY[cardinality(names)]);
     seats := array_fill(NULL::int, ARRAY[cardinality(names)]);
     FOR renewed IN
@@ -471,11 +520,12 @@ CREATE OR REPLACE FUNCTION {schema}.release(
 ) LANGUAGE plpgsql AS $$
 DECLARE
     k {schema}.keys := {schema}.open_key(name, deadline);
+    place int := {schema}.place_of(me, mode, k.holders);
 BEGIN
     present := {schema}.now();
-    held := {schema}.place_of(me, mode, k.holders) IS NOT NULL;
+    held := place IS NOT NULL;
     IF held THEN
-        k.holders := {schema}.without(me, k.holders);
+        k.holders := k.holders[:place - 1] || k.holders[place + 1:];
     ELSE
         INSERT INTO {schema}.tombstones AS t VALUES (name, me, present + 60000000)
         ON CONFLICT (key, owner) DO UPDATE SET ends = excluded.ends;
@@ -483,6 +533,86 @@ BEGIN
     k.waiters := {schema}.without(me, k.waiters);
     k := {schema}.serve_after_leaving(k);
     PERFORM {schema}.save(k, NOT held);
+END $$;
+
+-- Acquires and releases many exclusive locks in one transaction. Each array has one element per operation, and a null
+-- TTL means a release. The results list the operations that were handled, by their place in the arrays: `granted` with
+-- the fencing token, `held` with the time that the holder has left, or `released`.
+--
+-- It changes nothing for any other operation, which the client then sends to `acquire` or `release`: a null or repeated
+-- name, a key that is locked or has waiters, an owner with a tombstone, and a repeated grant or release. Notifying
+-- waiters here would hold the server-wide lock of `NOTIFY` while the grants are flushed.
+CREATE OR REPLACE FUNCTION {schema}.apply_batch(
+    deadline bigint, names text[], owners text[], ttls bigint[], notes bytea[],
+    OUT places int[], OUT answers text[], OUT numbers bigint[], OUT present bigint
+) LANGUAGE plpgsql SET plan_cache_mode = force_generic_plan AS $$
+DECLARE
+    -- The rows are read by a later statement, whose snapshot includes the work of the locks' previous owners.
+    locked text[] := ARRAY(
+        SELECT CASE WHEN array_position(names, name) = place
+            AND pg_try_advisory_xact_lock(hashtextextended(name, '{schema}.keys'::regclass::oid::bigint)) THEN name END
+        FROM unnest(names) WITH ORDINALITY c (name, place)
+    );
+    setting text;
+BEGIN
+    present := {schema}.now();
+    IF present > deadline THEN
+        RAISE EXCEPTION 'the request arrived after its deadline' USING ERRCODE = 'LK001';
+    END IF;
+    -- A row that a sweep or an operator has locked has an `xmax`, which is cheaper to check than `SKIP LOCKED`. The
+    -- timeout covers a row that is locked after the check, and a locked table.
+    setting := set_config('lock_timeout', '100ms', true);
+    WITH asked AS MATERIALIZED (
+        SELECT c.*, k.ctid AS version, k.holder,
+            greatest(coalesce(k.fencing, (SELECT max(fencing) FROM {schema}.swept)) + 1, present) AS token,
+            CASE
+                WHEN k.xmax <> 0 THEN NULL
+                WHEN c.ttl IS NULL THEN CASE
+                    WHEN (k.holder).owner = c.owner AND (k.holder).mode = 0 AND (k.holder).ends > present
+                    AND cardinality(k.waiters) = 0 THEN 'released'
+                END
+                WHEN (SELECT t.ends FROM {schema}.tombstones t WHERE t.key = c.name AND t.owner = c.owner) > present
+                    THEN NULL
+                WHEN (k.holder).ends > present THEN CASE
+                    WHEN (k.holder).owner <> c.owner AND (k.holder).mode = 0 THEN 'held'
+                END
+                WHEN cardinality(k.waiters) > 0 THEN NULL
+                WHEN cardinality(k.holders) > 1 AND (SELECT max(h.ends) FROM unnest(k.holders) h) > present THEN NULL
+                ELSE 'granted'
+            END AS answer
+        FROM unnest(locked, owners, ttls, notes) WITH ORDINALITY c (name, owner, ttl, note, place)
+        LEFT JOIN LATERAL (
+            SELECT ctid, xmax, fencing, holders, holders[1] AS holder, waiters
+            FROM {schema}.keys WHERE key BETWEEN c.name AND c.name ORDER BY key DESC LIMIT 1
+        ) k ON true
+        WHERE c.name IS NOT NULL
+    ), updated AS (
+        UPDATE {schema}.keys k SET changed = present,
+            fencing = CASE a.answer WHEN 'granted' THEN a.token ELSE k.fencing END,
+            holders = CASE a.answer
+                WHEN 'granted' THEN ARRAY[ROW(a.owner, 0, NULL, a.token, present + a.ttl, a.note)::{schema}.holder]
+                ELSE '{}'
+            END
+        FROM asked a WHERE k.ctid = a.version AND a.answer <> 'held'
+        RETURNING a.place, a.answer, k.fencing
+    ), inserted AS (
+        INSERT INTO {schema}.keys
+        SELECT name, token, ARRAY[ROW(owner, 0, NULL, token, present + ttl, note)::{schema}.holder], '{}', present
+        FROM asked WHERE version IS NULL AND answer = 'granted'
+        ON CONFLICT (key) DO NOTHING
+        RETURNING array_position(names, key), 'granted'::text, fencing
+    )
+    SELECT coalesce(array_agg(place), '{}'), coalesce(array_agg(answer), '{}'), coalesce(array_agg(number), '{}')
+    INTO places, answers, numbers FROM (
+        TABLE updated UNION ALL TABLE inserted
+        UNION ALL SELECT place, answer, (holder).ends - present FROM asked WHERE answer = 'held'
+    ) handled (place, answer, number);
+    -- As in `save`, only grants wait for the WAL flush.
+    IF 'granted' <> ALL (answers) THEN
+        setting := set_config('synchronous_commit', 'off', true);
+    ELSIF current_setting('synchronous_commit') IN ('off', 'local') THEN
+        setting := set_config('synchronous_commit', 'on', true);
+    END IF;
 END $$;
 
 -- Releases the key and grants it to the same client's next claim, ahead of the queue. `fencing` is null if that claim
@@ -520,9 +650,11 @@ BEGIN
         seat := k.holders[place].seat;
     END IF;
     k := {schema}.serve_after_leaving(k);
-    others := k.waiters[1].queued IS NOT NULL;
+    others := k.waiters[1].queued IS NOT NULL AND {schema}.is_listening(k.waiters[1].listener);
     IF NOT others AND cardinality(k.waiters) > 1 THEN
-        others := EXISTS (SELECT FROM unnest(k.waiters) w WHERE w.queued IS NOT NULL);
+        others := EXISTS (
+            SELECT FROM unnest(k.waiters) w WHERE w.queued IS NOT NULL AND {schema}.is_listening(w.listener)
+        );
     END IF;
     PERFORM {schema}.save(k, true);
 END $$;
@@ -670,7 +802,9 @@ END $$;
 FOR name, model IN
     SELECT added.function, '{schema}.' || added.beside
     FROM (VALUES
-        (4, 'fingerprint', 'inspect'), (5, 'renew_batch', 'renew'), (6, 'read_value', 'acquire'), (6, 'swap_value', 'acquire')
+        (4, 'fingerprint', 'inspect'), (5, 'renew_batch', 'renew'),
+        (6, 'read_value', 'acquire'), (6, 'swap_value', 'acquire'),
+        (7, 'apply_batch', 'acquire'), (7, 'is_listening', 'listening'), (7, 'prefer_lz4', 'save')
     ) added (version, function, beside)
     WHERE added.version > coalesce(installed, 0)
 LOOP
@@ -693,7 +827,8 @@ END LOOP;
 -- `jit`: without `enable_seqscan`, even the scan of a table with one row seems so expensive that the server would
 -- compile it, which takes longer than any operation.
 FOREACH name IN ARRAY '{
-    acquire, renew, renew_batch, release, hand_over, inspect, fingerprint, read_value, swap_value, sweep, fence
+    acquire, renew, renew_batch, release, apply_batch, hand_over, inspect, fingerprint,
+    read_value, swap_value, sweep, fence
 }'::text[] LOOP
     EXECUTE format('ALTER FUNCTION {schema}.%I
         SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off', name);

@@ -44,8 +44,8 @@ pub(crate) struct Setup {
     pub(crate) is_shared: bool,
     /// Whether statements may be prepared, which rules out a pooler.
     pub(crate) prepares: bool,
-    /// Whether the schema had the function `renew_batch` when the provider connected.
-    pub(crate) has_batches: bool,
+    /// The schema's version when the provider connected.
+    pub(crate) version: usize,
     pub(crate) listener: Option<Listener>,
     pub(crate) schema: String,
     pub(crate) idle_ttl: Duration,
@@ -55,7 +55,7 @@ pub(crate) struct Setup {
 pub(crate) struct Store {
     pub(crate) driver: Arc<dyn Driver>,
     pub(crate) prepares: bool,
-    pub(crate) has_batches: bool,
+    pub(crate) version: usize,
     pub(crate) listener: Option<Listener>,
     pub(crate) schema: String,
     idle_ttl: Duration,
@@ -65,9 +65,9 @@ pub(crate) struct Store {
 
 impl Store {
     pub(crate) fn new(setup: Setup) -> Self {
-        let Setup { driver, is_shared, prepares, has_batches, listener, schema, idle_ttl } = setup;
+        let Setup { driver, is_shared, prepares, version, listener, schema, idle_ttl } = setup;
         let (lender, clock) = (Lender::new(Arc::clone(&driver), is_shared), ServerClock::new());
-        Self { driver, prepares, has_batches, listener, schema, idle_ttl, clock, lender }
+        Self { driver, prepares, version, listener, schema, idle_ttl, clock, lender }
     }
 
     /// Calls the function of a lock operation. Passes the request's deadline as the first argument,
@@ -78,16 +78,27 @@ impl Store {
         key: Option<&str>,
         arguments: &[Argument<'_>],
     ) -> Result<Row> {
+        self.call_for(function, key, function != "acquire", arguments).await
+    }
+
+    /// Like [`call`](Self::call), for a function that serves a holder only in some calls.
+    pub(crate) async fn call_for(
+        &self,
+        function: &str,
+        key: Option<&str>,
+        is_for_holder: bool,
+        arguments: &[Argument<'_>],
+    ) -> Result<Row> {
         // A lock must not be lost or stay held because the application is using the whole pool. The
         // holder may even be what would free the pool.
-        let purpose = Purpose { key, is_for_holder: function != "acquire", is_blocked: false };
+        let purpose = Purpose { key, is_for_holder, is_blocked: false };
         let mut is_retry = false;
         loop {
             let deadline = self.clock.now() + micros(MAX_REQUEST_AGE);
             let mut all: Vec<Argument<'_>> = vec![(&deadline, Type::INT8)];
             all.extend_from_slice(arguments);
             let sql = self.invocation(function, all.len());
-            // The keys of a batch are renewed individually rather than wait for a blocked row.
+            // The keys of a batch are sent individually rather than wait for a blocked row.
             let rows = match key {
                 Some(_) => self.run(&sql, &all, purpose).await,
                 None => self.run_once(&sql, &all, purpose).await,

@@ -16,7 +16,7 @@ use super::listener::{SqlxListener, check_listen, connect_directly};
 use super::pool::SqlxPool;
 use crate::checks::{check_privileges, check_server, store_id};
 use crate::provider::{PostgresProvider, info};
-use crate::schema::{FIRST_WITH_BATCHES, check_name, installed, prepare};
+use crate::schema::{check_name, installed, prepare};
 use crate::store::Setup;
 use crate::waiters::Listener;
 
@@ -110,7 +110,7 @@ impl SqlxConfig {
             driver: Arc::new(pool),
             is_shared: true,
             prepares: route.prepares,
-            has_batches: version >= FIRST_WITH_BATCHES,
+            version,
             listener: listens.then(|| Listener::new(listener)),
             schema: self.schema,
             idle_ttl: self.idle_ttl,

@@ -8,7 +8,9 @@ const CYCLE: &str = "
     PERFORM locks.acquire(NULL, 'k', 'me', 0, 600000000, '', NULL, NULL, NULL, NULL);
     PERFORM locks.renew_batch(NULL, '{k}', '{me}', '{0}', '{600000000}');
     PERFORM locks.inspect('k');
-    ASSERT (locks.release(NULL, 'k', 'me', 0)).held;";
+    ASSERT (locks.release(NULL, 'k', 'me', 0)).held;
+    ASSERT (locks.apply_batch(NULL, '{k}', '{me}', '{600000000}', '{x}')).answers = '{granted}';
+    ASSERT (locks.apply_batch(NULL, '{k}', '{me}', '{NULL}', '{NULL}')).answers = '{released}';";
 
 #[tokio::test]
 async fn request_reads_no_old_row_versions() {
@@ -28,5 +30,5 @@ async fn request_reads_no_old_row_versions() {
     let before = number(entries).await;
     busy.batch_execute(&format!("DO $$ BEGIN {CYCLE} END $$")).await.unwrap();
     let read = number(entries).await - before;
-    assert!((4..20).contains(&read), "four requests read {read} index entries");
+    assert!((6..20).contains(&read), "six requests read {read} index entries");
 }

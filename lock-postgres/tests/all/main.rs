@@ -9,10 +9,12 @@
 
 mod batches;
 mod clients;
+mod coalescing;
 mod conformance;
 mod connecting;
 mod contained;
 mod credentials;
+mod crowds;
 mod deployments;
 mod duplicates;
 mod events;

@@ -17,13 +17,14 @@ use crate::support::{
 pub(crate) const FIRST: &str = include_str!("../released/v1.sql");
 
 /// The hash of the SQL of each version, the newest last.
-const HASHES: [u64; 6] = [
+const HASHES: [u64; 7] = [
     0x4279_e92d_bc19_cdc2,
     0x7cb5_2ce2_90c0_319b,
     0xdc4f_9c97_c48c_8924,
     0x150b_0ae6_8845_7ff9,
     0xe1ff_80f2_98c3_70c9,
     0xffba_f615_49cd_a9f6,
+    0x69a5_b142_1c29_3b70,
 ];
 
 /// The version that this crate creates.
@@ -200,8 +201,12 @@ async fn granted_privileges_survive_an_upgrade() {
     assert!(keys.contains("reader=r/") && keys.contains("granted=arwd/"), "{keys}");
     let table = [keys.replace("keys", "fenced_values")];
     let indexes = ["fenced_values_ends", "fenced_values_pkey"].map(str::to_owned);
-    let functions = ["fingerprint", "read_value", "renew_batch", "swap_value"].map(granted);
-    assert_eq!(new, [&table[..], &indexes, &functions].concat());
+    let functions =
+        "apply_batch fingerprint is_listening prefer_lz4 read_value renew_batch swap_value";
+    let functions: Vec<_> = functions.split(' ').map(granted).collect();
+    let mut expected = [&table[..], &indexes, &functions].concat();
+    expected.sort();
+    assert_eq!(new, expected);
     let locks = patient(PostgresConfig::new(config.user("granted").clone())).await;
     let guard = locks.lock("k").acquire().await.unwrap();
     guard.set_value(&guard.value().await.unwrap(), "page 1", PATIENCE).await.unwrap();
@@ -277,7 +282,12 @@ async fn only_an_upgraded_schema_gets_batches() {
         let config = PostgresConfig::new(database.config()).migrate(migrates);
         let provider = PostgresProvider::connect(config).await.unwrap();
         assert_eq!(provider.as_renew_batch().is_some(), has_batches);
+        assert_eq!(provider.as_batch().is_some(), has_batches);
     }
+    let sixth = "CREATE OR REPLACE FUNCTION locks.version() RETURNS int LANGUAGE sql AS 'SELECT 6'";
+    database.run(sixth).await;
+    let provider = PostgresProvider::connect(PostgresConfig::new(database.config())).await.unwrap();
+    assert!(provider.as_renew_batch().is_some() && provider.as_batch().is_none());
 }
 
 #[tokio::test]
