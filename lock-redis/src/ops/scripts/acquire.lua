@@ -1,16 +1,17 @@
--- Grants a free key, or grants it again to the owner that holds it (laws E1, E2, F1, U1, X1).
+-- Grants a free key, or confirms the grant of the owner that holds it (guarantees E1, E2, F1, U1,
+-- X1).
 --
 -- KEYS  1 lock   2 fence   3 tombstone of this owner   4 queue   5 node mark, in a quorum
--- ARGV  1 owner token, byte 31 and metadata   2 ttl in ms
---       3 the least that a new fencing token should be, or 0
+-- ARGV  1 owner token, byte 31 and metadata   2 TTL in ms
+--       3 the minimum for a new fencing token, or 0
 --       outside a quorum:
---       4 the queue entry of this owner, if it ever listened
---       5 '1' if this owner takes a place in the queue when it is refused
+--       4 the queue entry of this owner, if it has ever subscribed
+--       5 '1' if this owner should join the queue if it is rejected
 --       in a quorum:
---       4 for how many ms a node without its mark grants nothing
+--       4 how many ms a node without its mark must withhold grants
 --       5 the process that the caller is connected to, if it is known
 -- Returns the fencing token
---   | the ms left to another owner of ours; {'joined', the ms left} if this owner is new in the queue
+--   | the ms left to another owner of ours; {'joined', the ms left} if this owner joined the queue
 --   | {'contested', the ms left or -1, 0 if one of ours holds the key, 1 if a foreign string does,
 --     2 if foreign data of another type does}
 --   | {'undone'} | {'foreign'} | {'fence', why} | {'settling', ms}
@@ -70,7 +71,7 @@ elseif string.sub(held, 1, 22) == string.sub(ARGV[1], 1, 22) then
   if last == 0 then
     return {'fence', 'it is gone although the lock is held'}
   end
-  -- A grant by the queue has no metadata. Add it, unless the server is out of memory.
+  -- A grant made by the queue has no metadata, so add it unless the server is out of memory.
   if #held == 23 and #ARGV[1] > 23 then
     open_queue().call('SET', KEYS[1], ARGV[1], 'XX', 'KEEPTTL')
   end

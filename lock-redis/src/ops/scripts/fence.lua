@@ -1,13 +1,13 @@
--- What the scripts share about fences. `scripts.rs` puts this text in front of each script that
--- uses it, and replaces these names by times in ms:
---   FENCE_OUTLIVES  for which a fence outlives its lease
---   TOMBSTONE       for which a tombstone stays
---   CONFIRM_WINDOW  within which the head of a queue must confirm what it was granted
---   UNBROKEN        for which a key is passed on until a break is due
---   BREAK           for which a break lasts
+-- Shared code for fences. `scripts.rs` prepends it to the scripts that use it, and replaces these
+-- names with durations in ms:
+--   FENCE_OUTLIVES  how long a fence outlives its lease
+--   TOMBSTONE       how long a tombstone lasts
+--   CONFIRM_WINDOW  how long the head of a queue has to confirm its grant
+--   UNBROKEN        how long a key may pass from owner to owner before a break is due
+--   BREAK           how long a break lasts
 --
--- The fence holds the last fencing token. While somebody may be in the queue, a mark stands behind
--- the token. It begins with '*'. A call that finds no mark need not look at the queue. `queue.lua`
+-- The fence stores the last fencing token. While the key may have waiters, the token is followed by
+-- a mark that starts with '*', so a call that finds no mark can ignore the queue. `queue.lua`
 -- describes the mark.
 
 local call = redis.call
@@ -22,13 +22,13 @@ local function now()
   return micros
 end
 
--- The largest token is 2^53 - 1, because Lua numbers skip integers beyond it. As µs since 1970,
--- that is the year 2255. Nothing fits in beside the time. The configuration epoch of the sentinels
--- would help if the clocks of two masters differ by more than a failover takes, but there is no
--- room for it.
+-- The largest token is 2^53 - 1, because Lua numbers cannot represent every integer beyond it. In
+-- µs since 1970, that is the year 2255, so the time uses up the whole range. Sentinel's
+-- configuration epoch would help if the clocks of two masters differ by more than a failover takes,
+-- but there is no room for it.
 
--- Reads a fence. Returns its number (0 for none) and its mark, which may be empty. If it is no
--- token, returns nil and the reason.
+-- Parses a fence into its token (0 for none) and its mark, which may be empty. Returns nil and the
+-- reason if it is invalid.
 local function read(fence, key)
   if not fence then
     if call('EXISTS', key) == 1 then
@@ -47,11 +47,11 @@ local function read(fence, key)
   return number, mark
 end
 
--- Returns the next fencing token, and how many ms it is ahead of the clock; nil if the numbers are
--- used up. A floor that is more than a second ahead is ignored.
+-- Returns the next fencing token and how many ms it is ahead of the clock, or nil if the tokens are
+-- exhausted. A floor that is more than a second ahead is ignored.
 --
--- A token is no smaller than the server's time in µs. If the counter itself is lost (by a restart,
--- a flush or a failover), time has moved on, so tokens still grow.
+-- A token is at least the server's time in µs, so tokens keep increasing even if a restart, a flush
+-- or a failover loses the counter.
 local function mint(last, floor)
   floor = tonumber(floor) or 0
   if floor > now() + 1000000 then
@@ -64,8 +64,8 @@ local function mint(last, floor)
   end
 end
 
--- Lets a key last for `ttl` ms, if that is longer than before. Redis 6 has no GT, and does not tell its
--- version.
+-- Extends a key's TTL to `ttl` ms, without ever shortening it. Redis 6 lacks both GT and
+-- `REDIS_VERSION_NUM`.
 local function lengthen(key, ttl)
   if redis.REDIS_VERSION_NUM then
     call('PEXPIRE', key, ttl, 'GT')
@@ -74,9 +74,9 @@ local function lengthen(key, ttl)
   end
 end
 
--- Stores a fencing token, and keeps it beyond a lease of `ttl` ms. Later it may go, because the
--- time alone then makes the next token larger. If the clock was set back, the token is ahead of it,
--- and is kept until the clock has caught up.
+-- Stores a fencing token so that it outlives a lease of `ttl` ms. It can expire after that, because
+-- the clock alone then yields a larger token. A token that is ahead of the clock is kept until the
+-- clock has caught up.
 local function keep(fence, token, mark, ttl, ahead)
   call('SET', fence, token .. mark, 'PX', ttl + FENCE_OUTLIVES + ahead)
 end

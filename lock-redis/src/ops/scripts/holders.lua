@@ -1,25 +1,25 @@
--- What the scripts about readers and permits share. `scripts.rs` puts this text in front of them.
+-- Shared code for readers and permits, which `scripts.rs` prepends to their scripts.
 --
 -- KEYS  1 lock   2 fence   3 tombstone of this owner   4 queue   5 ends   6 records
 --
--- While readers or permits hold a key, its string is byte 31 and the mode: 's' for shared, 'p' for
--- permits. It expires with the last of their leases. So lockers that know only exclusive locks find
--- the key held, those of other libraries included.
+-- While readers or permits hold a key, its string is byte 31 followed by the mode: 's' for shared
+-- or 'p' for permits. It expires with the last lease, so clients that know only exclusive locks,
+-- including other libraries, find the key held.
 --
--- Each holder has a lease in `ends`, a sorted set by the end in µs, and a record in the hash
+-- Each holder has a lease in `ends`, a sorted set ordered by expiry in µs, and a record in the hash
 -- `records`:
 --   fencing token  ' '  seat  ' '  limit  byte 31  metadata
 -- Readers have '-' for seat and limit. The hash also has the owner of each seat. Ignore both
 -- keys unless the string of the lock begins with byte 31.
 --
 -- When the queue grants a free key to a reader or permit, it writes only the string, with the owner
--- token and the limit behind the mode. The next script that opens the holders makes the record.
+-- token and the limit after the mode. The next script that opens the holders creates the record.
 
--- The largest number of readers of one key. It bounds the memory that a key takes.
+-- The maximum number of readers per key, which bounds its memory use.
 local most_readers = 10000
 
--- Returns whether the string of a key is that of readers or permits. Foreign data may begin with
--- byte 31 as well: gzip does.
+-- Returns whether a lock's string belongs to readers or permits. Byte 31 alone is not enough, since
+-- foreign data such as gzip starts with it too.
 local function is_joint(held)
   return held and string.find(held, '^\31[sp]')
 end
@@ -33,7 +33,7 @@ local function open_holders(held, last, mode)
     return call('ZCARD', KEYS[5])
   end
 
-  -- Returns token, seat, limit and metadata of an owner; nothing if it is no holder.
+  -- Returns an owner's token, seat, limit and metadata, or nothing if it is not a holder.
   function holders.find(owner)
     local record = call('ZSCORE', KEYS[5], owner) and call('HGET', KEYS[6], owner)
     if record then
@@ -73,7 +73,7 @@ local function open_holders(held, last, mode)
     if only_longer and tonumber(call('ZSCORE', KEYS[5], owner) or 0) >= ends then
       return
     end
-    -- A server out of memory lets a script write only after the script has removed something.
+    -- A server that is out of memory lets a script write only after it has removed something.
     call('ZREM', KEYS[5], '')
     call('ZADD', KEYS[5], string.format('%.0f', ends), owner)
     holders.changed = true
@@ -86,7 +86,7 @@ local function open_holders(held, last, mode)
     holders.changed = true
   end
 
-  -- Returns how many ms a lease has left. Place 0 is the lease that ends first, -1 the last one.
+  -- Returns a lease's remaining ms. Place 0 is the lease that expires first, and -1 the last.
   function holders.left(place)
     local found = call('ZRANGE', KEYS[5], place, place, 'WITHSCORES')
     return math.floor((found[2] - now()) / 1000)
@@ -98,7 +98,7 @@ local function open_holders(held, last, mode)
   end
 
   -- Grants the key to the waiters at the head of its queue that fit, each for one window. Returns
-  --   whether the caller may join the holders, because nobody waits in front of it
+  --   whether the caller may join the holders, because no waiter is ahead of it
   --   whether only waiters for hints are left
   --
   -- `asking` is the queue entry of the caller, if it has one. `presses` says that the caller fits
@@ -108,7 +108,7 @@ local function open_holders(held, last, mode)
     if dispatcher.contested() then
       return true -- the queue has no order then
     elseif not holders.last then
-      return false -- no token can be made
+      return false -- no token can be issued
     end
     for _ = 1, 1000 do
       local first = queue.call('ZRANGE', KEYS[4], 0, 0)
@@ -137,10 +137,10 @@ local function open_holders(held, last, mode)
     return false
   end
 
-  -- Returns how many ms the last lease has left. If the holders have changed, writes the string of
-  -- the key, and lets all data of the holders expire after that time.
+  -- Returns the remaining ms of the last lease. If the holders have changed, also writes the lock's
+  -- string and makes all of their data expire at that time.
   function holders.save()
-    local left = holders.left(-1) + 2 -- parts of a ms are cut off twice
+    local left = holders.left(-1) + 2 -- fractions of a ms are truncated twice
     if holders.changed then
       call('SET', KEYS[1], '\31' .. holders.mode, 'PX', left)
       call('PEXPIRE', KEYS[5], left)
@@ -159,7 +159,7 @@ local function open_holders(held, last, mode)
     call('PEXPIRE', KEYS[5], left + 1)
     call('PEXPIRE', KEYS[6], left + 1)
   end
-  -- Redis 6 has no BYSCORE, and does not tell its version.
+  -- Redis 6 lacks both BYSCORE and `REDIS_VERSION_NUM`.
   local ended = redis.REDIS_VERSION_NUM and call('ZRANGE', KEYS[5], '-inf', now(), 'BYSCORE')
     or call('ZRANGEBYSCORE', KEYS[5], '-inf', now())
   for _, owner in ipairs(ended) do

@@ -1,7 +1,7 @@
--- Reports who holds a key, without side effects (law I1).
+-- Reports who holds a key, without side effects (guarantee I1).
 --
 -- KEYS  1 lock   2 fence   3 queue   4 ends   5 records
--- ARGV  1 the largest number of readers or permits to list
+-- ARGV  1 the maximum number of readers or permits to list
 -- Returns {'free', waiting}
 --   | {'held', value, ms left or -1, token or false, waiting}
 --   | {'joint', mode, waiting, holders, and for each that is listed: owner, record, ms left}
@@ -22,7 +22,7 @@ if not string.find(value, '^\31[sp]') then
   return {'held', value, left, stored[2], waiting}
 end
 local mode = string.sub(value, 2, 2)
-if #value > 2 then -- granted by the queue a moment ago: see `holders.lua`
+if #value > 2 then -- just granted by the queue; see `holders.lua`
   local token, limit = string.match(stored[2] or '', '^%d+') or '0', string.sub(value, 25)
   local record = token .. ' - ' .. (limit ~= '' and limit or '-') .. '\31'
   return {'joint', mode, waiting, 1, string.sub(value, 3, 24), record, left}

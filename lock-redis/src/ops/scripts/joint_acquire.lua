@@ -1,20 +1,20 @@
--- Grants a key to a reader or permit, or confirms the grant that it has (laws M1 to M4, P1 to P4).
--- Also answers exclusive claims while readers or permits hold the key.
+-- Grants a key to a reader or permit, or confirms its existing grant (guarantees M1 to M4, P1 to
+-- P4). Also handles exclusive claims while readers or permits hold the key.
 --
 -- KEYS  1 lock   2 fence   3 tombstone of this owner   4 queue   5 ends   6 records
 --       7 node mark, in a quorum
--- ARGV  1 owner token, byte 31 and metadata   2 ttl in ms
---       3 the least that a new fencing token should be, or 0
---       4 the queue entry of this owner, if it ever listened, or ''
---       5 '1' if this owner takes a place in the queue when it is refused
+-- ARGV  1 owner token, byte 31 and metadata   2 TTL in ms
+--       3 the minimum for a new fencing token, or 0
+--       4 the queue entry of this owner, if it has ever subscribed, or ''
+--       5 '1' if this owner should join the queue if it is rejected
 --       6 mode: 's' for shared, 'p' for a permit, 'q' for exclusive   7 limit of a permit, or '-'
 --       in a quorum:
---       8 for how many ms a node without its mark grants nothing
+--       8 how many ms a node without its mark must withhold grants
 --       9 the process that the caller is connected to, if it is known
 -- Returns {'granted', fencing token, seat or '-'}
 --   | {'exclusive'} to an exclusive claim if no reader or permit holds the key: call `acquire.lua`
---   | {'full', the largest number of readers}
---   | a refusal as `acquire.lua` does
+--   | {'full', the maximum number of readers}
+--   | the same rejections as `acquire.lua`
 
 local node = KEYS[7]
 local waiter = not node and ARGV[4] ~= '' and ARGV[4]
@@ -37,7 +37,7 @@ local function look()
   queue = not node and open_queue(found)
   holders = is_joint(held) and open_holders(held, last)
   if holders and holders.count() == 0 then
-    -- Every lease has ended. The key goes to the head of the queue, as after a release.
+    -- Every lease has expired, so the key goes to the head of the queue, as after a release.
     call('DEL', KEYS[5], KEYS[6])
     if queue then
       queue.dispatcher().free(KEYS[1], KEYS[2], KEYS[4], fence)
@@ -85,7 +85,7 @@ if holders then
   local token, seat, its_limit, metadata = holders.find(owner)
   if token and mode == holders.mode then
     holders.lasts(owner, tonumber(ARGV[2]), true) -- an old copy must not shorten a renewed lease
-    if metadata == '' and #ARGV[1] > 23 then -- a grant by the queue has none
+    if metadata == '' and #ARGV[1] > 23 then -- a grant made by the queue has none
       holders.write(owner, token, seat, its_limit, string.sub(ARGV[1], 24))
     end
     admit()

@@ -1,9 +1,9 @@
--- Hands a permit over from its owner to the next owner (laws F1, P1, P3, U1).
+-- Hands a permit over from its owner to the next owner (guarantees F1, P1, P3, U1).
 --
 -- KEYS  1 lock   2 fence   3 tombstone of this owner   4 queue   5 ends   6 records
 --       7 tombstone of the next owner
--- ARGV  1 owner token   2 next owner token, byte 31 and metadata   3 its ttl in ms   4 its limit
---       5 '1' if a request of this owner may be on its way that nobody waits for: see `follow.rs`
+-- ARGV  1 owner token   2 next owner token, byte 31 and metadata   3 its TTL in ms   4 its limit
+--       5 '1' if a prepared acquisition for this owner may be in flight; see `follow.rs`
 --       6, 7 the two queue entries that the next owner may have, if it can listen
 -- Returns {'granted', fencing token, seat, number of other waiters}
 --   | {'refused'} if the next owner was undone, or if its limit is too low; this owner then keeps
@@ -24,8 +24,8 @@ if holders then
   token, seat = holders.find(next_owner)
 end
 if token then
-  -- Either this request is a copy, perhaps an old one, so it must not shorten a renewed lease. Or
-  -- the queue has granted the next owner another permit in the meantime, so this one is released.
+  -- Either this request is a duplicate, which must not shorten a renewed lease, or the queue has
+  -- meanwhile granted the next owner another permit, in which case this one is released.
   holders.lasts(next_owner, ttl, true)
   if next_owner ~= ARGV[1] and holders.find(ARGV[1]) then
     holders.remove(ARGV[1])

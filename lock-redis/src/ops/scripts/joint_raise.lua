@@ -1,5 +1,5 @@
--- Raises the fencing token of a reader or permit, if this owner holds the key in that mode (laws
--- E3, Q1).
+-- Raises the fencing token of a reader or permit, if this owner holds the key in that mode
+-- (guarantees E3, Q1).
 --
 -- KEYS  1 lock   2 fence   3 tombstone of this owner   4 queue   5 ends   6 records
 -- ARGV  1 owner token   2 fencing token   3 mode

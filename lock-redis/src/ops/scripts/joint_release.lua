@@ -1,11 +1,11 @@
--- Releases one reader or permit, if this owner holds the key in that mode, and grants the key to
--- the waiters at the head of the queue that fit. Otherwise leaves a tombstone (laws E3, M2, P1,
--- U1). In either case the owner leaves the queue.
+-- Releases one reader or permit, if this owner holds the key in that mode, and admits the waiters
+-- at the head of the queue that fit. Otherwise leaves a tombstone (guarantees E3, M2, P1, U1). The
+-- owner leaves the queue in either case.
 --
 -- KEYS  1 lock   2 fence   3 tombstone of this owner   4 queue   5 ends   6 records
 -- ARGV  1 owner token   2 mode, or '-' after `release.lua` has released the key
---       3 the queue entry of this owner, if it ever listened, or ''
---       4 '1' to leave a tombstone in any case: for a revocation, or as explained in `follow.rs`
+--       3 the queue entry of this owner, if it has ever subscribed, or ''
+--       4 '1' to leave a tombstone even on success, for a revocation or as explained in `follow.rs`
 -- Returns 0 if this owner did not hold the key, 1 if it did, 2 if it did and foreign lockers
 -- compete
 
@@ -35,7 +35,7 @@ if holders then
   if queue.token then
     keep(KEYS[2], queue.token, queue.mark(KEYS[4]), left, queue.ahead)
   end
-  -- While other readers remain, the release of one reader makes room for nobody.
+  -- Releasing one of several readers lets no waiter in.
   if listeners and (holders.mode == 'p' or not mine) then
     queue.dispatcher().wake(KEYS[4])
   end

@@ -1,8 +1,8 @@
--- Sets the remaining time of a reader or permit, if this owner holds the key in that mode (laws M2,
--- M4, T2).
+-- Sets the remaining time of a reader or permit, if this owner holds the key in that mode
+-- (guarantees M2, M4, T2).
 --
 -- KEYS  1 lock   2 fence   3, 4 unused   5 ends   6 records
--- ARGV  1 owner token   2 ttl in ms   3 mode
+-- ARGV  1 owner token   2 TTL in ms   3 mode
 -- Returns {'granted', fencing token, seat or '-'} | {'lost'}
 
 local stored = call('MGET', KEYS[1], KEYS[2])

@@ -1,20 +1,20 @@
--- The node mark, which shows that a node of a quorum remembers its locks. A snapshot can restore
--- the mark but not the leases that were granted after it. So the mark names the server's process,
--- and no longer counts once the server was restarted. The script that grants checks the mark,
--- because a check by the client could come before the restart.
+-- The node mark shows that a quorum node remembers its locks. A snapshot can restore the mark
+-- without the leases granted after it, so the mark names the server process and becomes invalid on
+-- a restart. The granting script checks it, because a check by the client could precede the
+-- restart.
 --
--- The mark is: process  when it is settled, in ms  when it was last saved, in s
+-- Its fields are the run ID, the end of the settling time in ms, and the last save in seconds.
 
 local function process()
   return string.match(call('INFO', 'server'), 'run_id:(%x+)')
 end
 
--- Returns for how many more ms the node grants nothing: for `settle` ms after it is first seen
--- without its mark.
+-- Returns how many more ms the node must withhold grants. That period lasts for `settle` ms from
+-- when the node is first seen without its mark.
 --
--- Asking for the process takes longer than everything else. It need not be asked for if the mark
--- names the process that the caller is connected to, and nothing was saved since. A process counts
--- its start as a save, so after two seconds no later process can show the same time.
+-- Fetching the run ID takes longer than the rest of the script. It is unnecessary if the mark names
+-- the process that the caller is connected to and there has been no save since. A process counts
+-- its start as a save, so after two seconds no later process can report the same time.
 local function left_out(key, mark, settle, connected)
   local saved, millis = call('LASTSAVE'), math.floor(now() / 1000)
   local marked, settled, seen = string.match(mark or '', '^(%x+) (%d+) (%d+)$')

@@ -1,10 +1,10 @@
--- Marks a node of a new quorum as one that remembers, or reports whether it is marked.
+-- Marks a node of a new quorum, or reports whether it is marked.
 --
 -- KEYS  1 mark
--- ARGV  1 the process to mark, or '' to look only; another process may have forgotten
--- Returns 1 if the node is marked, else its process
+-- ARGV  1 the run ID to mark, or '' only to check; any other process may have lost locks
+-- Returns 1 if the node is marked, and otherwise its run ID
 
-call('LASTSAVE') -- every grant needs it, so a server that blocks it is found when connecting
+call('LASTSAVE') -- every grant needs it, so fail on connecting if the server blocks it
 if call('EXISTS', KEYS[1]) == 1 then
   return 1
 end

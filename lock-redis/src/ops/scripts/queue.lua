@@ -1,37 +1,37 @@
--- What the scripts share about the queue of a key. Most calls find no waiter, so the functions that
--- serve the queue are made only when they are needed.
+-- Shared code for a key's queue. Most calls find no waiter, so the functions that serve the queue
+-- are created only on demand.
 --
--- The queue is a sorted set by the time of arrival in µs. Waiters for hints stand behind all who
--- queue. An entry describes its waiter by one string:
---   owner token (22)  letter (1)  id (16)  ttl in ms  ':'  channel
--- with ';' instead of ':' for a sharded channel, in a cluster. All waiters of one client have the
--- same channel for a key. The letters are
+-- The queue is a sorted set ordered by arrival time in µs, with waiters for hints behind all FIFO
+-- waiters. Each entry describes its waiter:
+--   owner token (22)  letter (1)  id (16)  TTL in ms  ':'  channel
+-- In a cluster, ';' replaces ':' to indicate a sharded channel. All of a client's waiters for a key
+-- share a channel. The letters are
 --   'q'  an exclusive claim in the queue
 --   's'  a shared claim in the queue
---   'p'  a claim of a permit in the queue; its ttl is followed by '/' and its limit
+--   'p'  a permit claim in the queue; its TTL is followed by '/' and its limit
 --   'h'  a waiter for hints
 --
--- A message to a waiter is its id, and behind it
+-- A message to a waiter is its id, followed by
 --   nothing if the key may be free
 --   ' granted' if the queue has granted it the key
 --   ' ~' and a number of ms after which the key is free
 --
--- The mark behind the fence is, with times in ms:
+-- The mark that follows the fencing token has these parts, with times in ms:
 --   '*'  until when foreign lockers compete, if one was seen
 --   ','  since when the key has been passed on without a break  ','  when the break ends, if there
 --   is one
---   and after a grant by the queue:  ';'  its window  ';'  the channel of its waiter  and, each
---   behind a byte 30, the channels of clients that have let such a grant lapse since the last
---   release
+--   and after a grant by the queue:  ';'  its window  ';'  the channel of its waiter  and the
+--   channels of clients that have let such a grant lapse since the last release, each preceded by
+--   byte 30
 
--- Returns what most calls need: the functions about the mark behind the fence. The others are made
--- by `queue.dispatcher`, because every closure takes time.
+-- Returns the functions that most calls need, which deal with the mark. `queue.dispatcher` creates
+-- the others, because each closure takes time to allocate.
 local function open_queue(mark)
   mark = mark or ''
   local queue = {}
 
-  -- Runs a command for the queue. Returns false if it fails, because the queue must never keep a
-  -- key from being granted or released.
+  -- Runs a queue command, and returns false if it fails. The queue must never prevent a grant or a
+  -- release.
   function queue.call(...)
     local answer = redis.pcall(...)
     if type(answer) == 'table' and answer.err then
@@ -40,8 +40,8 @@ local function open_queue(mark)
     return answer
   end
 
-  -- Counts the waiters, and returns the mark for a grant, and the count. `passed_on` says that the
-  -- key goes from one owner directly to the next; otherwise it was free.
+  -- Returns the mark for a grant and the number of waiters. `passed_on` means that the key passes
+  -- directly from one owner to the next, without having been free.
   function queue.mark(key, passed_on)
     local count = tonumber(redis.pcall('ZCARD', key)) or 0
     if passed_on and count > 0 then
@@ -64,10 +64,10 @@ local function open_queue(mark)
   -- Returns the functions that serve the queue.
   function queue.dispatcher()
     local dispatcher = {}
-    local most_passed_over = 1000 -- entries that one call passes over; the next call goes on
-    -- In ms. The window is halved for each paused client: 1000, 500, 250, 125, 62. So paused
-    -- clients delay those behind them by at most two seconds per release. With a whole window each,
-    -- six of them would take 6 s.
+    local most_passed_over = 1000 -- entries skipped per call; the next call continues
+    -- In ms. The window is halved for each paused client (1000, 500, 250, 125, 62), so together
+    -- they delay later waiters by at most two seconds per release. With a full window each, six of
+    -- them would take six seconds.
     local shortest_window = 60
     local since, break_until, window, channels =
       string.match(mark, '^%*%d*,?(%d*),?(%d*);?(%d*);?(.*)$')
@@ -86,8 +86,9 @@ local function open_queue(mark)
       return separator and queue.call(command, channel, message) or 0
     end
 
-    -- Returns until when foreign lockers compete, if one was seen within the last second. They can
-    -- neither queue nor be notified, so the queue grants the key to nobody then, and all ask.
+    -- Returns until when foreign lockers count as competing, if one was seen within the last
+    -- second. They can neither queue nor be notified, so the queue makes no grants then and all
+    -- waiters poll.
     function dispatcher.contested()
       local seen = string.match(mark, '^%*(%d+)')
       return seen and tonumber(seen) > now() / 1000 and seen or nil
@@ -108,9 +109,9 @@ local function open_queue(mark)
       end
     end
 
-    -- Begins a break if one is due, and reports its end to the head of the queue. There is no break
-    -- this time if the head is gone, because nobody would be woken at its end. There is none either
-    -- if the mark cannot be written, because our own clients would not respect it.
+    -- Starts a break if one is due, and tells the head of the queue when it ends. The break is
+    -- skipped if the head is gone, since no waiter would wake up afterwards, or if the mark cannot
+    -- be written, since our own clients would not respect it.
     local function begin_break(fence, stored, first)
       local millis = now() / 1000
       if not since or millis < since + UNBROKEN then
@@ -123,17 +124,17 @@ local function open_queue(mark)
       return queue.call('SET', fence, string.match(stored, '^%d+') .. ends, 'KEEPTTL')
     end
 
-    -- Returns how many ms of a break are left; nil if there is none.
+    -- Returns the remaining ms of the current break, or nil if there is none.
     function dispatcher.break_left()
       local left = break_until and break_until - math.floor(now() / 1000) or 0
       return left > 0 and left or nil
     end
 
-    -- Returns the window of the next grant by the queue, and the channels of clients to pass over.
+    -- Returns the window for the queue's next grant, and the channels of the clients to skip.
     --
-    -- If the key is free and its last grant was the queue's, that grant was not confirmed in time:
-    -- its client is paused or cut off. All waiters of that client are passed over until the next
-    -- release, and the window is halved. The client that asks is alive, so it is not passed over.
+    -- If the key is free and the queue made its last grant, that grant was not confirmed in time,
+    -- so its client is paused or cut off. That client's waiters are skipped until the next release,
+    -- and the window is halved. The calling client is alive, and is never skipped.
     local function lapses(condition, asking)
       local passed = {}
       if condition ~= 'NX' or not window then
@@ -149,16 +150,16 @@ local function open_queue(mark)
     end
 
     -- Grants the key to the head of its queue for one window, and notifies it. Waiters whose
-    -- connection is gone are passed over. The condition is 'NX' for a free key, and 'XX' for a key
+    -- connection is gone are skipped. The condition is 'NX' for a free key, and 'XX' for a key
     -- that its owner releases. `asking` is the entry of the caller, if it has one. Returns
     --   'granted'
     --   'asking'     the caller is the head itself
     --   'taken'      the key has data of another type
     --   'listeners'  the queue has only waiters for hints
-    --   'empty'      nobody can be granted the key
+    --   'empty'      no waiter can be granted the key
     --   'contested'  foreign lockers compete for the key
     --   'break'      the key is free for a moment, for foreign lockers
-    --   'more'       more waiters are gone than one call passes over
+    --   'more'       more waiters are gone than one call can skip
     function dispatcher.serve(lock, fence, key, last, condition, asking, stored)
       if dispatcher.contested() then
         return 'contested'
@@ -206,7 +207,7 @@ local function open_queue(mark)
             if not token then
               token, ahead = mint(last)
             end
-            -- A server out of memory lets a script write only after the script has removed
+            -- A server that is out of memory lets a script write only after it has removed
             -- something.
             remove_gone()
             local ttl = string.match(waiter, '^%d+', 40)
@@ -219,7 +220,7 @@ local function open_queue(mark)
               if letter ~= 'q' then -- see `holders.lua`
                 local limit = string.match(waiter, '^%d+/(%d+)', 40) or ''
                 holder = '\31' .. letter .. string.sub(waiter, 1, 22) .. limit
-                queue.joint = true -- others may fit beside it
+                queue.joint = true -- others may be able to share the key
               end
               if not queue.call('SET', lock, holder, 'PX', math.min(ttl, time), condition) then
                 result = 'empty'
@@ -246,7 +247,7 @@ local function open_queue(mark)
       until result
       remove_gone()
       if result == 'more' and dispatcher.publish(first[1], '') == 0 then
-        -- The next attempt goes on from here. The newest waiter is the likeliest to be alive.
+        -- The next attempt continues from here. The newest waiter is the most likely to be alive.
         local newest = queue.call('ZRANGE', key, -1, -1)
         dispatcher.publish(newest and newest[1] or '', '')
       end
@@ -275,7 +276,7 @@ local function open_queue(mark)
       if served == 'listeners' then
         dispatcher.wake(key)
       elseif served == 'empty' and (window or since) then
-        -- Forget the queue's last grant: a later lease that expires is not its lapse.
+        -- Forget the queue's last grant, so that a later expiry is not mistaken for its lapse.
         queue.call('SET', fence, string.match(stored, '^%d+'), 'KEEPTTL')
       end
       if served ~= 'contested' then
@@ -283,7 +284,7 @@ local function open_queue(mark)
       end
       local first = queue.call('ZRANGE', key, 0, 0)
       if first and first[1] then
-        dispatcher.publish(first[1], ' ~BREAK') -- it may not have heard that it must ask
+        dispatcher.publish(first[1], ' ~BREAK') -- it may not know yet that it has to poll
       end
       return true
     end

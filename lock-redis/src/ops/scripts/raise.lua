@@ -1,4 +1,4 @@
--- Sets the fencing token of a lease to a larger one, if this owner holds it (laws E3, Q1).
+-- Raises the fencing token of a lease, if this owner holds it (guarantees E3, Q1).
 --
 -- KEYS  1 lock   2 fence
 -- ARGV  1 owner token   2 fencing token

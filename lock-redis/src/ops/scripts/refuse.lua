@@ -1,19 +1,19 @@
--- The last part of the scripts that acquire: refuses the claim, and gives it a place in the queue
--- if the caller asked for one. `scripts.rs` appends this text to them. It reads their locals:
+-- The last part of the acquiring scripts, which `scripts.rs` appends to them. It rejects the claim,
+-- and adds it to the queue if the caller asked for that. It reads these locals:
 --   held    what holds the key: '\31' for one of ours, another string for a foreign string, nil for
 --           data of another type
 --   fence, found   the fence and its mark, as they were read
 --   queue   the queue, if it was opened
 --   node    set in a quorum, which has no queue
---   pause   how many ms the key stays held, if that is not the ttl of its string
---   waiter  the queue entry of the caller, if it ever listened
+--   pause   how many ms the key stays held, if that is not the TTL of its string
+--   waiter  the queue entry of the caller, if it has ever subscribed
 
 local joined
 local left = pause or call('PTTL', KEYS[1])
 local foreign = held ~= '\31'
--- Data of another type without expiry is no lock, and never becomes free. A string without expiry
--- is most likely the lock of a library that sets no expiry unless asked (redis-py), so it counts as
--- held.
+-- Data of another type that never expires is not a lock, and will never become free. A string that
+-- never expires counts as held, since it is probably the lock of a library that sets no expiry by
+-- default (redis-py).
 if not held and left < 0 then
   return {'foreign'}
 end
@@ -26,18 +26,18 @@ end
 if waiter and ARGV[5] == '1' then
   local place = now()
   if string.sub(waiter, 23, 23) == 'h' then
-    place = place + 2 ^ 52 -- behind all who queue
+    place = place + 2 ^ 52 -- behind all FIFO waiters
   end
   joined = redis.pcall('ZADD', KEYS[4], 'NX', string.format('%.0f', place), waiter)
   if type(joined) == 'table' then
-    -- A former master still answers, with old data. The caller must look for its successor.
+    -- A demoted master still responds with stale data, so make the caller find its successor.
     if string.find(joined.err or '', 'READONLY', 1, true) then
       return joined
     end
     joined = false
   end
   if joined then
-    -- A live waiter asks again by the end of the lease.
+    -- A live waiter retries by the time the lease expires.
     local stays = math.min(left, 1e12) + 60000
     if queue.call('PTTL', KEYS[4]) < stays then
       queue.call('PEXPIRE', KEYS[4], stays)
@@ -51,7 +51,7 @@ if waiter and ARGV[5] == '1' then
     end
   end
 end
--- A time right behind the '*', instead of a ',', says that a foreign locker was seen.
+-- A timestamp instead of a ',' after the '*' means that a foreign locker was seen.
 local seen = queue and string.byte(found, 2) or 44
 if foreign or seen ~= 44 and queue.dispatcher().contested() then
   return {'contested', left, not foreign and 0 or held and 1 or 2}

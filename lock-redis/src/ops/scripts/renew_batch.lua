@@ -1,9 +1,9 @@
--- Renews many leases, each with an answer of its own (law T3). `scripts.rs` puts the scripts `renew`
--- and `joint_renew` in front of this text, as functions of their KEYS and ARGV.
+-- Renews many leases and returns one reply for each (guarantee T3). `scripts.rs` prepends the
+-- scripts `renew` and `joint_renew` as functions of their KEYS and ARGV.
 --
--- KEYS  for each claim, those of its script: two for an exclusive claim, otherwise six
--- ARGV  for each claim: owner token, ttl in ms, mode
--- Returns for each claim the answer of its script, or {'failed'}
+-- KEYS  for each claim, the keys of its script: two for an exclusive claim, otherwise six
+-- ARGV  for each claim: owner token, TTL in ms, mode
+-- Returns for each claim the reply of its script, or {'failed'}
 
 local answers, key = {}, 1
 for at = 1, #ARGV, 3 do

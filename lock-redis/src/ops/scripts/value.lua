@@ -1,7 +1,7 @@
 -- Reads or replaces a fenced value (guarantees V1 to V3).
 --
 -- The key holds a version, byte 31 and the contents. A version is a fencing token and a nonce in
--- decimal, separated by a space. Versions are compared as text, since Lua numbers have only 53 bits.
+-- decimal, separated by a space. Versions are compared as text, as Lua numbers have only 53 bits.
 --
 -- KEYS  1 value
 -- ARGV  to read: none
@@ -31,7 +31,7 @@ if (version or '') == ARGV[1] then
 end
 
 -- A replica's data may be stale, but it rejects only write commands. These two change nothing, and
--- are neither replicated nor persisted. The first is preferred because it works without free memory.
+-- are neither replicated nor persisted. The first is preferred since it works without free memory.
 if redis.REDIS_VERSION_NUM then
   call('PEXPIRE', key, 0, 'GT')
 else
