@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use lock_core::backend::{
-    Claim, Examine, Grant, Inspect, List, Page, ProviderInfo, Release, RenewBatch, Revoke, Ttl,
-    Values, require_runtime,
+    Batch, BatchOperation, BatchResponse, Claim, Examine, Grant, Inspect, List, Page, ProviderInfo,
+    Release, RenewBatch, Revoke, Ttl, Values, require_runtime,
 };
 use lock_core::{
     Capabilities, Capability, FencingToken, Lock, LockKey, LockProvider, Occupancy, Result,
@@ -313,6 +313,10 @@ impl LockProvider for RedisProvider {
         Some(self)
     }
 
+    fn as_batch(&self) -> Option<&dyn Batch> {
+        self.store.coalesces().then_some(self)
+    }
+
     fn as_revoke(&self) -> Option<&dyn Revoke> {
         Some(self)
     }
@@ -338,6 +342,16 @@ impl RenewBatch for RedisProvider {
 
     fn shard(&self, key: &LockKey) -> u64 {
         self.store.links.shard(|| self.store.prefix.slot(key))
+    }
+}
+
+#[async_trait]
+impl Batch for RedisProvider {
+    async fn apply_batch(&self, batch: &[BatchOperation]) -> Result<Vec<Option<BatchResponse>>> {
+        match self.store.coalesces() {
+            true => self.store.apply_batch(batch).await,
+            false => Ok(vec![None; batch.len()]),
+        }
     }
 }
 

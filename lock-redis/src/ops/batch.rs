@@ -1,12 +1,12 @@
-//! Renews many leases in one script call.
+//! Acquires, renews or releases many locks in one script call.
 
 use std::sync::atomic::Ordering;
 
-use lock_core::backend::{Claim, Effect, Grant, Mode};
+use lock_core::backend::{BatchOperation, BatchResponse, Busy, Claim, Effect, Grant, Mode};
 use lock_core::{LockKey, Result};
 use redis::Value;
 
-use super::reply::{fencing, grant, split_tag, unexpected};
+use super::reply::{fencing, grant, remaining, split_tag, unexpected, value};
 use super::store::Store;
 use crate::error::crosses_slots;
 use crate::keys::Keys;
@@ -14,9 +14,95 @@ use crate::net::call::Call;
 use crate::net::links::Purpose;
 use crate::wait::waiters::letter;
 
+/// An operation that is sent to `apply_batch.lua`.
+struct Member<'a> {
+    /// Its position in the batch.
+    index: usize,
+    claim: &'a Claim,
+    keys: Keys,
+}
+
 impl Store {
     pub(crate) fn group(&self, key: &LockKey) -> u64 {
         if self.has_slots.load(Ordering::Relaxed) { self.prefix.slot(key).into() } else { 0 }
+    }
+
+    /// Whether acquisitions and releases may share a script call.
+    ///
+    /// A quorum node must check its mark before each grant. With `replicas`, a batch would have to
+    /// wait for them and fail without them, which a release must never do.
+    pub(crate) fn coalesces(&self) -> bool {
+        self.node_mark.is_none() && self.links.replicas() == 0
+    }
+
+    /// Runs a request on the keys of one group. Returns `None` if the server rejected it because
+    /// they are not all in one place.
+    async fn unless_scattered<T>(
+        &self,
+        any: &LockKey,
+        request: impl Future<Output = Result<T>>,
+    ) -> Option<Result<T>> {
+        let completed = self.unless_migrating(any, request).await?;
+        if completed.as_ref().is_err_and(crosses_slots) {
+            self.has_slots.store(true, Ordering::Relaxed);
+            return None;
+        }
+        Some(completed)
+    }
+
+    pub(crate) async fn apply_batch(
+        &self,
+        operations: &[BatchOperation],
+    ) -> Result<Vec<Option<BatchResponse>>> {
+        let (mut acquisitions, mut releases) = (Vec::new(), Vec::new());
+        for (index, operation) in operations.iter().enumerate() {
+            let claim = operation.claim();
+            // The script reads all keys before it writes, so it can handle each only once.
+            let repeats = || operations[..index].iter().any(|one| one.claim().key() == claim.key());
+            // Only the single operations maintain a waiter's queue entry.
+            let has_waited = || self.subscriber.as_ref()?.waiter_state(claim);
+            if claim.mode() != Mode::Exclusive || repeats() || has_waited().is_some() {
+                continue;
+            }
+            let keys = Keys::new(&self.prefix, claim.key(), claim.owner_token());
+            match operation {
+                BatchOperation::Acquire(_) => acquisitions.push(Member { index, claim, keys }),
+                BatchOperation::Release(_) => releases.push(Member { index, claim, keys }),
+            }
+        }
+        let mut responses = vec![None; operations.len()];
+        let Some(any) = acquisitions.first().or(releases.first()) else { return Ok(responses) };
+        // A release must not wait for a busy connection or an exhausted pool.
+        let purpose = if releases.is_empty() { Purpose::Acquire } else { Purpose::Release };
+        let request = self.links.invoke(purpose, self.batch_call(&acquisitions, &releases));
+        let Some(reply) = self.unless_scattered(any.claim.key(), request).await.transpose()? else {
+            return Ok(responses);
+        };
+        let replies = one_each(&reply, acquisitions.len() + releases.len())?;
+        for (member, reply) in acquisitions.iter().chain(&releases).zip(replies) {
+            responses[member.index] = response(&operations[member.index], reply)?;
+        }
+        Ok(responses)
+    }
+
+    fn batch_call(&self, acquisitions: &[Member<'_>], releases: &[Member<'_>]) -> Call<'_> {
+        let mut all = Vec::with_capacity(4 * acquisitions.len() + 2 * releases.len());
+        for Member { keys, .. } in acquisitions {
+            all.extend([keys.lock(), keys.fence(), keys.tombstone()]);
+        }
+        for Member { keys, .. } in releases {
+            all.extend([keys.lock(), keys.fence()]);
+        }
+        all.extend(acquisitions.iter().map(|member| member.keys.queue()));
+        let mut call = Call::with_keys(&self.scripts.apply_batch, &all);
+        call.arg(acquisitions.len());
+        for Member { claim, .. } in acquisitions {
+            call.arg(value(claim)).arg(claim.ttl().as_millis());
+        }
+        for Member { claim, .. } in releases {
+            call.arg(claim.owner_token().expose());
+        }
+        call
     }
 
     pub(crate) async fn renew_batch(&self, claims: &[Claim]) -> Result<Vec<Option<Grant>>> {
@@ -40,19 +126,12 @@ impl Store {
         }
         let Some(any) = claims.first() else { return Ok(Vec::new()) };
         let renewing = self.links.grant(Purpose::Hold, call);
-        let Some(completed) = self.unless_migrating(any.key(), renewing).await else {
+        let Some(completed) = self.unless_scattered(any.key(), renewing).await else {
             return Ok(vec![None; claims.len()]);
         };
-        if completed.as_ref().is_err_and(crosses_slots) {
-            self.has_slots.store(true, Ordering::Relaxed);
-            return Ok(vec![None; claims.len()]);
-        }
         // An aborted script may already have renewed some of the claims.
         let (reply, replicated) = completed.map_err(|error| error.with_effect(Effect::Unknown))?;
-        let grants: Vec<_> = match &reply {
-            Value::Array(all) if all.len() == claims.len() => all.iter().map(confirmed).collect(),
-            _ => return Err(unexpected(&reply)),
-        };
+        let grants: Vec<_> = one_each(&reply, claims.len())?.iter().map(confirmed).collect();
         // A replication error must not hide a lost lock. If any claim is unconfirmed, have them all
         // renewed individually.
         match replicated {
@@ -61,6 +140,29 @@ impl Store {
             Err(error) => Err(error),
         }
     }
+}
+
+/// Splits a batch's reply into the replies for its `count` members.
+fn one_each(reply: &Value, count: usize) -> Result<&[Value]> {
+    match reply {
+        Value::Array(all) if all.len() == count => Ok(all),
+        _ => Err(unexpected(reply)),
+    }
+}
+
+/// Decodes one member's reply from `apply_batch.lua`.
+fn response(operation: &BatchOperation, reply: &Value) -> Result<Option<BatchResponse>> {
+    Ok(Some(match (operation, reply) {
+        (_, Value::Nil) => return Ok(None),
+        (BatchOperation::Acquire(_), Value::Int(left)) => {
+            BatchResponse::Held(Busy::new(remaining(*left)))
+        }
+        (BatchOperation::Acquire(_), token) => {
+            BatchResponse::Granted(Grant::new(Some(fencing(token)?)))
+        }
+        (BatchOperation::Release(_), Value::Int(1)) => BatchResponse::Released,
+        (BatchOperation::Release(_), _) => return Err(unexpected(reply)),
+    }))
 }
 
 /// Returns the grant, if any, in a reply from `renew.lua` or `joint_renew.lua`.

@@ -11,6 +11,7 @@ mod bad_input;
 mod batches;
 mod clients;
 mod cluster;
+mod coalescing;
 mod commands;
 mod conformance;
 mod connecting;
