@@ -1,5 +1,6 @@
 //! Locking several keys, all or none.
 
+use std::collections::VecDeque;
 use std::fmt;
 use std::future::Future;
 use std::ops::Deref;
@@ -16,10 +17,18 @@ use lock_core::{
 /// The default timeout for acquiring a set.
 const WAIT: Duration = Duration::from_secs(30);
 
+/// How many keys a set acquires one by one, at first and after each conflict, before it tries
+/// several concurrently. Small sets therefore never take a key out of order.
+const ONE_BY_ONE: usize = 4;
+
 /// Several keys that are locked together.
 ///
-/// Every set acquires its keys in the same order, so sets cannot deadlock with each other. The keys
-/// acquired so far are renewed while the set waits for the rest, and released if it fails.
+/// Every set waits for its keys in the same order, so sets cannot deadlock with each other. The
+/// keys acquired so far are renewed while the set waits for the rest, and released if it fails.
+///
+/// A large set tries many keys concurrently, so thousands of free keys take only tens of round
+/// trips. If one of them is held, the set releases the later keys before it waits for that one.
+/// Observers and metrics see those attempts and releases too.
 ///
 /// **Do not hold another lock while a set waits.** Two processes could then deadlock until one of
 /// them times out.
@@ -116,6 +125,9 @@ impl LockSet {
     /// Sets options for every lock, such as its TTL. The set's timeout overrides the locks', and
     /// [`grace`](Acquire::grace) has no effect.
     ///
+    /// The function is called once per key, in order. Keys that it gives an [owner
+    /// token](Acquire::owner_token) are acquired one by one, since a token can be used only once.
+    ///
     /// # Examples
     ///
     /// ```
@@ -162,25 +174,48 @@ impl LockSet {
         let end = self.wait.map(|wait| clock.now().after(wait));
         let mut held = SetGuard { guards: Vec::new(), leases: SetLease(Vec::new()) };
         let mut losses = FuturesUnordered::new();
-        for (locks, key) in parts {
+        let mut locks = parts.into_iter().map(|(locks, key)| {
             let lock = (self.each)(locks.lock(key)).auto_renew();
-            let lock = match end {
-                None => lock.wait_forever(),
-                Some(end) => lock.wait_at_most(end.since(clock.now())),
-            };
-            let lock = match &self.cancelled {
+            match &self.cancelled {
                 None => lock,
                 Some(token) => lock.cancelled_by(token.clone()),
+            }
+        });
+        // The set tries no more keys than it has acquired since its last conflict. This bounds the
+        // wasted attempts by the size of the set, however many of its keys are contended.
+        let (mut upcoming, mut streak) = (VecDeque::new(), 0);
+        loop {
+            let window = if streak < ONE_BY_ONE { 1 } else { streak };
+            upcoming.extend(locks.by_ref().take(window.saturating_sub(upcoming.len())));
+            let count =
+                upcoming.iter().take(window).take_while(|lock| !lock.has_owner_token()).count();
+            let Some(first) = upcoming.pop_front() else { return Ok(held) };
+            let step = async {
+                if count > 1 {
+                    upcoming.push_front(first);
+                    let guards = try_prefix(upcoming.iter().take(count).cloned().collect()).await;
+                    upcoming.drain(..guards.len());
+                    streak = if guards.len() == count { streak + count } else { 0 };
+                    return Ok(guards);
+                }
+                streak += 1;
+                let lock = match end {
+                    None => first.wait_forever(),
+                    Some(end) => first.wait_at_most(end.since(clock.now())),
+                };
+                lock.acquire().await.map(|guard| vec![guard])
             };
             let next = tokio::select! {
                 biased;
                 Some(loss) = losses.next() => Err(Error::from(loss)),
-                next = lock.acquire() => next,
+                next = step => next,
             };
             match next {
-                Ok(guard) => {
-                    losses.push(loss_of(guard.lease()));
-                    held.add(guard);
+                Ok(guards) => {
+                    for guard in guards {
+                        losses.push(loss_of(guard.lease()));
+                        held.add(guard);
+                    }
                 }
                 Err(error) => {
                     // A release that fails is retried in the background.
@@ -189,7 +224,6 @@ impl LockSet {
                 }
             }
         }
-        Ok(held)
     }
 
     /// Acquires all keys, runs the work while they are held, and releases them.
@@ -250,6 +284,17 @@ impl LockSet {
     }
 }
 
+/// Tries the locks concurrently without waiting, and returns those before the first that failed.
+///
+/// The later ones are released, because holding them while waiting for an earlier key could
+/// deadlock. The error is dropped: if its cause persists, waiting for that key reports it.
+async fn try_prefix(locks: Vec<Acquire>) -> Vec<LockGuard> {
+    let mut results = join_all(locks.into_iter().map(Acquire::try_acquire)).await.into_iter();
+    let prefix = results.by_ref().map_while(Result::ok).collect();
+    join_all(results.flatten().map(LockGuard::release)).await;
+    prefix
+}
+
 /// Returns the name of a store, by which sets are ordered.
 fn name(locks: &LockClient) -> &str {
     locks.name().unwrap_or_else(|| locks.info().name())
@@ -306,7 +351,7 @@ impl Deref for SetGuard {
 pub struct SetLease(Vec<Lease>);
 
 impl SetLease {
-    /// Returns the lease of each key, in the order in which they were acquired.
+    /// Returns the lease of each key, sorted by store and then by key.
     pub fn leases(&self) -> &[Lease] {
         &self.0
     }

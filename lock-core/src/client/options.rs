@@ -241,6 +241,11 @@ impl Acquire {
         self
     }
 
+    /// Returns whether an [owner token](Self::owner_token) is set, which a clone would not have.
+    pub fn has_owner_token(&self) -> bool {
+        self.owner.is_some()
+    }
+
     /// Declares the lock lost once it has been held for this long.
     ///
     /// Renewals do not extend this limit.
