@@ -10,7 +10,7 @@ pub enum SkipKind {
     /// the others can change from run to run.
     Unsupported,
     /// The case runs only on request: it takes minutes and `LOCK_TESTKIT_SLOW` is not set, or it
-    /// tests optional behaviour that a hook declares.
+    /// tests optional behaviour that a hook or the `Batch` trait declares.
     OptIn,
     /// The machine or the store was too slow for the case to prove anything.
     Slow,

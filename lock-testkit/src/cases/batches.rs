@@ -19,16 +19,16 @@ fn lacks_batches(subject: &Subject) -> bool {
 }
 
 /// Returns a key with a hash tag, so that Redis Cluster puts all of these keys in one group.
-fn key(subject: &Subject, name: impl std::fmt::Display) -> LockKey {
+pub(super) fn key(subject: &Subject, name: impl std::fmt::Display) -> LockKey {
     subject.key(&format!("{{batch}}{name}"))
 }
 
 /// Binds a claim to the provider that receives the batches, since a client also uses only one.
-fn bind(subject: &Subject, claim: Claim) -> Handle {
+pub(super) fn bind(subject: &Subject, claim: Claim) -> Handle {
     subject.bind_at(subject.provider(), claim)
 }
 
-fn lock(subject: &Subject, mode: Mode, key: &LockKey, ttl: Duration) -> Handle {
+pub(super) fn lock(subject: &Subject, mode: Mode, key: &LockKey, ttl: Duration) -> Handle {
     bind(subject, subject.claim(key, ttl).with_mode(mode))
 }
 

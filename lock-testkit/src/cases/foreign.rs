@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use lock_core::backend::{Attempt, Release, Renewal, Transfer, Ttl};
+use lock_core::backend::{Attempt, BatchOperation, BatchResponse, Release, Renewal, Transfer, Ttl};
 use lock_core::{Capability, FencingToken, LockKey, Result};
 
 use super::{elapsed, enqueue, expect_undone, grant, release};
@@ -71,6 +71,20 @@ impl<'a> Planted<'a> {
         if self.subject.has(Capability::FencingFloor) {
             let floor = FencingToken::new(1).unwrap();
             responses.push(("try_acquire_above", self.lock().try_acquire_above(floor).await));
+        }
+        if let Some(batches) = self.subject.provider().as_batch() {
+            let batch = [BatchOperation::Acquire(self.lock().claim().clone())];
+            match batches.apply_batch(&batch).await.unwrap()[..] {
+                [None] => self.assert_intact("a skipped acquisition").await,
+                [Some(BatchResponse::Held(busy))] => {
+                    responses.push(("apply_batch", Ok(Attempt::Held(busy))));
+                }
+                ref other => panic!(
+                    "guarantee X1: a batch should skip a key with a foreign {:?} or report it as \
+                     held, but returned {other:?}",
+                    self.what
+                ),
+            }
         }
         responses
     }

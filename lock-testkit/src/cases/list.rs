@@ -56,6 +56,17 @@ macro_rules! __cases {
                 t3_bw5_a_batch_that_races_a_release_changes_nothing,
                 t3_g2_one_loss_among_many_renewed_locks_is_reported,
             }
+            coalescing {
+                t4_e1_e3_f1_each_operation_of_a_batch_has_its_own_result,
+                t4_t1_each_grant_of_a_batch_gets_its_own_lease,
+                t4_e2_e3_a_repeated_batch_changes_nothing,
+                t4_u1_a_late_batch_does_not_grant_an_undone_member,
+                t4_e1_a_key_can_appear_twice_in_a_batch,
+                t4_m3_a_batch_respects_the_queue,
+            }
+            coalescing_client {
+                t4_g5_u1_faults_and_cancellations_leave_no_coalesced_key_locked,
+            }
             fencing {
                 f1_bf1_tokens_grow_over_grants_releases_and_expiries,
                 f1_bf3_tokens_grow_over_idle_months,

@@ -6,6 +6,8 @@
 
 pub mod batches;
 mod check;
+pub mod coalescing;
+pub mod coalescing_client;
 pub mod connections;
 pub mod copies;
 pub mod data_loss;

@@ -4,8 +4,9 @@ use std::fmt;
 use std::sync::Arc;
 
 use lock_core::backend::{
-    Attempt, Claim, FencingFloor, Grant, HandOver, Hints, Inspect, List, Page, ProviderInfo, Queue,
-    Release, RenewBatch, Renewal, Revoke, Subscription, Transfer, Ttl, async_trait,
+    Attempt, Batch, BatchOperation, BatchResponse, Claim, FencingFloor, Grant, HandOver, Hints,
+    Inspect, List, Page, ProviderInfo, Queue, Release, RenewBatch, Renewal, Revoke, Subscription,
+    Transfer, Ttl, async_trait,
 };
 use lock_core::{FencingToken, Lock, LockKey, LockProvider, Occupancy, Result, forward};
 
@@ -49,7 +50,7 @@ impl LockProvider for Monitored {
     }
 
     forward!(|this| this.provider => Values, Examine);
-    forward!(|this| this.provider => intercept Inspect, List, Revoke, RenewBatch);
+    forward!(|this| this.provider => intercept Inspect, List, Revoke, RenewBatch, Batch);
 }
 
 #[async_trait]
@@ -96,6 +97,28 @@ impl RenewBatch for Monitored {
 
     fn shard(&self, key: &LockKey) -> u64 {
         self.provider.as_renew_batch().expect(OFFERED).shard(key)
+    }
+}
+
+#[async_trait]
+#[deny(clippy::missing_trait_methods)]
+impl Batch for Monitored {
+    async fn apply_batch(&self, batch: &[BatchOperation]) -> Result<Vec<Option<BatchResponse>>> {
+        let send = |operation: &BatchOperation| match operation {
+            BatchOperation::Acquire(claim) => self.monitor.send(self.namespace, claim, Op::Acquire),
+            BatchOperation::Release(claim) => self.monitor.send(self.namespace, claim, Op::Release),
+        };
+        let sent: Vec<_> = batch.iter().map(send).collect();
+        let responses = self.provider.as_batch().expect(OFFERED).apply_batch(batch).await?;
+        for (request, response) in sent.into_iter().zip(&responses) {
+            request.finish(match response {
+                Some(BatchResponse::Granted(grant)) => Reply::Holds(grant.fencing),
+                Some(BatchResponse::Held(_)) => Reply::DoesNotHold,
+                Some(BatchResponse::Released) => Reply::Released,
+                None => Reply::Inconclusive,
+            });
+        }
+        Ok(responses)
     }
 }
 

@@ -372,7 +372,7 @@ impl Subject {
 
     /// Scales the timeouts to the unit. In real time with the default unit, the request and
     /// unavailability timeouts match a default client's.
-    fn configured(&self, builder: ClientBuilder) -> ClientBuilder {
+    pub(crate) fn configured(&self, builder: ClientBuilder) -> ClientBuilder {
         self.during.uses_time.store(true, Ordering::Relaxed);
         let builder = builder.ttl(self.long()).wait_at_most(self.units(20));
         if self.is_exact() {

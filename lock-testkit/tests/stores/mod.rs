@@ -3,6 +3,7 @@
 
 pub(crate) mod batch_mutants;
 pub mod blind_mutants;
+pub(crate) mod coalescing_mutants;
 pub(crate) mod exclusive_lock_mutants;
 pub(crate) mod matrix;
 pub(crate) mod shared_lock_mutants;
@@ -85,6 +86,7 @@ fn matrix_of_all_mutants_and_cases() {
     let bugs = shared_lock_mutants::bugs();
     matrix::write_matrix("Shared locks and semaphores", &bugs, shared_lock_mutants::subject);
     matrix::write_matrix("Batch renewal", &batch_mutants::bugs(), batch_mutants::subject);
+    matrix::write_matrix("Coalescing", &coalescing_mutants::bugs(), coalescing_mutants::subject);
     matrix::write_matrix("Fenced values", &value_mutants::bugs(), value_mutants::subject);
     let (bugs, title) = (blind_mutants::caught::BUGS, "Blind mutants: exclusive locks");
     matrix::write_matrix(title, bugs, blind_mutants::subject);

@@ -40,6 +40,10 @@ impl Network {
         ready(())
     }
 
+    pub(super) fn is_stalled(&self, key: &LockKey) -> bool {
+        self.state.borrow().stalled.as_ref() == Some(key)
+    }
+
     /// Carries a request to the store, and its response back.
     pub(super) async fn send<T>(
         &self,

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use lock_core::backend::{
-    Attempt, Claim, FencingFloor, Grant, HandOver, Hints, Inspect, List, Lock, LockProvider, Mode,
-    Page, ProviderInfo, Queue, Release, RenewBatch, Renewal, Revoke, Subscription, Transfer, Ttl,
-    ValueWrite, Values,
+    Attempt, Batch, BatchOperation, BatchResponse, Claim, FencingFloor, Grant, HandOver, Hints,
+    Inspect, List, Lock, LockProvider, Mode, Page, ProviderInfo, Queue, Release, RenewBatch,
+    Renewal, Revoke, Subscription, Transfer, Ttl, ValueWrite, Values,
 };
 use lock_core::clock::Clock;
 use lock_core::{
@@ -169,6 +169,10 @@ impl LockProvider for Unusual {
     fn as_renew_batch(&self) -> Option<&dyn RenewBatch> {
         self.store.as_renew_batch().filter(|_| !self.is(Quirk::NoBatches)).map(|_| self as _)
     }
+
+    fn as_batch(&self) -> Option<&dyn Batch> {
+        self.as_renew_batch().and(self.store.as_batch()).map(|_| self as _)
+    }
 }
 
 #[async_trait]
@@ -224,6 +228,45 @@ impl RenewBatch for Unusual {
         let request = self.store.as_renew_batch().unwrap().renew_batch(&claims);
         let grants = self.network.send(None, request).await?;
         Ok(grants.into_iter().map(|grant| grant.map(|grant| self.grant(grant))).collect())
+    }
+}
+
+impl Unusual {
+    /// Applies one operation of a batch that has reached the store.
+    async fn batched(&self, operation: &BatchOperation) -> Result<Option<BatchResponse>> {
+        let (claim, stored) = (operation.claim(), self.claim(operation.claim()));
+        let is_undone = self.undone.lock().unwrap().contains(claim.owner_token());
+        let in_range = self.info.check_key(claim.key()).and(self.info.check_ttl(claim.ttl()));
+        let is_rejected = matches!(operation, BatchOperation::Acquire(_))
+            && (is_undone || in_range.is_err() || claim.mode() != Mode::Exclusive);
+        if is_rejected || self.network.is_stalled(claim.key()) {
+            return Ok(None);
+        }
+        let batch = [operation.with_claim(stored.clone())];
+        let mut response = self.store.as_batch().unwrap().apply_batch(&batch).await?[0];
+        match &mut response {
+            Some(BatchResponse::Granted(grant)) => *grant = self.grant(*grant),
+            Some(BatchResponse::Held(busy)) => busy.remaining = self.remaining(busy.remaining),
+            Some(BatchResponse::Released) if self.is(Quirk::TombstoneAlways) => {
+                let _ = self.store.lock(stored).release().await;
+            }
+            _ => {}
+        }
+        Ok(response)
+    }
+}
+
+#[async_trait]
+impl Batch for Unusual {
+    async fn apply_batch(&self, batch: &[BatchOperation]) -> Result<Vec<Option<BatchResponse>>> {
+        let request = async {
+            let mut responses = Vec::new();
+            for operation in batch {
+                responses.push(self.batched(operation).await?);
+            }
+            Ok(responses)
+        };
+        self.network.send(None, request).await
     }
 }
 
