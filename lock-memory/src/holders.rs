@@ -23,6 +23,11 @@ pub(crate) struct Lease {
 pub(crate) struct Holders(Vec<Lease>);
 
 impl Lease {
+    pub(crate) fn new(claim: &Claim, fencing: Option<FencingToken>, expires_at: Moment) -> Self {
+        let (owner, metadata) = (*claim.owner_token(), claim.metadata().clone());
+        Self { owner, mode: claim.mode(), metadata, fencing, seat: None, expires_at }
+    }
+
     /// Returns the grant to report, which stays the same for as long as the owner holds the key.
     pub(crate) fn grant(&self) -> Grant {
         Grant::new(self.fencing).with_seat(self.seat)

@@ -30,10 +30,25 @@ pub(crate) struct Store {
     tombstones: HashMap<(LockKey, OwnerToken), Moment>,
     waiters: HashMap<LockKey, Waiters>,
     pub(crate) values: ValueMap,
-    /// The last fencing token issued for any key. It never decreases, even when keys are removed.
-    last_fencing: u64,
+    fencing: LastFencing,
     /// The entry count that triggers the next sweep.
     sweep_at: usize,
+}
+
+/// The last fencing token issued for any key. It never decreases, even when keys are removed.
+#[derive(Debug, Default)]
+struct LastFencing(u64);
+
+impl LastFencing {
+    /// Issues a token of at least `floor`.
+    fn next(&mut self, floor: u64, now: Moment) -> Option<FencingToken> {
+        // The clock also acts as a floor, so that a new store's tokens exceed those of an earlier
+        // one.
+        let max_floor = micros(now.after(MAX_FLOOR_LEAD));
+        let floor = micros(now).max(if floor > max_floor { 0 } else { floor });
+        self.0 = floor.max(self.0 + 1);
+        FencingToken::new(self.0)
+    }
 }
 
 impl Store {
@@ -74,15 +89,20 @@ impl Store {
         }
         let (key, owner) = (claim.key(), claim.owner_token());
         self.serve(key, Some(owner), now);
-        if let Some(lease) = self.live_lease(claim, now) {
-            lease.expires_at = lease.expires_at.max(now.after(claim.ttl().as_duration()));
+        let ttl = claim.ttl().as_duration();
+        let holders = self.holders.entry(key.clone()).or_default();
+        holders.expire(now);
+        if let Some(lease) = holders.find(claim) {
+            lease.expires_at = lease.expires_at.max(now.after(ttl));
             return Attempt::Granted(lease.grant());
         }
         // Do not overtake an earlier waiter that is still at the head because it does not fit yet
         // (guarantee M3).
         let head = self.waiters.get_mut(key).and_then(Waiters::head);
-        if head.is_none_or(|head| head == *owner) && self.fits(key, claim.mode(), now) {
-            let grant = self.grant(claim, claim.ttl().as_duration(), floor, now);
+        if head.is_none_or(|head| head == *owner) && holders.fits(claim.mode()) {
+            let fencing = self.fencing.next(floor, now);
+            let grant = holders.add(Lease::new(claim, fencing, now.after(ttl)));
+            self.dequeue(claim);
             self.serve(key, None, now);
             self.sweep_if_due(now);
             return Attempt::Granted(grant);
@@ -90,28 +110,20 @@ impl Store {
         if let Some(waiters) = self.waiters.get_mut(key) {
             waiters.enter(owner, waiting);
         }
-        Attempt::held(self.live(key, now).and_then(|holders| holders.remaining(claim.mode(), now)))
+        Attempt::held(holders.remaining(claim.mode(), now))
     }
 
     /// Adds a holder and removes it from the queue.
-    fn grant(&mut self, claim: &Claim, lasts: Duration, floor: u64, now: Moment) -> Grant {
-        // The clock also acts as a floor, so that a new store's tokens exceed those of an earlier
-        // one.
-        let max_floor = micros(now.after(MAX_FLOOR_LEAD));
-        let floor = micros(now).max(if floor > max_floor { 0 } else { floor });
+    fn grant(&mut self, claim: &Claim, lasts: Duration, now: Moment) -> Grant {
+        self.dequeue(claim);
+        let lease = Lease::new(claim, self.fencing.next(0, now), now.after(lasts));
+        self.holders.entry(claim.key().clone()).or_default().add(lease)
+    }
+
+    fn dequeue(&mut self, claim: &Claim) {
         if let Some(waiters) = self.waiters.get_mut(claim.key()) {
             waiters.leave(claim.owner_token());
         }
-        self.last_fencing = floor.max(self.last_fencing + 1);
-        let lease = Lease {
-            owner: *claim.owner_token(),
-            mode: claim.mode(),
-            metadata: claim.metadata().clone(),
-            fencing: FencingToken::new(self.last_fencing),
-            seat: None,
-            expires_at: now.after(lasts),
-        };
-        self.holders.entry(claim.key().clone()).or_default().add(lease)
     }
 
     /// Grants the key to the waiters at the head of its queue, each for one confirmation window.
@@ -124,7 +136,7 @@ impl Store {
             && let Some(waiter) = self.waiters.get_mut(key).and_then(|all| all.leave(&head))
         {
             let window = waiter.claim.ttl().as_duration().min(Signal::CONFIRM_WINDOW);
-            self.grant(&waiter.claim, window, 0, now);
+            self.grant(&waiter.claim, window, now);
             waiter.sender.send(Signal::Granted);
         }
     }
@@ -148,23 +160,24 @@ impl Store {
         let lease = self.live_lease(claim, now)?;
         lease.fencing = lease.fencing.max(Some(fencing));
         let raised = lease.fencing;
-        self.last_fencing = self.last_fencing.max(raised.map_or(0, FencingToken::as_u64));
+        self.fencing.0 = self.fencing.0.max(raised.map_or(0, FencingToken::as_u64));
         raised
     }
 
     pub(crate) fn release(&mut self, claim: &Claim, now: Moment) -> Release {
-        if let Some(waiters) = self.waiters.get_mut(claim.key()) {
-            waiters.leave(claim.owner_token());
+        self.dequeue(claim);
+        if let Some(holders) = self.live(claim.key(), now)
+            && holders.find(claim).is_some()
+        {
+            holders.remove(claim);
+            self.fill(claim.key(), now);
+            return Release::Released;
         }
-        if self.live_lease(claim, now).is_none() {
-            self.tombstones
-                .insert((claim.key().clone(), *claim.owner_token()), now.after(Release::TOMBSTONE));
-            self.fill(claim.key(), now); // it may have been blocking other waiters
-            self.sweep_if_due(now);
-            return Release::NotHeld;
-        }
-        self.free(claim, now);
-        Release::Released
+        self.tombstones
+            .insert((claim.key().clone(), *claim.owner_token()), now.after(Release::TOMBSTONE));
+        self.fill(claim.key(), now); // it may have been blocking other waiters
+        self.sweep_if_due(now);
+        Release::NotHeld
     }
 
     /// Applies one operation of a batch, unless a batch has no response for its outcome.
@@ -204,10 +217,10 @@ impl Store {
     /// also sends hints to the listeners that fit.
     fn fill(&mut self, key: &LockKey, now: Moment) {
         self.serve(key, None, now);
-        let holders = self.holders.get(key);
         if let Some(waiters) = self.waiters.get_mut(key)
             && waiters.head().is_none()
         {
+            let holders = self.holders.get(key);
             waiters.notify_listeners(|mode| holders.is_none_or(|holders| holders.fits(mode)));
         }
     }
@@ -238,7 +251,7 @@ impl Store {
             self.fill(key, now);
             return Transfer::Refused; // the limit of `next` is too low
         }
-        let grant = self.grant(next, ttl, 0, now);
+        let grant = self.grant(next, ttl, now);
         self.serve(key, None, now); // the head of the queue may have a higher limit
         Transfer::Granted { grant, others: self.others_wait(key) }
     }
@@ -282,7 +295,7 @@ impl Store {
 
     pub(crate) fn take_over(&mut self, claim: &Claim, now: Moment) {
         self.holders.remove(claim.key());
-        self.grant(claim, claim.ttl().as_duration(), 0, now);
+        self.grant(claim, claim.ttl().as_duration(), now);
     }
 
     pub(crate) fn keys(&self) -> usize {

@@ -91,11 +91,13 @@ impl Acquisition {
     }
 
     /// Acquires the lock, waiting as configured.
-    pub(crate) async fn run(mut self) -> Result<Arc<Hold>> {
+    ///
+    /// The futures that wait are boxed, so that an uncontended acquisition need not copy them.
+    pub(crate) async fn run(&mut self) -> Result<Arc<Hold>> {
         let outcome = match self.settings.cancelled.clone() {
             None => self.until_granted().await,
             Some(token) => {
-                let waiting = token.run_until_cancelled(self.until_granted()).await;
+                let waiting = Box::pin(token.run_until_cancelled(self.until_granted())).await;
                 waiting.unwrap_or_else(|| {
                     Err(Error::new(ErrorKind::Cancelled, "the caller cancelled the acquisition"))
                 })
@@ -119,7 +121,7 @@ impl Acquisition {
         let mut next = self.begin().await?;
         loop {
             let last = match next {
-                Next::Accept(received) => match self.accept(received) {
+                Next::Accept(received) => match self.accept(received, self.now()) {
                     Ok(hold) => return Ok(hold),
                     Err(_too_late) => false,
                 },
@@ -137,7 +139,7 @@ impl Acquisition {
                     if self.observed.held && !held_before {
                         self.report_waiting();
                     }
-                    self.park(true).await?
+                    Box::pin(self.park(true)).await?
                 }
             };
         }
@@ -145,26 +147,25 @@ impl Acquisition {
 
     /// Decides the first step. If there are local waiters, queues behind them without an attempt.
     async fn begin(&mut self) -> Result<Next> {
-        self.wait_for_release().await;
+        if self.bound.engine.own.is_releasing(self.bound.key()) {
+            self.wait_for_release().await;
+        }
         if self.settings.wait != Wait::No {
             if !self.bound.engine.foreign.is_empty() {
                 self.leave_to_foreign_lockers().await;
             }
             if self.bound.engine.wait_queues.has(self.bound.key()) {
                 self.report_waiting();
-                return self.park(false).await;
+                return Box::pin(self.park(false)).await;
             }
         }
         Ok(Next::Attempt { last: false })
     }
 
-    /// Waits for this client's in-flight release of the key, if any. Otherwise a guard that was
-    /// just dropped would look like another owner.
+    /// Waits for this client's in-flight release of the key. Otherwise a guard that was just
+    /// dropped would look like another owner.
     async fn wait_for_release(&mut self) {
         let Engine { own, clock, request_timeout, .. } = &*self.bound.engine;
-        if !own.is_releasing(self.bound.key()) {
-            return; // the usual case
-        }
         let max = match self.settings.wait {
             Wait::AtMost(wait) => wait.min(*request_timeout),
             Wait::No | Wait::Forever => *request_timeout,

@@ -14,7 +14,7 @@ use crate::engine::wait_queue::{Message, Received, Waiter};
 use crate::error::{Effect, Error, ErrorKind, Result};
 use crate::fairness::Fairness;
 use crate::holding::Hold;
-use crate::limiter::{Delay, Demand, Priority, Slot};
+use crate::limiter::{Demand, Priority, Slot, Ticket};
 
 /// An acquisition switches to a fresh owner token after this long without a response.
 const OWNER_ROTATION_TIMEOUT: Duration = Duration::from_secs(2);
@@ -76,7 +76,13 @@ impl Acquisition {
 
     async fn attempt_alone(&mut self, engine: &Engine) -> Result<Option<Arc<Hold>>> {
         let delay = self.delay.take();
-        let mut slot = match self.enter(engine, delay).await {
+        let (is_retry, since) = (self.observed.failing_since.is_some(), delay.map(|one| one.since));
+        let demand = Demand { is_retry, since, ..Demand::new(Priority::Other, self.bound.key()) };
+        let entered = match engine.try_enter(demand) {
+            Ok(slot) => Ok(Entered::Admitted(slot)),
+            Err(ticket) => Box::pin(self.wait_for_slot(engine, ticket)).await,
+        };
+        let mut slot = match entered {
             Ok(Entered::Admitted(slot)) => slot.after(delay, engine.request_timeout),
             Ok(Entered::Granted(hold)) => return Ok(Some(hold)),
             Err(error) if error.is_unavailable() => {
@@ -124,14 +130,11 @@ impl Acquisition {
     }
 
     /// Waits for a request slot. A holder in this client may hand the key over in the meantime.
-    async fn enter<'a>(&mut self, engine: &'a Engine, delay: Option<Delay>) -> Result<Entered<'a>> {
-        let is_retry = self.observed.failing_since.is_some();
-        let since = delay.map(|delay| delay.since);
-        let demand = Demand { is_retry, since, ..Demand::new(Priority::Other, self.bound.key()) };
-        let ticket = match engine.try_enter(demand) {
-            Ok(slot) => return Ok(Entered::Admitted(slot)),
-            Err(ticket) => ticket,
-        };
+    async fn wait_for_slot<'a>(
+        &mut self,
+        engine: &Engine,
+        ticket: Box<Ticket<'a>>,
+    ) -> Result<Entered<'a>> {
         let began = self.now();
         let limit = self.time_left(began);
         self.update_queue_state(|state| state.next_request = began.after(engine.request_timeout));
@@ -157,7 +160,7 @@ impl Acquisition {
             };
             match message {
                 Message::Handed(received) => {
-                    if let Ok(hold) = self.accept(received) {
+                    if let Ok(hold) = self.accept(received, self.now()) {
                         return Ok(Entered::Granted(hold));
                     }
                 }
@@ -171,32 +174,31 @@ impl Acquisition {
     /// (guarantee W1).
     fn time_left(&self, now: Moment) -> Duration {
         match self.settings.wait {
-            Wait::No => Duration::MAX,
-            Wait::AtMost(_) | Wait::Forever => {
+            Wait::No | Wait::Forever => Duration::MAX,
+            Wait::AtMost(_) => {
                 self.schedule.deadline.since(now).saturating_add(self.bound.engine.latency.grace())
             }
         }
     }
 
     /// Sends an attempt. If a subscription is open, this also registers as a waiter in the store.
-    async fn send(&mut self, sent: Moment, limit: Duration) -> Result<Attempt> {
+    async fn send(&mut self, sent: Moment, mut limit: Duration) -> Result<Attempt> {
         let Self { bound, settings, listener, undo_state, .. } = self;
-        let (lock, fairness, listens) = (&*bound.lock, settings.fairness, listener.is_open());
-        let mut request = async |limit, listens| {
+        let (lock, fairness, mut listens) = (&*bound.lock, settings.fairness, listener.is_open());
+        loop {
             let send = |stray| {
                 undo_state.stray |= stray;
                 send_attempt(lock, fairness, listens)
             };
-            bound.request(Verb::TryAcquire, limit, send).await
-        };
-        let response = request(limit, listens).await;
-        if listens && response.as_ref().is_err_and(Error::is_denied) {
+            let response = bound.request(Verb::TryAcquire, limit, send).await;
+            if !(listens && response.as_ref().is_err_and(Error::is_denied)) {
+                return response;
+            }
             // This user may be allowed to acquire the key but not to wait in the store.
             let denied = bound.engine.clock.now();
             listener.record_denial(denied);
-            return request(limit.saturating_sub(denied.since(sent)), false).await;
+            (limit, listens) = (limit.saturating_sub(denied.since(sent)), false);
         }
-        response
     }
 
     /// Updates the acquisition from the response to an attempt.
@@ -207,7 +209,9 @@ impl Acquisition {
         responded: Moment,
     ) -> Result<Option<Arc<Hold>>> {
         match response {
-            Ok(Attempt::Granted(grant)) => self.accept(Received::new(grant, sent)).map(Some),
+            Ok(Attempt::Granted(grant)) => {
+                self.accept(Received::new(grant, sent), responded).map(Some)
+            }
             Ok(Attempt::Held(busy)) => {
                 if busy.contested {
                     self.bound.engine.foreign.record_seen(
@@ -238,8 +242,7 @@ impl Acquisition {
     }
 
     /// Turns a grant into a hold, unless it arrived too late.
-    pub(super) fn accept(&mut self, received: Received) -> Result<Arc<Hold>> {
-        let now = self.now();
+    pub(super) fn accept(&mut self, received: Received, now: Moment) -> Result<Arc<Hold>> {
         let ttl = self.bound.claim.ttl();
         if now >= received.sent.after(self.bound.engine.margins.validity(ttl)) {
             self.undo_state.stray = true;
@@ -330,15 +333,19 @@ impl Acquisition {
 }
 
 /// Requests the key once. If `listens` is true, also registers as a waiter in the store.
-async fn send_attempt(lock: &dyn Lock, fairness: Fairness, listens: bool) -> Result<Attempt> {
+fn send_attempt(
+    lock: &dyn Lock,
+    fairness: Fairness,
+    listens: bool,
+) -> impl Future<Output = Result<Attempt>> {
     if listens {
         if fairness == Fairness::Race {
             if let Some(hints) = lock.as_hints() {
-                return hints.try_acquire_or_listen().await;
+                return hints.try_acquire_or_listen();
             }
         } else if let Some(queue) = lock.as_queue() {
-            return queue.try_acquire_or_enqueue().await;
+            return queue.try_acquire_or_enqueue();
         }
     }
-    lock.try_acquire().await
+    lock.try_acquire()
 }

@@ -3,11 +3,11 @@
 use std::any::Any;
 use std::future::{Future, poll_fn};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::task::Poll;
 use std::time::Duration;
 
-use crate::clock::Clock;
+use crate::clock::{Clock, Moment, Sleep};
 use crate::error::{Error, ErrorKind, Result};
 
 /// Runs a backend request with a timeout, turning a panic into an error.
@@ -44,15 +44,43 @@ pub async fn limited<T>(
     limit: Duration,
     request: impl Future<Output = Result<T>>,
 ) -> Result<T> {
-    let mut request = pin!(catch_panic(request));
-    // In-process stores respond immediately, so poll once before starting a timer.
-    if let Poll::Ready(response) = poll_fn(|c| Poll::Ready(request.as_mut().poll(c))).await {
-        return response;
+    Timeout::new(clock, limit).run(pin!(request)).await
+}
+
+/// A timeout for one or more consecutive requests.
+///
+/// It starts when a request first has to wait, so in-process stores pay for no timer.
+pub(crate) struct Timeout<'a> {
+    clock: &'a dyn Clock,
+    limit: Duration,
+    started: Option<(Moment, Sleep)>,
+}
+
+impl<'a> Timeout<'a> {
+    pub(crate) fn new(clock: &'a dyn Clock, limit: Duration) -> Self {
+        Self { clock, limit, started: None }
     }
-    tokio::select! {
-        biased;
-        response = request => response,
-        () = clock.sleep(limit) => Err(timed_out(limit)),
+
+    /// Starts the timeout if necessary, and returns its start and its timer.
+    pub(crate) fn start(&mut self) -> &mut (Moment, Sleep) {
+        self.started.get_or_insert_with(|| (self.clock.now(), self.clock.sleep(self.limit)))
+    }
+
+    /// Runs a request like [`limited`]. It is pinned by the caller so that it is never copied.
+    pub(crate) fn run<T>(
+        &mut self,
+        mut request: Pin<&mut impl Future<Output = Result<T>>>,
+    ) -> impl Future<Output = Result<T>> {
+        poll_fn(move |context| {
+            // The future is never polled again after a panic, so broken state is never observed.
+            match catch_unwind(AssertUnwindSafe(|| request.as_mut().poll(context))) {
+                Ok(Poll::Ready(response)) => Poll::Ready(response),
+                Ok(Poll::Pending) => {
+                    self.start().1.as_mut().poll(context).map(|()| Err(timed_out(self.limit)))
+                }
+                Err(panic) => Poll::Ready(Err(panicked(&*panic))),
+            }
+        })
     }
 }
 
@@ -82,23 +110,9 @@ pub fn require_runtime() -> Result<()> {
     })
 }
 
-/// Polls a future, turning a panic into an error.
-async fn catch_panic<T>(request: impl Future<Output = Result<T>>) -> Result<T> {
-    let mut request = pin!(request);
-    poll_fn(|context| {
-        // The future is never polled again after a panic, so broken state is never observed.
-        match catch_unwind(AssertUnwindSafe(|| request.as_mut().poll(context))) {
-            Ok(poll) => poll,
-            Err(panic) => Poll::Ready(Err(Error::new(
-                ErrorKind::Unavailable,
-                format!("the backend panicked: {}", message(&*panic)),
-            ))),
-        }
-    })
-    .await
-}
-
-fn message(panic: &(dyn Any + Send)) -> &str {
+fn panicked(panic: &(dyn Any + Send)) -> Error {
     let text = panic.downcast_ref::<&str>().copied();
-    text.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("no message")
+    let text = text.or_else(|| panic.downcast_ref::<String>().map(String::as_str));
+    let message = format!("the backend panicked: {}", text.unwrap_or("no message"));
+    Error::new(ErrorKind::Unavailable, message)
 }

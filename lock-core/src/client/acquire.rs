@@ -120,7 +120,7 @@ impl Acquire {
             holding: HoldSettings {
                 renewal_queues: Arc::clone(&client.renewal_queues),
                 max_hold: None,
-                renewals: None,
+                renewals: Default::default(),
             },
             renewing: Renewing::Unset,
             cancelled: None,
@@ -177,8 +177,13 @@ impl Acquire {
     /// ```
     pub async fn acquire(self) -> Result<LockGuard> {
         let plan = self.plan(false)?;
-        let span = tracing::debug_span!("acquire", key = %plan.key, provider = %plan.provider());
-        plan.acquire().instrument(span).await
+        let span = tracing::debug_span!("acquire", key = %plan.key(), provider = %plan.provider());
+        // Instrumenting copies the whole future, so skip it if the span is disabled.
+        if span.is_none() {
+            plan.acquire().await
+        } else {
+            Box::pin(plan.acquire().instrument(span)).await
+        }
     }
 
     /// Acquires the lock if it is free, without waiting.
@@ -264,7 +269,7 @@ impl Acquire {
             ));
         }
         let plan = self.plan(false)?;
-        let key = plan.key.clone();
+        let key = plan.key().clone();
         let span = tracing::debug_span!("resume", %key, provider = %plan.provider());
         let resumed = plan.resume().instrument(span).await;
         resumed.map_err(|error| engine.explain(error, Operation::Resume, &key))

@@ -11,7 +11,6 @@ use crate::acquiring::Wait;
 use crate::backend::Mode;
 use crate::error::{Error, ErrorKind};
 use crate::fairness::Fairness;
-use crate::holding::Renewals;
 use crate::retry::RetryStrategy;
 use crate::value::{Metadata, OwnerToken};
 
@@ -329,7 +328,7 @@ impl Acquire {
     /// ```
     pub fn renew_every(mut self, interval: Duration) -> Self {
         self.renewing = Renewing::Always;
-        self.renewals().every = Some(interval);
+        self.holding.renewals.every = Some(interval);
         self
     }
 
@@ -339,7 +338,7 @@ impl Acquire {
     /// and to half the time left before the lock would be declared lost. This option can only
     /// shorten those limits.
     pub fn renewal_timeout(mut self, limit: Duration) -> Self {
-        self.renewals().timeout = Some(limit);
+        self.holding.renewals.timeout = Some(limit);
         self
     }
 
@@ -372,12 +371,8 @@ impl Acquire {
     /// # }
     /// ```
     pub fn max_renewal_failures(mut self, failures: NonZeroU32) -> Self {
-        self.renewals().max_failures = Some(failures);
+        self.holding.renewals.max_failures = Some(failures);
         self
-    }
-
-    fn renewals(&mut self) -> &mut Renewals {
-        self.holding.renewals.get_or_insert_default()
     }
 
     /// Disables automatic renewal, so that the lease expires after its TTL.

@@ -30,9 +30,11 @@ impl Acquire {
         let (key, mode, metadata) = (self.key?, self.mode?, self.metadata?);
         let info = engine.provider.info();
         info.check_key(&key)?;
-        let for_metadata = (!metadata.is_empty()).then_some(Capability::Metadata);
-        for needed in [mode.capability(), for_metadata].into_iter().flatten() {
+        if let Some(needed) = mode.capability() {
             info.declared().require(info.name(), [needed])?;
+        }
+        if !metadata.is_empty() {
+            info.declared().require(info.name(), [Capability::Metadata])?;
         }
         info.check_mode(mode)?;
         let ttl = engine.margins.usable_ttl(self.defaults.ttl)?;
@@ -52,7 +54,7 @@ impl Acquire {
             Some(token) => token,
             None => (engine.mint)()?,
         };
-        let claim = Claim::new(key.clone(), owner, ttl).with_mode(mode).with_metadata(metadata);
+        let claim = Claim::new(key, owner, ttl).with_mode(mode).with_metadata(metadata);
         let bound = Bound::new(engine, runtime, claim);
         bound.release_orphans();
         let queues = bound.lock.as_queue().is_some();
@@ -60,7 +62,6 @@ impl Acquire {
         let hints = bound.lock.as_hints().is_some();
         Ok(Plan {
             bound,
-            key,
             renew,
             holding: self.holding,
             settings: WaitSettings {
@@ -80,8 +81,8 @@ impl Acquire {
 fn check_times(ttl: Ttl, margins: Margins, holding: &HoldSettings) -> Result<()> {
     let reject = |message: String| Err(Error::new(ErrorKind::Invalid, message));
     let usable = margins.usable_part(ttl)?;
-    let renewals = holding.renewals.as_deref();
-    match renewals.and_then(|renewals| renewals.every) {
+    let renewals = holding.renewals;
+    match renewals.every {
         Some(Duration::ZERO) => {
             return reject("the renewal interval must be greater than zero".into());
         }
@@ -94,7 +95,7 @@ fn check_times(ttl: Ttl, margins: Margins, holding: &HoldSettings) -> Result<()>
         }
         _ => {}
     }
-    if renewals.and_then(|renewals| renewals.timeout).is_some_and(|limit| limit.is_zero()) {
+    if renewals.timeout.is_some_and(|limit| limit.is_zero()) {
         return reject("the renewal timeout must be greater than zero".into());
     }
     if holding.max_hold.is_some_and(|limit| limit.is_zero()) {
@@ -105,7 +106,6 @@ fn check_times(ttl: Ttl, margins: Margins, holding: &HoldSettings) -> Result<()>
 
 /// A validated acquisition whose claim is bound to the backend.
 pub(super) struct Plan {
-    pub(super) key: LockKey,
     bound: Bound,
     /// Whether the lease is renewed in the background.
     renew: bool,
@@ -114,13 +114,18 @@ pub(super) struct Plan {
 }
 
 impl Plan {
+    pub(super) fn key(&self) -> &LockKey {
+        self.bound.key()
+    }
+
     pub(super) fn provider(&self) -> &Arc<str> {
         self.bound.engine.provider.info().name_arc()
     }
 
     pub(super) async fn acquire(self) -> Result<LockGuard> {
         let Self { bound, holding, settings, .. } = self;
-        let hold = Acquisition::new(bound, holding, settings).run().await?;
+        let mut acquisition = Acquisition::new(bound, holding, settings);
+        let hold = acquisition.run().await?;
         Ok(make_guard(hold, self.renew))
     }
 

@@ -131,7 +131,7 @@ impl Acquire {
     {
         let (grace, cancelled) = (self.grace, self.cancelled.clone());
         let plan = self.plan(true)?;
-        let span = tracing::debug_span!("run", key = %plan.key, provider = %plan.provider());
+        let span = tracing::debug_span!("run", key = %plan.key(), provider = %plan.provider());
         async {
             let guard = plan.acquire().await?;
             let lease = guard.lease();
@@ -204,7 +204,7 @@ impl Acquire {
         T: Send + 'static,
     {
         let plan = self.plan(true)?;
-        let span = tracing::debug_span!("run", key = %plan.key, provider = %plan.provider());
+        let span = tracing::debug_span!("run", key = %plan.key(), provider = %plan.provider());
         let guard = plan.acquire().instrument(span.clone()).await?;
         let (lease, work_span) = (guard.lease(), span.clone());
         // The thread owns the guard, so that the lock outlives the work whatever the caller does.

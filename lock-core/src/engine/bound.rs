@@ -53,12 +53,16 @@ impl Bound {
     }
 
     /// Reports an event for this acquisition or its hold.
+    #[inline]
     pub(crate) fn report(&self, kind: EventKind) {
-        let Engine { reporter, clock, source, .. } = &*self.engine;
-        if reporter.is_listening(kind.level()) {
-            let identity = Some(self.identity());
-            reporter.report(Event::new(source, clock.now(), self.key(), identity, kind));
+        if self.engine.reporter.is_listening(kind.level()) {
+            self.emit(kind);
         }
+    }
+
+    fn emit(&self, kind: EventKind) {
+        let Engine { reporter, clock, source, .. } = &*self.engine;
+        reporter.report(Event::new(source, clock.now(), self.key(), Some(self.identity()), kind));
     }
 
     /// Adds the operation, key and provider to a backend error.
@@ -86,7 +90,15 @@ impl Bound {
 
     /// Releases claims whose runtime shut down before their background release finished. Without
     /// this, a guard dropped at the end of one test would leave the key locked for the next.
+    #[inline]
     pub(crate) fn release_orphans(&self) {
+        if self.engine.own.has_orphans() {
+            self.undo_orphans();
+        }
+    }
+
+    #[cold]
+    fn undo_orphans(&self) {
         for claim in self.engine.own.take_orphans() {
             // Prefer the current runtime, since this lock's own may have shut down too.
             let runtime = Handle::try_current().unwrap_or_else(|_| self.runtime.clone());

@@ -44,13 +44,16 @@ impl Margins {
     }
 
     /// Returns how long a lease is guaranteed to last, measured from just before its request.
+    #[inline]
     pub(crate) fn validity(self, ttl: Ttl) -> Duration {
         ttl.validity_with(self.drift)
     }
 
     /// Returns how long before its deadline a lease with this TTL is declared lost.
+    #[inline]
     pub(crate) fn stop(self, ttl: Ttl) -> Duration {
-        self.stop.unwrap_or_else(|| (ttl.as_duration() / 10).min(MAX_STOP_MARGIN))
+        let tenth = || Duration::from_micros(ttl.as_millis() * 100);
+        self.stop.unwrap_or_else(|| tenth().min(MAX_STOP_MARGIN))
     }
 
     /// Checks that a TTL is in range and longer than the clock margin.

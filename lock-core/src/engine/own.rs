@@ -70,10 +70,11 @@ impl OwnKeys {
         self.has_orphans.store(true, Ordering::Release);
     }
 
+    pub(super) fn has_orphans(&self) -> bool {
+        self.has_orphans.load(Ordering::Acquire)
+    }
+
     pub(super) fn take_orphans(&self) -> Vec<Claim> {
-        if !self.has_orphans.load(Ordering::Acquire) {
-            return Vec::new();
-        }
         let mut orphans = mutex::lock(&self.orphans);
         self.has_orphans.store(false, Ordering::Release);
         std::mem::take(&mut orphans)

@@ -1,15 +1,16 @@
 //! Sending requests to the backend with a timeout, and reporting their outcomes.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use tracing::{Instrument as _, Level, Span};
 
 use super::batch::request_outcome;
 use super::{Bound, Engine};
-use crate::backend::{Grant, Verb, limited};
+use crate::backend::{Grant, Timeout, Verb, limited};
 use crate::clock::Moment;
 use crate::error::{Effect, Result};
-use crate::limiter::{Demand, Priority, Slot, Ticket};
+use crate::limiter::{Demand, Priority, RequestLimiter, Slot, Ticket};
 use crate::mutex::lock;
 use crate::observe::{Event, EventKind, Identity, RequestOutcome, Response};
 use crate::value::LockKey;
@@ -37,8 +38,13 @@ impl Bound {
     ) -> Result<T> {
         self.release_orphans();
         let pending = self.engine.pending(verb, self.key(), || Some(self.identity()));
-        let response = self.engine.send(limit, send);
-        let response = response.instrument(self.engine.span(verb, self.key())).await;
+        let span = self.engine.span(verb, self.key());
+        // Instrumenting copies the whole future, so skip it if the span is disabled.
+        let response = if span.is_none() {
+            self.engine.send(limit, send).await
+        } else {
+            Box::pin(self.engine.send(limit, send).instrument(span)).await
+        };
         Pending::end(pending, &response);
         response
     }
@@ -70,10 +76,19 @@ impl Engine {
     }
 
     /// Takes a request slot if one is free, and otherwise joins the queue for one.
+    #[inline]
     pub(crate) fn try_enter(&self, demand: Demand<'_>) -> Result<Slot<'_>, Box<Ticket<'_>>> {
-        let Some(limiter) = self.provider.info().limiter() else {
-            return Ok(Slot::unlimited(self.request_timeout));
-        };
+        match self.provider.info().limiter() {
+            None => Ok(Slot::unlimited(self.request_timeout)),
+            Some(limiter) => self.try_enter_shard(limiter, demand),
+        }
+    }
+
+    fn try_enter_shard<'a>(
+        &'a self,
+        limiter: &'a RequestLimiter,
+        demand: Demand<'_>,
+    ) -> Result<Slot<'a>, Box<Ticket<'a>>> {
         let shard = demand.key.and_then(|key| self.ask_batches(|batches| batches.shard(key)));
         limiter.enter(shard.unwrap_or_default(), demand, self.request_timeout, &*self.clock)
     }
@@ -131,42 +146,41 @@ impl Engine {
 
     /// Sends a request with a timeout, resending it if the connection turns out to be closed or a
     /// [login is pending](crate::Error::is_login_pending).
-    pub(super) fn send<T, F: Future<Output = Result<T>>>(
+    pub(super) async fn send<T, F: Future<Output = Result<T>>>(
         &self,
         limit: Duration,
         mut send: impl FnMut(bool) -> F,
-    ) -> impl Future<Output = Result<T>> {
-        self.limited(limit, async move {
-            let (mut stray, mut copies, began) = (false, 1, self.clock.now());
-            loop {
-                let error = match send(stray).await {
-                    Ok(response) => return Ok(response),
-                    Err(error) => error,
-                };
-                let is_unsent = error.effect() == Effect::NotApplied;
-                stray |= !is_unsent;
-                if error.is_login_pending() {
-                    let now = self.clock.now();
-                    *lock(&self.login_pending_at) = Some(now);
-                    // An open connection may become free, or the new password may arrive. Stopping
-                    // early reports this error rather than a timeout.
-                    let pause = (now.since(began) / 2).clamp(MIN_LOGIN_PAUSE, MAX_LOGIN_PAUSE);
-                    if is_unsent && now.since(began) + 2 * pause < limit {
-                        Box::pin(self.clock.sleep(pause)).await;
-                        continue;
-                    }
-                }
-                if error.is_disconnected() && copies < MAX_COPIES {
-                    copies += 1;
+    ) -> Result<T> {
+        let (mut stray, mut copies, mut timeout) = (false, 1, Timeout::new(&*self.clock, limit));
+        loop {
+            // The async block lets a panic in `send` itself be caught too.
+            let error = match timeout.run(pin!(async { send(stray).await })).await {
+                Ok(response) => return Ok(response),
+                Err(error) => error,
+            };
+            let is_unsent = error.effect() == Effect::NotApplied;
+            stray |= !is_unsent;
+            if error.is_login_pending() {
+                let (began, now) = (timeout.start().0, self.clock.now());
+                *lock(&self.login_pending_at) = Some(now);
+                // An open connection may become free, or the new password may arrive. Stopping
+                // early reports this error rather than a timeout.
+                let pause = (now.since(began) / 2).clamp(MIN_LOGIN_PAUSE, MAX_LOGIN_PAUSE);
+                if is_unsent && now.since(began) + 2 * pause < limit {
+                    self.clock.sleep(pause).await;
                     continue;
                 }
-                return Err(if stray && is_unsent {
-                    error.with_effect(Effect::Unknown)
-                } else {
-                    error
-                });
             }
-        })
+            if error.is_disconnected() && copies < MAX_COPIES {
+                copies += 1;
+                continue;
+            }
+            return Err(if stray && is_unsent {
+                error.with_effect(Effect::Unknown)
+            } else {
+                error
+            });
+        }
     }
 
     /// Returns whether a request has found a login pending within the last `period`.
@@ -176,10 +190,12 @@ impl Engine {
     }
 
     /// Creates the tracing span for a request.
+    #[inline]
     fn span(&self, verb: Verb, key: &LockKey) -> Span {
         tracing::trace_span!("request", verb = verb.name(), %key, provider = self.provider.info().name())
     }
 
+    #[inline]
     fn pending<'a>(
         &'a self,
         verb: Verb,

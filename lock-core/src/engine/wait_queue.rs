@@ -173,6 +173,7 @@ impl WaitQueues {
         mutex::lock(&self.queues)
     }
 
+    #[inline]
     fn is_empty(&self) -> bool {
         self.count.load(Ordering::Acquire) == 0
     }
@@ -196,6 +197,7 @@ impl WaitQueues {
     }
 
     /// Returns whether the key has local waiters, which a new waiter must queue behind.
+    #[inline]
     pub(crate) fn has(&self, key: &LockKey) -> bool {
         !self.is_empty() && self.lock().contains_key(key)
     }

@@ -49,7 +49,7 @@ impl Hold {
         let Received { grant, sent, chain } = received;
         let HoldSettings { renewal_queues, max_hold, renewals } = settings;
         let validity = Validity::granted(sent, bound.claim.ttl(), bound.engine.margins);
-        let mut cold = ColdState::new(*max_hold, renewals.as_deref(), sent);
+        let mut cold = ColdState::new(*max_hold, *renewals, sent);
         if chain.since != Moment::NEVER {
             cold.get_or_insert_default().unbroken_since = Some(chain.since);
         }
@@ -105,6 +105,7 @@ impl Hold {
         }
     }
 
+    #[inline]
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
         mutex::lock(&self.state)
     }

@@ -14,4 +14,4 @@ mod watchdog;
 pub(crate) use hold::Hold;
 pub(crate) use keep_alive::keep_alive;
 pub(crate) use renewal_queue::RenewalQueues;
-pub(crate) use state::{HoldSettings, Renewals};
+pub(crate) use state::HoldSettings;

@@ -132,7 +132,7 @@ impl Hold {
             None => {
                 let (timeout, since) = (slot.timeout(), slot.since().filter(|_| !is_retry));
                 drop(slot);
-                let change = self.begin_change(timeout).await;
+                let change = Box::pin(self.begin_change(timeout)).await;
                 let demand = Demand { is_retry, is_release: true, ..self.renewal_demand(since) };
                 slot = self.bound.engine.enter(demand).await.map_err(explain)?;
                 change
@@ -153,7 +153,7 @@ impl Hold {
         };
         drop(slot);
         if stray || change.is_err() {
-            self.bound.release_until_not_held(is_retry).await.map_err(explain)?;
+            Box::pin(self.bound.release_until_not_held(is_retry)).await.map_err(explain)?;
         }
         let lost = {
             let mut state = self.state();
@@ -170,13 +170,15 @@ impl Hold {
             let state = self.state();
             (state.stray, state.chain())
         };
-        let now = self.now();
-        let break_is_due = now.since(chain.since) >= Transfer::LONGEST_UNBROKEN;
+        let break_is_due = chain.since != Moment::NEVER
+            && self.now().since(chain.since) >= Transfer::LONGEST_UNBROKEN;
         // A hold with stray requests needs several releases, so it cannot be handed over.
         if !stray
+            && self.bound.engine.wait_queues.has(self.bound.key())
             && !break_is_due
-            && let Some((hand_over, successor)) = self.pick_successor(chain, now)
-            && let Some(outcome) = self.hand_over_to(hand_over, successor, chain, timeout).await?
+            && let Some((hand_over, successor)) = self.pick_successor(chain)
+            && let Some(outcome) =
+                Box::pin(self.hand_over_to(hand_over, successor, chain, timeout)).await?
         {
             return Ok(outcome);
         }
@@ -187,17 +189,13 @@ impl Hold {
     ///
     /// Returns `None` if there is no suitable waiter, the store does not support hand-over, the
     /// lock is shared, this client's turn is over, or foreign lockers are competing for the key.
-    fn pick_successor(
-        &self,
-        chain: HandOverChain,
-        now: Moment,
-    ) -> Option<(&dyn HandOver, Successor)> {
+    fn pick_successor(&self, chain: HandOverChain) -> Option<(&dyn HandOver, Successor)> {
         let Engine { foreign, wait_queues, .. } = &*self.bound.engine;
         let key = self.bound.key();
         let mode = self.bound.claim.mode();
         let ours = mode != Mode::Shared
             && chain.bypasses < Fairness::TURN
-            && (foreign.is_empty() || !foreign.is_contested(key, now));
+            && (foreign.is_empty() || !foreign.is_contested(key, self.now()));
         let hand_over = self.bound.lock.as_hand_over().filter(|_| ours)?;
         Some((hand_over, wait_queues.pick_successor(key, mode)?))
     }

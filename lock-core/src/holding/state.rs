@@ -23,12 +23,11 @@ pub(crate) struct HoldSettings {
     /// Where the lock's renewals are scheduled.
     pub(crate) renewal_queues: Arc<RenewalQueues>,
     pub(crate) max_hold: Option<Duration>,
-    /// Rarely set, and boxed to keep the acquisition future small.
-    pub(crate) renewals: Option<Box<Renewals>>,
+    pub(crate) renewals: Renewals,
 }
 
 /// The renewal settings of a held lock.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Renewals {
     /// The renewal interval, or `None` for a third of the TTL.
     pub(crate) every: Option<Duration>,
@@ -94,14 +93,13 @@ impl ColdState {
     /// Creates the state from the caller's settings, or returns `None` if there are none.
     pub(super) fn new(
         max_hold: Option<Duration>,
-        renewals: Option<&Renewals>,
+        renewals: Renewals,
         sent: Moment,
     ) -> Option<Box<Self>> {
-        if max_hold.is_none() && renewals.is_none() {
+        if max_hold.is_none() && renewals == Renewals::default() {
             return None;
         }
         let hold_until = max_hold.map(|limit| sent.after(limit));
-        let renewals = renewals.copied().unwrap_or_default();
         Some(Box::new(Self { renewals, hold_until, ..Self::default() }))
     }
 }

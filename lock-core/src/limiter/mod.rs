@@ -226,6 +226,7 @@ pub(crate) struct Slot<'a> {
 
 impl<'a> Slot<'a> {
     /// Creates the slot for a provider that does not limit its requests.
+    #[inline]
     pub(crate) fn unlimited(timeout: Duration) -> Self {
         Self { taken: None, timeout, responded: false }
     }
@@ -244,6 +245,7 @@ impl<'a> Slot<'a> {
     }
 
     /// Deducts an earlier request's share of the `whole` request timeout.
+    #[inline]
     pub(crate) fn after(mut self, delay: Option<Delay>, whole: Duration) -> Self {
         if let Some(delay) = delay {
             self.timeout = self.timeout.min(rest_of(whole, delay.took));

@@ -318,6 +318,7 @@ pub enum EventKind {
 
 impl EventKind {
     /// Returns the level at which the event is logged.
+    #[inline]
     pub(crate) const fn level(&self) -> Level {
         match self {
             Self::AcquireStarted

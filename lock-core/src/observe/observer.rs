@@ -111,6 +111,7 @@ impl Reporter {
     }
 
     /// Returns whether an observer or the log wants events of this level.
+    #[inline]
     pub(crate) fn is_listening(&self, level: Level) -> bool {
         self.is_observed() || LevelFilter::current() >= level
     }

@@ -50,7 +50,10 @@ impl LockKey {
                 Self::MAX_LEN
             ));
         }
-        if let Some((at, c)) = key.char_indices().find(|(_, c)| c.is_control()) {
+        // Most keys are printable ASCII, which needs no decoding.
+        if !key.bytes().all(|byte| matches!(byte, b' '..=b'~'))
+            && let Some((at, c)) = key.char_indices().find(|(_, c)| c.is_control())
+        {
             return reject(format!(
                 "the lock key has the control character {c:?} at byte {at}; use printable characters"
             ));

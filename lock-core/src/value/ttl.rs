@@ -47,11 +47,11 @@ impl Ttl {
     ///
     /// Returns [`ErrorKind::Invalid`] if `ttl` is zero or longer than [`Ttl::MAX`].
     pub fn new(ttl: Duration) -> Result<Self> {
-        let millis = ttl.as_nanos().div_ceil(1_000_000);
+        let fraction = u64::from(ttl.subsec_nanos().div_ceil(1_000_000));
         let reject = |why| Err(Error::new(ErrorKind::Invalid, why));
-        match u64::try_from(millis).map(NonZeroU64::new) {
-            Ok(None) => reject("the TTL is zero; it must be at least 1ms".to_owned()),
-            Ok(Some(millis)) if millis <= Self::MAX.millis => Ok(Self { millis }),
+        match NonZeroU64::new(ttl.as_secs().saturating_mul(1_000).saturating_add(fraction)) {
+            None => reject("the TTL is zero; it must be at least 1ms".to_owned()),
+            Some(millis) if millis <= Self::MAX.millis => Ok(Self { millis }),
             _ => reject(format!("the TTL is {}s; the maximum is 365 days", ttl.as_secs())),
         }
     }
@@ -87,11 +87,9 @@ impl Ttl {
 
     /// Like [`validity`](Ttl::validity), with a custom drift in parts per million.
     pub(crate) fn validity_with(self, drift_millionths: u32) -> Duration {
-        let ttl = self.as_duration();
-        let drift = (ttl.as_nanos() * u128::from(drift_millionths)).div_ceil(1_000_000);
-        // A fraction of a TTL always fits in 64 bits.
-        let drift = Duration::from_nanos(u64::try_from(drift).unwrap_or(u64::MAX));
-        ttl.saturating_sub(drift).saturating_sub(GRANULARITY)
+        // A millionth of a millisecond is a nanosecond, and the longest TTL has under 2^55 of them.
+        let kept = u64::from(1_000_000_u32.saturating_sub(drift_millionths));
+        Duration::from_nanos(self.millis.get() * kept).saturating_sub(GRANULARITY)
     }
 }
 
