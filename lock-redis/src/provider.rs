@@ -23,6 +23,7 @@ use crate::net::checks::ServerChecks;
 use crate::net::endpoint::Endpoint;
 use crate::net::identity::with_store_id;
 use crate::net::links::{Links, Purpose};
+use crate::ops::batch::may_coalesce;
 use crate::ops::lock::RedisLock;
 use crate::ops::scripts::Scripts;
 use crate::ops::split::Migrations;
@@ -208,6 +209,7 @@ impl RedisProvider {
             info,
             store: Arc::new(Store {
                 has_slots: links.is_cluster().into(),
+                coalesces: may_coalesce(&links),
                 links,
                 subscriber,
                 scripts,
@@ -244,6 +246,8 @@ impl RedisProvider {
             prefix,
             node_mark,
             has_slots: false.into(),
+            // A node must check its mark before each grant.
+            coalesces: false,
             migrations: Migrations::default(),
         };
         Ok(Self { info, store: Arc::new(store) })
@@ -314,7 +318,7 @@ impl LockProvider for RedisProvider {
     }
 
     fn as_batch(&self) -> Option<&dyn Batch> {
-        self.store.coalesces().then_some(self)
+        self.store.coalesces.then_some(self)
     }
 
     fn as_revoke(&self) -> Option<&dyn Revoke> {
@@ -348,7 +352,7 @@ impl RenewBatch for RedisProvider {
 #[async_trait]
 impl Batch for RedisProvider {
     async fn apply_batch(&self, batch: &[BatchOperation]) -> Result<Vec<Option<BatchResponse>>> {
-        match self.store.coalesces() {
+        match self.store.coalesces {
             true => self.store.apply_batch(batch).await,
             false => Ok(vec![None; batch.len()]),
         }

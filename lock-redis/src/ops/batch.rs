@@ -3,16 +3,26 @@
 use std::sync::atomic::Ordering;
 
 use lock_core::backend::{BatchOperation, BatchResponse, Busy, Claim, Effect, Grant, Mode};
-use lock_core::{LockKey, Result};
-use redis::Value;
+use lock_core::{Error, LockKey, Result};
+use redis::{RedisError, Value};
 
 use super::reply::{fencing, grant, remaining, split_tag, unexpected, value};
 use super::store::Store;
 use crate::error::crosses_slots;
 use crate::keys::Keys;
 use crate::net::call::Call;
-use crate::net::links::Purpose;
+use crate::net::links::{Links, Purpose};
 use crate::wait::waiters::letter;
+
+/// Returns whether acquisitions and releases may share a script call on these open connections.
+///
+/// Some sharding proxies run a script on the shard of its first key without checking the others,
+/// where a batch would grant keys that are held elsewhere. The server must therefore have
+/// identified itself, unless it is a cluster. With `replicas`, a batch would have to wait for them
+/// and fail without them, which a release must never do.
+pub(crate) fn may_coalesce(links: &Links) -> bool {
+    (links.is_cluster() || !links.databases().is_empty()) && links.replicas() == 0
+}
 
 /// An operation that is sent to `apply_batch.lua`.
 struct Member<'a> {
@@ -27,14 +37,6 @@ impl Store {
         if self.has_slots.load(Ordering::Relaxed) { self.prefix.slot(key).into() } else { 0 }
     }
 
-    /// Whether acquisitions and releases may share a script call.
-    ///
-    /// A quorum node must check its mark before each grant. With `replicas`, a batch would have to
-    /// wait for them and fail without them, which a release must never do.
-    pub(crate) fn coalesces(&self) -> bool {
-        self.node_mark.is_none() && self.links.replicas() == 0
-    }
-
     /// Runs a request on the keys of one group. Returns `None` if the server rejected it because
     /// they are not all in one place.
     async fn unless_scattered<T>(
@@ -43,7 +45,7 @@ impl Store {
         request: impl Future<Output = Result<T>>,
     ) -> Option<Result<T>> {
         let completed = self.unless_migrating(any, request).await?;
-        if completed.as_ref().is_err_and(crosses_slots) {
+        if completed.as_ref().is_err_and(rejects_several_slots) {
             self.has_slots.store(true, Ordering::Relaxed);
             return None;
         }
@@ -142,6 +144,15 @@ impl Store {
     }
 }
 
+/// Whether a server or proxy rejected a script because its keys are in several slots. Proxies use
+/// the generic error code, each with its own wording.
+fn rejects_several_slots(error: &Error) -> bool {
+    let source = std::error::Error::source(error).and_then(|source| source.downcast_ref());
+    let generic = source.filter(|source: &&RedisError| source.code() == Some("ERR"));
+    let text = generic.and_then(RedisError::detail).unwrap_or_default().to_lowercase();
+    crosses_slots(error) || ["same slot", "cross-slot"].iter().any(|words| text.contains(words))
+}
+
 /// Splits a batch's reply into the replies for its `count` members.
 fn one_each(reply: &Value, count: usize) -> Result<&[Value]> {
     match reply {
@@ -173,5 +184,27 @@ fn confirmed(reply: &Value) -> Option<Grant> {
     match split_tag(reply).ok()? {
         (b"granted", [token, seat]) => grant(token, seat).ok(),
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::error::translate;
+
+    /// Covers B-L33.
+    #[test]
+    fn recognizes_the_cross_slot_errors_of_proxies() {
+        for (text, expected) in [
+            ("CROSSSLOT Keys in request don't hash to the same slot", true),
+            ("ERR CROSSSLOT Keys in request don't hash to the same slot", true),
+            ("ERR 'EVAL' command keys must in same slot", true),
+            ("ERR Cross-slot queries are not supported for this command", true),
+            ("ERR Operation timed out", false),
+        ] {
+            let reply = redis::parse_redis_value(format!("-{text}\r\n").as_bytes()).unwrap();
+            let error = translate(reply.extract_error().unwrap_err());
+            assert_eq!(rejects_several_slots(&error), expected, "{text}");
+        }
     }
 }

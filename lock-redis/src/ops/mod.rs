@@ -1,6 +1,6 @@
 //! Lock operations and the Lua scripts that implement them.
 
-mod batch;
+pub(crate) mod batch;
 mod bound_claim;
 mod joint;
 pub(crate) mod lock;

@@ -32,6 +32,8 @@ pub(crate) struct Store {
     /// Whether a script's keys must share a slot. A service may hide shards behind one address,
     /// which only becomes apparent when it rejects a batch.
     pub(crate) has_slots: AtomicBool,
+    /// Whether acquisitions and releases may share a script call.
+    pub(crate) coalesces: bool,
     pub(crate) migrations: Migrations,
 }
 

@@ -152,6 +152,16 @@ async fn grants_that_need_replicas_are_not_batched() {
     assert!(RedisProvider::connect(config).await.unwrap().as_batch().is_none());
 }
 
+/// It could be a proxy that runs each script on the shard of its first key.
+///
+/// Covers T4, E1.
+#[tokio::test]
+async fn unchecked_server_gets_no_batches() {
+    let server = Server::start();
+    let config = server.config().server_checks(false);
+    assert!(RedisProvider::connect(config).await.unwrap().as_batch().is_none());
+}
+
 /// Covers T4.
 #[tokio::test]
 async fn batch_with_a_release_bypasses_an_exhausted_pool() {
