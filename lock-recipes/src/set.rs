@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use lock_core::clock::{Clock, Moment};
 use lock_core::loss::Loss;
 use lock_core::{
     Acquire, CancellationToken, Error, ErrorKind, Lease, LockClient, LockGuard, LockKey, Result,
@@ -20,6 +21,11 @@ const WAIT: Duration = Duration::from_secs(30);
 /// How many keys a set acquires one by one, at first and after each conflict, before it tries
 /// several concurrently. Small sets therefore never take a key out of order.
 const ONE_BY_ONE: usize = 4;
+
+/// How long concurrent attempts may go without any response once the set's timeout has passed. A
+/// set of free keys can be acquired however short its timeout is, but a stuck key must not hold it
+/// for a whole request timeout.
+const STALL_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Several keys that are locked together.
 ///
@@ -184,16 +190,18 @@ impl LockSet {
         // The set tries no more keys than it has acquired since its last conflict. This bounds the
         // wasted attempts by the size of the set, however many of its keys are contended.
         let (mut upcoming, mut streak) = (VecDeque::new(), 0);
-        loop {
+        let acquired = loop {
             let window = if streak < ONE_BY_ONE { 1 } else { streak };
             upcoming.extend(locks.by_ref().take(window.saturating_sub(upcoming.len())));
             let count =
                 upcoming.iter().take(window).take_while(|lock| !lock.has_owner_token()).count();
-            let Some(first) = upcoming.pop_front() else { return Ok(held) };
+            // A key of the last window may have been lost while another was slow to respond.
+            let Some(first) = upcoming.pop_front() else { break held.check(Duration::ZERO) };
             let step = async {
                 if count > 1 {
                     upcoming.push_front(first);
-                    let guards = try_prefix(upcoming.iter().take(count).cloned().collect()).await;
+                    let clones = upcoming.iter().take(count).cloned().collect();
+                    let guards = try_prefix(clones, &*clock, end).await;
                     upcoming.drain(..guards.len());
                     streak = if guards.len() == count { streak + count } else { 0 };
                     return Ok(guards);
@@ -217,13 +225,15 @@ impl LockSet {
                         held.add(guard);
                     }
                 }
-                Err(error) => {
-                    // A release that fails is retried in the background.
-                    let _ = held.release().await;
-                    return Err(error);
-                }
+                Err(error) => break Err(error),
             }
+        };
+        if let Err(error) = acquired {
+            // A release that fails is retried in the background.
+            let _ = held.release().await;
+            return Err(error);
         }
+        Ok(held)
     }
 
     /// Acquires all keys, runs the work while they are held, and releases them.
@@ -288,10 +298,27 @@ impl LockSet {
 ///
 /// The later ones are released, because holding them while waiting for an earlier key could
 /// deadlock. The error is dropped: if its cause persists, waiting for that key reports it.
-async fn try_prefix(locks: Vec<Acquire>) -> Vec<LockGuard> {
-    let mut results = join_all(locks.into_iter().map(Acquire::try_acquire)).await.into_iter();
-    let prefix = results.by_ref().map_while(Result::ok).collect();
-    join_all(results.flatten().map(LockGuard::release)).await;
+async fn try_prefix(locks: Vec<Acquire>, clock: &dyn Clock, end: Option<Moment>) -> Vec<LockGuard> {
+    let mut guards: Vec<_> = locks.iter().map(|_| None).collect();
+    let attempt =
+        |(index, lock): (usize, Acquire)| async move { (index, lock.try_acquire().await) };
+    let mut attempts: FuturesUnordered<_> = locks.into_iter().enumerate().map(attempt).collect();
+    while !attempts.is_empty() {
+        let stalled = async {
+            match end {
+                Some(end) => clock.sleep_until(end.max(clock.now().after(STALL_TIMEOUT))).await,
+                None => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            biased;
+            Some((index, result)) = attempts.next() => guards[index] = result.ok(),
+            () = stalled => attempts.clear(),
+        }
+    }
+    let mut guards = guards.into_iter();
+    let prefix = guards.by_ref().map_while(|guard| guard).collect();
+    join_all(guards.flatten().map(LockGuard::release)).await;
     prefix
 }
 

@@ -139,6 +139,46 @@ async fn large_set_that_times_out_names_the_held_key_and_keeps_none() {
     }
 }
 
+/// Returns a set of six keys whose last key responds only after `delay`. It is tried together with
+/// the fifth.
+fn set_with_a_slow_key(store: &MemoryProvider, delay: Duration) -> LockSet {
+    let faults = Faults::new();
+    faults.next(Verb::TryAcquire, 5, Fault::DelayAnswer(ROUND_TRIP));
+    faults.always(Verb::TryAcquire, Fault::DelayAnswer(delay));
+    LockSet::new(&LockClient::new(faults.around(store.clone())), (0..6).map(key))
+}
+
+/// Covers S1, W1.
+#[tokio::test(start_paused = true)]
+async fn stuck_key_does_not_hold_a_set_for_a_request_timeout() {
+    let (store, began) = (MemoryProvider::new(), Instant::now());
+    let set = set_with_a_slow_key(&store, Duration::from_secs(60)).wait_at_most(100 * ROUND_TRIP);
+    let error = set.acquire().await.unwrap_err();
+    assert_eq!(error.key(), Some("0005"), "{error:#}");
+    assert!(began.elapsed() < LockClient::DEFAULT_REQUEST_TIMEOUT / 2, "{:?}", began.elapsed());
+}
+
+/// Covers S1.
+#[tokio::test(start_paused = true)]
+async fn free_keys_are_acquired_without_any_wait() {
+    let remote = Remote::new();
+    let set = LockSet::new(&remote.client(), (0..200).map(key)).wait_at_most(Duration::ZERO);
+    assert_eq!(set.acquire().await.unwrap().leases().len(), 200);
+    assert!(remote.requests() < 50, "{}", remote.requests());
+}
+
+/// Covers S3.
+#[tokio::test(start_paused = true)]
+async fn losing_a_key_during_the_last_attempts_ends_the_set() {
+    let store = MemoryProvider::new();
+    let set = set_with_a_slow_key(&store, 1_000 * ROUND_TRIP);
+    let acquiring = tokio::spawn(set.each(|lock| lock.renew_every(100 * ROUND_TRIP)).acquire());
+    sleep(50 * ROUND_TRIP).await;
+    store.expire_now(key(4));
+    let error = acquiring.await.unwrap().unwrap_err();
+    assert!(error.is_lost() && error.to_string().contains("`0004`"), "{error:#}");
+}
+
 /// Every sixth key is held until shortly after the set has reached it.
 #[tokio::test(start_paused = true)]
 async fn conflicts_waste_fewer_grants_than_the_set_has_keys() {
