@@ -6,10 +6,11 @@ use lock_core::LockProvider as _;
 use lock_core::backend::BatchOperation::{Acquire, Release};
 use lock_core::backend::{BatchOperation, BatchResponse, Claim, MAX_BATCH, Mode};
 use lock_harness::Signal;
-use lock_harness::postgres::Server;
+use lock_harness::postgres::{Pooler, Server};
 use lock_postgres::tokio_postgres::Config;
 use lock_postgres::{PostgresConfig, PostgresProvider};
 
+use crate::support::subject::elsewhere;
 use crate::support::{Admin as _, Database, connect, soon, until};
 
 /// Longer than any test takes.
@@ -56,6 +57,29 @@ async fn batch_is_one_commit_that_survives_a_crash() {
 
 /// Covers T4.
 #[tokio::test]
+async fn batch_works_through_a_pooler_with_each_driver() {
+    let server = Server::start();
+    let pooler = Pooler::to(&server);
+    let pooled = elsewhere(&server.config(), pooler.port);
+    let providers = [
+        provider(pooled.clone()).await,
+        #[cfg(feature = "sqlx08")]
+        lock_postgres::sqlx08::SqlxConfig::new(crate::support::sqlx::pool(&pooled, 2))
+            .connect()
+            .await
+            .unwrap(),
+    ];
+    for provider in providers {
+        let (first, second) = (claim("first"), claim("second"));
+        assert_eq!(outcomes(&provider, &[Acquire(first.clone())]).await, ["granted"]);
+        let batch = [Acquire(second.clone()), Release(first)];
+        assert_eq!(outcomes(&provider, &batch).await, ["granted", "released"]);
+        assert_eq!(outcomes(&provider, &[Release(second)]).await, ["released"]);
+    }
+}
+
+/// Covers T4.
+#[tokio::test]
 async fn batch_skips_what_an_open_transaction_has_locked() {
     let database = Database::create().await;
     let (provider, admin) = (provider(database.config()).await, connect(&database.config()).await);
@@ -78,8 +102,9 @@ async fn batch_leaves_unusual_operations_to_the_single_path() {
     let database = Database::create().await;
     let (provider, admin) = (provider(database.config()).await, connect(&database.config()).await);
     let (awaited, undone, repeated) = (claim("awaited"), claim("undone"), claim("repeated"));
-    let first = [awaited.clone(), repeated.clone(), claim("held"), claim("stolen")].map(Acquire);
-    assert_eq!(outcomes(&provider, &first).await, ["granted"; 4]);
+    let twice = claim("twice");
+    let first = [awaited.clone(), repeated.clone(), twice.clone(), claim("held"), claim("stolen")];
+    assert_eq!(outcomes(&provider, &first.map(Acquire)).await, ["granted"; 5]);
     let _ = provider.lock(undone.clone()).release().await.unwrap();
     let others = "
         SELECT pg_advisory_lock(1);
@@ -94,7 +119,7 @@ async fn batch_leaves_unusual_operations_to_the_single_path() {
     let (batch, expected): (Vec<_>, Vec<_>) = [
         (Release(awaited), "skipped"),
         (Acquire(claim("queued")), "skipped"),
-        (Acquire(claim("twice")), "granted"),
+        (Release(twice), "released"),
         (Acquire(claim("twice")), "skipped"),
         (Acquire(undone), "skipped"),
         (Acquire(claim("held")), "held"),
