@@ -121,6 +121,8 @@ async fn batch_leaves_unusual_operations_to_the_single_path() {
         (Acquire(claim("queued")), "skipped"),
         (Release(twice), "released"),
         (Acquire(claim("twice")), "skipped"),
+        (Release(claim("absent")), "skipped"),
+        (Acquire(claim("absent")), "skipped"),
         (Acquire(undone), "skipped"),
         (Acquire(claim("held")), "held"),
         (Acquire(repeated), "skipped"),
