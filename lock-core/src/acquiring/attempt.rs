@@ -44,7 +44,10 @@ impl Acquisition {
             return result;
         }
         let (engine, key) = (Arc::clone(&self.bound.engine), self.bound.key().clone());
-        engine.unbatched(may_batch.then_some(&key), pin!(self.attempt_alone(&engine))).await
+        let result =
+            engine.unbatched(may_batch.then_some(&key), pin!(self.attempt_alone(&engine))).await;
+        self.delay = None;
+        result
     }
 
     /// Returns whether the claim is exclusive and has never waited, as a batch requires.
@@ -75,7 +78,7 @@ impl Acquisition {
     }
 
     async fn attempt_alone(&mut self, engine: &Engine) -> Result<Option<Arc<Hold>>> {
-        let delay = self.delay.take();
+        let delay = self.delay;
         let (is_retry, since) = (self.observed.failing_since.is_some(), delay.map(|one| one.since));
         let demand = Demand { is_retry, since, ..Demand::new(Priority::Other, self.bound.key()) };
         let entered = match engine.try_enter(demand) {
@@ -171,12 +174,13 @@ impl Acquisition {
     }
 
     /// Returns how long an attempt may take, so that a bounded wait ends soon after its deadline
-    /// (guarantee W1).
+    /// (guarantee W1). A batch and the request that follows it share one grace period.
     fn time_left(&self, now: Moment) -> Duration {
         match self.settings.wait {
             Wait::No | Wait::Forever => Duration::MAX,
             Wait::AtMost(_) => {
-                self.schedule.deadline.since(now).saturating_add(self.bound.engine.latency.grace())
+                let end = self.schedule.deadline.max(self.delay.map_or(now, |delay| delay.since));
+                end.after(self.bound.engine.latency.grace()).since(now)
             }
         }
     }

@@ -221,6 +221,7 @@ impl Drop for Ticket<'_> {
 pub(crate) struct Slot<'a> {
     taken: Option<(Caller<'a>, Entry)>,
     timeout: Duration,
+    last_response: Moment,
     responded: bool,
 }
 
@@ -228,7 +229,7 @@ impl<'a> Slot<'a> {
     /// Creates the slot for a provider that does not limit its requests.
     #[inline]
     pub(crate) fn unlimited(timeout: Duration) -> Self {
-        Self { taken: None, timeout, responded: false }
+        Self { taken: None, timeout, last_response: Moment::NEVER, responded: false }
     }
 
     fn new(caller: Caller<'a>, admission: Admission, timeout: Duration, now: Moment) -> Self {
@@ -236,12 +237,17 @@ impl<'a> Slot<'a> {
         let silence = now.since(last_response.max(caller.since));
         // Retries have always waited in a backlog, and could never clear it with short timeouts.
         let timeout = if caller.is_retry { timeout } else { rest_of(timeout, silence) };
-        Self { taken: Some((caller, entry)), timeout, responded: false }
+        Self { taken: Some((caller, entry)), timeout, last_response, responded: false }
     }
 
     /// Returns the request timeout, less the time already spent waiting for an unresponsive store.
     pub(crate) fn timeout(&self) -> Duration {
         self.timeout
+    }
+
+    /// Returns when the store last responded to a request that this one had to wait for.
+    pub(crate) fn last_response(&self) -> Moment {
+        self.last_response
     }
 
     /// Deducts an earlier request's share of the `whole` request timeout.

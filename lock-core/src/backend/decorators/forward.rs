@@ -80,7 +80,8 @@ macro_rules! forward {
             $inner.lock(claim)
         }
 
-        $crate::forward!(|$this| $inner => Inspect, List, Revoke, Values, Examine, RenewBatch, Batch);
+        $crate::forward!(|$this| $inner => Inspect, List, Revoke, Values, Examine);
+        $crate::forward!(|$this| $inner => RenewBatch, Batch);
     };
     (|$this:ident| $inner:expr => intercept $($trait:ident),+ $(,)?) => {
         $($crate::__optional_trait!($trait, intercept |$this| $inner);)+

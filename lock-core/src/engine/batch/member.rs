@@ -42,7 +42,7 @@ pub(super) struct Report {
 pub(super) struct Entry {
     operation: BatchOperation,
     prepare: Option<Prepare>,
-    joined: Moment,
+    pub(super) joined: Moment,
     progress: Arc<Mutex<Progress>>,
     report: oneshot::Sender<Report>,
 }
@@ -58,19 +58,19 @@ impl Entry {
 
     /// Marks the operation as sent, unless its caller has left or objects.
     ///
-    /// `granted` is what the slot has left of the `whole` request timeout. An operation that joined
-    /// late has not waited as long, and keeps more.
+    /// The time that it has waited since the store's `last_response` is deducted from the `whole`
+    /// request timeout.
     pub(super) fn depart(
         self,
         at: Moment,
-        granted: Duration,
+        last_response: Moment,
         whole: Duration,
     ) -> Option<(BatchOperation, oneshot::Sender<Report>)> {
         let mut progress = mutex::lock(&self.progress);
         if matches!(*progress, Progress::Withdrawn) || self.prepare.is_some_and(|ready| !ready()) {
             return None;
         }
-        let timeout = granted.max(rest_of(whole, at.since(self.joined)));
+        let timeout = rest_of(whole, at.since(self.joined.max(last_response)));
         *progress = Progress::Sent { at, timeout };
         Some((self.operation, self.report))
     }

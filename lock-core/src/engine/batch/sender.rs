@@ -29,8 +29,9 @@ pub(super) fn spawn(engine: &Arc<Engine>, id: TrafficId, kind: Kind, added: Adde
         Added::Filled(entries) => {
             let engine = Arc::clone(engine);
             tokio::spawn(async move {
-                let Some(key) = entries.first().map(|entry| entry.key().clone()) else { return };
-                if let Ok(slot) = engine.enter(demand(kind, &key)).await {
+                let Some(oldest) = entries.first() else { return };
+                let (key, since) = (oldest.key().clone(), Some(oldest.joined));
+                if let Ok(slot) = engine.enter(Demand { since, ..demand(kind, &key) }).await {
                     send(&engine, id, slot, entries).await;
                 }
             });
@@ -117,7 +118,7 @@ async fn let_ready_tasks_run() {
 /// Sends one batch and reports to its members. Gives up once all of them have left.
 async fn send(engine: &Engine, id: TrafficId, mut slot: Slot<'_>, entries: Vec<Entry>) {
     let (now, timeout) = (engine.clock.now(), engine.request_timeout);
-    let depart = |entry: Entry| entry.depart(now, slot.timeout(), timeout);
+    let depart = |entry: Entry| entry.depart(now, slot.last_response(), timeout);
     let (operations, mut members): (Vec<_>, Vec<_>) =
         entries.into_iter().filter_map(depart).unzip();
     if operations.is_empty() {

@@ -111,6 +111,34 @@ async fn hung_key_shard_or_batch_delays_no_other() {
     }
 }
 
+/// The store hangs, and the gathering fills up shortly before the only slot becomes free.
+///
+/// Covers T4, W1.
+#[tokio::test(start_paused = true)]
+async fn later_members_do_not_extend_the_timeout_of_earlier_ones() {
+    let (_, locks) = client(1);
+    let _first = start(&locks, "frozen-first", 2);
+    sleep(SECOND / 10).await;
+    let (began, early) = (Instant::now(), start(&locks, "frozen-early", 5));
+    sleep(SECOND * 18 / 10).await;
+    let _late = start(&locks, "frozen-late", 27);
+    assert_eq!(failed(&finish(early).await).len(), 5);
+    assert!(began.elapsed() <= SECOND * 23 / 10, "{:?}", began.elapsed());
+}
+
+/// Covers T4, W1.
+#[tokio::test(start_paused = true)]
+async fn skipped_member_gets_no_second_grace_period() {
+    let (store, locks) = client(10);
+    store.state().trouble = Some(Trouble::ArrivesAfter(8 * ROUND_TRIP));
+    let grace = 2 * (8 * ROUND_TRIP + ROUND_TRIP / 2); // twice the batch's latency
+    let _held = acquire(&locks, 1).await; // replaces the initial grace period
+    let (began, _others) = (Instant::now(), start(&locks, "other", 10));
+    let hasty = tokio::spawn(locks.lock("stuck").wait_at_most(HELD_BACK).acquire());
+    assert!(hasty.await.unwrap().unwrap_err().is_unavailable());
+    assert!(began.elapsed() <= HELD_BACK + grace, "{:?}", began.elapsed());
+}
+
 /// Covers T4, G5.
 #[test]
 fn runtime_that_stalls_or_shuts_down_strands_no_other() {

@@ -23,7 +23,7 @@ pub(super) enum Trouble {
     /// The batch takes effect, and then its connection closes, once.
     DisconnectsAfterCommit,
     LacksAResult,
-    /// Each acquisition is reported as released, and each release as granted.
+    /// Nothing is applied, but acquisitions are reported as released and releases as granted.
     SwapsKinds,
     /// The batch takes effect after this long, even if the client has given up.
     ArrivesAfter(Duration),
@@ -126,6 +126,13 @@ impl Batch for Store {
         let trouble = self.state().trouble;
         let way = match trouble {
             Some(Trouble::Denied) => return Err(Error::new(ErrorKind::Denied, "no batches")),
+            Some(Trouble::SwapsKinds) => {
+                let swapped = |one: &BatchOperation| match one {
+                    BatchOperation::Acquire(_) => Some(BatchResponse::Released),
+                    BatchOperation::Release(_) => Some(BatchResponse::Granted(Grant::default())),
+                };
+                return Ok(batch.iter().map(swapped).collect());
+            }
             Some(Trouble::ArrivesAfter(delay)) => delay,
             _ => ONE_WAY,
         };
@@ -145,14 +152,6 @@ impl Batch for Store {
                 return Err(Error::new(ErrorKind::Unavailable, "closed").with_disconnected(true));
             }
             Some(Trouble::LacksAResult) => drop(responses.remove(0)),
-            Some(Trouble::SwapsKinds) => {
-                for response in responses.iter_mut().flatten() {
-                    *response = match response {
-                        BatchResponse::Released => BatchResponse::Granted(Grant::default()),
-                        _ => BatchResponse::Released,
-                    };
-                }
-            }
             _ => {}
         }
         Ok(responses)
