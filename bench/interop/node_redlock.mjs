@@ -1,47 +1,36 @@
-// Takes turns with a lock of node-redlock, as a worker of the benchmarks does. All settings are
-// defaults but one: attempts are not limited.
+// A benchmark worker that uses node-redlock with its default settings, but unlimited retries.
 //
-// Arguments: URL, key, then in ms ttl, hold and window, then the number of this contender.
-// It writes `null` when it is ready, waits for a line, and writes its turns as one line of JSON.
+// It takes the server's URL as its argument, and handles one `Run` order as src/worker.rs does.
 
+import { once } from "node:events";
 import { createRequire } from "node:module";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 
-const require = createRequire(`${process.cwd()}/`); // the packages are installed there
+const require = createRequire(`${process.cwd()}/`); // where the packages are installed
 const { Redis } = require("ioredis");
 const Redlock = require("redlock");
 
-const [url, key, ...numbers] = process.argv.slice(2);
-const [ttl, hold, window, who] = numbers.map(Number);
-const now = () => Number(process.hrtime.bigint()); // CLOCK_MONOTONIC, as in every worker
+const now = () => Number(process.hrtime.bigint()); // CLOCK_MONOTONIC, like the other workers
 
-const redlock = new Redlock([new Redis(url)], { retryCount: -1 });
-await (await redlock.lock(`warm/${who}`, ttl)).unlock();
+const client = new Redis(process.argv[2]);
+await client.ping();
+const redlock = new Redlock([client], { retryCount: -1 });
 
 const lines = createInterface({ input: process.stdin });
-lines.on("close", () => process.exit(1)); // the parent has ended
-console.log("null");
-await new Promise((resolve) => lines.once("line", resolve));
+lines.on("close", () => process.exit(1)); // the parent has exited
+console.log("[]");
+const [order] = await once(lines, "line");
+const load = JSON.parse(order).Run;
 
-const start = now();
-const end = start + window * 1e6;
 const turns = [];
-let lost = 0;
-let asked = start;
-while (asked < end) {
-  const lock = await redlock.lock(key, ttl);
+do {
+  const asked = now();
+  const lock = await redlock.lock("key-0", 30_000);
   const entered = now();
-  await sleep(hold);
+  await sleep(load.hold_ms);
   const left = now();
-  await lock.unlock().catch((error) => {
-    if (error.name !== "LockError") throw error;
-    lost += 1;
-  });
-  const done = now();
-  turns.push([0, who, asked, entered, left, done, null]);
-  asked = done;
-}
-const { user, system } = process.cpuUsage();
-const cpu = (user + system) * 1000;
-console.log(JSON.stringify({ start, end, cpu, intruders: 0, lost, turns }));
+  await lock.unlock();
+  turns.push({ key: 0, task: load.first_task, asked, entered, left, done: now() });
+} while (turns.at(-1).done < load.until);
+console.log(JSON.stringify(turns));

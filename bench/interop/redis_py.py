@@ -1,7 +1,6 @@
-"""Takes turns with a lock of redis-py at its defaults, as a worker of the benchmarks does.
+"""A benchmark worker that uses redis-py's lock with its default settings.
 
-Arguments: URL, key, then in ms ttl, hold and window, then the number of this contender.
-It writes `null` when it is ready, waits for a line, and writes its turns as one line of JSON.
+It takes the server's URL as its argument, and handles one `Run` order as src/worker.rs does.
 """
 
 import json
@@ -9,36 +8,21 @@ import sys
 import time
 
 import redis
-from redis.exceptions import LockNotOwnedError
 
-url, key = sys.argv[1:3]
-ttl, hold, window, who = (int(arg) for arg in sys.argv[3:])
-now = time.monotonic_ns  # CLOCK_MONOTONIC, as in every worker
+now = time.monotonic_ns  # CLOCK_MONOTONIC, like the other workers
 
-client = redis.Redis.from_url(url)
-with client.lock(f"warm/{who}", timeout=ttl / 1000):
-    pass
-print("null", flush=True)
-sys.stdin.readline()
+client = redis.Redis.from_url(sys.argv[1])
+client.ping()
+print("[]", flush=True)
+load = json.loads(sys.stdin.readline())["Run"]
 
-cpu = time.process_time_ns()
-start = now()
-end = start + window * 1_000_000
-turns, lost = [], 0
-asked = start
-while asked < end:
-    lock = client.lock(key, timeout=ttl / 1000)
-    lock.acquire()
-    entered = now()
-    time.sleep(hold / 1000)
-    left = now()
-    try:
-        lock.release()
-    except LockNotOwnedError:
-        lost += 1
-    done = now()
-    turns.append((0, who, asked, entered, left, done, None))
-    asked = done
-cpu = time.process_time_ns() - cpu
-outcome = {"start": start, "end": end, "cpu": cpu, "intruders": 0, "lost": lost, "turns": turns}
-print(json.dumps(outcome), flush=True)
+turns = []
+while not turns or turns[-1]["done"] < load["until"]:
+    asked = now()
+    with client.lock("key-0", timeout=30):
+        entered = now()
+        time.sleep(load["hold_ms"] / 1000)
+        left = now()
+    task = load["first_task"]
+    turns.append(dict(key=0, task=task, asked=asked, entered=entered, left=left, done=now()))
+print(json.dumps(turns), flush=True)

@@ -1,11 +1,90 @@
-//! `lock-bench [--quick] [scenario…]`: runs the scenarios and writes the results.
+//! The benchmarks' command line. `docs/benchmarks.md` describes the method and has the results.
 
-use std::{env, process::ExitCode};
+mod burst;
+mod instructions;
+mod interop;
+mod library;
+mod machine;
+mod one_key;
+mod relay;
+mod scenario;
+mod stats;
+mod store;
+mod table;
+mod team;
+mod turn;
+mod worker;
 
-fn main() -> ExitCode {
-    let args: Vec<String> = env::args().skip(1).collect();
-    lock_bench::exit(match args.split_first() {
-        Some((word, rest)) if word == "worker" => lock_bench::worker(rest, None),
-        _ => lock_bench::bench(&args),
-    })
+use std::env;
+use std::path::PathBuf;
+
+use anyhow::{Context as _, Result, bail, ensure};
+
+const USAGE: &str = "\
+usage: cargo xtask bench [COMMAND | FILTER...] [--quick] [--baseline PATH]
+
+Without a command, compares each store with its fastest rival. A filter is a store (such as
+`redis`), a scenario (`latency`, `throughput`, `handoff`, `contention`), `loopback` or `1ms`.
+
+commands:
+  one-key          how PostgreSQL slows down with the readers and processes of one key
+  instructions     client instructions per cycle on memory://, counted by callgrind
+  burst            the time for 5,000 simultaneous jobs on Redis and PostgreSQL
+  interop          shares a key with other libraries; run it as `cargo xtask interop`
+
+options:
+  --quick          runs a single round, or a shorter one for `interop`
+  --baseline PATH  adds this program, built from another commit, as a contender";
+
+/// The options that all commands share.
+struct Options {
+    is_quick: bool,
+    /// This program, followed by the baseline if there is one.
+    builds: Vec<Build>,
+}
+
+/// An executable of this program, with the version of leasehold that it was compiled against.
+struct Build {
+    name: &'static str,
+    program: PathBuf,
+}
+
+impl Options {
+    fn rounds(&self, usual: usize) -> usize {
+        if self.is_quick { 1 } else { usual }
+    }
+}
+
+fn main() -> Result<()> {
+    let this = Build { name: "leasehold", program: env::current_exe()? };
+    let mut options = Options { is_quick: false, builds: vec![this] };
+    let (mut args, mut words) = (env::args().skip(1), Vec::new());
+    while let Some(arg) = args.next() {
+        match arg.as_str() {
+            "--help" | "-h" => {
+                println!("{USAGE}");
+                return Ok(());
+            }
+            "--quick" => options.is_quick = true,
+            "--baseline" => {
+                let path = args.next().context("`--baseline` needs the path of a program")?;
+                let program = std::fs::canonicalize(&path)
+                    .with_context(|| format!("cannot find the baseline `{path}`"))?;
+                ensure!(options.builds.len() == 1, "`--baseline` can only be given once");
+                options.builds.push(Build { name: "baseline", program });
+            }
+            _ if arg.starts_with('-') => bail!("unknown option `{arg}`\n\n{USAGE}"),
+            _ => words.push(arg),
+        }
+    }
+    match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+        ["one-key"] => one_key::run(&options),
+        ["instructions"] => instructions::run(&options),
+        ["burst"] => burst::run(&options),
+        ["interop"] => interop::run(&options),
+        // These two run in child processes.
+        ["worker", job] => worker::run(&serde_json::from_str(job)?),
+        ["cycles", count] => instructions::cycles(count.parse()?),
+        ref filters => table::run(&options, filters),
+    }
 }

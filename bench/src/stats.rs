@@ -1,42 +1,67 @@
-//! Percentiles and other statistics.
+//! Summarizes rounds and formats the figures.
 
-/// Returns the value below which a share `p` (0 to 1) of the values lies. Returns 0 without values.
-pub(crate) fn percentile(values: &[f64], p: f64) -> f64 {
-    let mut sorted = values.to_vec();
-    sorted.sort_unstable_by(f64::total_cmp);
-    #[allow(clippy::cast_possible_truncation, reason = "an index of a slice")]
-    let index = (p * sorted.len().saturating_sub(1) as f64).round() as usize;
-    sorted.get(index).copied().unwrap_or_default()
+#[derive(Clone, Copy)]
+pub(crate) enum Unit {
+    Seconds,
+    PerSecond,
 }
 
-/// Returns the median. For an even number of values, it is the mean of the two in the middle.
-pub(crate) fn median(values: &[f64]) -> f64 {
-    let mut sorted = values.to_vec();
-    sorted.sort_unstable_by(f64::total_cmp);
-    match (sorted.get(sorted.len().saturating_sub(1) / 2), sorted.get(sorted.len() / 2)) {
-        (Some(low), Some(high)) => low.midpoint(*high),
-        _ => 0.0,
+impl Unit {
+    /// Formats the median and the range of some rounds, as in `119 µs (114–222)`.
+    pub(crate) fn summary(self, values: &[f64]) -> String {
+        let middle = median(values.iter().copied());
+        let (scale, suffix) = match self {
+            Self::PerSecond => (1.0, ""),
+            Self::Seconds if middle < 1e-3 => (1e6, " µs"),
+            Self::Seconds if middle < 1.0 => (1e3, " ms"),
+            Self::Seconds => (1.0, " s"),
+        };
+        let figure = |value: f64| rounded(value * scale);
+        if values.len() == 1 {
+            return format!("{}{suffix}", figure(middle));
+        }
+        let [min, max] = [f64::min, f64::max].map(|pick| values.iter().copied().fold(middle, pick));
+        format!("{}{suffix} ({}–{})", figure(middle), figure(min), figure(max))
+    }
+
+    /// Returns how many times faster `ours` is than `theirs`, as the median over the rounds.
+    pub(crate) fn speedup(self, ours: &[f64], theirs: &[f64]) -> f64 {
+        match self {
+            Self::Seconds => ratio(theirs, ours),
+            Self::PerSecond => ratio(ours, theirs),
+        }
     }
 }
 
-/// Returns Jain's index of fairness: 1 if all shares are equal, 1/n if one has everything.
+/// Divides within each round, which cancels out drift, and returns the median.
+pub(crate) fn ratio(dividends: &[f64], divisors: &[f64]) -> f64 {
+    median(dividends.iter().zip(divisors).map(|(a, b)| a / b))
+}
+
+pub(crate) fn median(values: impl IntoIterator<Item = f64>) -> f64 {
+    let mut values: Vec<_> = values.into_iter().collect();
+    values.sort_by(f64::total_cmp);
+    match values.len() {
+        0 => f64::NAN,
+        count => f64::midpoint(values[(count - 1) / 2], values[count / 2]),
+    }
+}
+
+/// Returns Jain's fairness index: 1 for equal shares, and 1/n if one of n has everything.
 pub(crate) fn jain(shares: &[f64]) -> f64 {
-    let (sum, squares) =
-        shares.iter().fold((0.0, 0.0), |(sum, squares), x| (sum + x, squares + x * x));
-    if squares == 0.0 { 0.0 } else { sum * sum / (shares.len() as f64 * squares) }
+    let squares: f64 = shares.iter().map(|share| share * share).sum();
+    shares.iter().sum::<f64>().powi(2) / (shares.len() as f64 * squares)
 }
 
-pub(crate) fn smallest(values: &[f64]) -> f64 {
-    values.iter().copied().fold(f64::INFINITY, f64::min)
-}
-
-pub(crate) fn largest(values: &[f64]) -> f64 {
-    values.iter().copied().fold(f64::NEG_INFINITY, f64::max)
-}
-
-/// Converts nanoseconds to microseconds.
-pub(crate) fn micros(nanos: impl IntoIterator<Item = u64>) -> Vec<f64> {
-    nanos.into_iter().map(|nanos| nanos as f64 / 1e3).collect()
+/// Rounds to about three significant digits, and abbreviates large numbers with `k`.
+pub(crate) fn rounded(value: f64) -> String {
+    match value {
+        9_995.0.. => format!("{}k", rounded(value / 1e3)),
+        99.95.. => format!("{value:.0}"),
+        9.995.. => format!("{value:.1}"),
+        0.0995.. => format!("{value:.2}"),
+        _ => format!("{value:.3}"),
+    }
 }
 
 #[cfg(test)]
@@ -44,18 +69,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn percentiles_and_medians_are_values_of_the_list() {
-        let values = [5.0, 1.0, 3.0, 2.0, 4.0];
-        assert_eq!(percentile(&values, 0.0), 1.0);
-        assert_eq!(percentile(&values, 1.0), 5.0);
-        assert_eq!(median(&values), 3.0);
-        assert_eq!(median(&[1.0, 2.0]), 1.5);
-        assert_eq!(percentile(&[], 0.5), 0.0);
+    fn summarizes_rounds_in_the_unit_of_their_median() {
+        assert_eq!(Unit::Seconds.summary(&[0.0012, 0.000_119, 0.000_09]), "119 µs (90.0–1200)");
+        assert_eq!(Unit::PerSecond.summary(&[21_000.0, 23_000.0]), "22.0k (21.0k–23.0k)");
     }
 
     #[test]
-    fn fairness_is_one_for_all_alike_and_least_for_one_that_has_all() {
-        assert_eq!(jain(&[2.0, 2.0]), 1.0);
-        assert_eq!(jain(&[4.0, 0.0, 0.0, 0.0]), 0.25);
+    fn a_speedup_is_above_one_when_we_are_faster() {
+        assert_eq!(Unit::Seconds.speedup(&[1.0], &[2.0]), 2.0);
+        assert_eq!(Unit::PerSecond.speedup(&[1.0], &[2.0]), 0.5);
     }
 }

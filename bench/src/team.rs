@@ -1,93 +1,53 @@
-//! Worker processes, as their parent sees them. A worker is killed when it is dropped.
+//! Starts worker processes and gives them orders.
 
-use std::env;
-use std::io::{BufRead, BufReader, Write};
-use std::path::PathBuf;
-use std::process::{Child, ChildStdin, Command, Stdio};
-use std::sync::mpsc::{self, Receiver};
-use std::thread;
-use std::time::Duration;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::path::Path;
+use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 
-use anyhow::{Context, Result, ensure};
-use serde::de::DeserializeOwned;
+use anyhow::{Context as _, Result, ensure};
 
-use crate::entry::Entry;
-use crate::worker::{Job, Ready};
+use crate::library::Library;
+use crate::turn::{Turn, verify};
+use crate::worker::{Job, Load, Order};
 
-/// The time limit of each step of a job.
-const PATIENCE: Duration = Duration::from_secs(180);
-
-#[derive(Debug)]
+/// A worker process, which is killed on drop.
 pub(crate) struct Worker {
-    name: &'static str,
     child: Child,
-    stdin: ChildStdin,
-    lines: Receiver<String>,
+    orders: ChildStdin,
+    replies: BufReader<ChildStdout>,
 }
 
 impl Worker {
-    /// Starts a worker and waits until it is ready.
-    pub(crate) fn hire(entry: &Entry, job: &Job) -> Result<Self> {
-        Self::own(env::current_exe()?, entry, job)
+    /// Starts a build of this program as a worker.
+    pub(crate) fn start(program: &Path, library: Library, url: &str) -> Result<Self> {
+        let job = serde_json::to_string(&Job { library, url: url.to_owned() })?;
+        Self::spawn(Command::new(program).args(["worker", &job]))
     }
 
-    /// Starts a worker as [`hire`](Worker::hire) does. This worker counts its memory.
-    pub(crate) fn hire_counting(entry: &Entry, job: &Job) -> Result<Self> {
-        let program = env::current_exe()?.with_file_name("counting-worker");
-        ensure!(program.exists(), "`counting-worker` is not built; run `cargo xtask bench`");
-        Self::own(program, entry, job)
-    }
-
-    /// Starts another program as a worker, and waits until it is ready. The program gets its job as
-    /// arguments. After that, it exchanges the same lines as every worker.
-    pub(crate) fn hire_program(name: &'static str, command: Command) -> Result<Self> {
-        let mut worker = Self::start(name, command)?;
-        worker.reply::<Ready>()?;
-        Ok(worker)
-    }
-
-    fn own(program: PathBuf, entry: &Entry, job: &Job) -> Result<Self> {
-        let mut command = Command::new(program);
-        command.args(["worker", entry.name]);
-        let mut worker = Self::start(entry.name, command)?;
-        worker.send(&serde_json::to_string(job)?)?;
-        worker.reply::<Ready>()?;
-        Ok(worker)
-    }
-
-    fn start(name: &'static str, mut command: Command) -> Result<Self> {
+    /// Starts any program that speaks the workers' protocol, and waits until it is ready.
+    pub(crate) fn spawn(command: &mut Command) -> Result<Self> {
         let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
-        let mut child = child.with_context(|| format!("a worker for `{name}` does not start"))?;
-        let stdin = child.stdin.take().context("the worker has no standard input")?;
-        let stdout = child.stdout.take().context("the worker has no standard output")?;
-        let (sender, lines) = mpsc::channel();
-        thread::spawn(move || {
-            for line in BufReader::new(stdout).lines().map_while(std::io::Result::ok) {
-                if sender.send(line).is_err() {
-                    break;
-                }
-            }
-        });
-        Ok(Self { name, child, stdin, lines })
+        let mut child = child.with_context(|| format!("cannot run {:?}", command.get_program()))?;
+        let (orders, replies) = child.stdin.take().zip(child.stdout.take()).context("no pipes")?;
+        let mut worker = Self { child, orders, replies: BufReader::new(replies) };
+        worker.receive()?;
+        Ok(worker)
     }
 
-    pub(crate) fn send(&mut self, word: &str) -> Result<()> {
-        let sent = self.stdin.write_all(format!("{word}\n").as_bytes());
-        sent.with_context(|| format!("a worker for `{}` has ended", self.name))
+    pub(crate) fn send(&mut self, order: Order) -> Result<()> {
+        let line = serde_json::to_string(&order)? + "\n";
+        self.orders.write_all(line.as_bytes()).context("a worker has exited")
     }
 
-    pub(crate) fn go(&mut self) -> Result<()> {
-        self.send("go")
+    pub(crate) fn receive(&mut self) -> Result<Vec<Turn>> {
+        let mut line = String::new();
+        ensure!(self.replies.read_line(&mut line)? > 0, "a worker has exited");
+        serde_json::from_str(&line).context("invalid reply from a worker")
     }
 
-    pub(crate) fn reply<T: DeserializeOwned>(&mut self) -> Result<T> {
-        self.reply_within(PATIENCE)
-    }
-
-    pub(crate) fn reply_within<T: DeserializeOwned>(&mut self, limit: Duration) -> Result<T> {
-        let line = self.lines.recv_timeout(limit);
-        let line = line.with_context(|| format!("a worker for `{}` does not answer", self.name))?;
-        serde_json::from_str(&line).with_context(|| format!("a worker for `{}`", self.name))
+    pub(crate) fn call(&mut self, order: Order) -> Result<Vec<Turn>> {
+        self.send(order)?;
+        self.receive()
     }
 }
 
@@ -96,4 +56,40 @@ impl Drop for Worker {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
+}
+
+/// Starts several identical workers.
+pub(crate) fn start(size: u32, program: &Path, library: Library, url: &str) -> Result<Vec<Worker>> {
+    (0..size).map(|_| Worker::start(program, library, url)).collect()
+}
+
+/// Runs a load in all workers concurrently, and verifies mutual exclusion and fencing.
+pub(crate) fn run(team: &mut [Worker], load: Load) -> Result<Vec<Turn>> {
+    for (worker, index) in team.iter_mut().zip(0..) {
+        worker.send(Order::Run(Load { first_task: index * load.tasks, ..load }))?;
+    }
+    let mut turns = Vec::new();
+    for worker in team {
+        turns.append(&mut worker.receive()?);
+    }
+    verify(&mut turns)?;
+    Ok(turns)
+}
+
+/// Measures every contender once per round, and returns each contender's results.
+///
+/// The order rotates, so that a slow phase of the machine affects all contenders alike.
+pub(crate) fn interleave<C, T>(
+    rounds: usize,
+    contenders: &mut [C],
+    mut measure: impl FnMut(&mut C) -> Result<T>,
+) -> Result<Vec<Vec<T>>> {
+    let count = contenders.len();
+    let mut results: Vec<_> = contenders.iter().map(|_| Vec::new()).collect();
+    for round in 0..rounds {
+        for index in (0..count).map(|index| (index + round) % count) {
+            results[index].push(measure(&mut contenders[index])?);
+        }
+    }
+    Ok(results)
 }

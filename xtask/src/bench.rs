@@ -5,20 +5,9 @@ use std::process::ExitCode;
 
 use crate::run::{Result, cargo, run};
 
-/// Builds the benchmark binaries and runs them with the given arguments. `postgres` and `scale` are
-/// separate packages.
+/// Builds the benchmarks and runs them with the given arguments.
 pub(crate) fn bench(args: &[&str]) -> Result<ExitCode> {
-    if args == ["postgres"] {
-        let postgres = cargo("run --release --manifest-path bench/postgres/Cargo.toml");
-        return run(postgres).map(|()| ExitCode::SUCCESS);
-    }
-    if let ["scale", args @ ..] = args {
-        let mut scale = cargo("run --release --manifest-path bench/scale/Cargo.toml --");
-        scale.args(args);
-        return run(scale).map(|()| ExitCode::SUCCESS);
-    }
-    run(cargo("build --release --manifest-path bench/Cargo.toml"))?;
-    let mut bench = cargo("run --quiet --release --manifest-path bench/Cargo.toml --");
+    let mut bench = cargo("run --release --manifest-path bench/Cargo.toml --");
     bench.args(args);
     run(bench).map(|()| ExitCode::SUCCESS)
 }

@@ -7,7 +7,7 @@ use crate::{
     run::{Result, command, run},
 };
 
-/// Where `bench/src/scenario/mixed.rs` looks for the libraries.
+/// Where `bench/src/interop.rs` looks for the libraries.
 const DIRECTORY: &str = "target/interop";
 
 const PYTHON: &str = "redis==8.1.0";

@@ -31,9 +31,7 @@ usage: cargo xtask <command>
   conformance <directory> [-- args]
                    tests the crate in that directory and prints its conformance results by guarantee
   matrix           counts which conformance cases catch which mutant; takes an hour
-  bench [--quick] [scenario…]
-                   compares our locks with baselines and other crates; `bench postgres` measures
-                   PostgreSQL, and `bench scale` how costs grow; see bench/README.md
+  bench [filter…]  compares each store with its fastest rival; `bench --help` lists the options
   interop [--quick]
                    compares our locks with Python and Node.js libraries, which it installs under
                    target/

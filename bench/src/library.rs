@@ -1,0 +1,170 @@
+//! One interface to leasehold and its rivals, each with its default settings.
+
+use std::collections::HashMap;
+use std::fs::File;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use deadpool_postgres::tokio_postgres::NoTls;
+use leasehold::mysql::mysql_async::prelude::Queryable as _;
+use leasehold::mysql::mysql_async::{self, OptsBuilder, PoolConstraints, PoolOpts};
+use leasehold::{Fairness, LockClient, LockGuard};
+use rustix::fs::{FlockOperation, flock};
+use serde::{Deserialize, Serialize};
+use tokio::sync::{Mutex, OwnedMutexGuard};
+
+/// The size of a rival's connection pool, which is also leasehold's default.
+const CONNECTIONS: usize = 10;
+const TTL: Duration = Duration::from_secs(30);
+/// Outlasts any run, so that readers can stay without being renewed.
+const READER_TTL: Duration = Duration::from_secs(600);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
+
+#[derive(Clone, Copy, Debug, Deserialize, Serialize)]
+pub(crate) enum Library {
+    Leasehold,
+    /// leasehold with `Fairness::Race`.
+    Racing,
+    /// leasehold with shared locks.
+    Reader,
+    Rslock,
+    AdvisoryLock,
+    GetLock,
+    Flock,
+    MutexMap,
+}
+
+pub(crate) enum Client {
+    Leasehold(LockClient, Library),
+    Rslock(rslock::LockManager),
+    AdvisoryLock(deadpool_postgres::Pool),
+    GetLock(mysql_async::Pool),
+    Flock(PathBuf),
+    MutexMap(std::sync::Mutex<HashMap<String, Arc<Mutex<()>>>>),
+}
+
+pub(crate) enum Guard {
+    Leasehold(LockGuard),
+    Rslock(rslock::LockGuard),
+    AdvisoryLock(Box<deadpool_postgres::Object>, i64),
+    GetLock(mysql_async::Conn, String),
+    Flock(File),
+    MutexMap(OwnedMutexGuard<()>),
+}
+
+/// A lock's number, and the name derived from it.
+pub(crate) struct Key {
+    pub(crate) number: u32,
+    name: String,
+}
+
+impl Key {
+    pub(crate) fn new(number: u32) -> Self {
+        Self { number, name: format!("key-{number}") }
+    }
+}
+
+impl Client {
+    /// Connects to the store at a leasehold URL, whose options the rivals ignore.
+    pub(crate) async fn connect(library: Library, url: &str) -> Result<Self> {
+        let plain = url.split_once('?').map_or(url, |(plain, _)| plain);
+        let location = plain.split_once("://").map_or(plain, |(_, location)| location);
+        Ok(match library {
+            Library::Leasehold | Library::Racing | Library::Reader => {
+                Self::Leasehold(leasehold::connect(url).await?, library)
+            }
+            Library::Rslock => {
+                let urls = location.split(',').map(|host| format!("redis://{host}"));
+                Self::Rslock(rslock::LockManager::new(urls.collect()))
+            }
+            Library::AdvisoryLock => {
+                let manager = deadpool_postgres::Manager::new(plain.parse()?, NoTls);
+                let pool = deadpool_postgres::Pool::builder(manager).max_size(CONNECTIONS);
+                Self::AdvisoryLock(pool.build()?)
+            }
+            Library::GetLock => {
+                // By default, the driver spends a round trip on resetting each returned connection,
+                // and switches to the Unix socket, which would bypass the relay.
+                let size = PoolConstraints::new(CONNECTIONS, CONNECTIONS).context("empty pool")?;
+                let pool = PoolOpts::new().with_constraints(size).with_reset_connection(false);
+                let options = OptsBuilder::from_opts(mysql_async::Opts::from_url(plain)?);
+                Self::GetLock(mysql_async::Pool::new(options.prefer_socket(false).pool_opts(pool)))
+            }
+            Library::Flock => Self::Flock(location.into()),
+            Library::MutexMap => Self::MutexMap(Default::default()),
+        })
+    }
+
+    /// Waits until the lock is held.
+    pub(crate) async fn acquire(&self, key: &Key) -> Result<Guard> {
+        let Key { number, name } = key;
+        Ok(match self {
+            Self::Leasehold(locks, library) => {
+                let lock = locks.lock(name.as_str()).wait_at_most(WAIT_TIMEOUT);
+                let lock = match library {
+                    Library::Racing => lock.fairness(Fairness::Race),
+                    Library::Reader => lock.shared().ttl(READER_TTL),
+                    _ => lock,
+                };
+                Guard::Leasehold(lock.acquire().await?)
+            }
+            Self::Rslock(manager) => Guard::Rslock(manager.acquire(name.as_bytes(), TTL).await?),
+            Self::AdvisoryLock(pool) => {
+                let (connection, id) = (pool.get().await?, i64::from(*number));
+                let lock = connection.prepare_cached("SELECT pg_advisory_lock($1)").await?;
+                connection.execute(&lock, &[&id]).await?;
+                Guard::AdvisoryLock(Box::new(connection), id)
+            }
+            Self::GetLock(pool) => {
+                let mut connection = pool.get_conn().await?;
+                let arguments = (name, WAIT_TIMEOUT.as_secs());
+                let granted = connection.exec_first("SELECT GET_LOCK(?, ?)", arguments).await?;
+                ensure!(granted == Some(true), "timed out waiting for `{name}`");
+                Guard::GetLock(connection, name.clone())
+            }
+            Self::Flock(path) => {
+                let file = File::create(path.with_file_name(name))?;
+                if flock(&file, FlockOperation::NonBlockingLockExclusive).is_err() {
+                    tokio::task::block_in_place(|| flock(&file, FlockOperation::LockExclusive))?;
+                }
+                Guard::Flock(file)
+            }
+            Self::MutexMap(map) => {
+                let mutex = {
+                    let mut map = map.lock().unwrap_or_else(|error| error.into_inner());
+                    Arc::clone(map.entry(name.clone()).or_default())
+                };
+                Guard::MutexMap(mutex.lock_owned().await)
+            }
+        })
+    }
+}
+
+impl Guard {
+    pub(crate) fn fencing_token(&self) -> Option<u64> {
+        let Self::Leasehold(guard) = self else { return None };
+        guard.fencing_token().map(|token| token.as_u64())
+    }
+
+    /// Releases the lock, and fails if the library reports that it was lost.
+    pub(crate) async fn release(self) -> Result<()> {
+        match self {
+            Self::Leasehold(guard) => guard.release().await?,
+            Self::Rslock(guard) => guard.release().await,
+            Self::AdvisoryLock(connection, id) => {
+                let unlock = connection.prepare_cached("SELECT pg_advisory_unlock($1)").await?;
+                let was_held: bool = connection.query_one(&unlock, &[&id]).await?.try_get(0)?;
+                ensure!(was_held, "advisory lock {id} was lost");
+            }
+            Self::GetLock(mut connection, name) => {
+                let was_held = connection.exec_first("SELECT RELEASE_LOCK(?)", (&name,)).await?;
+                ensure!(was_held == Some(Some(true)), "`{name}` was lost");
+            }
+            Self::Flock(file) => drop(file),
+            Self::MutexMap(guard) => drop(guard),
+        }
+        Ok(())
+    }
+}

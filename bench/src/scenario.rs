@@ -1,0 +1,148 @@
+//! The four workloads of the main table.
+
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+
+use crate::stats::{Unit, jain, median};
+use crate::team::{self, Worker};
+use crate::turn::{Turn, after, longest_wait, seconds, span, verify};
+use crate::worker::{Load, Order};
+
+pub(crate) struct Scenario {
+    /// The word that selects it on the command line.
+    pub(crate) name: &'static str,
+    pub(crate) title: &'static str,
+    pub(crate) unit: Unit,
+    pub(crate) processes: u32,
+    pub(crate) rounds: usize,
+    /// What each process runs, and for how long per round.
+    load: Load,
+    window: Duration,
+    measure: fn(&Self, &mut [Worker]) -> Result<Sample>,
+}
+
+/// The result of one round.
+pub(crate) struct Sample {
+    pub(crate) value: f64,
+    pub(crate) fairness: Option<f64>,
+}
+
+pub(crate) const ALL: [&Scenario; 4] = [&LATENCY, &THROUGHPUT, &HANDOFF, &CONTENTION];
+
+pub(crate) const LATENCY: Scenario = Scenario {
+    name: "latency",
+    title: "Cycle, 1 task",
+    unit: Unit::Seconds,
+    processes: 1,
+    rounds: 9,
+    load: Load::ALONE,
+    window: Duration::from_millis(80),
+    measure: |this, team| {
+        let turns = team::run(team, this.load_for(this.window))?;
+        let value = median(turns.iter().map(|turn| seconds(turn.done - turn.asked)));
+        Ok(Sample { value, fairness: None })
+    },
+};
+
+pub(crate) const THROUGHPUT: Scenario = Scenario {
+    name: "throughput",
+    title: "Cycles/s, 64 keys",
+    unit: Unit::PerSecond,
+    processes: 1,
+    rounds: 9,
+    load: Load { tasks: 64, max_turns: 2_000, ..Load::ALONE },
+    window: Duration::from_millis(250),
+    measure: |this, team| {
+        let turns = team::run(team, this.load_for(this.window))?;
+        Ok(Sample { value: turns.len() as f64 / span(&turns), fairness: None })
+    },
+};
+
+pub(crate) const HANDOFF: Scenario = Scenario {
+    name: "handoff",
+    title: "Handoff",
+    unit: Unit::Seconds,
+    processes: 2,
+    rounds: 7,
+    // Only used for warming up.
+    load: Load { is_contended: true, hold_ms: 1, ..Load::ALONE },
+    window: Duration::from_millis(300),
+    measure: handoff,
+};
+
+pub(crate) const CONTENTION: Scenario = Scenario {
+    name: "contention",
+    title: "Longest wait; fairness",
+    unit: Unit::Seconds,
+    processes: 2,
+    rounds: 3,
+    load: Load { tasks: 8, is_contended: true, hold_ms: 5, ..Load::ALONE },
+    window: Duration::from_millis(1_200),
+    measure: |this, team| {
+        let load = this.load_for(this.window);
+        Ok(contention(&team::run(team, load)?, this.processes * load.tasks, load.until))
+    },
+};
+
+impl Scenario {
+    /// Whether only one task runs, so that client and server are never busy at the same time.
+    pub(crate) fn is_sequential(&self) -> bool {
+        self.processes * self.load.tasks == 1
+    }
+
+    /// Opens connections, and lets the server compile scripts and plan statements.
+    pub(crate) fn warm_up(&self, team: &mut [Worker]) -> Result<()> {
+        team::run(team, self.load_for(Duration::from_millis(150))).map(drop)
+    }
+
+    pub(crate) fn measure(&self, team: &mut [Worker]) -> Result<Sample> {
+        (self.measure)(self, team)
+    }
+
+    fn load_for(&self, window: Duration) -> Load {
+        Load { until: after(window), ..self.load }
+    }
+}
+
+/// Passes a lock back and forth, timing from the call to `release` until the waiter has the lock.
+fn handoff(scenario: &Scenario, team: &mut [Worker]) -> Result<Sample> {
+    let (start, mut turns) = (Instant::now(), Vec::new());
+    team[0].call(Order::Acquire)?;
+    while turns.len() < 3 || start.elapsed() < scenario.window {
+        team[1].send(Order::Acquire)?;
+        // Random, so that the release is not in step with a waiter that polls.
+        sleep(Duration::from_millis(fastrand::u64(10..30)));
+        team[0].send(Order::Release)?;
+        team[1].receive()?;
+        turns.append(&mut team[0].receive()?);
+        team.swap(0, 1);
+    }
+    turns.append(&mut team[0].call(Order::Release)?);
+    verify(&mut turns)?;
+    let gaps = turns.windows(2).map(|pair| seconds(pair[1].entered - pair[0].left));
+    Ok(Sample { value: median(gaps), fairness: None })
+}
+
+/// A task that is still waiting at `until` goes on to its turn. That wait counts in full, but the
+/// turn does not count towards its share.
+fn contention(turns: &[Turn], tasks: u32, until: u64) -> Sample {
+    let mut shares = vec![0.0; tasks as usize];
+    for turn in turns.iter().filter(|turn| turn.entered < until) {
+        shares[turn.task as usize] += 1.0;
+    }
+    Sample { value: longest_wait(turns), fairness: Some(jain(&shares)) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_starved_task_has_no_share_and_its_whole_wait_counts() {
+        let turn = |task, entered| Turn { task, entered, ..Turn::default() };
+        let sample = contention(&[turn(0, 10), turn(1, 3_000_000_000)], 2, 100);
+        assert_eq!((sample.value, sample.fairness), (3.0, Some(0.5)));
+    }
+}

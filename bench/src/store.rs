@@ -1,0 +1,122 @@
+//! The stores: how to start each one, its rival, and its rows in the table.
+
+use std::any::Any;
+
+use lock_harness::{mysql, postgres, redis};
+
+use crate::library::Library;
+use crate::scenario::{self, CONTENTION, LATENCY, Scenario, THROUGHPUT};
+
+pub(crate) struct Store {
+    /// The word that selects it on the command line.
+    pub(crate) name: &'static str,
+    pub(crate) title: &'static str,
+    pub(crate) rival: (&'static str, Library),
+    /// The scenarios that run by default. The others run when a filter names them.
+    pub(crate) rows: &'static [&'static Scenario],
+    pub(crate) reach: Reach,
+    pub(crate) start: fn() -> Server,
+}
+
+/// Who can share a store's locks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reach {
+    Process,
+    Host,
+    Network,
+}
+
+/// A running store, which stops on drop.
+pub(crate) struct Server {
+    /// The URL for leasehold. The relay intercepts every `127.0.0.1:port` in it.
+    pub(crate) url: String,
+    pub(crate) version: Option<String>,
+    _running: Box<dyn Any>,
+}
+
+pub(crate) const ALL: &[Store] = &[
+    Store {
+        name: "redis",
+        title: "Redis",
+        rival: ("rslock", Library::Rslock),
+        rows: &scenario::ALL,
+        reach: Reach::Network,
+        start: start_redis,
+    },
+    Store {
+        name: "redlock",
+        title: "Redlock",
+        rival: ("rslock", Library::Rslock),
+        rows: &[&LATENCY, &THROUGHPUT],
+        reach: Reach::Network,
+        start: start_redlock,
+    },
+    Store {
+        name: "postgres",
+        title: "PostgreSQL",
+        rival: ("advisory locks", Library::AdvisoryLock),
+        rows: &scenario::ALL,
+        reach: Reach::Network,
+        start: || start_postgres("fsync=on"),
+    },
+    Store {
+        name: "mysql",
+        title: "MySQL",
+        rival: ("`GET_LOCK`", Library::GetLock),
+        rows: &[&LATENCY, &THROUGHPUT, &CONTENTION],
+        reach: Reach::Network,
+        start: start_mysql,
+    },
+    Store {
+        name: "sqlite",
+        title: "SQLite",
+        rival: ("`flock`", Library::Flock),
+        rows: &[&LATENCY],
+        reach: Reach::Host,
+        start: || {
+            let directory = lock_harness::directory();
+            let url = format!("sqlite://{}/locks.db", directory.path().display());
+            Server { url, version: None, _running: Box::new(directory) }
+        },
+    },
+    Store {
+        name: "memory",
+        title: "Memory",
+        rival: ("map of mutexes", Library::MutexMap),
+        rows: &[&LATENCY],
+        reach: Reach::Process,
+        start: || Server { url: "memory://".into(), version: None, _running: Box::new(()) },
+    },
+];
+
+pub(crate) fn start_redis() -> Server {
+    let server = redis::Server::start();
+    Server { url: server.url(), version: redis_version(&server), _running: Box::new(server) }
+}
+
+fn start_redlock() -> Server {
+    let servers = [(); 5].map(|()| redis::Server::start());
+    let hosts = servers.each_ref().map(|server| format!("127.0.0.1:{}", server.port));
+    let url = format!("redlock://{}", hosts.join(","));
+    Server { url, version: redis_version(&servers[0]), _running: Box::new(servers) }
+}
+
+fn redis_version(server: &redis::Server) -> Option<String> {
+    server.field("INFO server", "redis_version").map(|version| format!("Redis {version}"))
+}
+
+pub(crate) fn start_postgres(setting: &str) -> Server {
+    let server = postgres::Server::with(&[setting]);
+    let version = server.psql("SELECT substring(version() FROM '^\\S+ \\S+')");
+    let url = format!("{}?migrate=on", server.url());
+    Server { url, version: Some(version), _running: Box::new(server) }
+}
+
+fn start_mysql() -> Server {
+    // Restores the server's defaults, which the test harness relaxes.
+    let server = mysql::Server::with(&["--innodb-flush-log-at-trx-commit=1", "--sync-binlog=1"]);
+    let product = if server.is_mariadb() { "MariaDB" } else { "MySQL" };
+    let version = server.run("SELECT SUBSTRING_INDEX(VERSION(), '-', 1)");
+    let url = format!("{}?migrate=on", server.url());
+    Server { url, version: Some(format!("{product} {version}")), _running: Box::new(server) }
+}
