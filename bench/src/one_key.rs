@@ -50,7 +50,11 @@ const PROCESSES: Growth = Growth {
     start: |program, url, processes| {
         let url = format!("{url}&connections=2");
         let mut team = team::start(processes, program, Library::Leasehold, &url)?;
-        // A new session compiles each function, and plans each statement six times.
+        // A new session compiles each function, and plans each statement six times. If all started
+        // on the same row at the same moment, the last ones could time out.
+        for worker in &mut team {
+            worker.call(Order::Run(Load { max_turns: 6, ..CONTENDED }))?;
+        }
         team::run(&mut team, Load { max_turns: 12, ..CONTENDED })?;
         Ok(team)
     },
