@@ -4,7 +4,6 @@ mod server;
 
 use std::borrow::Cow;
 use std::fmt::Display;
-use std::sync::Arc;
 
 use lock_core::backend::{Effect, explain_tls};
 use lock_core::{Error, ErrorKind, Result, connection};
@@ -155,7 +154,7 @@ fn is_about_system_roots(error: &RedisError) -> bool {
 pub(crate) fn io_kind(error: &RedisError) -> Option<std::io::ErrorKind> {
     // The driver wraps the source in an `Arc`.
     let shared = std::error::Error::source(error)?;
-    let shared = shared.downcast_ref::<Arc<dyn std::error::Error + Send + Sync>>()?;
+    let shared = shared.downcast_ref::<std::sync::Arc<dyn std::error::Error + Send + Sync>>()?;
     shared.downcast_ref::<std::io::Error>().map(std::io::Error::kind)
 }
 

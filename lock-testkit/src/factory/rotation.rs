@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use lock_core::connection::Credentials;
-use lock_core::registry::LocksConfig;
+use lock_core::registry::{LocksConfig, ProviderConfig};
 use lock_core::{Lease, LockClient, LockGuard};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -21,6 +21,9 @@ pub(super) type Pending<T> = Pin<Box<dyn Future<Output = T>>>;
 
 /// Long enough to survive the longest round, wherever in the renewal cycle it begins.
 const TTL: Duration = Duration::from_secs(15);
+
+/// Allows for reconnecting on a busy machine, but still expires while the latest secret is awaited.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// How many acquisitions each client starts concurrently in each round.
 const ACQUISITIONS: usize = 50;
@@ -141,12 +144,18 @@ pub(super) async fn check(subject: &FactorySubject, rotation: Rotation) {
     std::fs::write(&secret.file, &rotation.url).expect("failed to write the URL file");
 
     let vars = [("LOCK_FILE_URL_FILE", secret.file.display().to_string())];
-    let by_file =
-        async { subject.registry().connect_default(&LocksConfig::from_vars(vars)?).await };
+    let connect = async |config: &ProviderConfig| {
+        let provider = subject.registry().provider_for(config).await?;
+        LockClient::builder(provider).request_timeout(REQUEST_TIMEOUT).build()
+    };
+    let by_file = async {
+        let config = LocksConfig::from_vars(vars)?;
+        connect(config.get("file").expect("the variable defines this provider")).await
+    };
     let by_file = subject.expect_ok("connecting with a URL file", by_file).await;
     let source = table::source(move || Ok(current.lock().unwrap().clone()));
-    let by_callback = table::connect(subject, &secret.url, source);
-    let by_callback = subject.expect_ok("connecting with a callback", by_callback).await;
+    let by_callback = ProviderConfig::new(secret.url.url()).with_credentials(source);
+    let by_callback = subject.expect_ok("connecting with a callback", connect(&by_callback)).await;
     let holders = [
         Holder::start(subject, "file", by_file).await,
         Holder::start(subject, "callback", by_callback).await,

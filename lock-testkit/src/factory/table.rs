@@ -138,7 +138,7 @@ pub(super) fn source(
     CredentialSource::from_fn(move |_| std::future::ready(fetch()))
 }
 
-pub(super) async fn connect(
+async fn connect(
     subject: &FactorySubject,
     url: &Parts,
     source: CredentialSource,
