@@ -10,7 +10,9 @@ use lock_harness::postgres::Server;
 use lock_postgres::tokio_postgres::Config;
 use lock_postgres::{PostgresConfig, deadpool_postgres};
 
-use crate::support::{Admin as _, NO_TLS, PATIENCE, inspected, patient, released, soon, until};
+use crate::support::{
+    Admin as _, NO_TLS, PATIENCE, inspected, patient, released, soon, unhurried, until,
+};
 
 fn start() -> Server {
     let server = Server::start();
@@ -19,6 +21,8 @@ fn start() -> Server {
 }
 
 /// Waits in the queue, which requires a listening connection, until a notification arrives.
+///
+/// The waiter must not time out while it logs in, or it would try again only after its backoff.
 async fn wait_for_notification(holder: &LockClient, waiter: &LockClient) {
     let guard = holder.lock("k").ttl(2 * PATIENCE).acquire().await.unwrap();
     let waiting = waiter.lock("k").retry(Backoff::fixed(2 * PATIENCE)).wait_forever();
@@ -43,8 +47,9 @@ async fn listener_logs_in_with_the_rotated_password() {
     for listen in [String::new(), format!("&listen={host}")] {
         publish("old", &listen);
         let vars = [("LOCK_APP_URL_FILE", file.path().display().to_string())];
-        let waiter =
-            registry.connect_default(&LocksConfig::from_vars(vars).unwrap()).await.unwrap();
+        let config = LocksConfig::from_vars(vars).unwrap();
+        let store = registry.provider_for(config.get("app").unwrap()).await.unwrap();
+        let waiter = LockClient::builder(store).request_timeout(PATIENCE).build().unwrap();
         publish("new", &listen);
         wait_for_notification(&holder, &waiter).await;
     }
@@ -61,7 +66,7 @@ async fn listener_beside_the_applications_pool_uses_the_callback() {
         std::future::ready(Ok::<_, ()>(Credentials::new("locks", *current.lock().unwrap())))
     });
     let config = PostgresConfig::pool(pool).listen(server.config()).migrate(true);
-    let waiter = patient(config.credentials(source)).await;
+    let waiter = unhurried(config.credentials(source)).await;
     server.psql("ALTER ROLE locks PASSWORD 'new'");
     *password.lock().unwrap() = "new";
     wait_for_notification(&patient(PostgresConfig::new(server.config())).await, &waiter).await;
@@ -100,7 +105,7 @@ async fn new_user_does_not_move_a_client_to_that_users_database() {
     });
     let mut address = Config::new();
     address.host("127.0.0.1").port(server.port).connect_timeout(PATIENCE);
-    let locks = patient(PostgresConfig::new(address).migrate(true).credentials(source)).await;
+    let locks = unhurried(PostgresConfig::new(address).migrate(true).credentials(source)).await;
     let guard = locks.lock("k").ttl(2 * PATIENCE).acquire().await.unwrap();
     *user.lock().unwrap() = "clone";
     server.psql(
