@@ -147,9 +147,9 @@ fn tls(mode: Option<TlsMode>, given: &UrlOptions, env: Env<'_>) -> Result<Tls> {
     }
     if matches!(mode, None | Some(TlsMode::Disable)) {
         if !tls.files.is_empty() {
+            let option = if tls.files.ca.is_some() { "ca" } else { "cert" };
             tracing::warn!(
-                "certificates have no effect without `sslmode=require`: connections are not \
-                 encrypted"
+                "`{option}` has no effect without `sslmode=require`: connections are not encrypted"
             );
         }
         return Ok(tls);
