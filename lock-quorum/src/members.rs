@@ -86,6 +86,12 @@ impl Members {
         if let Some(max) = infos().filter_map(ProviderInfo::max_requests).min() {
             info = info.with_max_requests(max.min(MAX_REQUESTS));
         }
+        if let Some(interval) = infos().map(ProviderInfo::poll_interval).max() {
+            info = info.with_poll_interval(interval);
+        }
+        if let Some(timeout) = infos().filter_map(ProviderInfo::request_timeout).max() {
+            info = info.with_request_timeout(timeout);
+        }
         if let Some(max) = infos().map(ProviderInfo::max_key_len).min() {
             info = info.with_max_key_len(max);
         }

@@ -76,7 +76,7 @@ impl Election {
             locks: locks.clone(),
             key: LockKey::new(key),
             ttl: Duration::from_secs(10),
-            interval: Duration::from_secs(1),
+            interval: Duration::from_secs(1).max(locks.info().poll_interval()),
             grace: Duration::from_secs(5),
             shutdown: None,
         }
@@ -102,7 +102,8 @@ impl Election {
         self
     }
 
-    /// Sets how often a follower polls for the current leader. The default is once per second.
+    /// Sets how often a follower polls for the current leader. The default is once per second, or
+    /// the store's [poll interval](lock_core::backend::ProviderInfo::poll_interval) if that is longer.
     ///
     /// This affects only [`watch_leader`](Candidate::watch_leader), not the failover time.
     pub fn interval(mut self, interval: Duration) -> Self {

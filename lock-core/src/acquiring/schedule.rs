@@ -83,7 +83,7 @@ impl Schedule {
     }
 
     /// Returns the end of the current delay. If that has passed, starts a new one that spans the
-    /// strategy's next `delays` delays.
+    /// strategy's next `delays` delays. The default strategy's are extended by `poll_interval`.
     ///
     /// Returns `None` when the strategy is exhausted.
     pub(super) fn advance(
@@ -91,18 +91,25 @@ impl Schedule {
         now: Moment,
         delays: u32,
         settings: &WaitSettings,
+        poll_interval: Duration,
     ) -> Option<Moment> {
         if self.due.is_none_or(|due| due <= now) {
             let sequence = self.delays.get_or_insert_with(|| settings.delays());
+            let extra = if settings.retry.is_none() { poll_interval } else { Duration::ZERO };
             self.due = None;
             for _ in 0..delays {
                 let Some(delay) = sequence.next() else { break };
-                let delay = delay.max(MIN_RETRY_DELAY);
+                let delay = delay.saturating_add(extra).max(MIN_RETRY_DELAY);
                 self.longest_delay = self.longest_delay.max(delay);
                 self.due = Some(self.due.unwrap_or(now).after(delay));
             }
         }
         self.due
+    }
+
+    /// Discards the rest of the current delay.
+    pub(super) fn restart_delay(&mut self) {
+        self.due = None;
     }
 
     /// Returns whether this waiter's own strategy would send a request well before `next_request`.

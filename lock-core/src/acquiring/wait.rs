@@ -73,12 +73,19 @@ impl Acquisition {
             None => Moment::NEVER,
         };
         self.listener.begin_pause();
+        let mut poll_interval = self.poll_interval();
+        // A failure is retried at the usual pace, even in the middle of a long delay.
+        if self.observed.has_failed() && !poll_interval.is_zero() && self.settings.retry.is_none() {
+            poll_interval = Duration::ZERO;
+            self.schedule.restart_delay();
+        }
         loop {
             let began = self.now();
             let head = self.waiter.as_ref().is_some_and(Waiter::is_head);
             // There may be ten thousand waiters behind the head, so they check less often.
             let delays = if head { 1 } else { DELAYS_BEHIND_HEAD };
-            let Some(due) = self.schedule.advance(began, delays, &self.settings) else {
+            let due = self.schedule.advance(began, delays, &self.settings, poll_interval);
+            let Some(due) = due else {
                 return Ok(if attempted { Next::GiveUp } else { Next::Attempt { last: true } });
             };
             let mut wake = due.min(self.schedule.deadline);
@@ -106,7 +113,12 @@ impl Acquisition {
         if ours || !self.is_contested(now) {
             return Moment::NEVER;
         }
-        now.after(foreign::poll_delay(self.observed.foreign_for(now), self.bound.owner(), now))
+        let delay = foreign::poll_delay(self.observed.foreign_for(now), self.bound.owner(), now);
+        now.after(delay.max(self.poll_interval()))
+    }
+
+    fn poll_interval(&self) -> Duration {
+        self.bound.engine.provider.info().poll_interval()
     }
 
     fn is_contested(&self, now: Moment) -> bool {

@@ -120,13 +120,14 @@ impl LockClient {
 
 impl ClientBuilder {
     pub(crate) fn new(provider: Arc<dyn LockProvider>) -> Self {
+        let request_timeout = provider.info().request_timeout();
         Self {
             clock: None,
             mint: Arc::new(OwnerToken::mint),
             observer: None,
             name: None,
             needed: Vec::new(),
-            request_timeout: LockClient::DEFAULT_REQUEST_TIMEOUT,
+            request_timeout: request_timeout.unwrap_or(LockClient::DEFAULT_REQUEST_TIMEOUT),
             unavailable_after: LockClient::DEFAULT_UNAVAILABLE_AFTER,
             stop_margin: None,
             clock_drift: None,
@@ -233,6 +234,9 @@ impl ClientBuilder {
     }
 
     /// Sets the timeout for a single backend request.
+    ///
+    /// The default is [two seconds](LockClient::DEFAULT_REQUEST_TIMEOUT), unless the provider has
+    /// [its own](crate::backend::ProviderInfo::with_request_timeout).
     ///
     /// Some libraries express this as a fraction of the TTL. A factor of 0.1 with a TTL of 8
     /// seconds corresponds to a timeout of 800 ms here.
