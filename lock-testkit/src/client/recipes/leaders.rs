@@ -87,7 +87,11 @@ pub(in crate::client) async fn observers_see_every_leader(store: &Store) -> Verd
                     async move {
                         let began = clock.now();
                         assert!(!leading.swap(true, Ordering::SeqCst), "two lead at once");
-                        let mine = seen.wait_for(|state| state.term() == Some(term.number()));
+                        // The name may be missing until a grant by the queue is confirmed
+                        // (guarantee I1).
+                        let mine = seen.wait_for(|state| {
+                            state.term() == Some(term.number()) && state.leader().is_some()
+                        });
                         assert_eq!(mine.await.unwrap().leader().as_deref(), Some(name));
                         assert!(term.is_held());
                         terms.lock().unwrap().push((term.number(), began, clock.now()));
