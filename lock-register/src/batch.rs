@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use lock_core::Result;
 use lock_core::backend::{Claim, Effect, Grant, Renewal};
 
-use crate::name::name;
+use crate::name;
 use crate::queues::QueueMap;
 use crate::record::Record;
 use crate::register::{Batches, Register, Replacement};
@@ -30,7 +30,7 @@ pub(crate) async fn renew<R: Register>(
     // Readers and permits of one key share a record, and therefore a write.
     let mut indexes = BTreeMap::<_, Vec<_>>::new();
     for (index, claim) in claims.iter().enumerate() {
-        indexes.entry(name(claim.key().as_str(), limits.name())).or_default().push(index);
+        indexes.entry(name::of_lock(register, claim.key().as_str())).or_default().push(index);
     }
     // A contended key would probably lose the race again, and needs an exclusive update.
     indexes.retain(|name, _| !keys.get(name).is_some_and(|key| key.is_contended()));
@@ -44,8 +44,9 @@ pub(crate) async fn renew<R: Register>(
     // The store accepts a request with one maximum-size record, so cap the total at that size.
     let (mut replacements, mut sent, mut room) = (Vec::new(), Vec::new(), limits.record());
     for ((name, indexes), found) in indexes.into_iter().zip(found) {
-        let Some((version, bytes)) = found.record else { continue };
-        let Ok(mut record) = Record::decode(claims[indexes[0]].key(), &bytes) else { continue };
+        let first = &claims[indexes[0]];
+        let decoded = Record::found(register, first.key(), found.record.as_ref(), &found.time);
+        let (Some((version, _)), Ok(mut record)) = (found.record, decoded) else { continue };
         let renew = |index: usize| {
             let claim = &claims[index];
             match record.renew(claim, claim.ttl(), &found.time).result {
@@ -56,7 +57,7 @@ pub(crate) async fn renew<R: Register>(
         let renewed: Vec<_> = indexes.into_iter().filter_map(renew).collect();
         let old_nonce = record.nonce;
         if !renewed.is_empty()
-            && let Ok(new) = record.seal(room, &found.time)
+            && let Ok(new) = record.seal(Some(first.owner_token()), room, &found.time)
         {
             room = room.saturating_sub(new.as_write().record.len());
             let new_nonce = new.as_write().nonce;

@@ -8,8 +8,8 @@ use async_trait::async_trait;
 use lock_core::backend::{ProviderFactory, ProviderInfo, ProviderUrl};
 use lock_core::{Capabilities, Capability, LockProvider, Result};
 
+use crate::limits::Limits;
 use crate::provider::describe;
-use crate::register::Limits;
 
 type Connecting = Pin<Box<dyn Future<Output = Result<Arc<dyn LockProvider>>> + Send>>;
 
@@ -43,6 +43,7 @@ pub struct RegisterFactory<C> {
     connect: Box<dyn Fn(C) -> Connecting + Send + Sync>,
     info: Option<fn(&C) -> ProviderInfo>,
     limits: Limits,
+    has_queue: fn(&C) -> bool,
     /// The capabilities that not every register has.
     optional: Vec<Capability>,
 }
@@ -62,8 +63,9 @@ impl<C> RegisterFactory<C> {
             let connecting = connect(config);
             Box::pin(async move { Ok(Arc::new(connecting.await?) as Arc<dyn LockProvider>) })
         });
-        let limits = Limits::default();
-        Self { schemes, aliases: &[], parse, connect, info: None, limits, optional: Vec::new() }
+        let (limits, optional) = (Limits::default(), Vec::new());
+        let has_queue = |_: &C| false;
+        Self { schemes, aliases: &[], parse, connect, info: None, limits, has_queue, optional }
     }
 
     /// Sets the [aliases](ProviderFactory::aliases) of the schemes.
@@ -102,6 +104,14 @@ impl<C> RegisterFactory<C> {
         self.optional.push(Capability::Values);
         self
     }
+
+    /// Tells lazy providers for which configurations the store calls
+    /// [`RegisterProvider::with_queue`](crate::RegisterProvider::with_queue).
+    #[must_use]
+    pub fn with_queue_if(mut self, has_queue: fn(&C) -> bool) -> Self {
+        self.has_queue = has_queue;
+        self
+    }
 }
 
 #[async_trait]
@@ -116,8 +126,11 @@ impl<C: 'static> ProviderFactory for RegisterFactory<C> {
 
     fn describe(&self, url: &ProviderUrl) -> Result<Option<(ProviderInfo, Capabilities)>> {
         let Some(info) = self.info else { return Ok(None) };
-        let (info, common) = describe(info(&(self.parse)(url)?), self.limits);
-        Ok(Some((info, common.iter().chain(self.optional.iter().copied()).collect())))
+        let config = (self.parse)(url)?;
+        let (info, common) = describe(info(&config), self.limits);
+        let queue = (self.has_queue)(&config).then_some([Capability::Hints, Capability::Queue]);
+        let optional = self.optional.iter().copied().chain(queue.into_iter().flatten());
+        Ok(Some((info, common.iter().chain(optional).collect())))
     }
 
     async fn connect(&self, url: &ProviderUrl) -> Result<Arc<dyn LockProvider>> {

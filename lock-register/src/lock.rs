@@ -6,20 +6,23 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use lock_core::backend::{
-    Attempt, Claim, Effect, FencingFloor, Release, Renewal, Ttl, check_raise,
+    Attempt, Claim, Effect, FencingFloor, Hints, ProviderInfo, Queue, Release, Renewal, Ttl,
+    check_raise,
 };
-use lock_core::{Error, ErrorKind, FencingToken, Lock, LockKey, Result};
+use lock_core::{Error, ErrorKind, FencingToken, Lock, Result};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
-use crate::name::name;
+use crate::follower::Following;
+use crate::name;
 use crate::pending::{Next, PendingWrite, Swap};
 use crate::queues::{KeyQueues, QueueMap, STALL_TIMEOUT};
 use crate::record::Record;
 use crate::register::{Change, Found, NewRecord, Register};
 use crate::sweeper::Sweeper;
 use crate::time::Time;
-use crate::transition::Step;
+use crate::transition::{Request, Step};
+use crate::watch::State;
 
 /// An operation's priority under contention. Held locks depend on renewals and releases, so
 /// acquisitions back off for longer.
@@ -51,29 +54,61 @@ const MAX_BACKOFF: u32 = 32;
 const ACQUIRE_RACES: u32 = 3;
 
 /// The state that all locks of one provider share.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) keys: QueueMap,
     pub(crate) sweeper: Sweeper,
+    pub(crate) following: Following,
+    /// Marks this provider's places in the queues. A collision only costs some waiters their place.
+    pub(crate) client: u32,
+}
+
+impl Shared {
+    pub(crate) fn new(info: &ProviderInfo) -> Self {
+        let (keys, sweeper) = Default::default();
+        let client = getrandom::u32().unwrap_or_else(|_| fastrand::u32(..));
+        Self { keys, sweeper, following: Following::new(info), client }
+    }
 }
 
 /// A claim bound to a register.
 pub(crate) struct RegisterLock<R> {
-    register: Arc<R>,
-    shared: Arc<Shared>,
-    claim: Claim,
-    name: String,
-    queues: Arc<KeyQueues>,
+    pub(crate) register: Arc<R>,
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) claim: Claim,
+    pub(crate) name: String,
+    pub(crate) queues: Arc<KeyQueues>,
+    /// Whether the claim may join the queue in the record.
+    pub(crate) has_queue: bool,
 }
 
 impl<R: Register> RegisterLock<R> {
-    pub(crate) fn new(register: Arc<R>, shared: &Arc<Shared>, claim: Claim) -> Self {
-        let name = name(claim.key().as_str(), register.limits().name());
-        Self { queues: shared.keys.of(&name), register, shared: Arc::clone(shared), claim, name }
+    pub(crate) fn new(
+        register: &Arc<R>,
+        shared: &Arc<Shared>,
+        claim: Claim,
+        has_queue: bool,
+    ) -> Self {
+        let name = name::of_lock(register, claim.key().as_str());
+        let (register, shared, queues) =
+            (Arc::clone(register), Arc::clone(shared), shared.keys.of(&name));
+        Self { register, shared, claim, name, queues, has_queue }
+    }
+
+    /// Reads the key's record, or returns an empty one if there is none.
+    pub(crate) async fn read(&self) -> Result<(Record, Time)> {
+        let found = self.register.read(&self.name).await;
+        let Found { record, time } =
+            found.map_err(|error| error.with_effect(Effect::NotApplied))?;
+        Ok((self.decode(record, &time)?, time))
+    }
+
+    pub(crate) fn decode(&self, found: State<R::Version>, time: &Time) -> Result<Record> {
+        Record::found(&*self.register, self.claim.key(), found.as_ref(), time)
     }
 
     /// Waits for a turn, and then [applies](Self::apply) a transition.
-    async fn step<T: Clone + Send + 'static>(
+    pub(crate) async fn step<T: Clone + Send + 'static>(
         &self,
         priority: Priority,
         step: impl Fn(&Claim, &mut Record, &Time) -> Result<Step<T>> + Clone + Send + 'static,
@@ -92,7 +127,6 @@ impl<R: Register> RegisterLock<R> {
         priority: Priority,
         step: impl Fn(&Claim, &mut Record, &Time) -> Result<Step<T>> + Clone + Send + 'static,
     ) -> Result<T> {
-        let max_size = self.register.limits().record();
         let mut exclusive = priority != Priority::Acquire && self.queues.take_exclusive_write();
         let mut pending = PendingWrite::new();
         let mut races = 0;
@@ -100,12 +134,13 @@ impl<R: Register> RegisterLock<R> {
             let started = Instant::now();
             let (sender, mut receiver) = oneshot::channel();
             let (claim, step, earlier) = (self.claim.clone(), step.clone(), pending.clone());
+            let register = Arc::clone(&self.register);
             let change = Change::new(move |found| {
                 // Skip the write if the caller was cancelled during the read.
                 if sender.is_closed() {
                     return None;
                 }
-                let planned = plan(earlier, &claim, priority, max_size, found, step);
+                let planned = plan(&*register, earlier, &claim, priority, found, step);
                 let (plan, new) = planned.unwrap_or_else(|error| (Plan::Return(Err(error)), None));
                 sender.send(plan).ok().and(new)
             });
@@ -128,6 +163,7 @@ impl<R: Register> RegisterLock<R> {
                     pending = PendingWrite::new();
                     if let Some(result) = pending.swapped(nonce, result, swap) {
                         self.queues.record_latency(started.elapsed());
+                        self.queues.waiters.changed.notify_waiters();
                         if creates {
                             self.shared.sweeper.record_created(&self.register, &self.name);
                         }
@@ -163,15 +199,23 @@ impl<R: Register> RegisterLock<R> {
 
     /// Revokes the grant with this fencing token, regardless of its owner.
     pub(crate) async fn revoke(&self, fencing: FencingToken) -> Result<Release> {
-        self.step(Priority::Holder, move |_, record, time| Ok(record.revoke(fencing, time))).await
-    }
-
-    async fn attempt(&self, floor: u64) -> Result<Attempt> {
         let max_holders = self.register.limits().holders();
-        self.step(Priority::Acquire, move |claim, record, time| {
-            record.attempt(claim, floor, max_holders, time)
+        self.step(Priority::Holder, move |_, record, time| {
+            Ok(record.revoke(fencing, max_holders, time))
         })
         .await
+    }
+
+    pub(crate) async fn attempt(&self, request: Request) -> Result<Attempt> {
+        let max_holders = self.register.limits().holders();
+        let attempt = self.step(Priority::Acquire, move |claim, record, time| {
+            record.attempt(claim, request, max_holders, time)
+        });
+        let attempt = attempt.await?;
+        if matches!(attempt, Attempt::Granted(_)) {
+            self.stop_waiting();
+        }
+        Ok(attempt)
     }
 }
 
@@ -187,20 +231,20 @@ enum Plan<T> {
 }
 
 /// Applies a transition to the record that was read, unless that record settles an earlier write.
-fn plan<V, T: Clone>(
+fn plan<R: Register, T: Clone>(
+    register: &R,
     mut pending: PendingWrite<T, Error>,
     claim: &Claim,
     priority: Priority,
-    max_size: usize,
-    found: Found<V>,
+    found: Found<R::Version>,
     step: impl Fn(&Claim, &mut Record, &Time) -> Result<Step<T>>,
 ) -> Result<(Plan<T>, Option<NewRecord>)> {
-    let has_sent = pending.has_sent();
-    let (version, mut record, time) = match decode(claim.key(), found) {
-        Err(error) if has_sent => return Err(error.with_effect(Effect::Unknown)),
+    let (Found { record: found, time }, max_size) = (found, register.limits().record());
+    let mut record = match Record::found(register, claim.key(), found.as_ref(), &time) {
+        Err(error) if pending.has_sent() => return Err(error.with_effect(Effect::Unknown)),
         decoded => decoded?,
     };
-    match pending.read(version.as_ref().map(|_| record.nonce)) {
+    match pending.read(found.as_ref().map(|_| record.nonce)) {
         Next::Done(result) => return Ok((Plan::Return(Ok(result)), None)),
         Next::Unknown(error) => return Err(error),
         Next::Step => {}
@@ -216,34 +260,14 @@ fn plan<V, T: Clone>(
         Priority::Holder if record.entries() > before => max_size / 16,
         Priority::Holder => 0,
     };
-    let new = record.seal(max_size - reserved, &time)?;
-    Ok((Plan::Write { nonce: new.as_write().nonce, result, creates: version.is_none() }, Some(new)))
-}
-
-/// A key's record, with its version and the time of the read.
-type Decoded<V> = (Option<V>, Record, Time);
-
-/// Reads a key's record, or returns an empty one if there is none.
-pub(crate) async fn read<R: Register>(
-    register: &R,
-    name: &str,
-    key: &LockKey,
-) -> Result<Decoded<R::Version>> {
-    let found = register.read(name).await.map_err(|error| error.with_effect(Effect::NotApplied))?;
-    decode(key, found)
-}
-
-fn decode<V>(key: &LockKey, found: Found<V>) -> Result<Decoded<V>> {
-    Ok(match found.record {
-        Some((version, bytes)) => (Some(version), Record::decode(key, &bytes)?, found.time),
-        None => (None, Record::new(key, &found.time), found.time),
-    })
+    let new = record.seal(Some(claim.owner_token()), max_size - reserved, &time)?;
+    Ok((Plan::Write { nonce: new.as_write().nonce, result, creates: found.is_none() }, Some(new)))
 }
 
 #[async_trait]
 impl<R: Register> Lock for RegisterLock<R> {
     async fn try_acquire(&self) -> Result<Attempt> {
-        self.attempt(0).await
+        self.attempt(Request::default()).await
     }
 
     async fn renew(&self, ttl: Ttl) -> Result<Renewal> {
@@ -268,7 +292,20 @@ impl<R: Register> Lock for RegisterLock<R> {
     }
 
     async fn release(&self) -> Result<Release> {
-        self.step(Priority::Holder, |claim, record, time| Ok(record.release(claim, time))).await
+        self.stop_waiting();
+        let max_holders = self.register.limits().holders();
+        self.step(Priority::Holder, move |claim, record, time| {
+            Ok(record.release(claim, max_holders, time))
+        })
+        .await
+    }
+
+    fn as_hints(&self) -> Option<&dyn Hints> {
+        (self.has_queue || self.register.as_watch().is_some()).then_some(self)
+    }
+
+    fn as_queue(&self) -> Option<&dyn Queue> {
+        self.has_queue.then_some(self)
     }
 
     fn as_fencing_floor(&self) -> Option<&dyn FencingFloor> {
@@ -279,7 +316,7 @@ impl<R: Register> Lock for RegisterLock<R> {
 #[async_trait]
 impl<R: Register> FencingFloor for RegisterLock<R> {
     async fn try_acquire_above(&self, floor: FencingToken) -> Result<Attempt> {
-        self.attempt(floor.as_u64()).await
+        self.attempt(Request { floor: floor.as_u64(), queues_as: None }).await
     }
 
     async fn raise(&self, to: FencingToken) -> Result<Option<FencingToken>> {

@@ -4,21 +4,66 @@ use std::fmt::Write as _;
 
 use sha2::{Digest as _, Sha256};
 
+use crate::register::Register;
+
 /// The length of the hash that ends a shortened name, including its separator.
 const HASH_LEN: usize = 2 + 32;
 
 /// How the name of every record that holds a [fenced value](crate::RegisterProvider::with_values)
-/// ends.
+/// ends, unless the store chooses its own [`Names`].
 ///
 /// No lock's record has such a name, because `=1f` is the escaped form of a control character,
 /// which keys cannot contain.
 pub const VALUE_SUFFIX: &str = "=1fvalue";
 
-/// Returns the name of a key's record, at most `max_len` bytes long.
+/// Chooses the names of records, for a store that cannot use the default ones.
+///
+/// The names are part of the stored format, so they must never change.
+pub trait Names: Send + Sync {
+    /// Returns the name of a key's record. Different keys must get different names, even if they
+    /// differ only in case.
+    ///
+    /// For the record of a fenced value, `key` has the suffix `"\u{1f}value"`. No lock's key contains
+    /// that control character.
+    fn name(&self, key: &str) -> String;
+
+    /// Returns a prefix shared by the names of all keys that start with `prefix`, to narrow a
+    /// [listing](crate::Records). The default is the empty string.
+    fn name_prefix(&self, prefix: &str) -> String {
+        let _ = prefix;
+        String::new()
+    }
+}
+
+/// Returns the name of a key's record in a register.
+pub(crate) fn of_lock(register: &impl Register, key: &str) -> String {
+    match register.as_names() {
+        Some(names) => names.name(key),
+        None => name(key, register.limits().name()),
+    }
+}
+
+/// Returns the name of the record of a key's value in a register.
+pub(crate) fn of_value(register: &impl Register, key: &str) -> String {
+    match register.as_names() {
+        Some(names) => names.name(&format!("{key}\u{1f}value")),
+        None => value_name(key, register.limits().name()),
+    }
+}
+
+/// Returns the prefix to list in a register, to find the keys that start with `prefix`.
+pub(crate) fn of_prefix(register: &impl Register, prefix: &str) -> String {
+    match register.as_names() {
+        Some(names) => names.name_prefix(prefix),
+        None => name_prefix(prefix, register.limits().name()),
+    }
+}
+
+/// Returns the default name of a key's record, at most `max_len` bytes long.
 ///
 /// Bytes are escaped individually, so keys with a common prefix get names with a common prefix. A
 /// long key is truncated and followed by `==`, which no escaped key contains, and a hash.
-pub(crate) fn name(key: &str, max_len: usize) -> String {
+fn name(key: &str, max_len: usize) -> String {
     let (mut name, cut) = escape(key, max_len);
     if name.len() > max_len {
         name.truncate(cut);
@@ -31,13 +76,13 @@ pub(crate) fn name(key: &str, max_len: usize) -> String {
 }
 
 /// Returns the name of the record of a key's value, at most `max_len` bytes long.
-pub(crate) fn value_name(key: &str, max_len: usize) -> String {
+fn value_name(key: &str, max_len: usize) -> String {
     name(key, max_len - VALUE_SUFFIX.len()) + VALUE_SUFFIX
 }
 
 /// Returns a prefix shared by the names of all keys that start with `prefix`. The names of other
 /// keys may start with it too.
-pub(crate) fn name_prefix(prefix: &str, max_len: usize) -> String {
+fn name_prefix(prefix: &str, max_len: usize) -> String {
     let (mut name, cut) = escape(prefix, max_len);
     name.truncate(cut);
     name

@@ -13,11 +13,11 @@ use lock_core::{
     LockProvider, Occupancy, OwnerToken, Result, ValueSnapshot, ValueVersion,
 };
 
-use crate::lock::{RegisterLock, Shared, read};
-use crate::name::{name, name_prefix};
+use crate::limits::Limits;
+use crate::lock::{RegisterLock, Shared};
 use crate::record::Record;
-use crate::register::{Limits, Register};
-use crate::{batch, values};
+use crate::register::Register;
+use crate::{batch, name, values};
 
 /// A lock provider that keeps one record per key in a [`Register`].
 ///
@@ -29,7 +29,8 @@ use crate::{batch, values};
 ///   an attempt on a held key only reads. With [`Batches`](crate::Batches), up to 64 renewals share
 ///   the two requests.
 /// * Concurrent renewals of one key's readers or permits in a process share a write.
-/// * Waiters poll. There is no queue, so the fastest one gets the key.
+/// * By default, waiters poll and the fastest one gets the key. See [`with_queue`](Self::with_queue)
+///   and [`Watch`](crate::Watch).
 /// * Every operation reads and writes the entries of all the key's holders, so their number is
 ///   [limited](Limits), to 200 by default.
 ///
@@ -49,14 +50,15 @@ use crate::{batch, values};
 /// | `nonce` | A random number chosen by the last write, so that a writer can recognize its own. |
 /// | `fencing` | The key's last fencing token. |
 /// | `era` | The epoch of the lease clock, such as a host's boot ID. |
-/// | `holders` | Each holder's owner token, mode, permit seat, fencing token, TTL, expiry time (`ends`) and base64 metadata (`note`). |
+/// | `holders` | Each holder's owner token, mode, permit seat, fencing token, TTL, expiry time (`ends`) and base64 metadata (`note`). An unconfirmed grant by the queue also has its waiter's client (`offered`). |
+/// | `queue` | Only while there are waiters: their `places` in arrival order, each with its `owner`, `mode`, `ttl`, expiry time (`ends`) and a random number for its provider (`client`); the `era` of those times; and the number of grants in a row that were not confirmed (`lapses`). |
 /// | `undone` | The owners that may no longer acquire the key, and when each entry expires. |
 /// | `anchor` | Only with [`Time::with_wall_clock_across_eras`](crate::Time::with_wall_clock_across_eras): the lease clock (`lease`) and wall clock (`day`) at the last write. It is ignored unless its `nonce` matches the record's. |
 ///
 /// Unknown fields are written back unchanged, so later versions can add some. A record with a
 /// different `format` is rejected and never overwritten.
 ///
-/// A record's name is its key, with every byte other than lower-case letters, digits, `-` and `_`
+/// By default, a record's name is its key, with every byte other than lower-case letters, digits, `-` and `_`
 /// escaped as `=` and two hexadecimal digits: `invoice/42` becomes `invoice=2f42`. This preserves
 /// prefixes. A name that would be too long is truncated, and ends with `==` and a hash.
 #[derive(Debug)]
@@ -65,6 +67,7 @@ pub struct RegisterProvider<R> {
     shared: Arc<Shared>,
     info: ProviderInfo,
     has_values: bool,
+    has_queue: bool,
 }
 
 impl<R> Clone for RegisterProvider<R> {
@@ -74,6 +77,7 @@ impl<R> Clone for RegisterProvider<R> {
             shared: Arc::clone(&self.shared),
             info: self.info.clone(),
             has_values: self.has_values,
+            has_queue: self.has_queue,
         }
     }
 }
@@ -87,7 +91,38 @@ impl<R: Register> RegisterProvider<R> {
         static CREATED: AtomicU64 = AtomicU64::new(0);
         let info = info.with_store_alias(("register", CREATED.fetch_add(1, Ordering::Relaxed)));
         let (info, _) = describe(info, register.limits());
-        Self { register: Arc::new(register), shared: Arc::default(), info, has_values: false }
+        let (register, shared) = (Arc::new(register), Arc::new(Shared::new(&info)));
+        Self { register, shared, info, has_values: false, has_queue: false }
+    }
+
+    /// Adds [`Capability::Queue`] and [`Capability::Hints`], so that waiters are served in arrival
+    /// order and writers are not starved by readers.
+    ///
+    /// The queue is part of the key's record. It has up to 128 places, and further waiters join as
+    /// places become free. A contended turn takes three writes: to join, to confirm the grant and to
+    /// release. While a key has waiters, one task per process follows its record through a
+    /// [`Watch`](crate::Watch), or by polling every 5 to 250 ms. The store's
+    /// [poll interval](ProviderInfo::with_poll_interval) can slow that down to twice a second.
+    ///
+    /// A place expires a minute after its process has died. If its turn comes earlier, the next
+    /// waiter is delayed by [one second](lock_core::backend::Signal::CONFIRM_WINDOW). That window
+    /// halves for each further dead process, and after four the live waiters queue up afresh.
+    ///
+    /// **Enable this for all clients of a store, or for none.** Mixing them is safe, but those that
+    /// do not queue get a key only when nobody is waiting for it.
+    #[must_use]
+    pub fn with_queue(mut self) -> Self {
+        self.has_queue = true;
+        self
+    }
+
+    fn bind(&self, claim: Claim) -> RegisterLock<R> {
+        RegisterLock::new(&self.register, &self.shared, claim, self.has_queue)
+    }
+
+    /// Returns a lock without an owner, for operations on a key as a whole.
+    fn bind_key(&self, key: &LockKey) -> RegisterLock<R> {
+        self.bind(Claim::new(key.clone(), OwnerToken::from_bits([0; 16]), Ttl::MIN))
     }
 
     /// Adds [`Capability::Values`], by storing each fenced value in a separate record.
@@ -168,7 +203,7 @@ impl<R: Register> LockProvider for RegisterProvider<R> {
     }
 
     fn lock(&self, claim: Claim) -> Arc<dyn Lock> {
-        Arc::new(RegisterLock::new(Arc::clone(&self.register), &self.shared, claim))
+        Arc::new(self.bind(claim))
     }
 
     fn as_inspect(&self) -> Option<&dyn Inspect> {
@@ -202,7 +237,7 @@ impl<R: Register> List for RegisterProvider<R> {
         let unsupported =
             || Error::new(ErrorKind::Unsupported, "the store cannot list its records");
         let records = self.register.as_records().ok_or_else(unsupported)?;
-        let names = name_prefix(prefix, self.register.limits().name());
+        let names = name::of_prefix(&self.register, prefix);
         let listed = records.records(&names, page.unwrap_or_default()).await?;
         let mut held = Vec::new();
         for (name, bytes) in &listed.records {
@@ -215,7 +250,7 @@ impl<R: Register> List for RegisterProvider<R> {
                 _ => continue,
             };
             let key = LockKey::new(record.key())?;
-            let occupancy = record.inspect(&listed.time);
+            let occupancy = record.inspect(self.has_queue, &listed.time);
             if !occupancy.is_free() {
                 held.push((key, occupancy));
             }
@@ -227,18 +262,15 @@ impl<R: Register> List for RegisterProvider<R> {
 #[async_trait]
 impl<R: Register> Revoke for RegisterProvider<R> {
     async fn revoke(&self, key: &LockKey, fencing: FencingToken) -> Result<Release> {
-        // Only the claim's key is used.
-        let claim = Claim::new(key.clone(), OwnerToken::from_bits([0; 16]), Ttl::MIN);
-        RegisterLock::new(Arc::clone(&self.register), &self.shared, claim).revoke(fencing).await
+        self.bind_key(key).revoke(fencing).await
     }
 }
 
 #[async_trait]
 impl<R: Register> Inspect for RegisterProvider<R> {
     async fn inspect(&self, key: &LockKey) -> Result<Occupancy> {
-        let name = name(key.as_str(), self.register.limits().name());
-        let (_, record, time) = read(&*self.register, &name, key).await?;
-        Ok(record.inspect(&time))
+        let (record, time) = self.bind_key(key).read().await?;
+        Ok(record.inspect(self.has_queue, &time))
     }
 }
 

@@ -10,7 +10,8 @@ use tokio::sync::{Mutex as Turn, MutexGuard};
 use tokio::time::timeout;
 
 use crate::combine::Combiner;
-use crate::record::micros;
+use crate::time::micros;
+use crate::waiters::Waiters;
 
 /// Smaller maps are not pruned, because that would cost more than it frees.
 const PRUNE_THRESHOLD: usize = 1024;
@@ -45,6 +46,7 @@ pub(crate) struct KeyQueues {
     pub(crate) renewals: Queue,
     pub(crate) releases: Queue,
     pub(crate) acquisitions: Queue,
+    pub(crate) waiters: Waiters,
     /// How many more renewals and releases lock the record from the start.
     exclusive_writes: AtomicUsize,
     /// How long the last successful read and write took together, in microseconds.

@@ -3,15 +3,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD_NO_PAD;
-use lock_core::backend::{Effect, Grant, Limit, Mode};
-use lock_core::{Error, ErrorKind, FencingToken, LockKey, Metadata, OwnerToken, Result};
+use lock_core::backend::Effect;
+use lock_core::{Error, ErrorKind, LockKey, OwnerToken, Result};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::register::{NewRecord, RETENTION};
-use crate::time::Time;
+use crate::foreign::{ForeignHolder, HolderSummary};
+use crate::lease::Lease;
+use crate::register::{NewRecord, RETENTION, Register};
+use crate::time::{Time, micros};
+use crate::wait_queue::WaitQueue;
 
 /// The format that this version writes.
 const FORMAT: u32 = 1;
@@ -40,6 +41,11 @@ pub(crate) struct Record {
     pub(crate) undone: BTreeMap<String, u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     anchor: Option<Anchor>,
+    #[serde(default, skip_serializing_if = "WaitQueue::is_empty")]
+    pub(crate) queue: WaitQueue,
+    /// Another library's holder, which the store keeps beside the record.
+    #[serde(skip)]
+    pub(crate) foreign: Option<ForeignHolder>,
     #[serde(flatten)]
     unknown_fields: Map<String, Value>,
 }
@@ -52,31 +58,6 @@ struct Anchor {
     nonce: u64,
     lease: u64,
     day: u64,
-}
-
-/// One holder of a key.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(crate) struct Lease {
-    pub(crate) owner: String,
-    mode: Kind,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) seat: Option<u32>,
-    pub(crate) fencing: u64,
-    /// The TTL of the last grant or renewal, for restarting the lease in a new era.
-    pub(crate) ttl: u64,
-    pub(crate) ends: u64,
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    note: String,
-    #[serde(flatten)]
-    unknown_fields: Map<String, Value>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum Kind {
-    Exclusive,
-    Shared,
-    Permit(u32),
 }
 
 /// Classifies a record that cannot be decoded.
@@ -115,8 +96,24 @@ impl Record {
             holders: Vec::new(),
             undone: BTreeMap::new(),
             anchor: None,
+            queue: WaitQueue::default(),
+            foreign: None,
             unknown_fields: Map::new(),
         }
+    }
+
+    /// Decodes what a register holds for a key, which may be nothing.
+    pub(crate) fn found<R: Register>(
+        register: &R,
+        key: &LockKey,
+        found: Option<&(R::Version, Vec<u8>)>,
+        time: &Time,
+    ) -> Result<Self> {
+        let Some((version, bytes)) = found else { return Ok(Self::new(key, time)) };
+        let Some(others) = register.as_foreign_locks() else { return Self::decode(key, bytes) };
+        let record =
+            if bytes.is_empty() { Self::new(key, time) } else { Self::decode(key, bytes)? };
+        Ok(Self { foreign: others.foreign_holder(version), ..record })
     }
 
     /// Decodes a key's record. Anything that this version cannot interpret is an error, so that it
@@ -149,11 +146,42 @@ impl Record {
     }
 
     /// Gives a modified record a fresh nonce, and encodes it in at most `max_size` bytes.
-    pub(crate) fn seal(mut self, max_size: usize, time: &Time) -> Result<NewRecord> {
+    pub(crate) fn seal(
+        mut self,
+        writer: Option<&OwnerToken>,
+        max_size: usize,
+        time: &Time,
+    ) -> Result<NewRecord> {
         let nonce = fresh_nonce()?;
         let anchor = Anchor { nonce, lease: micros(time.lease()), day: micros(time.day()) };
         (self.nonce, self.anchor) = (nonce, time.trusts_wall_clock().then_some(anchor));
-        Ok(NewRecord::new(self.encode(max_size)?, nonce, self.keep(time)))
+        let new = NewRecord::new(self.encode(max_size)?, nonce, self.keep(time));
+        Ok(new.with_holder(self.summary(writer, time)))
+    }
+
+    fn summary(&self, writer: Option<&OwnerToken>, time: &Time) -> Option<HolderSummary> {
+        let first = self.holders.first().filter(|_| self.foreign_expiry(time).is_none())?;
+        let ends = self.holders.iter().map(|lease| lease.ends).max()?;
+        Some(HolderSummary {
+            owner: first.fingerprint(),
+            is_writer: writer.is_some_and(|writer| writer.expose() == first.owner),
+            as_of: time.day(),
+            remaining: Duration::from_micros(ends).saturating_sub(time.lease()),
+        })
+    }
+
+    /// If another library holds the key, returns when its lease expires, which may be never.
+    pub(crate) fn foreign_expiry(&self, time: &Time) -> Option<Option<u64>> {
+        let ends = self.foreign.as_ref()?.ends;
+        let ends = ends.map(|ends| micros(ends.saturating_add(time.error())));
+        ends.is_none_or(|ends| micros(time.lease()) < ends).then_some(ends)
+    }
+
+    /// Returns when the next lease or place in the queue expires.
+    pub(crate) fn next_expiry(&self, time: &Time) -> Option<u64> {
+        let leases = self.holders.iter().map(|lease| lease.ends);
+        let places = self.queue.places().iter().map(|place| place.ends);
+        leases.chain(places).chain(self.foreign_expiry(time).flatten()).min()
     }
 
     /// Encodes the record, unless it would exceed `max_size` bytes.
@@ -187,10 +215,11 @@ impl Record {
         self.holders.len() + self.undone.len()
     }
 
-    /// Returns when the last lease or tombstone expires, or zero if there is none.
+    /// Returns when the last lease, place or tombstone expires, or zero if there is none.
     fn last_expiry(&self) -> u64 {
         let leases = self.holders.iter().map(|lease| lease.ends);
-        leases.chain(self.undone.values().copied()).max().unwrap_or(0)
+        let places = self.queue.places().iter().map(|place| place.ends);
+        leases.chain(places).chain(self.undone.values().copied()).max().unwrap_or(0)
     }
 
     /// Returns what the lease clock of the record's era shows now, or would show if it were still
@@ -219,46 +248,6 @@ impl Record {
     }
 }
 
-impl Lease {
-    pub(crate) fn new(owner: &OwnerToken, mode: Mode, metadata: &Metadata) -> Result<Self> {
-        let mode = match mode {
-            Mode::Exclusive => Kind::Exclusive,
-            Mode::Shared => Kind::Shared,
-            Mode::Permit { of } => Kind::Permit(of.get()),
-            other => {
-                let message = format!("this store does not support the lock mode `{other}`");
-                return Err(Error::new(ErrorKind::Unsupported, message));
-            }
-        };
-        Ok(Self {
-            owner: owner.expose().to_owned(),
-            mode,
-            seat: None,
-            fencing: 0,
-            ttl: 0,
-            ends: 0,
-            note: STANDARD_NO_PAD.encode(metadata.as_bytes()),
-            unknown_fields: Map::new(),
-        })
-    }
-
-    pub(crate) fn mode(&self) -> Mode {
-        match self.mode {
-            Kind::Exclusive => Mode::Exclusive,
-            Kind::Shared => Mode::Shared,
-            Kind::Permit(limit) => Mode::Permit { of: Limit::new(limit).unwrap_or(Limit::MAX) },
-        }
-    }
-
-    pub(crate) fn metadata(&self) -> Metadata {
-        Metadata::from_stored(&STANDARD_NO_PAD.decode(&self.note).unwrap_or_default())
-    }
-
-    pub(crate) fn grant(&self) -> Grant {
-        Grant::new(FencingToken::new(self.fencing)).with_seat(self.seat)
-    }
-}
-
 /// Returns the nonce for a new write.
 pub(crate) fn fresh_nonce() -> Result<u64> {
     getrandom::u64().map_err(|source| {
@@ -266,11 +255,6 @@ pub(crate) fn fresh_nonce() -> Result<u64> {
             .with_effect(Effect::NotApplied)
             .with_source(source)
     })
-}
-
-/// Converts to microseconds, the unit of all times in a record.
-pub(crate) fn micros(duration: Duration) -> u64 {
-    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]
@@ -305,6 +289,23 @@ mod tests {
         assert_eq!(record.undone["AwMDAwMDAwMDAwMDAwMDAw"], 43_000_000);
         let written: Value = serde_json::from_slice(&record.encode(usize::MAX).unwrap()).unwrap();
         assert_eq!(written, serde_json::from_str::<Value>(STORED).unwrap());
+    }
+
+    /// A record with a queue, as it was first stored. Never change it.
+    const QUEUED: &str = r#"{"format":1,"key":"invoice/42","nonce":7,"fencing":1766180000000001,
+        "era":"c0ffee","holders":[{"owner":"AQEBAQEBAQEBAQEBAQEBAQ","mode":"exclusive",
+         "fencing":1766180000000001,"ttl":500000,"ends":41000000,"offered":4294967295}],
+        "queue":{"era":"c0ffee","lapses":1,"from":"a later version","places":[
+         {"owner":"AgICAgICAgICAgICAgICAg","mode":"shared","ttl":30000000,"ends":99000000,
+          "client":17,"more":[1]}]}}"#;
+
+    #[test]
+    fn stored_queue_round_trips_with_unknown_fields() {
+        let record = Record::decode(&key(), QUEUED.as_bytes()).unwrap();
+        let [place] = record.queue.places() else { panic!("{record:?}") };
+        assert_eq!((record.holders[0].offered, place.ends), (Some(u32::MAX), 99_000_000));
+        let written: Value = serde_json::from_slice(&record.encode(usize::MAX).unwrap()).unwrap();
+        assert_eq!(written, serde_json::from_str::<Value>(QUEUED).unwrap());
     }
 
     /// Covers X1.

@@ -6,11 +6,15 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use lock_core::Result;
-use lock_core::backend::{Examine, Limit};
+use lock_core::backend::Examine;
 
+use crate::foreign::{ForeignLocks, HolderSummary};
+use crate::limits::Limits;
+use crate::name::Names;
 use crate::records::Records;
 use crate::sweep::Sweep;
 use crate::time::Time;
+use crate::watch::Watch;
 
 /// How long a record is kept after its last lease and tombstone expire. Until then it protects the
 /// last fencing token against a wall clock that is set back.
@@ -32,7 +36,8 @@ pub trait Register: Debug + Send + Sync + 'static {
     ///
     /// * Read from the server that [`swap`](Self::swap) writes to, never from a replica that may
     ///   lag.
-    /// * Read the clocks even if the record does not exist. Over HTTP, use the `Date` header.
+    /// * Read the clocks even if the record does not exist. Over HTTP, use
+    ///   [`HttpClock`](crate::HttpClock).
     ///
     /// # Errors
     ///
@@ -135,6 +140,22 @@ pub trait Register: Debug + Send + Sync + 'static {
     fn as_examine(&self) -> Option<&dyn Examine> {
         None
     }
+
+    /// Returns the store's [`Watch`] implementation, if it can report changes to a record.
+    fn as_watch(&self) -> Option<&dyn Watch<Self::Version>> {
+        None
+    }
+
+    /// Returns the store's [`Names`] implementation, if the default names are not valid there.
+    fn as_names(&self) -> Option<&dyn Names> {
+        None
+    }
+
+    /// Returns the store's [`ForeignLocks`] implementation, if another library locks the same
+    /// objects.
+    fn as_foreign_locks(&self) -> Option<&dyn ForeignLocks<Self::Version>> {
+        None
+    }
 }
 
 /// Reads and writes many records in one request, which gives a provider
@@ -227,6 +248,18 @@ impl<R: Register + ?Sized> Register for Arc<R> {
     fn as_examine(&self) -> Option<&dyn Examine> {
         (**self).as_examine()
     }
+
+    fn as_watch(&self) -> Option<&dyn Watch<Self::Version>> {
+        (**self).as_watch()
+    }
+
+    fn as_names(&self) -> Option<&dyn Names> {
+        (**self).as_names()
+    }
+
+    fn as_foreign_locks(&self) -> Option<&dyn ForeignLocks<Self::Version>> {
+        (**self).as_foreign_locks()
+    }
 }
 
 /// The result of [`Register::read`].
@@ -258,12 +291,15 @@ pub struct Write<'a> {
     /// How long the store must keep the record, measured by the lease clock. If that time passes
     /// without another write, the store may delete it.
     pub keep: Duration,
+    /// Who holds the key after this write, for a store with [`ForeignLocks`]. `None` if nobody does,
+    /// if another library does, or if the record is a fenced value.
+    pub holder: Option<HolderSummary>,
 }
 
 impl<'a> Write<'a> {
     /// Creates a write, for testing a register.
     pub fn new(record: &'a [u8], nonce: u64, keep: Duration) -> Self {
-        Self { record, nonce, keep }
+        Self { record, nonce, keep, holder: None }
     }
 
     /// Returns how long the record stays in use: until its leases and tombstones have expired, and
@@ -279,12 +315,13 @@ impl<'a> Write<'a> {
 impl Debug for Write<'_> {
     /// Omits the record, which contains owner tokens.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { record, nonce, keep } = self;
+        let Self { record, nonce, keep, holder } = self;
         let size = record.len();
         f.debug_struct("Write")
             .field("size", &size)
             .field("nonce", nonce)
             .field("keep", keep)
+            .field("holder", holder)
             .finish()
     }
 }
@@ -319,17 +356,22 @@ pub struct NewRecord {
     record: Vec<u8>,
     nonce: u64,
     keep: Duration,
+    holder: Option<HolderSummary>,
 }
 
 impl NewRecord {
     /// Creates a record from the fields of a [`Write`].
     pub fn new(record: Vec<u8>, nonce: u64, keep: Duration) -> Self {
-        Self { record, nonce, keep }
+        Self { record, nonce, keep, holder: None }
+    }
+
+    pub(crate) fn with_holder(self, holder: Option<HolderSummary>) -> Self {
+        Self { holder, ..self }
     }
 
     /// Borrows the record for [`Register::swap`].
     pub fn as_write(&self) -> Write<'_> {
-        Write::new(&self.record, self.nonce, self.keep)
+        Write { holder: self.holder, ..Write::new(&self.record, self.nonce, self.keep) }
     }
 }
 
@@ -337,74 +379,5 @@ impl Debug for NewRecord {
     /// Omits the record, which contains owner tokens.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.as_write().fmt(f)
-    }
-}
-
-/// A store's size limits.
-///
-/// # Examples
-///
-/// ```
-/// use lock_register::Limits;
-///
-/// let limits = Limits::default().with_record(400 * 1024).with_name(200);
-/// assert_eq!(limits.name(), 200);
-/// ```
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Limits {
-    record: usize,
-    holders: Limit,
-    name: usize,
-}
-
-impl Default for Limits {
-    /// Allows records of 1 MiB, names of 250 bytes and 200 holders per key. Holders are limited
-    /// because every operation rewrites the entries of all of them.
-    fn default() -> Self {
-        Self { record: 1 << 20, holders: Limit::new(200).unwrap_or(Limit::MAX), name: 250 }
-    }
-}
-
-impl Limits {
-    /// The smallest supported limit on the length of names.
-    pub const SHORTEST_NAME: usize = 64;
-
-    /// Sets the maximum size of a record, in bytes.
-    #[must_use]
-    pub fn with_record(mut self, bytes: usize) -> Self {
-        self.record = bytes;
-        self
-    }
-
-    /// Sets the maximum number of concurrent readers or permits per key.
-    #[must_use]
-    pub fn with_holders(mut self, max: Limit) -> Self {
-        self.holders = max;
-        self
-    }
-
-    /// Sets the maximum length of a name in bytes, raising it to
-    /// [`SHORTEST_NAME`](Self::SHORTEST_NAME) if necessary.
-    ///
-    /// Names consist of lower-case letters, digits, `-`, `_` and `=`.
-    #[must_use]
-    pub fn with_name(mut self, bytes: usize) -> Self {
-        self.name = bytes.max(Self::SHORTEST_NAME);
-        self
-    }
-
-    /// Returns the maximum size of a record, in bytes.
-    pub fn record(&self) -> usize {
-        self.record
-    }
-
-    /// Returns the maximum number of concurrent readers or permits per key.
-    pub fn holders(&self) -> Limit {
-        self.holders
-    }
-
-    /// Returns the maximum length of a name, in bytes.
-    pub fn name(&self) -> usize {
-        self.name
     }
 }

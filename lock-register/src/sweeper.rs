@@ -12,7 +12,6 @@ use tokio::runtime::Handle;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
-use crate::name::VALUE_SUFFIX;
 use crate::record::Record;
 use crate::register::Register;
 use crate::sweep::Sweep;
@@ -108,13 +107,18 @@ async fn sweep_once<R: Register>(
     let scanned = store.scan(after, limit).await?;
     let (mut obsolete, mut undated) = (Vec::new(), Vec::new());
     for (name, version, bytes) in scanned.idle {
-        if name.ends_with(VALUE_SUFFIX) {
+        if register
+            .as_foreign_locks()
+            .is_some_and(|others| others.foreign_holder(&version).is_some())
+        {
+            continue;
+        }
+        let Ok(record) = Record::decode_any(&bytes) else {
             if ValueRecord::decode(&bytes).is_ok_and(|value| value.is_obsolete(&scanned.time)) {
                 obsolete.push((name, version));
             }
             continue;
-        }
-        let Ok(record) = Record::decode_any(&bytes) else { continue };
+        };
         // The store's verdict is not enough: older versions ignored the fencing token in `keep`.
         if record.is_obsolete(&scanned.time) {
             obsolete.push((name, version));
@@ -128,7 +132,7 @@ async fn sweep_once<R: Register>(
     // These never age until a write moves them into the current era.
     for (name, version, mut record) in undated {
         record.advance(&scanned.time);
-        if let Ok(new) = record.seal(register.limits().record(), &scanned.time) {
+        if let Ok(new) = record.seal(None, register.limits().record(), &scanned.time) {
             register.swap(&name, Some(&version), new.as_write()).await?;
         }
     }

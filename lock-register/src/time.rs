@@ -11,6 +11,18 @@ pub struct Time {
     day: Duration,
     error: Duration,
     trusts_wall_clock: bool,
+    steps: Option<Steps>,
+}
+
+/// How a lease clock with a coarse resolution relates to the true time. This only affects when
+/// waiters act, never whether a holder's lease has expired.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Steps {
+    length: Duration,
+    /// How much of the current step has passed.
+    phase: Duration,
+    /// How many whole steps another reader's clock may be ahead of this one.
+    lag: Duration,
 }
 
 impl Time {
@@ -23,6 +35,7 @@ impl Time {
             day,
             error: Duration::ZERO,
             trusts_wall_clock: false,
+            steps: None,
         }
     }
 
@@ -54,8 +67,10 @@ impl Time {
         self.trusts_wall_clock
     }
 
-    /// Sets the maximum error between two readings, such as one second for a clock with
-    /// whole-second resolution. Leases are extended by this amount.
+    /// Sets the maximum error between two readings. Leases are extended by this amount.
+    ///
+    /// It is the clock's resolution **plus** the skew between the servers that may answer. For the
+    /// `Date` header, use [`HttpClock`](crate::HttpClock) instead.
     #[must_use]
     pub fn with_error(mut self, error: Duration) -> Self {
         self.error = error;
@@ -81,4 +96,50 @@ impl Time {
     pub fn error(&self) -> Duration {
         self.error
     }
+
+    pub(crate) fn with_steps(mut self, length: Duration, phase: Duration, lag: Duration) -> Self {
+        self.steps = Some(Steps { length, phase, lag });
+        self
+    }
+
+    /// Returns when something that starts now and must last for `duration` expires. Both are in
+    /// microseconds.
+    pub(crate) fn expiry(&self, duration: u64) -> u64 {
+        micros(self.lease.saturating_add(self.error)).saturating_add(duration)
+    }
+
+    /// Like [`expiry`](Self::expiry), but without the allowance for skew, for something that nobody
+    /// relies on.
+    pub(crate) fn nominal_expiry(&self, duration: u64) -> u64 {
+        let lead = self.steps.map_or(self.error, |steps| steps.lag + steps.phase);
+        micros(self.lease.saturating_add(lead)).saturating_add(duration)
+    }
+
+    /// Returns how long it takes until the lease clock shows `ends`, in microseconds, or later.
+    pub(crate) fn until(&self, ends: u64) -> Duration {
+        let Some(Steps { length, phase, .. }) = self.steps else {
+            return Duration::from_micros(ends).saturating_sub(self.lease);
+        };
+        let ends = ends.checked_next_multiple_of(micros(length)).unwrap_or(ends);
+        Duration::from_micros(ends).saturating_sub(self.lease + phase)
+    }
+
+    /// Estimates what the clocks show after `elapsed`.
+    pub(crate) fn after(&self, elapsed: Duration) -> Self {
+        let mut later = Self { day: self.day + elapsed, ..self.clone() };
+        match &mut later.steps {
+            None => later.lease += elapsed,
+            Some(Steps { length, phase, .. }) => {
+                let total = *phase + elapsed;
+                *phase = Duration::from_micros(micros(total) % micros(*length));
+                later.lease += Duration::from_micros(micros(total - *phase));
+            }
+        }
+        later
+    }
+}
+
+/// Converts to microseconds, the unit of all times in a record.
+pub(crate) fn micros(duration: Duration) -> u64 {
+    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }

@@ -8,9 +8,9 @@ use lock_core::backend::Ttl;
 use lock_core::{Error, ErrorKind, FencedValue, FencingToken, LockKey, Result, ValueVersion};
 use serde::{Deserialize, Serialize};
 
-use crate::record::{fresh_nonce, micros};
+use crate::record::fresh_nonce;
 use crate::register::{NewRecord, RETENTION};
-use crate::time::Time;
+use crate::time::{Time, micros};
 
 /// The format that this version writes.
 const FORMAT: u32 = 1;

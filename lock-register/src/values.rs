@@ -8,7 +8,7 @@ use lock_core::{FencedValue, LockKey, Result, ValueSnapshot, ValueVersion};
 use tokio::time::{Instant, sleep};
 
 use crate::lock::Priority;
-use crate::name::value_name;
+use crate::name;
 use crate::register::Register;
 use crate::sweeper::Sweeper;
 use crate::time::Time;
@@ -25,7 +25,7 @@ async fn load<R: Register>(register: &R, name: &str, key: &LockKey) -> Result<Cu
 }
 
 pub(crate) async fn read<R: Register>(register: &R, key: &LockKey) -> Result<ValueSnapshot> {
-    let name = value_name(key.as_str(), register.limits().name());
+    let name = name::of_value(register, key.as_str());
     let loaded = load(register, &name, key).await;
     let (_, value, time) = loaded.map_err(|error| error.with_effect(Effect::NotApplied))?;
     Ok(ValueSnapshot::new(value, SystemTime::UNIX_EPOCH.checked_add(time.day())))
@@ -40,7 +40,7 @@ pub(crate) async fn swap<R: Register>(
     ttl: Ttl,
 ) -> Result<ValueWrite> {
     let limits = register.limits();
-    let name = value_name(key.as_str(), limits.name());
+    let name = name::of_value(register, key.as_str());
     let mut races = 0;
     loop {
         let started = Instant::now();

@@ -66,3 +66,24 @@ client_conformance!(
     )
     .pin_skips(include_str!("skips/register_clients.txt"))
 );
+
+conformance!(queue_with_polling, Pace::Paused, || async { queued(Memory::new) });
+
+conformance!(queue_with_watch, Pace::Paused, || async { queued(Memory::with_watch) });
+
+fn queued(store: fn(&TokioClock, Duration) -> Arc<Memory>) -> Subject {
+    let day = Duration::from_secs(1_700_000_000);
+    let store = store(&TokioClock::starting_at(SystemTime::UNIX_EPOCH + day), day);
+    let provider = || store.provider().with_values().with_queue();
+    Subject::new(provider()).another(provider()).pin_skips(include_str!("skips/queue.txt"))
+}
+
+client_conformance!(
+    queue_clients,
+    Pace::Paused,
+    ClientSubject::new(
+        async || Memory::with_watch(&TokioClock::new(), Duration::from_secs(1_700_000_000)),
+        async |store| Ok(store.provider().with_queue()),
+    )
+    .pin_skips(include_str!("skips/register_clients.txt"))
+);

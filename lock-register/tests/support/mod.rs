@@ -10,7 +10,10 @@ use async_trait::async_trait;
 use lock_core::Result;
 use lock_core::backend::ProviderInfo;
 use lock_core::clock::{Clock, TokioClock};
-use lock_register::{Batches, Found, Register, RegisterProvider, Replacement, Time, Write};
+use lock_register::{
+    Batches, Changes, Found, Register, RegisterProvider, Replacement, Time, Watch, Write,
+};
+use tokio::sync::watch;
 
 #[derive(Debug)]
 pub(crate) struct Memory {
@@ -18,6 +21,8 @@ pub(crate) struct Memory {
     /// The wall-clock time when the clock started.
     day: Duration,
     records: Mutex<HashMap<String, (u64, Vec<u8>)>>,
+    /// Announces the writes to each watched record, if the store has a watch.
+    watched: Option<Mutex<HashMap<String, watch::Sender<()>>>>,
 }
 
 #[async_trait]
@@ -35,12 +40,30 @@ impl Register for Memory {
         let is_unchanged = records.get(name).map(|(version, _)| version) == expected;
         if is_unchanged {
             records.insert(name.to_owned(), (new.nonce, new.record.to_vec()));
+            let watched = self.watched.as_ref().map(|all| all.lock().unwrap());
+            watched.and_then(|all| all.get(name).map(|writes| writes.send_replace(())));
         }
         Ok(is_unchanged)
     }
 
     fn as_batches(&self) -> Option<&dyn Batches<u64>> {
         Some(self)
+    }
+
+    fn as_watch(&self) -> Option<&dyn Watch<u64>> {
+        self.watched.is_some().then_some(self)
+    }
+}
+
+#[async_trait]
+impl Watch<u64> for Memory {
+    async fn watch(&self, name: &str, changes: &Changes<u64>) -> Result<()> {
+        let watched = self.watched.as_ref().unwrap();
+        let mut writes = watched.lock().unwrap().entry(name.to_owned()).or_default().subscribe();
+        loop {
+            changes.send(self.read(name).await?.record);
+            writes.changed().await.unwrap();
+        }
     }
 }
 
@@ -66,7 +89,12 @@ impl Batches<u64> for Memory {
 
 impl Memory {
     pub(crate) fn new(clock: &TokioClock, day: Duration) -> Arc<Self> {
-        Arc::new(Self { clock: *clock, day, records: Mutex::default() })
+        Arc::new(Self { clock: *clock, day, records: Mutex::default(), watched: None })
+    }
+
+    pub(crate) fn with_watch(clock: &TokioClock, day: Duration) -> Arc<Self> {
+        let (records, watched) = (Mutex::default(), Some(Mutex::default()));
+        Arc::new(Self { clock: *clock, day, records, watched })
     }
 
     /// Connects to the register.

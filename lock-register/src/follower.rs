@@ -1,0 +1,231 @@
+//! The task that follows a record for as long as its key has waiters, by watching or polling.
+//!
+//! It signals the waiters, and extends their places in the queue. It never grants the key.
+
+use std::convert::Infallible;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use lock_core::LockClient;
+use lock_core::backend::{ProviderInfo, Signal};
+use tokio::runtime::{self, Handle};
+use tokio::sync::{Semaphore, watch};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::lock::{Priority, RegisterLock};
+use crate::record::Record;
+use crate::register::Register;
+use crate::time::Time;
+use crate::wait_queue::PLACE_TTL;
+use crate::waiters::Outlook;
+use crate::watch::{Changes, State};
+
+/// The pause between polls for the head of the queue. It is multiplied by the position.
+const MIN_POLL: Duration = Duration::from_millis(5);
+
+/// The pause between polls on a key that has not changed hands for two seconds.
+const MAX_POLL: Duration = Duration::from_millis(250);
+
+/// A watch without events for this long may have lost its connection. Waiters in the queue cause
+/// events more often, by extending their places.
+const MAX_SILENCE: Duration = Duration::from_secs(45);
+
+/// The shortest interval between two watches of a record, and the longest pause after a failure.
+const RETRY: Duration = Duration::from_secs(2);
+
+/// How long to poll after the store has denied a watch.
+const DENIAL_BACKOFF: Duration = Duration::from_secs(60);
+
+/// What all followers of one provider share.
+#[derive(Debug)]
+pub(crate) struct Following {
+    /// Followers bypass the client's request limit, so this keeps them from crowding out renewals.
+    slots: Semaphore,
+    request_timeout: Duration,
+    /// The store's poll interval, capped so that a waiter still notices its grant in time.
+    min_poll: Duration,
+    watch_denied_until: Mutex<Option<Instant>>,
+}
+
+impl Following {
+    pub(crate) fn new(info: &ProviderInfo) -> Self {
+        Self {
+            slots: Semaphore::new(info.max_requests().map_or(8, |max| (max / 5).clamp(1, 64))),
+            request_timeout: info.request_timeout().unwrap_or(LockClient::DEFAULT_REQUEST_TIMEOUT),
+            min_poll: info.poll_interval().min(Signal::CONFIRM_WINDOW / 2),
+            watch_denied_until: Mutex::default(),
+        }
+    }
+
+    /// Runs a request, and returns `None` if it fails or times out.
+    async fn request<T>(&self, request: impl Future<Output = lock_core::Result<T>>) -> Option<T> {
+        let _slot = self.slots.acquire().await.ok()?;
+        let result = timeout(self.request_timeout, request).await.ok()?;
+        result.inspect_err(|error| tracing::debug!(%error, "failed to follow a key")).ok()
+    }
+
+    fn watch_denied_until(&self) -> MutexGuard<'_, Option<Instant>> {
+        self.watch_denied_until.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Follows the key of `lock` for the waiters on one runtime.
+pub(crate) struct Follower<R> {
+    lock: RegisterLock<R>,
+    runtime: runtime::Id,
+    is_finished: bool,
+}
+
+/// The latest known record.
+struct Seen {
+    record: Record,
+    /// How many of the waiters' attempts preceded it.
+    attempts: u64,
+    /// The store's clocks at the last read, and when that returned. A watch does not report them.
+    time: (Time, Instant),
+}
+
+impl<R: Register> Follower<R> {
+    pub(crate) fn spawn(lock: RegisterLock<R>, runtime: &Handle) {
+        let mut follower = Self { lock, runtime: runtime.id(), is_finished: false };
+        runtime.spawn(async move {
+            let (sender, events) = watch::channel(None);
+            tokio::select! {
+                biased;
+                never = follower.keep_watching(Changes(sender)) => match never {},
+                () = follower.follow(events) => {}
+            }
+            follower.finish();
+        });
+    }
+
+    fn finish(&mut self) {
+        self.is_finished = true;
+    }
+
+    /// Keeps a watch open, if the store has them.
+    async fn keep_watching(&self, changes: Changes<R::Version>) -> Infallible {
+        let (lock, following) = (&self.lock, &self.lock.shared.following);
+        let Some(store) = lock.register.as_watch() else { return std::future::pending().await };
+        loop {
+            let denied_until = *following.watch_denied_until();
+            if let Some(until) = denied_until.filter(|until| Instant::now() < *until) {
+                tokio::time::sleep_until(until).await;
+            }
+            let (began, mut events) = (Instant::now(), changes.0.subscribe());
+            let silence = async { while timeout(MAX_SILENCE, events.changed()).await.is_ok() {} };
+            let result = tokio::select! {
+                biased;
+                result = store.watch(&lock.name, &changes) => result,
+                () = silence => Ok(()),
+            };
+            changes.0.send_replace(None);
+            if let Err(error) = result {
+                tracing::debug!(%error, "no watch, polling instead");
+                if error.is_denied() {
+                    *following.watch_denied_until() = Some(Instant::now() + DENIAL_BACKOFF);
+                }
+            }
+            sleep(RETRY.saturating_sub(began.elapsed())).await;
+        }
+    }
+
+    /// Signals the waiters after each change of the record, until none is left.
+    async fn follow(&self, mut events: watch::Receiver<Option<State<R::Version>>>) {
+        let (lock, waiters) = (&self.lock, &self.lock.queues.waiters);
+        let (mut seen, mut must_read, mut failure_pause) = (None::<Seen>, true, MAX_POLL);
+        // The holders at the last read, and since when the key has had them.
+        let mut tenure = (None, Instant::now());
+        loop {
+            let changed = waiters.changed.notified();
+            let Some(attempts) = waiters.follow(self.runtime) else { return };
+            let is_watched = events.borrow().is_some();
+            if must_read || !is_watched {
+                seen = self.read(attempts).await;
+            }
+            let mut now = seen.as_ref().map(|seen| self.signal(seen));
+            if let Some((.., outlook)) = &mut now
+                && outlook.place_left.is_some_and(|left| left <= PLACE_TTL / 2)
+            {
+                outlook.is_stale = true;
+                if !self.keep_places().await {
+                    now = None;
+                }
+            }
+            let pause = match now {
+                Some((record, time, outlook)) => {
+                    let holders = Some((record.fencing, record.holders.len()));
+                    if tenure.0 != holders {
+                        tenure = (holders, Instant::now());
+                    }
+                    (must_read, failure_pause) = (outlook.is_stale, MAX_POLL);
+                    let poll = (!is_watched).then(|| self.poll_pause(&outlook, tenure.1.elapsed()));
+                    let read = must_read.then_some(Duration::ZERO);
+                    let extend = outlook.place_left.map(|left| left.saturating_sub(PLACE_TTL / 2));
+                    let expiry = record.next_expiry(&time).map(|ends| time.until(ends));
+                    // The limit lets the task notice subscriptions that were merely dropped.
+                    [poll, extend, expiry, read].into_iter().flatten().fold(RETRY, Duration::min)
+                }
+                None => {
+                    (must_read, failure_pause) = (true, (2 * failure_pause).min(RETRY));
+                    failure_pause
+                }
+            };
+            tokio::select! {
+                biased;
+                Ok(()) = events.changed() => {
+                    let event = events.borrow_and_update().clone();
+                    let Some(attempts) = waiters.follow(self.runtime) else { return };
+                    if let Some(state) = event {
+                        seen = seen.and_then(|Seen { time, .. }| {
+                            let record = lock.decode(state, &time.0).ok()?;
+                            Some(Seen { record, attempts, time })
+                        });
+                        must_read = seen.is_none();
+                    }
+                }
+                () = changed => {}
+                () = sleep(pause) => {}
+            }
+        }
+    }
+
+    async fn read(&self, attempts: u64) -> Option<Seen> {
+        let (record, time) = self.lock.shared.following.request(self.lock.read()).await?;
+        Some(Seen { record, attempts, time: (time, Instant::now()) })
+    }
+
+    /// Signals the waiters, based on what has become of the record by now.
+    fn signal(&self, seen: &Seen) -> (Record, Time, Outlook) {
+        let (mut record, time) = (seen.record.clone(), seen.time.0.after(seen.time.1.elapsed()));
+        record.advance(&time);
+        let max_holders = self.lock.register.limits().holders();
+        let outlook = self.lock.queues.waiters.signal(&record, seen.attempts, max_holders, &time);
+        (record, time, outlook)
+    }
+
+    /// Extends the waiters' places. Returns `false` if that fails.
+    async fn keep_places(&self) -> bool {
+        let waiting = Arc::new(self.lock.queues.waiters.owners());
+        let extend = self
+            .lock
+            .step(Priority::Acquire, move |_, record, time| Ok(record.keep_places(&waiting, time)));
+        self.lock.shared.following.request(extend).await.is_some()
+    }
+
+    /// Returns the pause before the next poll. The longer the key has had its holders, the less
+    /// likely they are to release it in the next moment.
+    fn poll_pause(&self, outlook: &Outlook, held_for: Duration) -> Duration {
+        let ahead = u32::try_from(outlook.position.unwrap_or(0)).unwrap_or(u32::MAX);
+        let pause = MIN_POLL.saturating_mul(ahead.saturating_add(1)).max(held_for / 8);
+        pause.min(MAX_POLL).max(self.lock.shared.following.min_poll)
+    }
+}
+
+impl<R> Drop for Follower<R> {
+    fn drop(&mut self) {
+        if !self.is_finished {
+            self.lock.queues.waiters.abandon(self.runtime);
+        }
+    }
+}

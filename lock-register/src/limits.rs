@@ -1,0 +1,73 @@
+//! A store's size limits.
+
+use lock_core::backend::Limit;
+
+/// A store's size limits.
+///
+/// # Examples
+///
+/// ```
+/// use lock_register::Limits;
+///
+/// let limits = Limits::default().with_record(400 * 1024).with_name(200);
+/// assert_eq!(limits.name(), 200);
+/// ```
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Limits {
+    record: usize,
+    holders: Limit,
+    name: usize,
+}
+
+impl Default for Limits {
+    /// Allows records of 1 MiB, names of 250 bytes and 200 holders per key. Holders are limited
+    /// because every operation rewrites the entries of all of them.
+    fn default() -> Self {
+        Self { record: 1 << 20, holders: Limit::new(200).unwrap_or(Limit::MAX), name: 250 }
+    }
+}
+
+impl Limits {
+    /// The smallest supported limit on the length of names.
+    pub const SHORTEST_NAME: usize = 64;
+
+    /// Sets the maximum size of a record, in bytes.
+    #[must_use]
+    pub fn with_record(mut self, bytes: usize) -> Self {
+        self.record = bytes;
+        self
+    }
+
+    /// Sets the maximum number of concurrent readers or permits per key.
+    #[must_use]
+    pub fn with_holders(mut self, max: Limit) -> Self {
+        self.holders = max;
+        self
+    }
+
+    /// Sets the maximum length of a name in bytes, raising it to
+    /// [`SHORTEST_NAME`](Self::SHORTEST_NAME) if necessary.
+    ///
+    /// Names consist of lower-case letters, digits, `-`, `_` and `=`, unless the store chooses its own
+    /// [`Names`](crate::Names).
+    #[must_use]
+    pub fn with_name(mut self, bytes: usize) -> Self {
+        self.name = bytes.max(Self::SHORTEST_NAME);
+        self
+    }
+
+    /// Returns the maximum size of a record, in bytes.
+    pub fn record(&self) -> usize {
+        self.record
+    }
+
+    /// Returns the maximum number of concurrent readers or permits per key.
+    pub fn holders(&self) -> Limit {
+        self.holders
+    }
+
+    /// Returns the maximum length of a name, in bytes.
+    pub fn name(&self) -> usize {
+        self.name
+    }
+}

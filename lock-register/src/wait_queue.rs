@@ -1,0 +1,132 @@
+//! The queue of waiters that is stored in a key's record (guarantee M3).
+
+use std::time::Duration;
+
+use lock_core::Result;
+use lock_core::backend::{Claim, Mode, Signal};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+use crate::lease::{Kind, Lease};
+use crate::time::{Time, micros};
+
+/// The most places in a queue. Every write carries all of them, so further waiters stay outside
+/// until there is room.
+pub(crate) const MAX_PLACES: usize = 128;
+
+/// How long a place lasts unless its waiter's process extends it. Otherwise, a line of dead waiters
+/// would cost a confirmation window each, however long ago they died.
+pub(crate) const PLACE_TTL: Duration = Duration::from_secs(60);
+
+/// After this many grants in a row have lapsed, the queue is discarded and live waiters join again.
+const MAX_LAPSES: u32 = 4;
+
+/// The waiters of a key, in arrival order.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct WaitQueue {
+    /// The era of the places. Older versions change the record's era without touching the queue.
+    era: String,
+    places: Vec<Place>,
+    /// How many grants have lapsed since the last one that was confirmed.
+    lapses: u32,
+    #[serde(flatten)]
+    unknown_fields: Map<String, Value>,
+}
+
+/// One waiter. Its metadata is left out to save space, and arrives with the confirmation.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct Place {
+    pub(crate) owner: String,
+    mode: Kind,
+    ttl: u64,
+    pub(crate) ends: u64,
+    /// A random number that identifies the waiter's provider.
+    client: u32,
+    #[serde(flatten)]
+    unknown_fields: Map<String, Value>,
+}
+
+impl Place {
+    pub(crate) fn mode(&self) -> Mode {
+        self.mode.into()
+    }
+}
+
+impl WaitQueue {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.places.is_empty()
+    }
+
+    pub(crate) fn places(&self) -> &[Place] {
+        &self.places
+    }
+
+    /// Removes the places that have expired or belong to an owner with a tombstone.
+    ///
+    /// `lapsed` are the clients that failed to confirm a grant. They are probably dead, so their
+    /// other waiters are removed too.
+    pub(crate) fn advance(
+        &mut self,
+        lapsed: &[u32],
+        is_undone: impl Fn(&str) -> bool,
+        time: &Time,
+    ) {
+        self.lapses = self.lapses.saturating_add((!lapsed.is_empty()).into());
+        if self.era != time.era() || self.lapses >= MAX_LAPSES {
+            self.places.clear();
+        }
+        let now = micros(time.lease());
+        self.places.retain(|place| {
+            now < place.ends && !lapsed.contains(&place.client) && !is_undone(&place.owner)
+        });
+        if self.places.is_empty() {
+            self.lapses = 0;
+        }
+    }
+
+    /// Adds a claim at the back, unless it has a place or the queue is full. Returns whether it did.
+    pub(crate) fn join(&mut self, claim: &Claim, client: u32, time: &Time) -> Result<bool> {
+        let owner = claim.owner_token().expose();
+        if self.places.len() >= MAX_PLACES || self.places.iter().any(|place| place.owner == owner) {
+            return Ok(false);
+        }
+        time.era().clone_into(&mut self.era);
+        self.places.push(Place {
+            owner: owner.to_owned(),
+            mode: claim.mode().try_into()?,
+            ttl: micros(claim.ttl().as_duration()),
+            ends: time.expiry(micros(PLACE_TTL)),
+            client,
+            unknown_fields: Map::new(),
+        });
+        Ok(true)
+    }
+
+    pub(crate) fn leave(&mut self, owner: &str) {
+        self.places.retain(|place| place.owner != owner);
+    }
+
+    /// Extends the places of these owners, and returns whether any of them has one.
+    pub(crate) fn extend(&mut self, is_waiting: impl Fn(&str) -> bool, time: &Time) -> bool {
+        let mut is_extended = false;
+        for place in self.places.iter_mut().filter(|place| is_waiting(&place.owner)) {
+            (place.ends, is_extended) = (time.expiry(micros(PLACE_TTL)), true);
+        }
+        is_extended
+    }
+
+    /// Removes the head of the queue, which must not be empty, and returns a lease for it that lasts
+    /// for one confirmation window. Each lapse halves the window.
+    pub(crate) fn offer(&mut self, time: &Time) -> Lease {
+        let Place { owner, mode, ttl, client, .. } = self.places.remove(0);
+        let window = ttl.min(micros(Signal::CONFIRM_WINDOW) >> self.lapses.min(MAX_LAPSES));
+        let mut lease = Lease::new(owner, mode, window, time.nominal_expiry(window));
+        lease.offered = Some(client);
+        lease
+    }
+
+    /// Restores the full window, because a waiter has confirmed its grant.
+    pub(crate) fn record_confirmation(&mut self) {
+        self.lapses = 0;
+    }
+}

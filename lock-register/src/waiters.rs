@@ -1,0 +1,179 @@
+//! A provider's subscribed waiters for one key, and which of them a record concerns.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use lock_core::OwnerToken;
+use lock_core::backend::{Claim, Limit, Mode, Signal, SignalSender, Subscription};
+use tokio::runtime;
+use tokio::sync::Notify;
+
+use crate::record::Record;
+use crate::time::Time;
+use crate::wait_queue::MAX_PLACES;
+
+/// The subscriptions to one key.
+#[derive(Debug, Default)]
+pub(crate) struct Waiters {
+    state: Mutex<State>,
+    /// Wakes the followers when a waiter comes or goes, or this provider has written the record.
+    pub(crate) changed: Notify,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// In arrival order.
+    waiters: Vec<Waiter>,
+    /// The runtimes that have a follower. Each has its own, because another may stall or end.
+    followed: HashSet<runtime::Id>,
+    /// The number of attempts so far, which orders them relative to the followers' reads.
+    attempts: u64,
+}
+
+#[derive(Debug)]
+struct Waiter {
+    owner: OwnerToken,
+    mode: Mode,
+    sender: SignalSender,
+    /// `None` until the waiter has found the key held.
+    attempt: Option<LastAttempt>,
+    /// The nonce of the record that last caused a signal. Each version causes at most one, so that
+    /// a signal and the attempt that it prompts cannot form a loop.
+    signalled: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct LastAttempt {
+    number: u64,
+    queues: bool,
+    runtime: runtime::Id,
+}
+
+/// What a follower has to do next, after [`Waiters::signal`].
+#[derive(Debug, Default)]
+pub(crate) struct Outlook {
+    /// The record suggests a hint, but may be older than the waiter's own attempt.
+    pub(crate) is_stale: bool,
+    /// The best position of a local waiter in the queue.
+    pub(crate) position: Option<usize>,
+    /// The time until the first local waiter's place expires.
+    pub(crate) place_left: Option<Duration>,
+}
+
+impl Waiters {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Opens a subscription, which replaces any earlier one of the same owner.
+    pub(crate) fn subscribe(&self, claim: &Claim) -> Subscription {
+        let (sender, subscription) = Subscription::channel();
+        let (owner, mode) = (*claim.owner_token(), claim.mode());
+        let waiters = &mut self.state().waiters;
+        waiters.retain(|waiter| waiter.owner != owner && !waiter.sender.is_closed());
+        waiters.push(Waiter { owner, mode, sender, attempt: None, signalled: None });
+        subscription
+    }
+
+    pub(crate) fn is_subscribed(&self, owner: &OwnerToken) -> bool {
+        let is_open = |waiter: &Waiter| waiter.owner == *owner && !waiter.sender.is_closed();
+        self.state().waiters.iter().any(is_open)
+    }
+
+    /// Closes an owner's subscription, and returns whether it had one.
+    pub(crate) fn unsubscribe(&self, owner: &OwnerToken) -> bool {
+        self.state().waiters.extract_if(.., |waiter| waiter.owner == *owner).count() > 0
+    }
+
+    /// Records that an owner is still waiting after an attempt. Returns whether the caller must start
+    /// a follower on this runtime.
+    pub(crate) fn wait(&self, owner: &OwnerToken, queues: bool, runtime: runtime::Id) -> bool {
+        let State { waiters, followed, attempts } = &mut *self.state();
+        let Some(waiter) = waiters.iter_mut().find(|waiter| waiter.owner == *owner) else {
+            return false;
+        };
+        *attempts += 1;
+        waiter.attempt = Some(LastAttempt { number: *attempts, queues, runtime });
+        followed.insert(runtime)
+    }
+
+    /// Returns the number of attempts so far, or `None` if this runtime has no waiter left. Its
+    /// follower must then stop.
+    pub(crate) fn follow(&self, runtime: runtime::Id) -> Option<u64> {
+        let mut state = self.state();
+        state.waiters.retain(|waiter| !waiter.sender.is_closed());
+        if state.waiters.iter().any(|waiter| waiter.is_on(runtime)) {
+            return Some(state.attempts);
+        }
+        state.followed.remove(&runtime);
+        None
+    }
+
+    /// Closes the subscriptions that depend on a follower whose runtime has shut down.
+    pub(crate) fn abandon(&self, runtime: runtime::Id) {
+        let mut state = self.state();
+        state.waiters.retain(|waiter| !waiter.is_on(runtime));
+        state.followed.remove(&runtime);
+    }
+
+    pub(crate) fn owners(&self) -> HashSet<String> {
+        self.state().waiters.iter().map(|waiter| waiter.owner.expose().to_owned()).collect()
+    }
+
+    /// Signals the waiters that an attempt would now help. A renewal therefore wakes nobody.
+    ///
+    /// `record` must have been advanced to `time`, and reflects the first `attempts` attempts.
+    pub(crate) fn signal(
+        &self,
+        record: &Record,
+        attempts: u64,
+        max_holders: Limit,
+        time: &Time,
+    ) -> Outlook {
+        let places = record.queue.places();
+        let positions: HashMap<_, _> = places.iter().map(|place| &*place.owner).zip(0..).collect();
+        let holders: HashMap<_, _> = record.holders.iter().map(|one| (&*one.owner, one)).collect();
+        let waiters = &mut self.state().waiters;
+        let placed = || waiters.iter().filter_map(|one| positions.get(one.owner.expose()).copied());
+        let is_ours = record.foreign_expiry(time).is_none();
+        let mut outlook = Outlook {
+            is_stale: false,
+            position: placed().min(),
+            place_left: placed().map(|at| time.until(places[at].ends)).min().filter(|_| is_ours),
+        };
+        // After an expiry, or a release by an older version, any attempt serves the queue.
+        let is_unserved = record.next_waiter(max_holders, time).is_some();
+        let mut room = if is_ours { MAX_PLACES.saturating_sub(places.len()) } else { 0 };
+        for waiter in waiters {
+            let (owner, Some(attempt)) = (waiter.owner.expose(), waiter.attempt) else { continue };
+            let held = holders.get(owner).filter(|lease| lease.mode().is_kind_of(waiter.mode));
+            let is_due = match (held, positions.get(owner)) {
+                (Some(lease), _) => lease.offered.is_some(),
+                (None, Some(at)) => is_unserved && outlook.position == Some(*at),
+                (None, None) if attempt.queues => {
+                    room.checked_sub(1).map(|left| room = left).is_some()
+                }
+                (None, None) => places.is_empty() && record.fits(waiter.mode, time),
+            };
+            // A grant is identified by its token, since other writes may precede the confirmation.
+            let cause = held.map_or(record.nonce, |lease| lease.fencing);
+            if !is_due || waiter.signalled == Some(cause) {
+                continue;
+            }
+            if held.is_none() && attempt.number > attempts {
+                outlook.is_stale = true;
+                continue;
+            }
+            waiter.signalled = Some(cause);
+            waiter.sender.send(if held.is_some() { Signal::Granted } else { Signal::Hint });
+        }
+        outlook
+    }
+}
+
+impl Waiter {
+    fn is_on(&self, runtime: runtime::Id) -> bool {
+        self.attempt.is_some_and(|attempt| attempt.runtime == runtime)
+    }
+}
