@@ -239,8 +239,10 @@ async fn waiter_keeps_its_place_across_a_reconnect() {
 async fn listener_survives_idle_session_timeout() {
     let server = Server::with(&["fsync=off", "idle_session_timeout=2s"]);
     let locks = patient(PostgresConfig::new(server.config()).migrate(true)).await;
-    let guard = locks.lock("k").acquire().await.unwrap();
-    let waiter = tokio::spawn(locks.lock("k").wait_forever().acquire());
+    // Nothing renews these locks, and their expiry is not under test.
+    let lock = || locks.lock("k").ttl(Duration::from_secs(3_600));
+    let guard = lock().acquire().await.unwrap();
+    let waiter = tokio::spawn(lock().wait_forever().acquire());
     until(async || inspected(&locks, "k").await.waiting() == Some(1)).await;
     let listens = "SELECT pid FROM pg_stat_activity WHERE query LIKE '%LISTEN locks_%' AND pid <> pg_backend_pid()";
     let listener = async || {
