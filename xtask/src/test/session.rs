@@ -3,7 +3,7 @@
 use std::{
     fs,
     process::{Command, ExitCode},
-    time::Instant,
+    time::{Duration, Instant, SystemTime},
 };
 
 use super::{mysql, scratch::Scratch, servers};
@@ -53,7 +53,7 @@ impl Session {
     /// reports are kept in `conformance/` under the target directory.
     pub(super) fn step(&mut self, name: &str, step: impl FnOnce(&mut Self) -> Result<String>) {
         println!("\n== {name}");
-        let start = Instant::now();
+        let (start, wall_start) = (Instant::now(), SystemTime::now());
         let outcome = File::empty().and_then(|report| {
             self.report = report;
             let outcome = step(self);
@@ -70,7 +70,12 @@ impl Session {
             let counts = if name == mysql::PART { mysql::relabel(&counts) } else { counts };
             self.summary.push(format!("        {counts}"));
         }
-        self.failures.extend(outcome.err().map(|error| format!("{name}: {error}")));
+        // The servers expire leases by the wall clock, so a step can fail correct tests.
+        let jump = wall_start.elapsed().unwrap_or_default().abs_diff(start.elapsed());
+        let remark = (jump > Duration::from_secs(1))
+            .then(|| format!("; the machine's wall clock jumped by {jump:.0?} meanwhile"));
+        let remark = remark.unwrap_or_default();
+        self.failures.extend(outcome.err().map(|error| format!("{name}: {error}{remark}")));
     }
 
     /// Runs a command that starts servers.
