@@ -373,9 +373,18 @@ pub async fn f1_q1_a_raise_to_the_largest_leaves_a_number(subject: &Subject) {
         return;
     }
     // With a single counter for all keys, this case would exhaust the tokens for every other key.
-    if !subject.is_virtual() && has_global_counter(subject).await {
-        return subject
-            .unsupported("the store has one counter for all keys, which the case would exhaust");
+    if !subject.is_virtual() {
+        match has_global_counter(subject).await {
+            Some(false) => {}
+            Some(true) => {
+                let reason = "the store has one counter for all keys, which the case would exhaust";
+                return subject.unsupported(reason);
+            }
+            None => {
+                let reason = "the store is too slow to tell whether all keys share a counter";
+                return subject.skip(SkipKind::Slow, reason);
+            }
+        }
     }
     let (key, largest) = (subject.key("k"), FencingToken::MAX_RAISE);
     let lock = subject.lock(&key, subject.long());
@@ -409,7 +418,7 @@ pub async fn f1_q1_a_raise_to_the_largest_leaves_a_number(subject: &Subject) {
 }
 
 /// Returns whether raising one key's token affects the next token of another key.
-async fn has_global_counter(subject: &Subject) -> bool {
+async fn has_global_counter(subject: &Subject) -> Option<bool> {
     const LEAD: u64 = 400_000;
     // Tokens that count microseconds catch up with the raised one by themselves, so a slow round
     // proves nothing.
@@ -421,8 +430,8 @@ async fn has_global_counter(subject: &Subject) -> bool {
         raise(&one, raised_to).await;
         let is_affected = grant(&other).await > Some(raised_to);
         if !is_affected || began.elapsed().as_micros() < LEAD.into() {
-            return is_affected;
+            return Some(is_affected);
         }
     }
-    true
+    None
 }

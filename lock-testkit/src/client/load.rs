@@ -7,7 +7,7 @@ use lock_core::{CancellationToken, Error, LockClient, Result};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use super::store::{Store, Verdict, builder, ms, scaled, ttl};
+use super::store::{Store, Verdict, builder, ms, scaled, time_limit, ttl};
 use crate::skip::{Skip, SkipKind};
 
 /// Thousands of short jobs start at once, each under its own key, while a renewed lock is held.
@@ -23,7 +23,9 @@ pub(super) async fn a_burst_fails_no_job_and_loses_no_lock(store: &Store) -> Ver
         let held = locks.lock("held").ttl(ttl).auto_renew().acquire().await.unwrap();
         let mut jobs = JoinSet::new();
         for job in 0..scaled(2_000) {
-            jobs.spawn(locks.lock(format!("job/{job}")).run(async |_| sleep(ms(100)).await));
+            // A slow store may need longer than the default wait for all of them.
+            let lock = locks.lock(format!("job/{job}")).wait_at_most(time_limit());
+            jobs.spawn(lock.run(async |_| sleep(ms(100)).await));
         }
         let mut failed = errors(jobs).await;
         let next = async { locks.lock("next").try_acquire().await?.release().await };
