@@ -9,6 +9,7 @@
 //! | `LOCK_TEST_REDIS_SERVER` | the Redis or Valkey server program |
 //! | `LOCK_TEST_POSTGRES` | the directory with PostgreSQL's programs |
 //! | `LOCK_TEST_MYSQL` | the directory with the programs of MySQL or MariaDB |
+//! | `LOCK_TEST_KUBERNETES` | the directory with `kube-apiserver`, `kube-scheduler` and `kubectl` |
 
 #![allow(
     clippy::unwrap_used,
@@ -19,6 +20,7 @@
 
 mod certificates;
 mod directory;
+pub mod kubernetes;
 pub mod mysql;
 mod port;
 pub mod postgres;
