@@ -38,6 +38,9 @@ mod recipes {}
 #[doc = include_str!("sqlx.md")]
 mod sqlx {}
 
+#[doc = include_str!("stores/kubernetes.md")]
+mod kubernetes {}
+
 #[doc = include_str!("stores/mysql.md")]
 mod mysql {}
 

@@ -34,9 +34,15 @@ jobs:
       - uses: actions/checkout@v4
       - run: rustup toolchain install stable --profile minimal
       - run: rustup default stable
+      # Kubernetes comes from conda-forge.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+          micromamba-binary-path: ${{ runner.temp }}/micromamba/micromamba
+      - run: echo "$RUNNER_TEMP/micromamba" >>"$GITHUB_PATH"
       - run: cargo xtask test
       - if: ${{ !cancelled() }}
-        run: cargo xtask test lock-redis/distributed lockctl
+        run: cargo xtask test lock-redis/distributed lock-kubernetes/cluster lockctl
 
   part:
     strategy:
@@ -65,7 +71,7 @@ jobs:
       - run: rustup default stable
       - name: check the libraries with all features
         run: >-
-          cargo check --locked --all-features -p lock-core -p lock-memory -p lock-metrics
+          cargo check --locked --all-features -p lock-core -p lock-kubernetes -p lock-memory -p lock-metrics
           -p lock-mysql -p lock-postgres -p lock-quorum -p lock-recipes -p lock-redis
           -p lock-register -p lock-sqlite -p lock-testkit -p leasehold
       - name: check lockctl
@@ -84,7 +90,7 @@ jobs:
           fetch-depth: 0 # the released versions are built from the history
       - run: rustup toolchain install stable --profile minimal
       - run: rustup default stable
-      # MySQL comes from conda-forge.
+      # MySQL and Kubernetes come from conda-forge.
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none

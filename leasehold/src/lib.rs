@@ -11,6 +11,9 @@ pub use lock_core::{
     LockProvider, Metadata, Occupancy, OwnerFingerprint, OwnerToken, ReleaseError, Result,
     RetryStrategy, backend, clock, connection, fencing, forward, loss, observe, registry,
 };
+#[cfg(feature = "kubernetes")]
+#[doc(inline)]
+pub use lock_kubernetes as kubernetes;
 #[doc(inline)]
 pub use lock_memory as memory;
 #[cfg(feature = "metrics")]

@@ -11,7 +11,12 @@ struct Store {
     schemes: &'static [&'static str],
 }
 
-const STORES: [Store; 6] = [
+const STORES: [Store; 7] = [
+    Store {
+        feature: "kubernetes",
+        is_enabled: cfg!(feature = "kubernetes"),
+        schemes: &["kubernetes", "k8s"],
+    },
     Store {
         feature: "mysql",
         is_enabled: cfg!(feature = "mysql"),
@@ -95,6 +100,8 @@ pub fn registry() -> ProviderRegistry {
 
 fn compiled_in() -> ProviderRegistry {
     let registry = ProviderRegistry::new().replacing(lock_memory::factory());
+    #[cfg(feature = "kubernetes")]
+    let registry = registry.replacing(lock_kubernetes::factory());
     #[cfg(feature = "mysql")]
     let registry = registry.replacing(lock_mysql::factory());
     #[cfg(feature = "postgres")]
@@ -111,7 +118,8 @@ fn compiled_in() -> ProviderRegistry {
     })
 }
 
-#[cfg(all(test, feature = "mysql", feature = "postgres", feature = "redis", feature = "sqlite"))]
+#[cfg(all(test, feature = "kubernetes"))]
+#[cfg(all(feature = "mysql", feature = "postgres", feature = "redis", feature = "sqlite"))]
 mod tests {
     use std::collections::BTreeSet;
 
@@ -120,7 +128,8 @@ mod tests {
     /// A scheme missing from the table would be reported as unknown, without naming its feature.
     #[test]
     fn every_scheme_and_alias_is_listed_under_its_feature() {
-        let factories: [(&str, &dyn ProviderFactory); 4] = [
+        let factories: [(&str, &dyn ProviderFactory); 5] = [
+            ("kubernetes", &lock_kubernetes::factory()),
             ("mysql", &lock_mysql::factory()),
             ("postgres", &lock_postgres::factory()),
             ("redis", &lock_redis::factory()),

@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use lock_harness::redis::{Cluster, Sentinels};
 use lock_harness::{
-    Process, Signal, Tls, ca, certificate, directory, mysql, postgres, redis, wait_until,
+    Process, Signal, Tls, ca, certificate, directory, kubernetes, mysql, postgres, redis,
+    wait_until,
 };
 
 /// Connecting can be slow while dozens of servers start.
@@ -131,6 +132,12 @@ fn postgres() {
 fn mysql() {
     let server = mysql::Server::start();
     excludes(&format!("{}?migrate=on&{PATIENT}", server.url()));
+}
+
+#[test]
+fn kubernetes() {
+    let server = kubernetes::Server::start();
+    excludes(&format!("{}&{PATIENT}", server.url()));
 }
 
 fn redis_with_tls(tls: Tls, host: &str) {

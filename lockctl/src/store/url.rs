@@ -9,8 +9,18 @@ use crate::end::Failure;
 use crate::input::tidy;
 
 /// The options that determine where locks are kept. None of them is a secret.
-const LOCATION_OPTIONS: [&str; 8] =
-    ["database", "db", "dbname", "host", "port", "prefix", "schema", "socket"];
+const LOCATION_OPTIONS: [&str; 10] = [
+    "context",
+    "database",
+    "db",
+    "dbname",
+    "host",
+    "kubeconfig",
+    "port",
+    "prefix",
+    "schema",
+    "socket",
+];
 
 /// The URL schemes of the SQL servers, without a driver suffix such as `+psycopg`.
 const DATABASES: [(Database, &[&str]); 2] = [

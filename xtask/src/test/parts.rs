@@ -47,7 +47,12 @@ pub(super) fn run(session: &mut Session, name: &str) {
             if name.starts_with("lock-metrics/") {
                 servers::ensure_prometheus()?;
             }
-            session.run(test_target(name)?).map(|()| String::new())
+            let mut test = test_target(name)?;
+            if name.starts_with("lock-kubernetes/") {
+                // The server needs so much CPU time that more threads would only slow it down.
+                test.envs([servers::ensure_kubernetes()?]).env("RUST_TEST_THREADS", "10");
+            }
+            session.run(test).map(|()| String::new())
         }),
     }
 }
@@ -72,7 +77,7 @@ fn lockctl(session: &mut Session) -> Result<String> {
     install.arg(&root);
     run::run(install)?;
     let mut test = test_target(INSTALLED_LOCKCTL)?;
-    test.env("LOCK_TEST_LOCKCTL", root.join("bin/lockctl"));
+    test.env("LOCK_TEST_LOCKCTL", root.join("bin/lockctl")).envs([servers::ensure_kubernetes()?]);
     session.run(test).map(|()| String::new())
 }
 

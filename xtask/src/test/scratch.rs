@@ -12,8 +12,18 @@ use crate::run::Result;
 const PREFIX: &str = "lock-tests-";
 
 /// The programs that tests start and must stop.
-const SERVERS: [&str; 7] =
-    ["redis-server", "valkey-server", "postgres", "pgbouncer", "mariadbd", "mysqld", "prometheus"];
+const SERVERS: [&str; 10] = [
+    "etcd",
+    "kube-apiserver",
+    "kube-scheduler",
+    "redis-server",
+    "valkey-server",
+    "postgres",
+    "pgbouncer",
+    "mariadbd",
+    "mysqld",
+    "prometheus",
+];
 
 /// How long a server may take to stop.
 const GRACE: Duration = Duration::from_secs(2);

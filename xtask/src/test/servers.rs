@@ -1,8 +1,14 @@
 //! Finds or installs the servers that the tests start.
 
-use std::{env, path::Path};
+use std::{
+    env,
+    path::{Path, PathBuf},
+};
 
-use crate::run::{Result, command, output, run};
+use crate::{
+    run::{Result, command, output, run},
+    tools,
+};
 
 /// The oldest major version of Redis that runs all tests.
 const MINIMUM: u32 = 7;
@@ -39,6 +45,27 @@ pub(super) fn ensure_prometheus() -> Result {
         }
     }
     Ok(())
+}
+
+/// Installs etcd and the Kubernetes programs if they are missing. Returns the environment variable
+/// that the tests need to find the latter.
+pub(super) fn ensure_kubernetes() -> Result<(&'static str, PathBuf)> {
+    const VARIABLE: &str = "LOCK_TEST_KUBERNETES";
+    if !runs("etcd --version") {
+        install(&["etcd-server"])?;
+    }
+    let programs = match env::var_os(VARIABLE) {
+        Some(programs) => programs.into(),
+        None => tools::from_conda_forge(
+            "kubernetes-1.34",
+            "kubernetes-server=1.34 kubernetes-client=1.34",
+        )
+        .map_err(|error| {
+            format!("{error}; or set {VARIABLE} to the directory with kube-apiserver")
+        })?
+        .join("bin"),
+    };
+    Ok((VARIABLE, programs))
 }
 
 fn runs(words: &str) -> bool {

@@ -1,0 +1,118 @@
+//! Translates the errors of the client library and the API server.
+
+use std::error::Error as _;
+
+use http::StatusCode;
+use kube::client::AuthError;
+use kube::config::KubeconfigError;
+use lock_core::backend::Effect;
+use lock_core::connection::{explain, wrong_protocol};
+use lock_core::{Error, ErrorKind};
+use serde::Deserialize;
+
+/// The body of an unsuccessful response.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Status {
+    pub(crate) reason: String,
+    pub(crate) message: String,
+}
+
+/// Translates an unsuccessful response to a request that needs `verb` on Leases.
+pub(crate) fn response(code: StatusCode, body: &[u8], verb: &str, namespace: &str) -> Error {
+    let Status { reason, message } = serde_json::from_slice(body).unwrap_or_default();
+    // An admission webhook may quote the object, and with it the record's owner tokens.
+    let said = message.split(['{', '\n']).next().unwrap_or_default();
+    let said: String = said.chars().take(400).collect();
+    let (kind, message) = match code.as_u16() {
+        401 => (ErrorKind::Denied, "the API server rejected the credentials; renew them".into()),
+        403 if said.contains(" cannot ") => (
+            ErrorKind::Denied,
+            format!(
+                "{said}; check that the namespace `{namespace}` exists, and bind a Role there that \
+                 allows `{verb}` on `leases` in the API group `coordination.k8s.io`"
+            ),
+        ),
+        403 => (ErrorKind::Denied, format!("the API server refused the request: {said}")),
+        404 if said.starts_with("namespaces ") => (
+            ErrorKind::Misconfigured,
+            format!("the namespace `{namespace}` does not exist; create it, or choose another"),
+        ),
+        429 => (
+            ErrorKind::Unavailable,
+            "the API server is throttling this client; give it a higher priority with a FlowSchema"
+                .into(),
+        ),
+        408 | 500.. => {
+            let message = format!("the API server failed with {code}: {said}");
+            return Error::new(ErrorKind::Unavailable, message).with_effect(Effect::Unknown);
+        }
+        _ if reason.is_empty() => {
+            return wrong_protocol("Kubernetes").with_effect(Effect::NotApplied);
+        }
+        _ => (ErrorKind::Misconfigured, format!("the API server rejected the request: {said}")),
+    };
+    Error::new(kind, message).with_effect(Effect::NotApplied)
+}
+
+/// Translates a request's failure to get a response.
+pub(crate) fn transport(error: kube::Error) -> Error {
+    if let Some(error) = plugin(&error) {
+        return error;
+    }
+    let translated = match explain(&error) {
+        Some(tls) if tls.is_misconfigured() => Error::misconfigured(
+            "the TLS handshake failed; check the server's address and certificate authority, and \
+             any client certificate, in the kubeconfig",
+        )
+        .with_effect(Effect::NotApplied),
+        Some(explained) => explained,
+        // The client library does not expose the type of this error.
+        None if error.to_string().contains("(Connect)") => {
+            Error::new(ErrorKind::Unavailable, "failed to connect to the API server")
+                .with_effect(Effect::NotApplied)
+        }
+        None => Error::new(ErrorKind::Unavailable, "the connection to the API server was closed")
+            .with_effect(Effect::Unknown)
+            .with_disconnected(true),
+    };
+    translated.with_source(error)
+}
+
+pub(crate) fn building(error: kube::Error) -> Error {
+    plugin(&error).unwrap_or_else(|| match error {
+        // These quote the proxy's URL, which may have a password.
+        kube::Error::ProxyProtocolDisabled { .. }
+        | kube::Error::ProxyProtocolUnsupported { .. } => {
+            Error::misconfigured("unsupported proxy; use an `http://` proxy, or set `NO_PROXY`")
+        }
+        error => Error::misconfigured("failed to set up the Kubernetes client").with_source(error),
+    })
+}
+
+/// Translates a failure to get credentials. A plugin's environment and output are left out, because
+/// both can hold secrets.
+fn plugin(error: &kube::Error) -> Option<Error> {
+    let mut causes = std::iter::successors(error.source(), |&cause| cause.source());
+    let message = match causes.find_map(|cause| cause.downcast_ref())? {
+        AuthError::AuthExecRun { status, .. } => {
+            format!(
+                "the kubeconfig's credential plugin failed with {status}; try it with `kubectl`"
+            )
+        }
+        AuthError::AuthExecParse(_) | AuthError::AuthExec(_) | AuthError::ParseTokenKey(_) => {
+            "the kubeconfig's credential plugin returned no credentials; try it with `kubectl`"
+                .into()
+        }
+        other => format!("failed to get Kubernetes credentials: {other}"),
+    };
+    Some(Error::new(ErrorKind::Denied, message).with_effect(Effect::NotApplied))
+}
+
+pub(crate) fn kubeconfig(error: KubeconfigError) -> Error {
+    Error::misconfigured(match error {
+        // The parser quotes the file, which holds secrets.
+        KubeconfigError::Parse(_) => "the kubeconfig is malformed; try it with `kubectl`".into(),
+        other => format!("unusable kubeconfig: {other}"),
+    })
+}

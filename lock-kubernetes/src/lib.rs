@@ -1,0 +1,19 @@
+#![doc = include_str!("../README.md")]
+#![cfg_attr(docsrs, feature(doc_cfg))]
+
+mod api;
+mod clients;
+mod config;
+mod credentials;
+mod error;
+mod examine;
+mod lease;
+mod name;
+mod provider;
+mod register;
+
+pub use config::KubernetesConfig;
+/// The client library, for [`KubernetesConfig::client`].
+pub use kube;
+pub use name::lease_name;
+pub use provider::{KubernetesProvider, factory};

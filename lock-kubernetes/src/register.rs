@@ -1,0 +1,221 @@
+//! The Leases of a namespace as a compare-and-swap register.
+
+use std::fmt;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use http::{Method, StatusCode};
+use http_body_util::BodyExt as _;
+use lock_core::backend::Examine;
+use lock_core::connection::wrong_protocol;
+use lock_core::{Error, ErrorKind, Result};
+use lock_register::{
+    Changes, ForeignHolder, ForeignLocks, Found, Limits, Listed, Names, Records, Register, Scanned,
+    Sweep, Time, Watch, Write,
+};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::api::{Api, Reply};
+use crate::error::{self, Status};
+use crate::lease::{HELD, IDLE_AFTER, Lease, MANAGER, now};
+use crate::name::lease_name;
+
+pub(crate) const GROUP: &str = "/apis/coordination.k8s.io/v1";
+
+/// The whole Lease that was read, since a write must preserve what others have put there.
+type Version = Arc<Lease>;
+
+pub(crate) struct Leases(pub(crate) Api);
+
+/// Leaves half of the 256 KiB that an object's annotations may have to other tools.
+pub(crate) fn limits() -> Limits {
+    Limits::default().with_record(128 * 1024)
+}
+
+impl Leases {
+    fn path(&self, rest: &str) -> String {
+        format!("{GROUP}/namespaces/{}/leases{rest}", self.0.namespace)
+    }
+
+    /// Lists the Leases that match a label selector, until there are at least `enough`.
+    async fn list(&self, selector: &str, enough: usize) -> Result<(Vec<Lease>, Time)> {
+        #[derive(Deserialize)]
+        struct Page {
+            metadata: Value,
+            items: Vec<Lease>,
+        }
+        let encode = |text: &str| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
+        let (selector, mut next, mut all) = (encode(selector), String::new(), Vec::new());
+        loop {
+            let path = self.path(&format!("?labelSelector={selector}&limit=500&continue={next}"));
+            let reply = self.0.call(Method::GET, &path, Vec::new()).await?;
+            let Page { metadata, items } = self.0.decode(&reply, "list")?;
+            all.extend(items.into_iter().filter(|lease| lease.foreign_holder().is_none()));
+            next = encode(metadata["continue"].as_str().unwrap_or_default());
+            if next.is_empty() || all.len() >= enough {
+                return Ok((all, reply.time?));
+            }
+        }
+    }
+}
+
+fn status(reply: &Reply) -> Status {
+    serde_json::from_slice(&reply.body).unwrap_or_default()
+}
+
+#[async_trait]
+impl Register for Leases {
+    type Version = Version;
+
+    async fn read(&self, name: &str) -> Result<Found<Version>> {
+        // Without a `resourceVersion`, the server returns the latest state rather than a cached one.
+        let reply = self.0.call(Method::GET, &self.path(&format!("/{name}")), Vec::new()).await?;
+        let is_absent = reply.code == StatusCode::NOT_FOUND && status(&reply).reason == "NotFound";
+        let record =
+            if is_absent { None } else { Some(self.0.decode::<Lease>(&reply, "get")?.split()) };
+        Ok(Found { record, time: reply.time? })
+    }
+
+    async fn swap(&self, name: &str, expected: Option<&Version>, new: Write<'_>) -> Result<bool> {
+        let lease = expected.map_or_else(|| Lease::new(name), |lease| Lease::clone(lease));
+        let body = serde_json::to_vec(&lease.with(&new)).map_err(|cause| {
+            Error::new(ErrorKind::Corrupt, "failed to encode the Lease").with_source(cause)
+        })?;
+        // PUT also creates, and unlike POST it works under a Role with `resourceNames`.
+        let path = self.path(&format!("/{name}?fieldManager={MANAGER}"));
+        let reply = self.0.call(Method::PUT, &path, body).await?;
+        match reply.code.as_u16() {
+            200 | 201 => Ok(true),
+            409 => Ok(false),
+            // The Lease exists, so this counted as an update without a version.
+            422 if expected.is_none() && status(&reply).message.contains("resourceVersion") => {
+                Ok(false)
+            }
+            _ => Err(self
+                .0
+                .error(&reply, if expected.is_some() { "update" } else { "create` and `update" })),
+        }
+    }
+
+    fn limits(&self) -> Limits {
+        limits()
+    }
+
+    fn as_records(&self) -> Option<&dyn Records> {
+        Some(self)
+    }
+
+    fn as_sweep(&self) -> Option<&dyn Sweep<Version>> {
+        Some(self)
+    }
+
+    fn as_examine(&self) -> Option<&dyn Examine> {
+        Some(&self.0)
+    }
+
+    fn as_watch(&self) -> Option<&dyn Watch<Version>> {
+        Some(self)
+    }
+
+    fn as_names(&self) -> Option<&dyn Names> {
+        Some(self)
+    }
+
+    fn as_foreign_locks(&self) -> Option<&dyn ForeignLocks<Version>> {
+        Some(self)
+    }
+}
+
+impl Names for Leases {
+    fn name(&self, key: &str) -> String {
+        lease_name(key)
+    }
+}
+
+impl ForeignLocks<Version> for Leases {
+    fn foreign_holder(&self, lease: &Version) -> Option<ForeignHolder> {
+        lease.foreign_holder()
+    }
+}
+
+#[async_trait]
+impl Watch<Version> for Leases {
+    async fn watch(&self, name: &str, changes: &Changes<Version>) -> Result<()> {
+        #[derive(Deserialize)]
+        struct Event {
+            r#type: String,
+            object: Lease,
+        }
+        // Version 0 starts with the current state, and lets the server use its cache.
+        let query = format!("?watch=1&resourceVersion=0&fieldSelector=metadata.name%3D{name}");
+        let response = self.0.send(Method::GET, &self.path(&query), Vec::new()).await?;
+        let (code, mut body) = (response.status(), response.into_body());
+        if !code.is_success() {
+            let body = body.collect_bytes().await.map_err(error::transport)?;
+            return Err(self.0.explain(code, &body, "watch"));
+        }
+        let mut pending = Vec::new();
+        while let Some(frame) = body.frame().await {
+            pending.extend(frame.map_err(error::transport)?.data_ref().into_iter().flatten());
+            while let Some(end) = pending.iter().position(|byte| *byte == b'\n') {
+                let event = serde_json::from_slice(pending.drain(..=end).as_slice());
+                let Event { r#type, object } = event.map_err(|_| wrong_protocol("Kubernetes"))?;
+                match r#type.as_str() {
+                    "ADDED" | "MODIFIED" => changes.send(Some(object.split())),
+                    "DELETED" => changes.send(None),
+                    _ => return Ok(()),
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl Records for Leases {
+    /// Returns everything in one page, because the API cannot start a listing at a given name.
+    async fn records(&self, _prefix: &str, after: &str) -> Result<Listed> {
+        let (leases, time) = self.list(HELD, usize::MAX).await?;
+        let leases = leases.into_iter().filter(|lease| lease.metadata.name.as_str() > after);
+        let record = |(lease, record): (Version, _)| (lease.metadata.name.clone(), record);
+        let mut records: Vec<_> = leases.map(Lease::split).map(record).collect();
+        records.sort_unstable();
+        Ok(Listed { records, time })
+    }
+}
+
+#[async_trait]
+impl Sweep<Version> for Leases {
+    /// Needs no position, because the server selects the idle Leases.
+    async fn scan(&self, _after: &str, limit: usize) -> Result<Scanned<Version>> {
+        let (leases, time) = self.list(&format!("{IDLE_AFTER}<{}", now().as_secs()), limit).await?;
+        let idle = leases.into_iter().filter(|lease| lease.is_idle(time.lease())).take(limit);
+        let named = |(lease, record): (Version, _)| (lease.metadata.name.clone(), lease, record);
+        Ok(Scanned { idle: idle.map(Lease::split).map(named).collect(), next: None, time })
+    }
+
+    async fn delete(&self, leases: Vec<(String, Version)>) -> Result<()> {
+        for (name, lease) in leases {
+            let (uid, version) = (&lease.metadata.uid, &lease.metadata.resource_version);
+            let body = json!({ "preconditions": { "uid": uid, "resourceVersion": version } });
+            let path = self.path(&format!("/{name}"));
+            let reply = self.0.call(Method::DELETE, &path, body.to_string().into_bytes()).await?;
+            if !matches!(reply.code.as_u16(), 200 | 202 | 404 | 409) {
+                return Err(self.0.error(&reply, "delete"));
+            }
+        }
+        Ok(())
+    }
+
+    async fn sample(&self) -> Result<Option<String>> {
+        Ok(Some(String::new()))
+    }
+}
+
+impl fmt::Debug for Leases {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Leases").field("namespace", &self.0.namespace).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,104 @@
+//! The lock suite and the client suite.
+
+use std::time::{Duration, SystemTime};
+
+use http::Method;
+use lock_core::{Capability, LockKey};
+use lock_harness::Proxy;
+use lock_kubernetes::KubernetesProvider;
+use lock_testkit::{ClientSubject, Foreign, Subject, client_conformance, conformance};
+use serde_json::{Value, json};
+
+use crate::support::Namespace;
+
+async fn connect(namespace: &Namespace, port: u16) -> lock_core::Result<KubernetesProvider> {
+    KubernetesProvider::connect(namespace.config_at(port)).await
+}
+
+/// Writes what client-go would, which keeps our annotations, or replaces the record with other data.
+async fn plant(namespace: Namespace, key: LockKey, foreign: Foreign) -> bool {
+    let now = humantime::format_rfc3339_micros(SystemTime::now()).to_string();
+    let spec = |seconds: Option<u128>| json!({"spec": {"holderIdentity": "other", "renewTime": now, "leaseDurationSeconds": seconds}});
+    let patch = match foreign {
+        Foreign::Lock => spec(None),
+        Foreign::LockFor(ttl) => spec(Some(ttl.as_millis().div_ceil(1_000))),
+        _ => json!({"metadata": {"annotations": {"leasehold/record": "[1, 2]"}}}),
+    };
+    namespace.patch(key.as_str(), patch).await;
+    true
+}
+
+/// Returns the parts of a Lease that are not ours.
+async fn foreign_data(namespace: Namespace, key: LockKey) -> Option<String> {
+    let lease = namespace.lease(key.as_str()).await;
+    let record = lease["metadata"]["annotations"]["leasehold/record"].as_str();
+    let other = record.filter(|record| !record.starts_with("{\"format\""));
+    lease.is_object().then(|| format!("{} {other:?}", lease["spec"]))
+}
+
+async fn expire(namespace: Namespace, key: LockKey) {
+    let end = |record: &mut Value| {
+        record["holders"].as_array_mut().unwrap().iter_mut().for_each(|one| one["ends"] = 0.into());
+    };
+    namespace.edit_record(key.as_str(), end).await;
+}
+
+conformance!(kubernetes, || async {
+    let (namespace, next) = (Namespace::create().await, Namespace::create().await);
+    let proxy = Proxy::to(namespace.server.port);
+    let [denying, losing, ending, planting, showing] = std::array::from_fn(|_| namespace.clone());
+    let [cutting, muting, refusing] = std::array::from_fn(|_| proxy.clone());
+    Subject::new(connect(&namespace, proxy.port).await.unwrap())
+        .another(connect(&namespace, proxy.port).await.unwrap())
+        .neighbour(connect(&next, next.server.port).await.unwrap())
+        .expects(Capability::ALL.iter().copied().filter(|one| *one != Capability::HandOver))
+        // A lease is extended by the resolution of `Date`, and then expires on a whole second.
+        .granularity(Duration::from_secs(1))
+        .late_by(Duration::from_secs(2))
+        .cut_with(move || std::future::ready(cutting.cut()))
+        .mute_with(move |on| std::future::ready(muting.mute(on)))
+        .refuse_with(move |on| std::future::ready(refusing.refuse(on)))
+        .deny_with(move |denied| {
+            let namespace = denying.clone();
+            async move { namespace.allow(!denied).await }
+        })
+        .lose_data_with(move || {
+            let namespace = losing.clone();
+            async move { drop(namespace.expect(Method::DELETE, &namespace.leases(), Value::Null).await) }
+        })
+        .expire_with(move |key| expire(ending.clone(), key))
+        .plant_with(
+            move |key, foreign| plant(planting.clone(), key, foreign),
+            move |key| foreign_data(showing.clone(), key),
+        )
+        .guarded_by(namespace)
+        .pin_skips(include_str!("../skips/kubernetes.txt"))
+});
+
+/// A namespace behind proxies that inject the client suite's faults.
+struct Proxied {
+    namespace: Namespace,
+    near: Proxy,
+}
+
+impl Proxied {
+    async fn create() -> Self {
+        let namespace = Namespace::create().await;
+        Self { near: Proxy::to(namespace.server.port), namespace }
+    }
+}
+
+client_conformance!(
+    kubernetes_clients,
+    ClientSubject::new(Proxied::create, async |it| connect(&it.namespace, it.near.port).await)
+        .cut_with(async |it| it.near.cut())
+        .blackhole_with(async |it| it.near.blackhole())
+        .mute_with(async |it, on| it.near.mute(on))
+        .url_with(lock_kubernetes::factory(), |Proxied { namespace, .. }| {
+            let url = namespace.server.url().replacen("billing", &namespace.name, 1);
+            format!("{url}&skew=0s&connect_timeout=60s")
+        })
+        // A Lease cannot be locked, so one key never blocks, and a distant reader can lose every
+        // race on a busy key. The manual says so.
+        .pin_skips("a_blocked_key_delays_no_other_key distant_readers_keep_their_locks")
+);
