@@ -85,6 +85,14 @@ struct Seen {
     time: (Time, Instant),
 }
 
+impl Seen {
+    /// Returns whether the last reading of the clocks still applies. They may have stepped or
+    /// restarted since, and the follower would then misjudge when to extend the places.
+    fn knows_the_time(&self) -> bool {
+        self.record.era == self.time.0.era() && self.time.1.elapsed() < PLACE_TTL
+    }
+}
+
 impl<R: Register> Follower<R> {
     pub(crate) fn spawn(lock: RegisterLock<R>, runtime: &Handle) {
         let mut follower = Self { lock, runtime: runtime.id(), is_finished: false };
@@ -181,7 +189,7 @@ impl<R: Register> Follower<R> {
                             let record = lock.decode(state, &time.0).ok()?;
                             Some(Seen { record, attempts, time })
                         });
-                        must_read = seen.is_none();
+                        must_read = !seen.as_ref().is_some_and(Seen::knows_the_time);
                     }
                 }
                 () = changed => {}
@@ -199,8 +207,8 @@ impl<R: Register> Follower<R> {
     fn signal(&self, seen: &Seen) -> (Record, Time, Outlook) {
         let (mut record, time) = (seen.record.clone(), seen.time.0.after(seen.time.1.elapsed()));
         record.advance(&time);
-        let max_holders = self.lock.register.limits().holders();
-        let outlook = self.lock.queues.waiters.signal(&record, seen.attempts, max_holders, &time);
+        let limits = self.lock.register.limits();
+        let outlook = self.lock.queues.waiters.signal(&record, seen.attempts, limits, &time);
         (record, time, outlook)
     }
 

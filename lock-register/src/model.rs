@@ -16,6 +16,7 @@ use crate::pending::{Next, PendingWrite, Swap};
 use crate::record::Record;
 use crate::time::Time;
 use crate::transition::{Request, Step};
+use crate::wait_queue::Joiner;
 
 /// A bug injected into the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -197,7 +198,7 @@ impl World {
             if jumps {
                 record.queue = Default::default();
             }
-            let request = Request { floor: 0, queues_as: self.queues.then(|| claim_id(number)) };
+            let request = Request { floor: 0, queues_as: self.queues.then(|| joiner(number)) };
             let Step { result, writes } =
                 record.attempt(&claim, request, Limit::MAX, &time).unwrap();
             if jumps {
@@ -318,8 +319,8 @@ impl World {
     }
 }
 
-fn claim_id(client: usize) -> u32 {
-    u32::try_from(client).unwrap()
+fn joiner(client: usize) -> Joiner {
+    Joiner { client: u32::try_from(client).unwrap(), max_places: usize::MAX }
 }
 
 /// Returns whether a write grants the key to an owner while an earlier waiter stays in the queue.

@@ -98,9 +98,10 @@ impl<R: Register> RegisterProvider<R> {
     /// Adds [`Capability::Queue`] and [`Capability::Hints`], so that waiters are served in arrival
     /// order and writers are not starved by readers.
     ///
-    /// The queue is part of the key's record. It has up to 128 places, and further waiters join as
-    /// places become free. A contended turn takes three writes: to join, to confirm the grant and to
-    /// release. While a key has waiters, one task per process follows its record through a
+    /// The queue is part of the key's record. It has 128 places, or fewer if records are
+    /// [limited](Limits::with_record) to less than 96 KiB, and further waiters join as places become
+    /// free. A contended turn takes three writes: to join, to confirm the grant and to release.
+    /// While a key has waiters, one task per process follows its record through a
     /// [`Watch`](crate::Watch), or by polling every 5 to 250 ms. The store's
     /// [poll interval](ProviderInfo::with_poll_interval) can slow that down to twice a second.
     ///

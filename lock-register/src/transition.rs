@@ -9,7 +9,7 @@ use lock_core::{Error, ErrorKind, FencingToken, Holder, Metadata, Occupancy, Res
 use crate::lease::Lease;
 use crate::record::Record;
 use crate::time::{Time, micros};
-use crate::wait_queue::Place;
+use crate::wait_queue::{Joiner, Place};
 
 /// How far a fencing floor may be ahead of the wall clock, in microseconds. Larger floors are
 /// ignored.
@@ -27,8 +27,8 @@ pub(crate) struct Step<T> {
 pub(crate) struct Request {
     /// The smallest fencing token for a new grant.
     pub(crate) floor: u64,
-    /// The waiter's client, if it joins the queue of a held key.
-    pub(crate) queues_as: Option<u32>,
+    /// Set if the claim joins the queue of a held key.
+    pub(crate) queues_as: Option<Joiner>,
 }
 
 impl Record {
@@ -160,8 +160,8 @@ impl Record {
         }
         let is_next = self.queue.places().first().is_none_or(|head| head.owner == owner);
         if !(is_next && self.fits(claim.mode(), time)) {
-            if let Some(client) = request.queues_as {
-                writes |= self.queue.join(claim, client, time)?;
+            if let Some(joiner) = request.queues_as {
+                writes |= self.queue.join(claim, joiner, time)?;
             }
             return Ok(Step { result: Attempt::held(self.remaining(claim.mode(), time)), writes });
         }

@@ -8,11 +8,16 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::lease::{Kind, Lease};
+use crate::limits::Limits;
 use crate::time::{Time, micros};
 
 /// The most places in a queue. Every write carries all of them, so further waiters stay outside
 /// until there is room.
-pub(crate) const MAX_PLACES: usize = 128;
+const MAX_PLACES: usize = 128;
+
+/// The share of a record's size limit that allows one place. A place grows by up to 48 bytes when it
+/// becomes a lease, and a release that serves them all can only count on a sixteenth of the limit.
+const BYTES_PER_PLACE: usize = 48 * 16;
 
 /// How long a place lasts unless its waiter's process extends it. Otherwise, a line of dead waiters
 /// would cost a confirmation window each, however long ago they died.
@@ -20,6 +25,19 @@ pub(crate) const PLACE_TTL: Duration = Duration::from_secs(60);
 
 /// After this many grants in a row have lapsed, the queue is discarded and live waiters join again.
 const MAX_LAPSES: u32 = 4;
+
+/// Returns how many places a queue can have in a store with these limits.
+pub(crate) fn max_places(limits: Limits) -> usize {
+    (limits.record() / BYTES_PER_PLACE).clamp(1, MAX_PLACES)
+}
+
+/// A waiter's request for a place.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Joiner {
+    /// The waiter's provider.
+    pub(crate) client: u32,
+    pub(crate) max_places: usize,
+}
 
 /// The waiters of a key, in arrival order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -85,9 +103,10 @@ impl WaitQueue {
     }
 
     /// Adds a claim at the back, unless it has a place or the queue is full. Returns whether it did.
-    pub(crate) fn join(&mut self, claim: &Claim, client: u32, time: &Time) -> Result<bool> {
+    pub(crate) fn join(&mut self, claim: &Claim, joiner: Joiner, time: &Time) -> Result<bool> {
+        let Joiner { client, max_places } = joiner;
         let owner = claim.owner_token().expose();
-        if self.places.len() >= MAX_PLACES || self.places.iter().any(|place| place.owner == owner) {
+        if self.places.len() >= max_places || self.places.iter().any(|place| place.owner == owner) {
             return Ok(false);
         }
         time.era().clone_into(&mut self.era);

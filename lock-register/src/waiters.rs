@@ -5,13 +5,14 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use lock_core::OwnerToken;
-use lock_core::backend::{Claim, Limit, Mode, Signal, SignalSender, Subscription};
+use lock_core::backend::{Claim, Mode, Signal, SignalSender, Subscription};
 use tokio::runtime;
 use tokio::sync::Notify;
 
+use crate::limits::Limits;
 use crate::record::Record;
 use crate::time::Time;
-use crate::wait_queue::MAX_PLACES;
+use crate::wait_queue::max_places;
 
 /// The subscriptions to one key.
 #[derive(Debug, Default)]
@@ -38,8 +39,8 @@ struct Waiter {
     sender: SignalSender,
     /// `None` until the waiter has found the key held.
     attempt: Option<LastAttempt>,
-    /// The nonce of the record that last caused a signal. Each version causes at most one, so that
-    /// a signal and the attempt that it prompts cannot form a loop.
+    /// The nonce of the record that last caused a signal. Each version causes only one while the
+    /// waiter is due, so that a signal and the attempt that it prompts cannot form a loop.
     signalled: Option<u64>,
 }
 
@@ -128,7 +129,7 @@ impl Waiters {
         &self,
         record: &Record,
         attempts: u64,
-        max_holders: Limit,
+        limits: Limits,
         time: &Time,
     ) -> Outlook {
         let places = record.queue.places();
@@ -143,8 +144,8 @@ impl Waiters {
             place_left: placed().map(|at| time.until(places[at].ends)).min().filter(|_| is_ours),
         };
         // After an expiry, or a release by an older version, any attempt serves the queue.
-        let is_unserved = record.next_waiter(max_holders, time).is_some();
-        let mut room = if is_ours { MAX_PLACES.saturating_sub(places.len()) } else { 0 };
+        let is_unserved = record.next_waiter(limits.holders(), time).is_some();
+        let mut room = if is_ours { max_places(limits).saturating_sub(places.len()) } else { 0 };
         for waiter in waiters {
             let (owner, Some(attempt)) = (waiter.owner.expose(), waiter.attempt) else { continue };
             let held = holders.get(owner).filter(|lease| lease.mode().is_kind_of(waiter.mode));
@@ -158,6 +159,8 @@ impl Waiters {
             };
             // A grant is identified by its token, since other writes may precede the confirmation.
             let cause = held.map_or(record.nonce, |lease| lease.fencing);
+            // Another library can take and release the key without changing the record's nonce.
+            waiter.signalled = waiter.signalled.filter(|_| is_due);
             if !is_due || waiter.signalled == Some(cause) {
                 continue;
             }
