@@ -23,6 +23,7 @@ use crate::tls::Tls;
 pub struct MysqlConfig {
     pub(crate) source: Source,
     pub(crate) migrate: bool,
+    pub(crate) queue: bool,
     pub(crate) connections: usize,
     pub(crate) connect_timeout: Duration,
     pub(crate) credentials: Option<CredentialSource>,
@@ -62,6 +63,7 @@ impl MysqlConfig {
         Self {
             source,
             migrate: false,
+            queue: false,
             connections: 10,
             connect_timeout: Duration::from_secs(5),
             credentials: None,
@@ -74,6 +76,17 @@ impl MysqlConfig {
     #[must_use]
     pub fn migrate(mut self, migrate: bool) -> Self {
         self.migrate = migrate;
+        self
+    }
+
+    /// Sets whether waiters are served in arrival order, so that readers cannot starve a writer.
+    /// The default is `false`: waiters poll, and the fastest one gets the key.
+    ///
+    /// **Enable this for all clients of the database.** Mixing is safe, but a client without the
+    /// queue gets a key only when nobody is queued for it.
+    #[must_use]
+    pub fn queue(mut self, queue: bool) -> Self {
+        self.queue = queue;
         self
     }
 

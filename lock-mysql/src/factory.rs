@@ -65,6 +65,7 @@ impl ProviderFactory for MysqlFactory {
 fn generic() -> RegisterFactory<MysqlConfig> {
     RegisterFactory::new(MysqlFactory.schemes(), MysqlConfig::from_url, MysqlProvider::connect)
         .lazy(|config| info(config, config.server()))
+        .with_queue_if(|config| config.queue)
         .with_listing()
         .with_values()
 }

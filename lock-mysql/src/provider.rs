@@ -69,7 +69,7 @@ impl MysqlProvider {
         let provider = RegisterProvider::new(Table::new(connections), info).with_values();
         // A short-lived process would exit before a background sweep has finished.
         let _ = timeout(config.connect_timeout, provider.sweep()).await;
-        Ok(Self(provider))
+        Ok(Self(if config.queue { provider.with_queue() } else { provider }))
     }
 }
 

@@ -9,8 +9,9 @@ use crate::tls::Tls;
 
 const DEFAULT_PORT: u16 = 3306;
 
-const OPTIONS: [&str; 9] = [
+const OPTIONS: [&str; 10] = [
     "migrate",
+    "queue",
     "connections",
     "connect_timeout",
     "socket",
@@ -41,6 +42,7 @@ impl MysqlConfig {
     /// | option | default | meaning |
     /// |---|---|---|
     /// | `migrate` | `off` | see [`migrate`](Self::migrate) |
+    /// | `queue` | `off` | see [`queue`](Self::queue) |
     /// | `connections` | `10` | see [`connections`](Self::connections) |
     /// | `connect_timeout` | `5s` | see [`connect_timeout`](Self::connect_timeout) |
     /// | `socket` | none | the path of a Unix socket, instead of a host |
@@ -87,6 +89,9 @@ impl MysqlConfig {
         config.check_cleartext(&server)?;
         if let Some(migrate) = options.switch("migrate")? {
             config = config.migrate(migrate);
+        }
+        if let Some(queue) = options.switch("queue")? {
+            config = config.queue(queue);
         }
         if let Some(max) = options.number("connections")? {
             if max == 0 {
@@ -151,6 +156,7 @@ mod tests {
             ("mysql://app@db-1", "has no database"),
             ("mysql://app@db-1,db-2/app", "only the primary"),
             ("mysql://db-1/app?connections=0", "at least `1`"),
+            ("mysql://db-1/app?queue=yes", "expected `on` or `off`"),
             ("mysql://db-1/app?connections=x", "must be a number"),
             ("mysql://db-1/app?sslmode=skip-verify", "expected `disable`, `prefer` or `require`"),
             ("mysql://db-1/app?cleartext_password=on", "only over TLS"),

@@ -12,7 +12,8 @@ use crate::provider::{SqliteProvider, info, store_name};
 /// Returns the factory to register with a
 /// [`ProviderRegistry`](lock_core::registry::ProviderRegistry).
 ///
-/// It accepts URLs with an absolute path, such as `sqlite:///var/lib/app/locks.db`.
+/// It accepts URLs with an absolute path, such as `sqlite:///var/lib/app/locks.db`. The option
+/// `queue=on` [serves waiters in arrival order](SqliteProvider::with_queue).
 ///
 /// # Examples
 ///
@@ -60,16 +61,27 @@ impl ProviderFactory for SqliteFactory {
     }
 }
 
-fn generic() -> RegisterFactory<String> {
-    RegisterFactory::new(SqliteFactory.schemes(), path, SqliteProvider::open)
-        .lazy(|path| info().with_store_alias(store_name(path.as_ref())))
+/// The contents of a URL.
+struct Config {
+    path: String,
+    queue: bool,
+}
+
+fn generic() -> RegisterFactory<Config> {
+    RegisterFactory::new(SqliteFactory.schemes(), parse, open)
+        .lazy(|config| info().with_store_alias(store_name(config.path.as_ref())))
+        .with_queue_if(|config| config.queue)
         .with_listing()
         .with_values()
 }
 
-/// Extracts the file's path from a URL.
-fn path(url: &ProviderUrl) -> Result<String> {
-    url.options(&[])?;
+async fn open(config: Config) -> Result<SqliteProvider> {
+    let provider = SqliteProvider::open(config.path).await?;
+    Ok(if config.queue { provider.with_queue() } else { provider })
+}
+
+fn parse(url: &ProviderUrl) -> Result<Config> {
+    let queue = url.options(&["queue"])?.switch("queue")?.unwrap_or(false);
     if !url.hosts().is_empty()
         || url.username().is_some()
         || url.path().trim_matches('/').is_empty()
@@ -78,5 +90,5 @@ fn path(url: &ProviderUrl) -> Result<String> {
                        slashes, such as `sqlite:///var/lib/app/locks.db`";
         return Err(Error::misconfigured(message));
     }
-    Ok(url.path())
+    Ok(Config { path: url.path(), queue })
 }

@@ -68,6 +68,32 @@ impl SqliteProvider {
         provider.sweep().await;
         Ok(Self(provider))
     }
+
+    /// Serves waiters in arrival order, so that readers cannot starve a writer. By default, waiters
+    /// poll and the fastest one gets the key.
+    ///
+    /// **Enable this in all processes that use the file.** Mixing is safe, but a process without the
+    /// queue gets a key only when nobody is queued for it.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use lock_core::{Capability, LockClient};
+    /// use lock_sqlite::SqliteProvider;
+    ///
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> lock_core::Result<()> {
+    /// # let directory = tempfile::tempdir().unwrap();
+    /// # let path = directory.path().join("locks.db");
+    /// let locks = LockClient::new(SqliteProvider::open(path).await?.with_queue());
+    /// assert!(locks.capabilities().has(Capability::Queue));
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn with_queue(self) -> Self {
+        Self(self.0.with_queue())
+    }
 }
 
 /// Returns the store id or alias for a path.

@@ -12,6 +12,7 @@ mod connecting;
 mod failover;
 mod fence;
 mod logins;
+mod queue;
 mod rotation;
 mod sessions;
 #[path = "../support/mod.rs"]
