@@ -32,6 +32,9 @@ const RETENTION: Duration = Duration::from_secs(60);
 /// same records. The suite takes a few seconds. Once it passes, run
 /// [`conformance!`](crate::conformance) on a [`RegisterProvider`].
 ///
+/// If the register has its own [`Names`](lock_register::Names), the records get those names. One
+/// case appends a lower-case letter to the name of a 40-byte key.
+///
 /// An optional third argument, `pin_skips = "…"`, lists the cases that are expected to be skipped,
 /// like [`Subject::pin_skips`](crate::Subject::pin_skips).
 ///
@@ -133,6 +136,16 @@ fn fresh_name(length: usize) -> String {
     format!("{name}{}", "=2f-_x9".repeat(length / 7 + 1))[..length].to_owned()
 }
 
+/// Returns a unique name that the register accepts.
+fn record_name(register: &impl Register) -> String {
+    own_name(register, fresh_name(40))
+}
+
+/// Converts a default name, if the register chooses its own [`Names`](lock_register::Names).
+fn own_name(register: &impl Register, name: String) -> String {
+    register.as_names().map(|names| names.name(&name)).unwrap_or(name)
+}
+
 /// Writes `text` if the record is at the expected version.
 async fn write<R: Register>(
     register: &R,
@@ -157,7 +170,7 @@ async fn expect_record<R: Register>(register: &R, name: &str, text: &str) -> R::
 }
 
 pub async fn a_record_is_created_only_if_there_is_none<R: Register>(one: R, other: R) {
-    let name = fresh_name(40);
+    let name = record_name(&one);
     let absent =
         one.read(&name).await.expect("`read` should succeed for a name that has no record").record;
     assert!(absent.is_none(), "`read` should find no record under an unused name, but found one");
@@ -171,7 +184,7 @@ pub async fn a_record_is_created_only_if_there_is_none<R: Register>(one: R, othe
 }
 
 pub async fn a_record_is_replaced_only_if_it_is_unchanged<R: Register>(one: R, other: R) {
-    let name = fresh_name(40);
+    let name = record_name(&one);
     assert!(write(&one, &name, None, "1").await.unwrap(), "`swap` should create a record");
     let first = expect_record(&one, &name, "1").await;
     let same = expect_record(&other, &name, "1").await;
@@ -185,7 +198,7 @@ pub async fn a_record_is_replaced_only_if_it_is_unchanged<R: Register>(one: R, o
         assert!(!replaced, "`swap` should return `false` for a stale version");
     }
     expect_record(&one, &name, "2").await;
-    let absent = write(&one, &fresh_name(40), Some(&first), "4").await.unwrap();
+    let absent = write(&one, &record_name(&one), Some(&first), "4").await.unwrap();
     assert!(!absent, "`swap` with a version should return `false` if there is no record");
 }
 
@@ -194,7 +207,7 @@ pub async fn if_there_are_batches_they_replace_only_what_is_unchanged<R: Registe
     other: R,
 ) {
     let Some(batches) = one.as_batches() else { return };
-    let names: Vec<_> = (0..MAX_BATCH).map(|_| fresh_name(40)).collect();
+    let names: Vec<_> = (0..MAX_BATCH).map(|_| record_name(&one)).collect();
     let names: Vec<_> = names.iter().map(String::as_str).collect();
     let (absent, present) = (names[0], &names[1..]);
     for name in present {
@@ -239,7 +252,7 @@ pub async fn if_there_are_batches_they_replace_only_what_is_unchanged<R: Registe
 }
 
 pub async fn no_version_comes_again<R: Register>(one: R, other: R) {
-    let (name, mut versions) = (fresh_name(40), HashSet::new());
+    let (name, mut versions) = (record_name(&one), HashSet::new());
     assert!(write(&one, &name, None, "0").await.unwrap(), "`swap` should create a record");
     for number in 0..20 {
         let version = expect_record(&other, &name, &number.to_string()).await;
@@ -254,7 +267,7 @@ pub async fn no_version_comes_again<R: Register>(one: R, other: R) {
 }
 
 pub async fn the_largest_record_comes_back_byte_by_byte<R: Register>(one: R, other: R) {
-    let (name, max_len) = (fresh_name(40), one.limits().record());
+    let (name, max_len) = (record_name(&one), one.limits().record());
     let part = r#"{"é 漢 🔒 % _ ' \\ \" \u0000 $1 ?":1.0}  "#;
     let text = part.repeat(max_len / part.len());
     assert!(
@@ -273,20 +286,22 @@ pub async fn the_longest_names_are_told_apart<R: Register>(one: R, other: R) {
     let longest = fresh_name(one.limits().name());
     let shorter = &longest[..longest.len() - 1];
     let others = [shorter.to_owned(), format!("{shorter}q"), format!("{shorter}=")];
-    for name in others.iter().chain([&longest]) {
+    let names = others.into_iter().chain([longest]).map(|name| own_name(&one, name));
+    let names: Vec<_> = names.collect();
+    for name in &names {
         assert!(
             write(&one, name, None, name).await.unwrap(),
             "`swap` should create {name:?}, but confused it with a similar name"
         );
     }
-    for name in others.iter().chain([&longest]) {
+    for name in &names {
         expect_record(&other, name, name).await;
     }
 }
 
 pub async fn one_of_many_writers_wins<R: Register>(one: R, other: R) {
+    let name = record_name(&one);
     let registers = [std::sync::Arc::new(one), std::sync::Arc::new(other)];
-    let name = fresh_name(40);
     for race in 0..RACES {
         let version = registers[0].read(&name).await.unwrap().record.map(|(version, _)| version);
         let mut writers = JoinSet::new();
@@ -322,8 +337,8 @@ pub async fn exclusive_and_plain_updates_do_not_overwrite_each_other<R: Register
 
 /// Increments one record from many writers, the first `exclusive` of which use `update_exclusive`.
 async fn count_concurrently<R: Register>(one: R, other: R, exclusive: usize) {
+    let name = record_name(&one);
     let registers = [std::sync::Arc::new(one), std::sync::Arc::new(other)];
-    let name = fresh_name(40);
     let count = |found: Found<R::Version>| {
         found.record.map_or(0, |(_, bytes)| {
             String::from_utf8_lossy(&bytes).parse().expect("the record should contain a number")
@@ -372,7 +387,8 @@ async fn count_concurrently<R: Register>(one: R, other: R, exclusive: usize) {
 /// Checks that a record in use is kept, and that [`Sweep`](lock_register::Sweep), if the register
 /// has it, finds and deletes the right ones.
 pub async fn only_idle_unchanged_records_are_deleted<R: Register>(one: R, other: R) {
-    let prefix = fresh_name(40);
+    // The suffixes are added last, because `Names` need not keep related keys next to each other.
+    let prefix = record_name(&one);
     let [idle, in_use, reused] = ["a", "b", "c"].map(|suffix| format!("{prefix}{suffix}"));
     for (name, keep) in [(&idle, Duration::ZERO), (&in_use, RETENTION), (&reused, Duration::ZERO)] {
         let created = one.swap(name, None, Write::new(b"1", fastrand::u64(..), keep)).await;
@@ -401,7 +417,7 @@ pub async fn only_idle_unchanged_records_are_deleted<R: Register>(one: R, other:
 }
 
 pub async fn the_clocks_go_on<R: Register>(one: R, other: R) {
-    let name = fresh_name(40);
+    let name = record_name(&one);
     let began = one.read(&name).await.unwrap().time;
     let pause = Duration::from_millis(200) + began.error();
     tokio::time::sleep(pause).await;
