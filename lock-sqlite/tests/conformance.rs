@@ -2,86 +2,10 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use std::path::{Path, PathBuf};
+use lock_testkit::conformance;
 
-use lock_core::{Capability, LockKey};
-use lock_sqlite::SqliteProvider;
-use lock_testkit::internals::record_name;
-use lock_testkit::{Foreign, Subject, conformance};
-use rusqlite::{Connection, OptionalExtension as _, params};
-
-fn open(path: &Path) -> Connection {
-    let file = Connection::open(path).unwrap();
-    file.busy_timeout(std::time::Duration::from_secs(60)).unwrap();
-    file
-}
-
-fn show(path: &Path, key: &LockKey) -> Option<String> {
-    let read = "SELECT record FROM lock_records WHERE name = ?1";
-    open(path).query_row(read, [record_name(key)], |row| row.get(0)).optional().unwrap()
-}
-
-fn expire_leases(path: &Path, key: &LockKey) {
-    let file = open(path);
-    // Keeps other writers out between the read and the write.
-    file.execute_batch("BEGIN IMMEDIATE").unwrap();
-    let read = "SELECT version, record FROM lock_records WHERE name = ?1";
-    let found = file.query_row(read, [record_name(key)], |row| Ok((row.get(0)?, row.get(1)?)));
-    let Some((version, record)): Option<(i64, String)> = found.optional().unwrap() else { return };
-    let mut record: serde_json::Value = serde_json::from_str(&record).unwrap();
-    for holder in record["holders"].as_array_mut().unwrap() {
-        holder["ends"] = 0.into();
-    }
-    let next = version.wrapping_add(1);
-    record["nonce"] = next.cast_unsigned().into();
-    let write = "UPDATE lock_records SET version = ?2, record = ?3 WHERE name = ?1";
-    file.execute(write, params![record_name(key), next, record.to_string()]).unwrap();
-    file.execute_batch("COMMIT").unwrap();
-}
-
-fn plant(path: &Path, key: &LockKey, foreign: Foreign) -> bool {
-    // No other library keeps locks in this table.
-    if foreign != Foreign::Data {
-        return false;
-    }
-    let plant = "INSERT OR REPLACE INTO lock_records (name, version, record, boot, written, keep)
-        VALUES (?1, 1, '[1, 2]', '', 0, 1 << 60)";
-    open(path).execute(plant, [record_name(key)]).unwrap();
-    true
-}
+mod support;
 
 conformance!(sqlite, || async {
-    let directory = tempfile::tempdir().unwrap();
-    let path = directory.path().join("locks.db");
-    let provider = async |path: &Path| SqliteProvider::open(path).await.unwrap();
-    let [losing, ending, planting, showing]: [PathBuf; 4] = std::array::from_fn(|_| path.clone());
-    Subject::new(provider(&path).await)
-        .another(provider(&path).await)
-        .neighbour(provider(&directory.path().join("next.db")).await)
-        .expects([
-            Capability::Fencing,
-            Capability::FencingFloor,
-            Capability::Inspect,
-            Capability::List,
-            Capability::Metadata,
-            Capability::Revoke,
-            Capability::Semaphores,
-            Capability::ServerClock,
-            Capability::SharedLocks,
-            Capability::Values,
-        ])
-        .lose_data_with(move || {
-            open(&losing).execute_batch("DELETE FROM lock_records").unwrap();
-            async {}
-        })
-        .expire_with(move |key| {
-            expire_leases(&ending, &key);
-            async {}
-        })
-        .plant_with(
-            move |key, foreign| std::future::ready(plant(&planting, &key, foreign)),
-            move |key| std::future::ready(show(&showing, &key)),
-        )
-        .guarded_by(directory)
-        .pin_skips(include_str!("skips/sqlite.txt"))
+    support::subject(false).await.pin_skips(include_str!("skips/sqlite.txt"))
 });
