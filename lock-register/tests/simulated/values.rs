@@ -11,7 +11,7 @@ use crate::server::{Client, DAY, Server};
 
 const MILLISECOND: Duration = Duration::from_millis(1);
 
-fn value() -> FencedValue {
+pub(crate) fn value() -> FencedValue {
     FencedValue::new(ValueVersion::new(FencingToken::new(7).unwrap(), 1), "page 12")
 }
 
