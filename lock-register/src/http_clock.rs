@@ -9,9 +9,12 @@ use crate::time::Time;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// A client's clock that is further off than this many seconds is treated as being only this far
-/// off, which limits the delays that it causes.
-const MAX_DISTANCE: u64 = 60;
+/// A larger distance between the two clocks is logged.
+const WARN_DISTANCE: Duration = Duration::from_secs(60);
+
+/// A larger distance is an error, because each lease would be extended by that much. It cannot be
+/// capped instead, since either clock may be the wrong one.
+const MAX_DISTANCE: Duration = Duration::from_secs(60 * 60);
 
 /// Turns the `Date` header of an HTTP response into a [`Time`].
 ///
@@ -25,8 +28,10 @@ const MAX_DISTANCE: u64 = 60;
 ///   increasing when a record is deleted, provided that the clients' clocks agree. Otherwise, they
 ///   do so from one second plus the skew after the deletion.
 ///
-/// A wrong clock on either side only delays a takeover. Two holders are possible only if a front end
-/// **and** the client that talks to it are both ahead by more than the skew, or both behind.
+/// A wrong clock on either side only delays a takeover, by as much as it is off. Clocks that are more
+/// than a minute apart cause a warning, and more than an hour an error. Two holders are possible only
+/// if a front end **and** the client that talks to it are both ahead by more than the skew, or both
+/// behind.
 ///
 /// # Examples
 ///
@@ -74,7 +79,8 @@ impl HttpClock {
     /// # Errors
     ///
     /// Returns [`Misconfigured`](lock_core::ErrorKind::Misconfigured) if `Date` is missing or
-    /// invalid, or if `Age` shows that the response came from a cache.
+    /// invalid, if it is more than an hour from the client's clock, or if `Age` shows that the
+    /// response came from a cache.
     pub fn read(&self, date: Option<&str>, age: Option<&str>) -> Result<Time> {
         self.read_at(date, age, SystemTime::now())
     }
@@ -99,14 +105,21 @@ impl HttpClock {
         };
         let [date, now] =
             [date, now].map(|time| time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default());
-        let distance = date.as_secs().abs_diff(now.as_secs());
-        if distance > MAX_DISTANCE && !self.has_warned.swap(true, Ordering::Relaxed) {
+        let seconds = date.as_secs().abs_diff(now.as_secs());
+        let distance = Duration::from_secs(seconds);
+        if distance > MAX_DISTANCE {
+            let direction = if now < date { "behind" } else { "ahead of" };
+            return Err(Error::misconfigured(format!(
+                "this machine's clock is {seconds} seconds {direction} the store's, so leases \
+                 cannot expire on time; synchronize the clocks"
+            )));
+        }
+        if distance > WARN_DISTANCE && !self.has_warned.swap(true, Ordering::Relaxed) {
             tracing::warn!(
-                seconds = distance,
+                seconds,
                 "this machine's clock differs from the store's, which delays the expiry of locks"
             );
         }
-        let distance = Duration::from_secs(distance.min(MAX_DISTANCE));
         let lease = if now < date { date.saturating_sub(distance) } else { date };
         let phase = Duration::from_micros(now.subsec_micros().into());
         let day = now.clamp(date, date + SECOND - Duration::from_micros(1));
@@ -140,8 +153,19 @@ mod tests {
         assert_eq!(read(250), (0, 250, 3_000));
         assert_eq!(read(20_250), (0, 999, 23_000));
         assert_eq!(read(-19_750), (-20_000, 0, 23_000));
-        assert_eq!(read(3_600_000), (0, 999, 63_000));
-        assert_eq!(read(-3_600_000), (-60_000, 0, 63_000));
+        assert_eq!(read(120_000), (0, 999, 123_000));
+        assert_eq!(read(-120_000), (-120_000, 0, 123_000));
+    }
+
+    /// Covers W3.
+    #[test]
+    fn rejects_clocks_that_are_more_than_an_hour_apart() {
+        for (ahead_ms, direction) in [(3_601_000, "ahead of"), (-3_601_000, "behind")] {
+            let now = Duration::from_millis(DATE_MS.saturating_add_signed(ahead_ms));
+            let read = HttpClock::new().read_at(Some(DATE), None, SystemTime::UNIX_EPOCH + now);
+            let (error, expected) = (read.unwrap_err(), format!("3601 seconds {direction}"));
+            assert!(error.is_misconfigured() && error.to_string().contains(&expected), "{error}");
+        }
     }
 
     /// Covers W3.

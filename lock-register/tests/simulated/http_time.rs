@@ -43,13 +43,12 @@ async fn overlaps(holder: Clocks, contender: Clocks) -> u32 {
 /// Covers E1, T1.
 #[tokio::test(start_paused = true)]
 async fn one_wrong_clock_never_gives_two_holders() {
-    for (front_end, client) in [(500, 0), (2_000, 0), (20_000, 0), (0, 20_000), (2_000, 2_000)] {
-        let contender = http(front_end, client);
-        assert_eq!(overlaps(http(0, 0), contender).await, 0, "{contender:?}");
-    }
-    // One of the holder's clocks is behind all the others.
-    for holder in [http(0, 20_000), http(20_000, 0)] {
-        assert_eq!(overlaps(holder, http(20_000, 20_000)).await, 0, "{holder:?}");
+    for off in [500, 2_000, 20_000, 120_000] {
+        for wrong in [http(off, 0), http(0, off)] {
+            // One of the contender's clocks is ahead, and then one of the holder's is behind.
+            assert_eq!(overlaps(http(0, 0), wrong).await, 0, "{wrong:?}");
+            assert_eq!(overlaps(wrong, http(off, off)).await, 0, "{wrong:?}");
+        }
     }
 }
 
@@ -65,6 +64,7 @@ async fn an_error_of_one_second_does_not_cover_any_skew() {
 /// This is the documented limit of `HttpClock`.
 #[tokio::test(start_paused = true)]
 async fn a_front_end_and_its_client_both_ahead_give_two_holders() {
+    assert_eq!(overlaps(http(0, 0), http(2_000, 2_000)).await, 0, "this is within the skew");
     assert_eq!(overlaps(http(0, 0), http(20_000, 20_000)).await, 10);
 }
 
