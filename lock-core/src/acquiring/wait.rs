@@ -74,10 +74,12 @@ impl Acquisition {
         };
         self.listener.begin_pause();
         let mut poll_interval = self.poll_interval();
-        // A failure is retried at the usual pace, even in the middle of a long delay.
-        if self.observed.has_failed() && !poll_interval.is_zero() && self.settings.retry.is_none() {
-            poll_interval = Duration::ZERO;
+        if !poll_interval.is_zero() && self.settings.retry.is_none() {
+            // The interval counts from the last attempt, whatever prompted it.
             self.schedule.restart_delay();
+            if self.observed.has_failed() {
+                poll_interval = Duration::ZERO;
+            }
         }
         loop {
             let began = self.now();

@@ -23,6 +23,7 @@ mod gauges;
 mod observer;
 mod options;
 mod own_keys;
+mod pace;
 mod recipes;
 mod registry;
 mod regressions;
