@@ -121,6 +121,7 @@ pub(crate) struct Api {
 
 impl Api {
     pub(crate) fn start() -> Self {
+        fastrand::seed(1); // makes the backoffs repeatable
         let clock = TokioClock::starting_at(SystemTime::UNIX_EPOCH + START);
         Self { state: Arc::default(), clock }
     }

@@ -1,0 +1,186 @@
+//! What a client and the store do at each event.
+
+use lock_core::backend::{Attempt, Limit, Mode, Release};
+
+use super::{
+    Flight, LEFT_BEHIND, Mutant, OLD_TOKEN, OVERTAKEN, Outcome, Stage, State, TAKEN_AWAY,
+    TWO_HOLDERS, World, claim,
+};
+use crate::pending::{Next, PendingWrite, Swap};
+use crate::record::Record;
+use crate::transition::{Request, Step};
+use crate::wait_queue::Joiner;
+
+impl World {
+    pub(super) fn read(&self, state: &mut State, number: usize) {
+        let found = state.record.clone();
+        let client = &mut state.clients[number];
+        let (version, nonce) =
+            (found.as_ref().map(|(version, _)| *version), |record: &Record| record.nonce);
+        let mut seen = found.as_ref().map(|(_, record)| nonce(record));
+        if let Some(last) = client.awaits.take() {
+            if self.has(Mutant::NewVersionProves) && version != last.expected {
+                seen = Some(last.record.nonce);
+            }
+            if self.has(Mutant::OldVersionProves) && version == last.expected {
+                return self.reject(state, number);
+            }
+        }
+        match client.pending.read(seen) {
+            Next::Done(result) => return self.complete(state, number, result),
+            Next::Unknown(()) => return self.fail_unknown(state, number),
+            Next::Step => {}
+        }
+        let (time, claim) = (self.time(state), claim(number).with_mode(self.clients[number].0));
+        let mut record =
+            found.map_or_else(|| Record::new(claim.key(), &time), |(_, record)| record);
+        let (stage, queue) = (&mut state.clients[number].stage, record.queue.clone());
+        let was_waiting = *stage == Stage::Waiting;
+        let Step { result, writes } = if was_waiting || *stage == Stage::Acquiring {
+            *stage = Stage::Acquiring;
+            let owner = claim.owner_token().expose();
+            let is_offered = record.holders.iter().any(|lease| lease.owner == owner);
+            let jumps = self.has(Mutant::QueueIsIgnored) && record.fits(claim.mode(), &time);
+            if jumps {
+                record.queue = Default::default();
+            }
+            let request = Request { floor: 0, queues_as: self.queues.then(|| joiner(number)) };
+            let Step { result, writes } =
+                record.attempt(&claim, request, Limit::MAX, &time).unwrap();
+            if jumps {
+                record.queue = queue;
+            }
+            let result = match result {
+                Attempt::Granted(grant) => Outcome::Granted(grant.fencing.unwrap().as_u64()),
+                Attempt::Held(_) if self.queues => Outcome::Queued,
+                Attempt::Held(_) | Attempt::Undone => Outcome::Rejected,
+            };
+            let trusts = was_waiting && is_offered && self.has(Mutant::GrantIsNotConfirmed);
+            Step { result, writes: writes && !trusts }
+        } else {
+            let Step { result, writes } = record.release(&claim, Limit::MAX, &time);
+            let is_held = result == Release::Released;
+            let result = if is_held { Outcome::Released } else { Outcome::NotHeld };
+            Step { result, writes: writes && (is_held || !self.has(Mutant::UndoWritesOnlyToFree)) }
+        };
+        if !writes {
+            return self.complete(state, number, result);
+        }
+        state.sent += 1;
+        record.nonce = u64::from(state.sent);
+        let flight = Flight { client: number, expected: version, record, result };
+        state.clients[number].awaits = Some(flight.clone());
+        state.flights.push(flight);
+    }
+
+    pub(super) fn arrive(
+        &self,
+        state: &mut State,
+        flight: usize,
+        acknowledged: bool,
+        repeated: bool,
+    ) {
+        let flight = if repeated {
+            state.repeats -= 1;
+            state.flights[flight].clone()
+        } else {
+            state.flights.remove(flight)
+        };
+        let is_unchanged = state.record.as_ref().map(|(version, _)| *version) == flight.expected;
+        if is_unchanged {
+            state.last_version += 1;
+            let before = state.record.replace((state.last_version, flight.record.clone()));
+            if self.windows == 0 && before.is_some_and(|(_, old)| overtakes(&old, &flight.record)) {
+                state.violation = Some(OVERTAKEN);
+            }
+            for (number, client) in state.clients.iter().enumerate() {
+                let claim = claim(number);
+                let owner = claim.owner_token().expose();
+                let holds = flight.record.holders.iter().any(|lease| lease.owner == owner);
+                let waits = flight.record.queue.places().iter().any(|place| place.owner == owner);
+                match client.stage {
+                    Stage::Gone if holds || waits => state.violation = Some(LEFT_BEHIND),
+                    Stage::Holding if !holds => state.violation = Some(TAKEN_AWAY),
+                    _ => {}
+                }
+            }
+        }
+        if acknowledged {
+            let swap = if is_unchanged { Swap::Written } else { Swap::Changed };
+            let client = &mut state.clients[flight.client];
+            client.awaits = None;
+            let nonce = flight.record.nonce;
+            if let Some(result) = client.pending.swapped(nonce, flight.result, swap) {
+                self.complete(state, flight.client, result);
+            }
+        }
+    }
+
+    pub(super) fn time_out(&self, state: &mut State, number: usize) {
+        let client = &mut state.clients[number];
+        client.timeouts -= 1;
+        if self.has(Mutant::NothingIsReadBack) {
+            return self.reject(state, number);
+        }
+        let Some(last) = &client.awaits else { return };
+        let unanswered = client.pending.swapped(last.record.nonce, last.result, Swap::Unknown(()));
+        assert_eq!(unanswered, None);
+    }
+
+    /// Completes an operation with a result.
+    fn complete(&self, state: &mut State, number: usize, result: Outcome) {
+        let holding = state.clients.iter().zip(self.clients);
+        let holding = holding.filter(|(other, _)| other.stage == Stage::Holding);
+        let mode = self.clients[number].0;
+        let fits = mode.fits(holding.map(|(_, (mode, _))| *mode));
+        let client = &mut state.clients[number];
+        (client.pending, client.awaits) = (PendingWrite::new(), None);
+        client.stage = match (client.stage, result) {
+            (Stage::Acquiring, Outcome::Granted(_)) if client.is_late => Stage::Undoing,
+            (Stage::Acquiring, Outcome::Granted(fencing)) => {
+                if !fits {
+                    state.violation = Some(TWO_HOLDERS);
+                } else if fencing <= state.last_fencing && mode == Mode::Exclusive {
+                    // Readers can learn of their grants in any order.
+                    state.violation = Some(OLD_TOKEN);
+                }
+                state.last_fencing = state.last_fencing.max(fencing);
+                Stage::Holding
+            }
+            (Stage::Acquiring, Outcome::Queued) => Stage::Waiting,
+            (Stage::Undoing, Outcome::Released) => Stage::Undoing,
+            _ => Stage::Gone,
+        };
+    }
+
+    /// Completes an operation with an unknown outcome, as `lock-core` does.
+    fn fail_unknown(&self, state: &mut State, number: usize) {
+        let client = &mut state.clients[number];
+        (client.pending, client.awaits) = (PendingWrite::new(), None);
+        if client.stage == Stage::Acquiring {
+            client.stage = Stage::Undoing;
+        }
+    }
+
+    /// Completes an operation that reports no effect, so an acquisition is not undone.
+    fn reject(&self, state: &mut State, number: usize) {
+        match state.clients[number].stage {
+            Stage::Acquiring => self.complete(state, number, Outcome::Rejected),
+            _ => self.fail_unknown(state, number),
+        }
+    }
+}
+
+fn joiner(client: usize) -> Joiner {
+    Joiner { client: u32::try_from(client).unwrap(), max_places: usize::MAX }
+}
+
+/// Returns whether a write grants the key to an owner while an earlier waiter stays in the queue.
+fn overtakes(old: &Record, new: &Record) -> bool {
+    let is_waiting = |owner: &str| new.queue.places().iter().any(|place| place.owner == owner);
+    let is_new = |owner: &&str| old.holders.iter().all(|lease| lease.owner != **owner);
+    new.holders.iter().map(|lease| &*lease.owner).filter(is_new).any(|owner| {
+        let mut ahead = old.queue.places().iter().take_while(|place| place.owner != owner);
+        ahead.any(|place| is_waiting(&place.owner))
+    })
+}
