@@ -7,12 +7,14 @@
 //! | `write-values PREFIX`, `check-values PREFIX` | leaves or verifies the fenced values |
 //! | `write-job PREFIX`, `check-job PREFIX` | leaves or verifies the record of a served job |
 //! | `turns NAME DIR SECONDS PAUSE_MS` | competes for locks and prints its number of turns |
+//! | `contend NAME DIR MODE START_MS SECONDS` | loops as a `reader` or `writer`, and prints its turns and longest wait in ms |
 //! | `jobs NAME DIR START_MS COUNT` | competes for occurrences and prints those that it ran |
 //! | `loop-report NAME DIR PERIOD_MS` | runs a job in a loop over `Schedule` and `Job::run` |
 //! | `serve-report NAME DIR PERIOD_MS` | serves the same job |
 //! | `serve-unreliable NAME DIR PERIOD_MS` | serves jobs whose work is sometimes slow or fails |
 //! | `status JOB` | prints the counters of a served job |
 
+mod contend;
 #[cfg(feature = "serve")]
 mod job_record;
 #[cfg(feature = "lock-recipes")]
@@ -91,6 +93,15 @@ async fn run(args: &[&str]) -> Result {
             let pause = Duration::from_millis(pause.parse()?);
             let (client, room) = (LockClient::new(provider), Room::new(dir, name));
             println!("{}", turns::take(&client, &room, length, pause).await?);
+            Ok(())
+        }
+        ["contend", name, dir, mode @ ("reader" | "writer"), start, seconds] => {
+            let start = std::time::UNIX_EPOCH + Duration::from_millis(start.parse()?);
+            let length = Duration::from_secs(seconds.parse()?);
+            let (client, room) = (LockClient::new(provider), Room::new(dir, name));
+            let (turns, wait) =
+                contend::run(&client, &room, mode == "reader", start, length).await?;
+            println!("{turns} {}", wait.as_millis());
             Ok(())
         }
         #[cfg(feature = "lock-recipes")]

@@ -11,6 +11,7 @@
 mod lockctl;
 mod locks;
 mod process;
+mod queue;
 mod recipes;
 mod record;
 #[path = "../schema/mod.rs"]
@@ -76,6 +77,27 @@ macro_rules! scenarios {
 }
 
 scenarios!(on_redis: Redis, on_postgres: Postgres, on_mariadb: Mysql, on_sqlite: Sqlite);
+
+macro_rules! queue_scenarios {
+    ($($module:ident: $kind:ident),*) => {$(
+        mod $module {
+            use super::*;
+
+            #[test]
+            fn processes_get_equal_turns() {
+                let _guard = alone();
+                queue::is_fair(Kind::$kind);
+            }
+
+            #[test]
+            fn released_versions_share_a_key_with_queued_waiters() {
+                roll(Kind::$kind, "lock-core", queue::mixes);
+            }
+        }
+    )*};
+}
+
+queue_scenarios!(queue_on_mariadb: Mysql, queue_on_sqlite: Sqlite);
 
 /// The stores run concurrently, because this takes two minutes and mostly waits.
 #[test]

@@ -61,7 +61,11 @@ impl Running {
 }
 
 pub(crate) fn peer(version: &Version, store: &Store, args: &[&str]) -> Running {
-    Running::start(version.command("peer").arg(store.url()).args(args))
+    peer_at(version, &store.url(), args)
+}
+
+pub(crate) fn peer_at(version: &Version, url: &str, args: &[&str]) -> Running {
+    Running::start(version.command("peer").arg(url).args(args))
 }
 
 /// Lets each version write a sample for the other to check, starting with the released one.

@@ -6,13 +6,13 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use lock_harness::{mysql, postgres};
 
-use crate::process::{Running, peer};
+use crate::process::{Running, peer, peer_at};
 use crate::schema;
 use crate::store::{Kind, Store};
 use crate::versions::{Version, repository};
 
 const USAGE: &str = "set FIXTURE to a format and a commit, such as `redis 698a3dd`; the formats \
-                     are redis, postgres, mysql, sqlite, recipes, job and lockctl";
+                     are redis, postgres, mysql, mysql-queue, sqlite, recipes, job and lockctl";
 
 #[test]
 #[ignore = "writes a fixture into the source tree; see the README"]
@@ -22,7 +22,7 @@ fn record_fixture() {
     let (kind, command) = match format {
         "redis" => (Kind::Redis, "write-locks"),
         "postgres" => (Kind::Postgres, "write-locks"),
-        "mysql" => (Kind::Mysql, "write-locks"),
+        "mysql" | "mysql-queue" => (Kind::Mysql, "write-locks"),
         "sqlite" => (Kind::Sqlite, "write-locks"),
         "recipes" => (Kind::Redis, "write-markers"),
         "job" => (Kind::Redis, "write-job"),
@@ -30,7 +30,8 @@ fn record_fixture() {
         _ => panic!("{USAGE}"),
     };
     let (version, store) = (Version::of_commit(commit), Store::start(kind));
-    peer(&version, &store, &[command, ""]).succeeds();
+    let url = if format == "mysql-queue" { store.url_with_queue() } else { store.url() };
+    peer_at(&version, &url, &[command, ""]).succeeds();
     if command == "write-locks" && version.has("values") {
         peer(&version, &store, &["write-values", ""]).succeeds();
     }

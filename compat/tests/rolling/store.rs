@@ -49,6 +49,12 @@ impl Store {
         }
     }
 
+    /// Returns the URL with `queue=on`, for MariaDB and SQLite.
+    pub(crate) fn url_with_queue(&self) -> String {
+        let url = self.url();
+        format!("{url}{}queue=on", if url.contains('?') { '&' } else { '?' })
+    }
+
     pub(crate) fn has_queue(&self) -> bool {
         matches!(self, Self::Redis(_) | Self::Postgres(_))
     }
