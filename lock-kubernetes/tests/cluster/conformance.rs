@@ -98,6 +98,8 @@ client_conformance!(
             let url = namespace.server.url().replacen("billing", &namespace.name, 1);
             format!("{url}&skew=0s&connect_timeout=60s")
         })
+        // On two cores, the server handles a few hundred requests per second for all cases together.
+        .reduce_load(5)
         // A Lease cannot be locked, so one key never blocks, and a distant reader can lose every
         // race on a busy key. The manual says so.
         .pin_skips("a_blocked_key_delays_no_other_key distant_readers_keep_their_locks")

@@ -7,7 +7,7 @@ use lock_core::{Acquire, CancellationToken, LockClient, LockGuard};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::store::{SOON, Store, Verdict, builder, ms, needs, patient, require, scaled, ttl};
+use super::store::{SOON, Store, Verdict, builder, ms, needs, patient, require, ttl};
 use crate::skip::{Skip, SkipKind};
 
 /// The TTL of the locks that must survive for longer than one lease.
@@ -106,7 +106,7 @@ pub(super) async fn a_blocked_key_delays_no_other_key(store: &Store) -> Verdict 
     let reader = |_| locks.lock("blocked").shared().ttl(long).renew_every(ttl / 10);
     let _readers = acquire_all(30, reader).await;
     let other = |number| locks.lock(format!("other/{number}")).ttl(ttl).auto_renew();
-    let others = acquire_all(scaled(50), other).await;
+    let others = acquire_all(store.scaled(50), other).await;
 
     block.await;
     let (began, mut impatient, mut over_limit) = (Instant::now(), JoinSet::new(), 0);
@@ -140,7 +140,7 @@ pub(super) async fn calls_time_out_while_the_store_is_frozen(store: &Store) -> V
     let locks = persistent(store).await;
     let (request, ttl) = (LockClient::DEFAULT_REQUEST_TIMEOUT, ttl(&locks, SOON));
     let held = |number| locks.lock(format!("held/{number}")).ttl(ttl).renewal_timeout(request / 2);
-    let (mut guards, stalls) = (acquire_all(scaled(300), held).await, store.stalls());
+    let (mut guards, stalls) = (acquire_all(store.scaled(300), held).await, store.stalls());
     let last = guards.pop().unwrap();
 
     freeze.await;

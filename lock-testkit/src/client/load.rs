@@ -7,7 +7,7 @@ use lock_core::{CancellationToken, Error, LockClient, Result};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use super::store::{Store, Verdict, builder, ms, scaled, time_limit, ttl};
+use super::store::{Store, Verdict, builder, ms, time_limit, ttl};
 use crate::skip::{Skip, SkipKind};
 
 /// Thousands of short jobs start at once, each under its own key, while a renewed lock is held.
@@ -22,7 +22,7 @@ pub(super) async fn a_burst_fails_no_job_and_loses_no_lock(store: &Store) -> Ver
         let _over = over.clone().drop_guard();
         let held = locks.lock("held").ttl(ttl).auto_renew().acquire().await.unwrap();
         let mut jobs = JoinSet::new();
-        for job in 0..scaled(2_000) {
+        for job in 0..store.scaled(2_000) {
             // A slow store may need longer than the default wait for all of them.
             let lock = locks.lock(format!("job/{job}")).wait_at_most(time_limit());
             jobs.spawn(lock.run(async |_| sleep(ms(100)).await));
@@ -67,7 +67,7 @@ async fn slowest_request(locks: &LockClient, over: &CancellationToken) -> Durati
 /// An operator revokes a grant while its holder releases it and the next owner acquires the key.
 pub(super) async fn revocation_never_harms_the_next_holder(store: &Store) -> Verdict {
     let locks = store.client(&[Fencing, Revoke]).await?;
-    for race in 0..scaled(200) {
+    for race in 0..store.scaled(200) {
         let key = format!("race/{}", race % 7);
         let first = locks.lock(&*key).acquire().await.unwrap();
         let token = first.fencing_token().unwrap();
@@ -90,7 +90,7 @@ pub(super) async fn revocation_never_harms_the_next_holder(store: &Store) -> Ver
 /// Hundreds of locks are held for longer than their TTL, so each one depends on its renewals.
 pub(super) async fn many_renewed_locks_are_kept(store: &Store) -> Verdict {
     let locks = store.client(&[]).await?;
-    let (count, ttl, stalls) = (scaled(500), ttl(&locks, ms(10_000)), store.stalls());
+    let (count, ttl, stalls) = (store.scaled(500), ttl(&locks, ms(10_000)), store.stalls());
     let mut acquiring = JoinSet::new();
     for number in 0..count {
         acquiring.spawn(locks.lock(format!("held/{number}")).ttl(ttl).auto_renew().acquire());

@@ -76,12 +76,13 @@ fn supervised<S: 'static>(
         let _running = running;
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build();
         let runtime = runtime.expect("a tokio runtime");
+        let load_divisor = subject.load_divisor;
         let server = runtime.block_on(subject.start());
         // The server's destructor may need the runtime.
         let _context = runtime.enter();
         let prefix = format!("{:08x}/", fastrand::u32(..));
         let (background, stalls) = (runtime.handle().clone(), Stalls::default());
-        body(&Store { server, background, pace, stalls, prefix, test })
+        body(&Store { server, background, pace, stalls, load_divisor, prefix, test })
     });
     let (thread, limit) = (thread.expect("a thread for the case"), 2 * time_limit());
     if ended.recv_timeout(limit) == Err(RecvTimeoutError::Timeout) {

@@ -26,6 +26,8 @@ pub(super) struct Store {
     pub(super) background: Handle,
     pub(super) pace: Pace,
     pub(super) stalls: Stalls,
+    /// See [`ClientSubject::reduce_load`](super::ClientSubject::reduce_load).
+    pub(super) load_divisor: u32,
     /// Separates the keys of this case from those of other cases on the same server.
     pub(super) prefix: String,
     /// The name that selects this test in the test binary.
@@ -65,6 +67,11 @@ impl Store {
         let cut = self.server.cut().ok_or_else(|| needs("`ClientSubject::cut_with`"))?;
         self.background.block_on(cut);
         Ok(())
+    }
+
+    /// Returns the number of jobs, locks or rounds for a case that is limited by the store's speed.
+    pub(super) fn scaled(&self, size: u32) -> u32 {
+        scaled(size).div_ceil(self.load_divisor)
     }
 
     pub(super) fn is_virtual(&self) -> bool {

@@ -73,6 +73,7 @@ pub struct ClientSubject<S> {
     url: Option<UrlHook<S>>,
     pub(super) registry: ProviderRegistry,
     pub(super) pins: Pins,
+    pub(super) load_divisor: u32,
 }
 
 impl<S: 'static> ClientSubject<S> {
@@ -97,6 +98,7 @@ impl<S: 'static> ClientSubject<S> {
             url: None,
             registry: ProviderRegistry::new(),
             pins: Pins::default(),
+            load_divisor: 1,
         }
     }
 
@@ -171,6 +173,13 @@ impl<S: 'static> ClientSubject<S> {
     ) -> Self {
         self.registry = self.registry.replacing(factory);
         self.url = Some(Box::new(url));
+        self
+    }
+
+    /// Divides the number of jobs, locks and rounds in the heavy cases, for a store that serves only
+    /// hundreds of requests per second. `LOCK_TESTKIT_SCALE` multiplies them again.
+    pub fn reduce_load(mut self, divisor: u32) -> Self {
+        self.load_divisor = divisor.max(1);
         self
     }
 

@@ -15,7 +15,7 @@ use nix::sys::signal::Signal;
 use super::group::{Group, Process};
 use super::{Log, TTL, nanos, now, survive};
 use crate::client::recipes::remember;
-use crate::client::store::{Store, Verdict, ms, scaled, ttl};
+use crate::client::store::{Store, Verdict, ms, ttl};
 
 /// The nanoseconds between two occurrences.
 const PERIOD: u64 = 100_000_000;
@@ -46,7 +46,7 @@ pub(in crate::client) fn processes_with_skewed_clocks_run_each_occurrence_once(
     store: &Store,
 ) -> Verdict {
     let mut group = Group::new(store, &[SharedLocks])?;
-    let (count, start) = (u64::from(scaled(120)), now());
+    let (count, start) = (u64::from(store.scaled(120)), now());
     let role = |one: usize, first: u64| format!("replica {start} {} {first} {count}", SKEWS[one]);
     let mut replicas: Vec<_> = (0..SKEWS.len()).map(|one| group.spawn(&role(one, 0))).collect();
     let (mut next, mut rng, mut killed) = ([0; SKEWS.len()], Rng::with_seed(7), 0);

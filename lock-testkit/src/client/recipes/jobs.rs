@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::{UNIT, remember};
-use crate::client::store::{Store, Verdict, ms, scaled, ttl};
+use crate::client::store::{Store, Verdict, ms, ttl};
 
 fn job(locks: &LockClient) -> JobBuilder {
     Job::builder(locks, "job").remember(remember(locks))
@@ -22,7 +22,7 @@ pub(in crate::client) async fn each_occurrence_runs_once(store: &Store) -> Verdi
     let (job, runs) = (job(&locks).build().unwrap(), Arc::new(AtomicU32::new(0)));
     // The replicas stay within a few occurrences of each other, so that even on a slow machine none
     // of them arrives after a store with short leases has forgotten a run.
-    for batch in 0..scaled(if store.is_virtual() { 20 } else { 10 }) {
+    for batch in 0..store.scaled(if store.is_virtual() { 20 } else { 10 }) {
         let mut replicas = JoinSet::new();
         for replica in 0..5 {
             let (job, runs) = (job.clone(), Arc::clone(&runs));

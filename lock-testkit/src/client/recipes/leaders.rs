@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::{UNIT, faulty_client};
-use crate::client::store::{SOON, Store, Verdict, ms, require, scaled};
+use crate::client::store::{SOON, Store, Verdict, ms, require};
 
 pub(in crate::client) const NEEDS: &[Capability] = &[Fencing, Inspect, Metadata];
 
@@ -69,7 +69,7 @@ pub(in crate::client) async fn one_candidate_leads_and_hands_over(store: &Store)
 /// Each leader resigns as soon as an observer has seen it. Terms only increase (guarantee L2).
 pub(in crate::client) async fn observers_see_every_leader(store: &Store) -> Verdict {
     let locks = store.client(NEEDS).await?;
-    let changes = scaled(if store.is_virtual() { 1_000 } else { 50 }) as usize;
+    let changes = store.scaled(if store.is_virtual() { 1_000 } else { 50 }) as usize;
     let seen = observe(&locks, "leader", ms(5)).unwrap();
     let leading = Arc::new(AtomicBool::new(false));
     // The number, start and end of each term.

@@ -12,7 +12,7 @@ use lock_recipes::{LockSet, SetLease};
 use tokio::task::JoinSet;
 
 use super::{UNIT, faulty_client};
-use crate::client::store::{SOON, Store, Verdict, builder, require, scaled, ttl};
+use crate::client::store::{SOON, Store, Verdict, builder, require, ttl};
 
 /// A set acquires its keys in this order.
 const KEYS: [&str; 3] = ["a", "b", "c"];
@@ -129,7 +129,7 @@ pub(in crate::client) async fn sets_never_deadlock(store: &Store) -> Verdict {
         builder(provider).name(name).request_timeout(SOON).build().unwrap()
     };
     let (one, other) = (client("one/").await, client("other/").await);
-    let rounds = scaled(if store.is_virtual() { 200 } else { 50 });
+    let rounds = store.scaled(if store.is_virtual() { 200 } else { 50 });
     let (working, mut workers) = (Arc::new(AtomicBool::new(false)), JoinSet::new());
     for worker in 0..4 {
         let set = match worker % 2 {
