@@ -9,6 +9,7 @@
 //! | `LOCK_TEST_REDIS_SERVER` | the Redis or Valkey server program |
 //! | `LOCK_TEST_POSTGRES` | the directory with PostgreSQL's programs |
 //! | `LOCK_TEST_MYSQL` | the directory with the programs of MySQL or MariaDB |
+//! | `LOCK_TEST_ETCD` | the directory with `etcd` and `etcdctl` |
 
 #![allow(
     clippy::unwrap_used,
@@ -19,6 +20,7 @@
 
 mod certificates;
 mod directory;
+pub mod etcd;
 pub mod mysql;
 mod port;
 pub mod postgres;
