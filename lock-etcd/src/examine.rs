@@ -1,0 +1,128 @@
+//! The checks of `lockctl doctor`.
+
+use std::collections::BTreeSet;
+
+use futures_util::future::join_all;
+use lock_core::Result;
+use lock_core::backend::{Examine, Finding, async_trait, limited};
+use lock_core::clock::SystemClock;
+
+use crate::net::proto::{MemberList, MemberStatus, Txn};
+use crate::net::{Connection, Endpoint, Reason};
+use crate::ops::Store;
+
+/// A history of this many revisions takes tens of megabytes.
+const LONG_HISTORY: i64 = 100_000;
+
+#[async_trait]
+impl Examine for Store {
+    async fn examine(&self) -> Result<Vec<Finding>> {
+        let endpoints = &self.client.dialer.endpoints;
+        let members: Vec<_> = endpoints.iter().map(|one| self.examine_member(one)).collect();
+        let (mut findings, mut clusters) = (Vec::new(), BTreeSet::new());
+        for (endpoint, examined) in endpoints.iter().zip(join_all(members).await) {
+            let name = &endpoint.authority;
+            match examined {
+                Ok((cluster, found)) => {
+                    clusters.insert(cluster);
+                    findings.extend(found);
+                }
+                Err(error) => findings.push(Finding::problem(
+                    format!("{name} is not usable: {error}"),
+                    "the cluster tolerates one failure fewer; repair the member, or remove it from \
+                     the URL",
+                )),
+            }
+        }
+        if clusters.len() > 1 {
+            findings.push(Finding::problem(
+                format!("the endpoints belong to {} different clusters", clusters.len()),
+                "clients of different clusters can hold the same lock; list the members of only one",
+            ));
+        }
+        findings.extend(self.examine_permission().await?);
+        findings.extend(self.examine_history().await?);
+        findings.extend(examine_size(&*self.client.connection().await?, endpoints.len()).await?);
+        Ok(findings)
+    }
+}
+
+impl Store {
+    /// Returns the id of a member's cluster, and what the member reports about itself.
+    async fn examine_member(&self, endpoint: &Endpoint) -> Result<(u64, Vec<Finding>)> {
+        let (dialer, name) = (&self.client.dialer, &endpoint.authority);
+        let (connection, header) = dialer.dial_member(endpoint).await?;
+        let status = limited(&SystemClock, dialer.timeout, connection.call(&MemberStatus {})).await;
+        let Some(status) = unless_denied(status)? else {
+            let what = format!("{name} responds, but shows its status only to `root`");
+            return Ok((header.cluster_id, vec![Finding::fine(what)]));
+        };
+        let (version, megabytes) =
+            (&status.version, status.db_size.unsigned_abs().div_ceil(1 << 20));
+        let what = format!("{name} runs etcd {version}, with a database of {megabytes} MiB");
+        let mut numbers = version.split('.').map_while(|number| number.parse::<u32>().ok());
+        let mut findings = vec![match (numbers.next(), numbers.next()) < (Some(3), Some(4)) {
+            true => Finding::problem(what, "this version is not supported; use 3.4 or later"),
+            false => Finding::fine(what),
+        }];
+        findings.extend(status.errors.iter().map(|alarm| {
+            let advice = match alarm.contains("NOSPACE") {
+                true => {
+                    "no lock can be acquired; compact and defragment the cluster, then run \
+                     `etcdctl alarm disarm`"
+                }
+                false => "requests may fail; see the member's log",
+            };
+            Finding::problem(format!("{name} reports: {}", alarm.trim()), advice)
+        }));
+        Ok((header.cluster_id, findings))
+    }
+
+    async fn examine_permission(&self) -> Result<Option<Finding>> {
+        let write = self.client.txn(Txn::of([self.keys.nothing().delete()])).await;
+        Ok(unless_denied(write)?.is_none().then(|| {
+            let advice = "it can only inspect locks; grant its role `readwrite` on the prefix";
+            Finding::problem("the user may not write under the prefix", advice)
+        }))
+    }
+
+    /// Finds out whether old revisions are compacted, by reading one.
+    async fn examine_history(&self) -> Result<Option<Finding>> {
+        let revision = self.prepare().await?.revision;
+        let mut read = self.keys.nothing().get();
+        match &mut read.range {
+            Some(range) if revision > LONG_HISTORY => range.revision = revision - LONG_HISTORY,
+            _ => return Ok(None),
+        }
+        match self.client.txn(Txn::of([read])).await {
+            Err(error) if Reason::of(&error) == Some(Reason::Compacted) => Ok(None),
+            Err(error) => Err(error),
+            Ok(_) => Ok(Some(Finding::problem(
+                format!("etcd keeps more than {LONG_HISTORY} old revisions"),
+                "every lock adds two, until the quota is full; set `--auto-compaction-retention` \
+                 if it is not set",
+            ))),
+        }
+    }
+}
+
+async fn examine_size(connection: &Connection, endpoints: usize) -> Result<Option<Finding>> {
+    let Some(list) = unless_denied(connection.call(&MemberList {}).await)? else { return Ok(None) };
+    let voters = list.members.iter().filter(|member| !member.is_learner).count();
+    let what = format!("voting members: {voters}; endpoints in the URL: {endpoints}");
+    Ok(Some(match (voters, endpoints) {
+        (..3, _) => Finding::problem(what, "locks stop working if one member fails; run three"),
+        (_, 1) => Finding::problem(
+            what,
+            "the client cannot fail over, unless the endpoint is a load balancer; list all members",
+        ),
+        _ => Finding::fine(what),
+    }))
+}
+
+fn unless_denied<T>(result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(error) if error.is_denied() => Ok(None),
+        result => result.map(Some),
+    }
+}

@@ -1,0 +1,168 @@
+//! The claims on one lock in order of arrival, and the rules that follow from that order.
+//!
+//! A waiter is *due* once its mode fits all claims before it, provided that those hold the lock or
+//! are due themselves. Claims only ever join at the back, so a waiter that is due stays due. It
+//! then confirms its grant by rewriting its key, which keeps its position.
+
+use bytes::Bytes;
+use lock_core::backend::Mode;
+
+use crate::net::proto::{Event, KeyValue};
+use crate::net::txn::Span;
+use crate::record::{Hold, Record};
+
+/// A key in a lock's range.
+#[derive(Clone, Debug)]
+pub(crate) struct Entry {
+    pub(crate) key: Bytes,
+    created: i64,
+    pub(crate) modified: i64,
+    pub(crate) lease: i64,
+    /// `None` if another program wrote the key.
+    pub(crate) record: Option<Record>,
+    /// Whether the key is neither a claim nor a lock of `etcdctl`, whose values are empty, and will
+    /// never expire.
+    pub(crate) is_data: bool,
+}
+
+impl Entry {
+    pub(crate) fn new(kv: KeyValue) -> Self {
+        let record = Record::decode(&kv.value);
+        let is_data = record.is_none() && kv.lease == 0 && !kv.value.is_empty();
+        let (created, modified) = (kv.create_revision, kv.mod_revision);
+        Self { key: kv.key, created, modified, lease: kv.lease, record, is_data }
+    }
+
+    pub(crate) fn span(&self) -> Span {
+        Span::key(self.key.clone())
+    }
+
+    pub(crate) fn mode(&self) -> Option<Mode> {
+        self.record.as_ref().map(|record| record.mode)
+    }
+
+    pub(crate) fn hold(&self) -> Option<Hold> {
+        self.record.as_ref()?.hold
+    }
+
+    pub(crate) fn is_waiting(&self) -> bool {
+        self.record.as_ref().is_some_and(|record| record.hold.is_none())
+    }
+}
+
+/// The contents of a lock's range at one revision.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Line {
+    pub(crate) revision: i64,
+    pub(crate) entries: Vec<Entry>,
+    /// Whether the range also has keys at a deeper level, which belong to other names.
+    pub(crate) has_nested: bool,
+}
+
+impl Line {
+    pub(crate) fn new(span: &Span, revision: i64, kvs: Vec<KeyValue>) -> Self {
+        let mut line = Self { revision, ..Self::default() };
+        kvs.into_iter().for_each(|kv| line.insert(span, kv));
+        line.entries.sort_by_key(|entry| entry.created);
+        line
+    }
+
+    /// Applies the events of a watch, except those that the line already reflects.
+    pub(crate) fn apply(&mut self, span: &Span, events: Vec<Event>) {
+        let known = self.revision;
+        for Event { is_delete, kv } in events {
+            if kv.mod_revision > known {
+                self.revision = kv.mod_revision;
+                self.entries.retain(|entry| entry.key != kv.key);
+                if !is_delete {
+                    self.insert(span, kv);
+                }
+            }
+        }
+        self.entries.sort_by_key(|entry| entry.created);
+    }
+
+    fn insert(&mut self, span: &Span, kv: KeyValue) {
+        match kv.key.get(span.start.len()..).is_some_and(|name| !name.contains(&b'/')) {
+            true => self.entries.push(Entry::new(kv)),
+            false => self.has_nested = true,
+        }
+    }
+
+    pub(crate) fn position(&self, claim: &Span) -> Option<usize> {
+        self.entries.iter().position(|entry| entry.key == claim.start && entry.record.is_some())
+    }
+
+    /// Returns how many entries at the front hold the lock or are due.
+    pub(crate) fn admitted(&self) -> usize {
+        let is_admitted = |(index, entry): &(usize, &Entry)| {
+            entry.mode().is_some_and(|mode| !entry.is_waiting() || self.fits(mode, *index))
+        };
+        self.entries.iter().enumerate().take_while(is_admitted).count()
+    }
+
+    /// Returns whether a claim that arrives now can be granted at once.
+    pub(crate) fn admits(&self, mode: Mode) -> bool {
+        self.fits(mode, self.entries.len()) && self.admitted() == self.entries.len()
+    }
+
+    /// Another program's lock counts as exclusive.
+    fn fits(&self, mode: Mode, index: usize) -> bool {
+        mode.fits(self.entries[..index].iter().map(|entry| entry.mode().unwrap_or_default()))
+    }
+
+    /// Returns the entries that hold the lock or are due. Another program holds it if its key is
+    /// the oldest.
+    pub(crate) fn holders(&self) -> impl Iterator<Item = &Entry> {
+        let front = self.admitted().max(1);
+        let entries = self.entries.iter().enumerate();
+        entries.filter(move |(index, entry)| *index < front || entry.hold().is_some()).map(|x| x.1)
+    }
+
+    /// Returns the seat for the permit at `index`, leaving lower ones to the waiters before it.
+    pub(crate) fn seat(&self, index: usize) -> Option<u32> {
+        let mut taken: Vec<_> =
+            self.entries.iter().filter_map(|entry| entry.hold()?.seat).collect();
+        taken.sort_unstable();
+        let reserved = self.entries[..index].iter().filter(|entry| entry.is_waiting()).count();
+        (0..).filter(|seat| taken.binary_search(seat).is_err()).nth(reserved)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HELD: &str = "held owner=1 ttl=2 term=1 base=1";
+
+    /// Builds a line from the words of each record after the format. Empty ones are foreign locks.
+    fn line(records: &[&str]) -> Line {
+        let kv = |(words, created): (&&str, i64)| KeyValue {
+            key: format!("k/{}", 100 - created).into(),
+            create_revision: created,
+            mod_revision: created,
+            value: format!("leasehold/1 {words}\n").into(),
+            lease: 1,
+        };
+        let mut kvs: Vec<_> = records.iter().zip(1..).map(kv).collect();
+        kvs.reverse(); // etcd returns them by name
+        Line::new(&Span::prefixed("k/".into()), 100, kvs)
+    }
+
+    /// Covers M3, X1.
+    #[test]
+    fn foreign_waiter_keeps_its_place_among_readers() {
+        let line = line(&[&format!("shared {HELD}"), "", "shared waiting owner=2"]);
+        assert_eq!((line.admitted(), line.holders().count()), (1, 1));
+        assert!(!line.admits(Mode::Shared));
+    }
+
+    /// Covers P2, P3.
+    #[test]
+    fn permit_that_confirms_late_keeps_a_seat_below_its_limit() {
+        let first = "permit waiting owner=1 limit=1";
+        assert_eq!(line(&[first, "permit waiting owner=2 limit=3"]).seat(1), Some(1));
+        let overtaken = line(&[first, &format!("permit {HELD} limit=3 seat=1")]);
+        assert_eq!((overtaken.admitted(), overtaken.seat(0)), (2, Some(0)));
+    }
+}

@@ -1,0 +1,282 @@
+//! Requests to the cluster, through whichever member currently works.
+//!
+//! A request is sent again only if etcd has rejected its auth token, and so cannot have applied it.
+//! After any other failure the caller decides, and the next request goes to another member.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use lock_core::backend::{Effect, require_runtime};
+use lock_core::{Error, Result};
+use tokio::runtime::{self, Handle};
+use tokio::sync::watch;
+use tokio::task::AbortHandle;
+use tokio::time::timeout;
+
+use super::dial::Dialer;
+use super::error::{Reason, Status, broken};
+use super::grpc::{Connection, Responses, only};
+use super::proto::{
+    Event, LeaseGrant, LeaseKeepAlive, LeaseRevoke, LeaseTimeToLive, Request, Txn, TxnResponse,
+    Watch, WatchCreate, WatchResponse,
+};
+use super::txn::Span;
+use crate::config::EtcdConfig;
+use crate::mutex::lock;
+
+/// A member is replaced if a request is abandoned after it has been silent for this long.
+const MAX_SILENCE: Duration = Duration::from_millis(500);
+
+/// The timeout for requests that nobody waits for.
+const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Every change to a user or role invalidates tokens, and such changes often come in a series.
+const MAX_LOGINS: u32 = 5;
+
+/// A lease that has just been granted.
+#[derive(Clone, Copy)]
+pub(crate) struct Lease {
+    pub(crate) id: i64,
+    /// A Raft term that was seen before the lease existed.
+    pub(crate) term: u64,
+}
+
+pub(crate) struct Client {
+    pub(crate) dialer: Arc<Dialer>,
+    /// A connection is driven by the runtime that opened it, so each runtime gets its own.
+    slots: Mutex<Vec<Slot>>,
+    /// The term of the latest response. It is not a maximum, since a rebuilt cluster starts over.
+    term: Arc<AtomicU64>,
+}
+
+/// A connection that is open or being opened.
+///
+/// Opening runs in a task, so that it can take longer than the request that needed it.
+struct Slot {
+    runtime: runtime::Id,
+    dialed: watch::Receiver<Option<Result<Arc<Connection>>>>,
+    task: AbortHandle,
+}
+
+impl Slot {
+    fn is_usable(&self) -> bool {
+        match &*self.dialed.borrow() {
+            Some(dialed) => dialed.as_ref().is_ok_and(|open| !open.retired.is_cancelled()),
+            None => !self.task.is_finished(),
+        }
+    }
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+impl Client {
+    pub(crate) fn new(config: &EtcdConfig, probe: Span) -> Result<Self> {
+        let dialer = Arc::new(Dialer::new(config, probe)?);
+        Ok(Self { dialer, slots: Mutex::default(), term: Arc::default() })
+    }
+
+    pub(crate) fn term(&self) -> u64 {
+        self.term.load(Ordering::Relaxed)
+    }
+
+    /// Runs a transaction. One that only reads is linearizable, and does not enter the Raft log.
+    pub(crate) async fn txn(&self, txn: Txn) -> Result<TxnResponse> {
+        let response = self.call(&txn).await;
+        let response = if txn.is_read_only() { response.map_err(harmless) } else { response }?;
+        self.term.store(response.header.raft_term, Ordering::Relaxed);
+        Ok(response)
+    }
+
+    /// Grants a lease, which has no effect on any lock until a key is attached to it.
+    pub(crate) async fn grant(&self, seconds: i64) -> Result<Lease> {
+        let term = self.term();
+        let granted = self.call(&LeaseGrant { ttl: seconds }).await.map_err(harmless)?;
+        Ok(Lease { id: granted.id, term })
+    }
+
+    /// Restarts the TTLs of leases, and returns the ids of those that the leader still has.
+    pub(crate) async fn keep_alive(&self, leases: &[i64]) -> Result<Vec<i64>> {
+        let requests: Vec<_> = leases.iter().map(|&id| LeaseKeepAlive { id }).collect();
+        let responses = self.call_each(&requests).await?.into_iter();
+        Ok(responses.filter(|response| response.ttl > 0).map(|response| response.id).collect())
+    }
+
+    /// Returns the time left on a lease, rounded up to a second, or `None` for a key without one.
+    pub(crate) async fn remaining(&self, lease: i64) -> Result<Option<Duration>> {
+        if lease == 0 {
+            return Ok(None);
+        }
+        // etcd rounds down, and reports -1 for a lease that has ended.
+        let seconds = self.call(&LeaseTimeToLive { id: lease }).await.map_err(harmless)?.ttl;
+        Ok(Some(Duration::from_secs(u64::try_from(seconds).map_or(0, |seconds| seconds + 1))))
+    }
+
+    /// Revokes a lease in the background. If that fails, the lease expires by itself.
+    pub(crate) fn discard(self: &Arc<Self>, lease: i64) {
+        if lease != 0 {
+            let client = Arc::clone(self);
+            in_background(async move { client.call(&LeaseRevoke { id: lease }).await });
+        }
+    }
+
+    /// Runs a transaction in the background.
+    pub(crate) fn txn_later(self: &Arc<Self>, txn: Txn) {
+        let client = Arc::clone(self);
+        in_background(async move { client.txn(txn).await });
+    }
+
+    /// Restarts the TTLs of leases in the background.
+    pub(crate) fn keep_alive_later(self: &Arc<Self>, leases: Vec<i64>) {
+        let client = Arc::clone(self);
+        in_background(async move { client.keep_alive(&leases).await });
+    }
+
+    /// Starts watching a span from the member's current revision.
+    pub(crate) async fn watch(&self, span: &Span) -> Result<Watcher<'_>> {
+        let create = WatchCreate { key: span.start.clone(), range_end: span.end.clone() };
+        let connection = self.connection().await?;
+        let responses =
+            self.attend(&connection, connection.open(&[Watch { create }], false)).await?;
+        let mut watcher = Watcher { client: self, connection, responses };
+        watcher.next().await?; // the confirmation
+        Ok(watcher)
+    }
+
+    async fn call<R: Request>(&self, request: &R) -> Result<R::Response> {
+        only(self.call_each(std::slice::from_ref(request)).await?)
+    }
+
+    async fn call_each<R: Request>(&self, requests: &[R]) -> Result<Vec<R::Response>> {
+        let mut logins = 0;
+        loop {
+            let connection = self.connection().await?;
+            match self.attend(&connection, connection.call_each(requests)).await {
+                Err(error) if needs_login(&error) && logins < MAX_LOGINS => logins += 1,
+                result => return result,
+            }
+        }
+    }
+
+    /// Awaits a request, and retires the connection if it fails or is abandoned in silence.
+    async fn attend<T>(
+        &self,
+        connection: &Connection,
+        request: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
+        /// Callers enforce their timeouts by dropping the future.
+        struct Pending<'a>(&'a Client, &'a Connection);
+        impl Drop for Pending<'_> {
+            fn drop(&mut self) {
+                if self.1.silence() >= MAX_SILENCE {
+                    self.0.fail_over(self.1);
+                }
+            }
+        }
+        let _pending = Pending(self, connection);
+        request.await.map_err(|error| self.react(connection, error))
+    }
+
+    fn react(&self, connection: &Connection, error: Error) -> Error {
+        if needs_login(&error) {
+            connection.retired.cancel();
+        } else if error.is_disconnected()
+            || matches!(Reason::of(&error), Some(Reason::NoLeader | Reason::MemberFailed))
+        {
+            self.fail_over(connection);
+            // The lock client then repeats the operation at once, on another member.
+            return error.with_disconnected(true);
+        }
+        error
+    }
+
+    fn fail_over(&self, connection: &Connection) {
+        // A late failure on an old connection says nothing about the current member.
+        if !connection.retired.is_cancelled() {
+            tracing::debug!(endpoint = %connection.authority(), "leaving an etcd member");
+            self.dialer.avoid(connection);
+            connection.retired.cancel();
+        }
+    }
+
+    /// Returns this runtime's connection, opening one if necessary.
+    pub(crate) async fn connection(&self) -> Result<Arc<Connection>> {
+        require_runtime()?;
+        let runtime = Handle::current().id();
+        let mut dialed = {
+            let mut slots = lock(&self.slots);
+            slots.retain(Slot::is_usable);
+            let index =
+                slots.iter().position(|slot| slot.runtime == runtime).unwrap_or_else(|| {
+                    slots.push(self.dial(runtime));
+                    slots.len() - 1
+                });
+            slots[index].dialed.clone()
+        };
+        let dialed = dialed.wait_for(Option::is_some).await.ok().and_then(|dialed| dialed.clone());
+        dialed.unwrap_or_else(|| Err(harmless(broken("the runtime is shutting down"))))
+    }
+
+    fn dial(&self, runtime: runtime::Id) -> Slot {
+        let (sender, dialed) = watch::channel(None);
+        let (dialer, term) = (Arc::clone(&self.dialer), Arc::clone(&self.term));
+        let task = tokio::spawn(async move {
+            sender.send_replace(Some(dialer.dial().await.map(|(connection, header)| {
+                term.store(header.raft_term, Ordering::Relaxed);
+                Arc::new(connection)
+            })));
+        });
+        Slot { runtime, dialed, task: task.abort_handle() }
+    }
+}
+
+/// A stream of changes to a span of keys.
+pub(crate) struct Watcher<'a> {
+    client: &'a Client,
+    connection: Arc<Connection>,
+    responses: Responses,
+}
+
+impl Watcher<'_> {
+    /// Returns the next changes. This is cancel safe.
+    ///
+    /// Fails if changes may have been missed: when etcd cancels the watch, for example after a
+    /// compaction, and when the client leaves the member.
+    pub(crate) async fn next(&mut self) -> Result<Vec<Event>> {
+        let response = tokio::select! {
+            response = self.responses.next::<WatchResponse>() => response,
+            () = self.connection.retired.cancelled() => Ok(None),
+        };
+        let error = match response {
+            Ok(Some(response)) if !response.canceled => return Ok(response.events),
+            Ok(Some(response)) => Status { code: 0, message: response.cancel_reason }.into(),
+            Ok(None) => broken("the watch has ended"),
+            Err(error) => error,
+        };
+        Err(self.client.react(&self.connection, error))
+    }
+}
+
+/// `NoUser` means that authentication was enabled after the connection was opened.
+fn needs_login(error: &Error) -> bool {
+    matches!(Reason::of(error), Some(Reason::StaleToken | Reason::NoUser))
+}
+
+/// Marks the error of a request that cannot have changed any lock.
+fn harmless(error: Error) -> Error {
+    error.with_effect(Effect::NotApplied)
+}
+
+fn in_background<T>(request: impl Future<Output = Result<T>> + Send + 'static) {
+    // A future may be dropped, and discard its lease, after its runtime has ended.
+    let Ok(runtime) = Handle::try_current() else { return };
+    runtime.spawn(async move {
+        if let Ok(Err(error)) = timeout(BACKGROUND_TIMEOUT, request).await {
+            tracing::debug!(%error, "a background request to etcd failed");
+        }
+    });
+}

@@ -1,0 +1,203 @@
+//! gRPC calls on one HTTP/2 connection. Nothing here reconnects or resends.
+
+use std::sync::Mutex;
+use std::time::Duration;
+
+use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use h2::client::SendRequest;
+use h2::{RecvStream, SendStream};
+use http::uri::{Authority, PathAndQuery, Scheme};
+use http::{HeaderMap, HeaderValue, Uri};
+use lock_core::backend::Effect;
+use lock_core::connection::wrong_protocol;
+use lock_core::{CancellationToken, Error, ErrorKind, Result};
+use prost::Message;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::task::AbortHandle;
+use tokio::time::Instant;
+
+use super::error::{Status, broken};
+use super::proto::Request;
+use crate::mutex::lock;
+
+/// A message is preceded by a compression flag and its length.
+const FRAME_HEADER: usize = 5;
+const MAX_MESSAGE: usize = 64 << 20;
+const WINDOW: u32 = 4 << 20;
+
+/// A connection to one member, which closes when it is dropped.
+pub(crate) struct Connection {
+    requests: SendRequest<Bytes>,
+    origin: (Scheme, Authority),
+    pub(super) token: Option<HeaderValue>,
+    /// Cancelled once the connection must not be used for new requests.
+    pub(super) retired: CancellationToken,
+    /// When the oldest request since the last response was sent.
+    waiting_since: Mutex<Option<Instant>>,
+    driver: AbortHandle,
+}
+
+impl Connection {
+    pub(super) async fn handshake(
+        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        origin: (Scheme, Authority),
+    ) -> Result<Self> {
+        let mut builder = h2::client::Builder::new();
+        builder.initial_window_size(WINDOW).initial_connection_window_size(WINDOW);
+        // Late responses to cancelled requests count as errors, and must not end the connection.
+        builder.enable_push(false).max_local_error_reset_streams(None);
+        let (requests, connection) = builder.handshake(stream).await.map_err(broken)?;
+        let retired = CancellationToken::new();
+        // The guard also fires if the runtime shuts down.
+        let guard = retired.clone().drop_guard();
+        let driver = tokio::spawn(async move {
+            let _guard = guard;
+            if let Err(error) = connection.await {
+                tracing::debug!(%error, "a connection to etcd ended");
+            }
+        });
+        let (waiting_since, driver) = (Mutex::default(), driver.abort_handle());
+        Ok(Self { requests, origin, token: None, retired, waiting_since, driver })
+    }
+
+    pub(super) fn authority(&self) -> &Authority {
+        &self.origin.1
+    }
+
+    /// Returns for how long requests have gone without any response.
+    pub(super) fn silence(&self) -> Duration {
+        lock(&self.waiting_since).map(|since| since.elapsed()).unwrap_or_default()
+    }
+
+    pub(crate) async fn call<R: Request>(&self, request: &R) -> Result<R::Response> {
+        only(self.call_each(std::slice::from_ref(request)).await?)
+    }
+
+    /// Sends requests on one stream, and returns all of its responses.
+    pub(super) async fn call_each<R: Request>(&self, requests: &[R]) -> Result<Vec<R::Response>> {
+        let mut stream = self.open(requests, true).await?;
+        let mut responses = Vec::new();
+        while let Some(response) = stream.next().await? {
+            responses.push(response);
+        }
+        Ok(responses)
+    }
+
+    /// Starts a call. Unless `is_complete`, the request stream stays open as long as the result.
+    pub(super) async fn open<R: Request>(
+        &self,
+        requests: &[R],
+        is_complete: bool,
+    ) -> Result<Responses> {
+        let unsent = |cause| broken(cause).with_effect(Effect::NotApplied);
+        let (head, body) = (self.head(R::METHOD)?, frames(requests)?);
+        lock(&self.waiting_since).get_or_insert_with(Instant::now);
+        let mut ready = self.requests.clone().ready().await.map_err(unsent)?;
+        let (response, mut sender) = ready.send_request(head, false).map_err(unsent)?;
+        // If the server has already ended the stream, the response says why.
+        let _ = sender.send_data(body, is_complete);
+        let (head, body) = response.await.map_err(broken)?.into_parts();
+        *lock(&self.waiting_since) = None;
+        check_status(&head.headers)?;
+        if head.status.is_server_error() {
+            return Err(broken(format!("a proxy responded with {}", head.status)));
+        }
+        let content_type = head.headers.get("content-type").map(HeaderValue::as_bytes);
+        if !content_type.is_some_and(|name| name.starts_with(b"application/grpc")) {
+            return Err(wrong_protocol("etcd v3").with_effect(Effect::Unknown));
+        }
+        Ok(Responses { body, buffer: BytesMut::new(), _sender: sender })
+    }
+
+    fn head(&self, method: &'static str) -> Result<http::Request<()>> {
+        let (scheme, authority) = self.origin.clone();
+        let uri = Uri::builder().scheme(scheme).authority(authority);
+        let uri = uri.path_and_query(PathAndQuery::from_static(method)).build();
+        let mut head = http::Request::new(());
+        *head.method_mut() = http::Method::POST;
+        *head.uri_mut() =
+            uri.map_err(|error| Error::misconfigured("invalid endpoint").with_source(error))?;
+        let headers = head.headers_mut();
+        headers.insert(http::header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+        headers.insert(http::header::TE, HeaderValue::from_static("trailers"));
+        // A member that is cut off then fails requests and watches instead of letting them hang.
+        headers.insert("hasleader", HeaderValue::from_static("true"));
+        if let Some(token) = &self.token {
+            headers.insert("token", token.clone());
+        }
+        Ok(head)
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        self.driver.abort();
+    }
+}
+
+/// The response stream of a call. Dropping it cancels the call.
+pub(super) struct Responses {
+    body: RecvStream,
+    buffer: BytesMut,
+    _sender: SendStream<Bytes>,
+}
+
+impl Responses {
+    /// Returns the next message, or `None` at the end of a successful call. This is cancel safe.
+    pub(super) async fn next<M: Message + Default>(&mut self) -> Result<Option<M>> {
+        loop {
+            if let Some(message) = self.take_frame()? {
+                return M::decode(message).map(Some).map_err(|error| garbled().with_source(error));
+            }
+            let Some(chunk) = self.body.data().await else { break };
+            let chunk = chunk.map_err(broken)?;
+            self.body.flow_control().release_capacity(chunk.len()).map_err(broken)?;
+            self.buffer.extend_from_slice(&chunk);
+        }
+        check_status(&self.body.trailers().await.map_err(broken)?.unwrap_or_default())?;
+        if self.buffer.is_empty() { Ok(None) } else { Err(garbled()) }
+    }
+
+    fn take_frame(&mut self) -> Result<Option<Bytes>> {
+        let Some(mut length) = self.buffer.get(1..FRAME_HEADER) else { return Ok(None) };
+        let length = length.get_u32() as usize;
+        if length > MAX_MESSAGE {
+            let message = "etcd's response exceeds 64 MiB; use a `prefix` that has no other data";
+            return Err(Error::misconfigured(message).with_effect(Effect::Unknown));
+        }
+        let end = FRAME_HEADER + length;
+        let is_whole = self.buffer.len() >= end;
+        Ok(is_whole.then(|| self.buffer.split_to(end).freeze().slice(FRAME_HEADER..)))
+    }
+}
+
+/// Returns the response to a single request.
+pub(super) fn only<M>(responses: Vec<M>) -> Result<M> {
+    responses.into_iter().next().ok_or_else(garbled)
+}
+
+fn frames(messages: &[impl Message]) -> Result<Bytes> {
+    let mut body = Vec::new();
+    for message in messages.iter().map(Message::encode_to_vec) {
+        let too_large = |_| Error::new(ErrorKind::Invalid, "the request is too large for gRPC");
+        body.put_u8(0);
+        body.put_u32(message.len().try_into().map_err(too_large)?);
+        body.extend_from_slice(&message);
+    }
+    Ok(body.into())
+}
+
+/// Checks the trailers of a call, or its headers if it failed before the first response.
+fn check_status(headers: &HeaderMap) -> Result<()> {
+    let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
+    match text("grpc-status").and_then(|code| code.parse().ok()) {
+        None | Some(0) => Ok(()),
+        Some(code) => {
+            Err(Status { code, message: text("grpc-message").unwrap_or_default().into() }.into())
+        }
+    }
+}
+
+fn garbled() -> Error {
+    Error::new(ErrorKind::Unavailable, "etcd's response is incomplete or malformed")
+}

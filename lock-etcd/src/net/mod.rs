@@ -1,0 +1,15 @@
+//! A small etcd client: gRPC over HTTP/2, logins, and failover between members.
+
+mod client;
+mod dial;
+mod error;
+mod grpc;
+pub(crate) mod proto;
+#[cfg(feature = "tls-no-provider")]
+mod tls;
+pub(crate) mod txn;
+
+pub(crate) use client::{Client, Lease};
+pub(crate) use dial::Endpoint;
+pub(crate) use error::Reason;
+pub(crate) use grpc::Connection;

@@ -1,0 +1,239 @@
+//! Attempts: taking a free lock, joining the queue, and confirming a grant.
+//!
+//! An attempt decides from a view of the lock, and writes under conditions that hold only if the
+//! decision is still right. A refused write returns a fresh view. The first view may therefore be a
+//! guess, and each repetition means that another claim has made progress.
+
+use lock_core::backend::{Attempt, Busy, Effect, Grant, Mode};
+use lock_core::{Error, ErrorKind, Result};
+
+use super::lock::EtcdLock;
+use super::store::{new_base, seconds};
+use crate::line::Line;
+use crate::mutex::lock;
+use crate::net::Lease;
+use crate::net::proto::{Compare, Op, Txn, TxnResponse};
+use crate::record::{self, Hold, Record, Token};
+use crate::waiters::PLACE_TTL;
+
+/// Everything that an attempt depends on.
+struct View {
+    line: Line,
+    is_undone: bool,
+    base: Option<u64>,
+}
+
+/// A lease that no key is attached to, which is revoked unless a write uses it.
+struct Spare<'a>(&'a EtcdLock, Option<Lease>);
+
+impl Drop for Spare<'_> {
+    fn drop(&mut self) {
+        if let Some(lease) = self.1 {
+            self.0.store.client.discard(lease.id);
+        }
+    }
+}
+
+impl EtcdLock {
+    pub(super) async fn attempt(&self, may_queue: bool) -> Result<Attempt> {
+        let mut has_joined = false;
+        let attempt = self.decide(may_queue, &mut has_joined).await;
+        if let Ok(Attempt::Granted(_)) = attempt {
+            self.store.waiters.unsubscribe(&self.line, &self.key);
+        }
+        attempt.map_err(|error| if has_joined { error.with_effect(Effect::Unknown) } else { error })
+    }
+
+    async fn decide(&self, may_queue: bool, has_joined: &mut bool) -> Result<Attempt> {
+        let (mode, ttl) = (self.claim.mode(), seconds(self.claim.ttl()));
+        let is_subscribed = self.store.waiters.is_subscribed(&self.line, &self.key);
+        let mut spare = Spare(self, None);
+        let mut view = match self.guess(is_subscribed) {
+            Some(guess) => guess,
+            None => self.read().await?,
+        };
+        loop {
+            if view.is_undone {
+                return Ok(Attempt::Undone);
+            }
+            let line = &view.line;
+            let position = line.position(&self.key);
+            let can_take = match position.map(|index| (index, &line.entries[index])) {
+                Some((_, own)) if !own.mode().is_some_and(|own| own.is_kind_of(mode)) => false,
+                Some((index, own)) if own.is_waiting() => index < line.admitted(),
+                Some((_, own)) => {
+                    // A repeated attempt never shortens the lease (guarantee E2).
+                    let ttl = own.hold().map_or(ttl, |hold| hold.ttl.max(ttl));
+                    if let Some(grant) = self.store.prolong(own, ttl).await? {
+                        return Ok(Attempt::Granted(grant));
+                    }
+                    view = self.read().await?;
+                    continue;
+                }
+                None => {
+                    reject_data(line)?;
+                    line.admits(mode)
+                }
+            };
+            // Another program may have overwritten our key, which is then not ours to replace.
+            let has_key = line.entries.iter().any(|entry| entry.key == self.key.start);
+            view = if can_take {
+                match self.take(&view, position, &mut spare).await? {
+                    Ok(grant) => return Ok(Attempt::Granted(grant)),
+                    Err(fresh) => fresh,
+                }
+            } else if may_queue && is_subscribed && !has_key && !*has_joined {
+                let fresh = self.join().await?;
+                *has_joined = true;
+                fresh
+            } else {
+                return self.busy(line, is_subscribed).await.map(Attempt::Held);
+            };
+        }
+    }
+
+    /// Returns a view that is likely to lead to a grant, if there is one.
+    fn guess(&self, is_subscribed: bool) -> Option<View> {
+        let line = match is_subscribed {
+            true => self.store.waiters.line_if_due(&self.line, &self.key),
+            false => (!self.store.busy.contains(&self.line)).then(Line::default),
+        };
+        // A refusal must rest on a real view.
+        let is_own_mode = |line: &Line| {
+            let own = line.position(&self.key).and_then(|index| line.entries[index].mode());
+            own.is_none_or(|own| own.is_kind_of(self.claim.mode()))
+        };
+        Some(View {
+            line: line.filter(is_own_mode)?,
+            is_undone: false,
+            base: Some(self.store.base()?),
+        })
+    }
+
+    async fn read(&self) -> Result<View> {
+        self.view(self.store.client.txn(Txn::of(self.reads())).await?)
+    }
+
+    fn reads(&self) -> [Op; 3] {
+        let keys = &self.store.keys;
+        [self.line.get(), keys.tombstone(&self.key).get(), keys.base().get()]
+    }
+
+    /// Interprets the response to [`reads`](Self::reads).
+    fn view(&self, response: TxnResponse) -> Result<View> {
+        let (revision, mut reads) = (response.header.revision, response.reads());
+        let [claims, tombstone, base] = [(); 3].map(|()| reads.next().unwrap_or_default());
+        let line = Line::new(&self.line, revision, claims);
+        self.store.busy.set(&self.line, !line.entries.is_empty() || line.has_nested);
+        let base = self.store.learn_base(base.first())?;
+        Ok(View { line, is_undone: !tombstone.is_empty(), base })
+    }
+
+    /// Writes the claim as a holder, at its `position` in the queue or as a newcomer. Returns a
+    /// fresh view if the write is refused.
+    ///
+    /// The lease was granted during this attempt, so no leader, past or present, can have a deadline
+    /// for it that is earlier than one TTL after the attempt began.
+    async fn take(
+        &self,
+        view: &View,
+        position: Option<usize>,
+        spare: &mut Spare<'_>,
+    ) -> Result<Result<Grant, View>> {
+        let (store, line, ttl) = (&self.store, &view.line, seconds(self.claim.ttl()));
+        let lease = match spare.1.take() {
+            Some(lease) => lease,
+            None => store.client.grant(ttl).await?,
+        };
+        let place = position.map(|index| &line.entries[index]);
+        // The claims behind a waiter were admitted by the limit that it joined with.
+        let mode = place.and_then(|place| place.mode()).unwrap_or(self.claim.mode());
+        let seat = mode.limit().and_then(|_| line.seat(position.unwrap_or(line.entries.len())));
+        let base = view.base.unwrap_or_else(|| new_base(line.revision));
+        let hold = Hold { ttl, term: lease.term, seat, token: Token::Base(base) };
+
+        let mut conditions = self.conditions(line, position, mode);
+        let record = Record::new(&self.claim, mode, Some(hold));
+        let mut writes = vec![self.key.put(record.encode(), lease.id)];
+        if view.base.is_some() {
+            conditions.push(store.keys.base().has_value(base.to_string()));
+        } else {
+            conditions.push(store.keys.base().is_absent());
+            writes.push(store.keys.base().put(base.to_string(), 0));
+        }
+        let response = self.write(lease, Txn::when(conditions, writes, self.reads())).await?;
+        if !response.succeeded {
+            spare.1 = Some(lease);
+            return self.view(response).map(Err);
+        }
+        store.set_base(Some(base));
+        place.inspect(|place| store.client.discard(place.lease));
+        Ok(Ok(hold.grant(response.header.revision)))
+    }
+
+    /// Returns the conditions under which a claim that fits `line` still fits when it is written.
+    ///
+    /// They ignore harmless changes where possible, or a distant client would lose every race on a
+    /// busy lock.
+    fn conditions(&self, line: &Line, position: Option<usize>, mode: Mode) -> Vec<Compare> {
+        let own_revision = position.map_or(0, |index| line.entries[index].modified);
+        let tombstone = self.store.keys.tombstone(&self.key);
+        let mut conditions = vec![tombstone.is_absent(), self.key.was_written_at(own_revision)];
+        match (mode, position) {
+            // A waiter that is due stays due. Only a permit has to choose among the seats.
+            (Mode::Exclusive | Mode::Shared, Some(_)) => {}
+            (Mode::Shared, None) if !line.entries.is_empty() && !line.has_nested => {
+                conditions.extend(self.line.starts_with(&record::tag(mode)));
+            }
+            _ => conditions.push(self.line.has_no_write_after(line.revision)),
+        }
+        conditions
+    }
+
+    /// Joins the back of the queue, unless a copy of the request or an undo got there first.
+    async fn join(&self) -> Result<View> {
+        let lease = self.store.client.grant(PLACE_TTL).await?;
+        let conditions = [self.store.keys.tombstone(&self.key).is_absent(), self.key.is_absent()];
+        let record = Record::new(&self.claim, self.claim.mode(), None);
+        let write = [self.key.put(record.encode(), lease.id)].into_iter().chain(self.reads());
+        let response = self.write(lease, Txn::when(conditions, write, self.reads())).await?;
+        if !response.succeeded {
+            self.store.client.discard(lease.id);
+        }
+        self.view(response)
+    }
+
+    /// Runs a transaction that attaches the claim to `lease`, which counts as a stray until there
+    /// is a response.
+    async fn write(&self, lease: Lease, txn: Txn) -> Result<TxnResponse> {
+        lock(&self.strays).push(lease.id);
+        let response = self.store.client.txn(txn).await;
+        let is_unused = response.as_ref().is_err_and(|error| error.effect() == Effect::NotApplied);
+        if response.is_ok() || is_unused {
+            lock(&self.strays).retain(|stray| *stray != lease.id);
+        }
+        if is_unused {
+            self.store.client.discard(lease.id);
+        }
+        response
+    }
+
+    /// Describes the holder. A subscriber does not need the remaining time, which costs a request,
+    /// because the watch reports an expiry.
+    async fn busy(&self, line: &Line, is_subscribed: bool) -> Result<Busy> {
+        let Some(holder) = line.entries.first() else { return Ok(Busy::new(None)) };
+        let remaining = if is_subscribed { None } else { self.store.remaining(holder).await? };
+        let busy = Busy::new(remaining);
+        Ok(if holder.record.is_none() { busy.contested(true) } else { busy })
+    }
+}
+
+fn reject_data(line: &Line) -> Result<()> {
+    let Some(data) = line.entries.iter().find(|entry| entry.is_data) else { return Ok(()) };
+    let message = format!(
+        "the etcd key `{}` is in the lock's range, but is not a lock and never expires; use \
+         another name or a `prefix`",
+        data.key.escape_ascii()
+    );
+    Err(Error::new(ErrorKind::Foreign, message))
+}

@@ -1,0 +1,80 @@
+//! One claim's handle, which implements the backend traits.
+
+use std::fmt;
+use std::sync::{Arc, Mutex};
+
+use lock_core::backend::{
+    Attempt, Claim, Hints, Queue, Release, Renewal, Subscription, Ttl, async_trait, require_runtime,
+};
+use lock_core::{Lock, Result};
+
+use super::store::{Store, seconds};
+use crate::net::txn::Span;
+
+pub(crate) struct EtcdLock {
+    pub(super) store: Arc<Store>,
+    pub(super) claim: Claim,
+    /// The range of all claims on the lock.
+    pub(super) line: Span,
+    /// The key of this claim.
+    pub(super) key: Span,
+    /// The leases of writes whose outcome is unknown. An undo revokes them, so that such a write
+    /// fails even if it arrives after the tombstone has expired.
+    pub(super) strays: Mutex<Vec<i64>>,
+}
+
+impl EtcdLock {
+    pub(crate) fn new(store: Arc<Store>, claim: Claim) -> Self {
+        let (line, key) = (store.keys.line(claim.key()), store.keys.claim(&claim));
+        Self { store, claim, line, key, strays: Mutex::default() }
+    }
+}
+
+#[async_trait]
+impl Lock for EtcdLock {
+    async fn try_acquire(&self) -> Result<Attempt> {
+        self.attempt(false).await
+    }
+
+    async fn renew(&self, ttl: Ttl) -> Result<Renewal> {
+        self.store.renew(&self.key, self.claim.mode(), seconds(ttl)).await
+    }
+
+    async fn release(&self) -> Result<Release> {
+        self.leave().await
+    }
+
+    fn as_hints(&self) -> Option<&dyn Hints> {
+        Some(self)
+    }
+
+    fn as_queue(&self) -> Option<&dyn Queue> {
+        Some(self)
+    }
+}
+
+#[async_trait]
+impl Hints for EtcdLock {
+    async fn subscribe(&self) -> Result<Subscription> {
+        require_runtime()?;
+        let Store { waiters, client, .. } = &*self.store;
+        Ok(waiters.subscribe(client, &self.line, &self.key, self.claim.mode()))
+    }
+
+    async fn try_acquire_or_listen(&self) -> Result<Attempt> {
+        self.attempt(false).await
+    }
+}
+
+#[async_trait]
+impl Queue for EtcdLock {
+    async fn try_acquire_or_enqueue(&self) -> Result<Attempt> {
+        self.attempt(true).await
+    }
+}
+
+impl fmt::Debug for EtcdLock {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("EtcdLock").field("claim", &self.claim).finish_non_exhaustive()
+    }
+}

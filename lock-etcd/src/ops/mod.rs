@@ -1,0 +1,12 @@
+//! The operations on locks and values, each a few etcd requests.
+
+mod acquire;
+mod lock;
+mod manage;
+mod release;
+mod renew;
+mod store;
+mod values;
+
+pub(crate) use lock::EtcdLock;
+pub(crate) use store::Store;

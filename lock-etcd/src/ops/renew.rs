@@ -1,0 +1,188 @@
+//! Renewals, which never rely on a lease that an earlier leader knew.
+//!
+//! Keep-alives reach only the current leader and are not replicated. A leader that was paused
+//! and deposed still has its old deadlines when it resumes, and may revoke a lease that its
+//! successor has just confirmed. A keep-alive therefore counts only if the Raft term is the same
+//! afterwards as before the lease was granted. Otherwise the claim *moves* to a new lease.
+
+use std::collections::HashMap;
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+
+use futures_util::future::join_all;
+use lock_core::Result;
+use lock_core::backend::{Claim, Effect, Grant, Mode, RenewBatch, Renewal, async_trait};
+
+use super::store::{Store, seconds};
+use crate::line::Entry;
+use crate::mutex::lock;
+use crate::net::proto::{Header, Txn};
+use crate::net::txn::Span;
+use crate::record::{Hold, Record, Token};
+
+impl Store {
+    pub(super) async fn renew(&self, key: &Span, mode: Mode, ttl: i64) -> Result<Renewal> {
+        loop {
+            let (_, mut entries) = self.read_entries([key]).await?;
+            let Some(entry) = entries.pop().flatten().filter(|entry| holds(entry, mode)) else {
+                return Ok(Renewal::Lost);
+            };
+            if let Some(grant) = self.prolong(&entry, ttl).await? {
+                return Ok(Renewal::Renewed(grant));
+            }
+        }
+    }
+
+    /// Makes a holder's lease last `ttl` seconds from now. Returns `None` if its entry has changed.
+    pub(super) async fn prolong(&self, entry: &Entry, ttl: i64) -> Result<Option<Grant>> {
+        let kept = self.keep_alive(&[(entry, ttl)]).await?;
+        self.move_unless_kept(entry, ttl, &kept).await
+    }
+
+    /// Extends those leases that need no move, and returns their ids.
+    async fn keep_alive(&self, holders: &[(&Entry, i64)]) -> Result<Vec<i64>> {
+        let term = self.client.term();
+        let may_stay = |(entry, ttl): &&(&Entry, i64)| {
+            entry.hold().is_some_and(|hold| hold.ttl == *ttl && is_same_term(hold, term))
+                && !self.moves.is_pending(entry.modified)
+        };
+        let staying: Vec<_> = holders.iter().filter(may_stay).map(|(entry, _)| *entry).collect();
+        if staying.is_empty() {
+            return Ok(Vec::new());
+        }
+        let leases: Vec<_> = staying.iter().map(|entry| entry.lease).collect();
+        let alive = self.client.keep_alive(&leases).await?;
+        let confirm = async {
+            // A member reports the term of the last entry that it applied, which is out of date
+            // after it has caught up from a snapshot. Deleting nothing makes it apply an entry of
+            // the current term, and creates no revision. It records that term only after
+            // responding, so the term is taken from the read that follows.
+            let barrier = self.client.txn(Txn::of([self.keys.nothing().delete()])).await?.header;
+            // A keep-alive also succeeds if the key has been deleted.
+            let keys: Vec<_> = staying.iter().map(|entry| entry.span()).collect();
+            let (header, entries) = self.read_entries(&keys).await?;
+            let is_confirmed = |before: &Entry, after: &Entry| {
+                header.member_id == barrier.member_id
+                    && before.hold().is_some_and(|hold| is_same_term(hold, header.raft_term))
+                    && (after.modified, after.lease) == (before.modified, before.lease)
+                    && alive.contains(&after.lease)
+            };
+            let pairs = staying.iter().zip(entries);
+            let confirmed = pairs.filter_map(|(before, after)| {
+                after.filter(|after| is_confirmed(before, after)).map(|after| after.lease)
+            });
+            Ok(confirmed.collect())
+        };
+        confirm.await.map_err(|error: lock_core::Error| error.with_effect(Effect::Unknown))
+    }
+
+    /// Attaches a holder's key to a new lease, unless its present one is among those `kept`. The
+    /// key keeps its position, its token and its seat.
+    async fn move_unless_kept(
+        &self,
+        entry: &Entry,
+        ttl: i64,
+        kept: &[i64],
+    ) -> Result<Option<Grant>> {
+        let (Some(record), Some(hold)) = (&entry.record, entry.hold()) else { return Ok(None) };
+        let grant = hold.grant(entry.modified);
+        if kept.contains(&entry.lease) {
+            return Ok(Some(grant));
+        }
+        self.moves.begin(entry.modified, ttl);
+        let lease = self.client.grant(ttl).await;
+        let lease = lease.inspect_err(|_| self.moves.cancel(entry.modified))?;
+        let token = Token::Fixed(hold.token.at(entry.modified));
+        let hold = Some(Hold { ttl, term: lease.term, token, ..hold });
+        let (key, value) = (entry.span(), Record { hold, ..record.clone() }.encode());
+        let txn = Txn::when([key.was_written_at(entry.modified)], [key.put(value, lease.id)], []);
+        let has_moved = self.client.txn(txn).await?.succeeded;
+        self.moves.settle(entry.modified);
+        self.client.discard(if has_moved { entry.lease } else { lease.id });
+        Ok(has_moved.then_some(grant))
+    }
+
+    async fn read_entries(
+        &self,
+        keys: impl IntoIterator<Item = &Span>,
+    ) -> Result<(Header, Vec<Option<Entry>>)> {
+        let txn = Txn::of(keys.into_iter().map(Span::get));
+        let response = self.client.txn(txn).await?;
+        Ok((response.header, response.reads().map(|mut kvs| kvs.pop().map(Entry::new)).collect()))
+    }
+}
+
+fn is_same_term(hold: Hold, term: u64) -> bool {
+    hold.term == term
+}
+
+fn holds(entry: &Entry, mode: Mode) -> bool {
+    entry.hold().is_some() && entry.mode().is_some_and(|own| own.is_kind_of(mode))
+}
+
+#[async_trait]
+impl RenewBatch for Store {
+    async fn renew_batch(&self, claims: &[Claim]) -> Result<Vec<Option<Grant>>> {
+        let keys: Vec<_> = claims.iter().map(|claim| self.keys.claim(claim)).collect();
+        let (_, entries) = self.read_entries(&keys).await?;
+        let mut holders = Vec::new();
+        for (claim, entry) in claims.iter().zip(&entries) {
+            let entry = entry.as_ref().filter(|entry| holds(entry, claim.mode()));
+            holders.push(entry.map(|entry| (entry, seconds(claim.ttl()))));
+        }
+        let present: Vec<_> = holders.iter().flatten().copied().collect();
+        let kept = &self.keep_alive(&present).await?;
+        let mut renewals = Vec::new();
+        for holder in holders {
+            renewals.push(async move {
+                let (entry, ttl) = holder?;
+                // The client renews an unconfirmed claim individually, which reveals the error.
+                self.move_unless_kept(entry, ttl, kept).await.ok()?
+            });
+        }
+        Ok(join_all(renewals).await)
+    }
+}
+
+/// The moves that may still take effect, by the revision of the entry that they replace.
+///
+/// A move that arrives late would put the key on a lease that is older than the last keep-alive.
+/// While one is pending, renewals move too, which makes its condition fail.
+#[derive(Default)]
+pub(super) struct Moves(Mutex<HashMap<i64, PendingMoves>>);
+
+struct PendingMoves {
+    count: u32,
+    /// By this time their leases have expired, so the writes would fail.
+    until: Instant,
+}
+
+impl Moves {
+    fn begin(&self, revision: i64, ttl: i64) {
+        /// Allows for a delayed grant, and for elections, which restart all leases.
+        const MARGIN: Duration = Duration::from_secs(60 * 60);
+        let now = Instant::now();
+        let ttl = Duration::from_secs(u32::try_from(ttl).unwrap_or(u32::MAX).into());
+        let mut moves = lock(&self.0);
+        moves.retain(|_, pending| pending.until > now);
+        let pending = moves.entry(revision).or_insert(PendingMoves { count: 0, until: now });
+        pending.count = pending.count.saturating_add(1);
+        pending.until = pending.until.max(now + ttl + MARGIN);
+    }
+
+    /// Records that one move failed before its write was sent.
+    fn cancel(&self, revision: i64) {
+        if let Some(pending) = lock(&self.0).get_mut(&revision) {
+            pending.count = pending.count.saturating_sub(1);
+        }
+    }
+
+    /// Records that the entry has changed, so that no move can replace it any more.
+    fn settle(&self, revision: i64) {
+        lock(&self.0).remove(&revision);
+    }
+
+    fn is_pending(&self, revision: i64) -> bool {
+        lock(&self.0).get(&revision).is_some_and(|pending| pending.count > 0)
+    }
+}

@@ -1,0 +1,135 @@
+//! The state that all locks of a provider share.
+
+use std::hash::{BuildHasher as _, RandomState};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::{Instant, SystemTime};
+
+use lock_core::backend::Ttl;
+use lock_core::{Error, ErrorKind, Result};
+
+use super::renew::Moves;
+use crate::config::EtcdConfig;
+use crate::keys::Keys;
+use crate::line::Line;
+use crate::net::Client;
+use crate::net::proto::{Header, KeyValue, Txn};
+use crate::net::txn::Span;
+use crate::waiters::Waiters;
+
+/// Leaves room for more revisions than a cluster can ever reach.
+const MAX_BASE: u64 = 1 << 62;
+
+pub(crate) struct Store {
+    pub(crate) client: Arc<Client>,
+    pub(crate) keys: Keys,
+    pub(super) waiters: Arc<Waiters>,
+    pub(super) busy: BusyLocks,
+    pub(super) moves: Moves,
+    /// The lease that new tombstones share, and when it was requested.
+    pub(super) tombstone_lease: Mutex<Option<(i64, Instant)>>,
+    /// The base of fencing tokens as last read, or zero. Every grant verifies it.
+    base: AtomicU64,
+}
+
+impl Store {
+    pub(crate) fn new(config: &EtcdConfig) -> Result<Self> {
+        let keys = Keys::new(&config.prefix);
+        Ok(Self {
+            client: Arc::new(Client::new(config, keys.base())?),
+            keys,
+            waiters: Arc::default(),
+            busy: BusyLocks::new(),
+            moves: Moves::default(),
+            tombstone_lease: Mutex::default(),
+            base: AtomicU64::new(0),
+        })
+    }
+
+    /// Reads the base of fencing tokens, which also checks the user's permission.
+    pub(crate) async fn prepare(&self) -> Result<Header> {
+        let response = self.client.txn(Txn::of([self.keys.base().get()])).await?;
+        let header = response.header;
+        self.learn_base(response.read().first())?;
+        Ok(header)
+    }
+
+    pub(super) async fn read_line(&self, span: &Span) -> Result<Line> {
+        let response = self.client.txn(Txn::of([span.get()])).await?;
+        Ok(Line::new(span, response.header.revision, response.read()))
+    }
+
+    pub(super) fn base(&self) -> Option<u64> {
+        Some(self.base.load(Ordering::Relaxed)).filter(|base| *base != 0)
+    }
+
+    pub(super) fn set_base(&self, base: Option<u64>) {
+        self.base.store(base.unwrap_or(0), Ordering::Relaxed);
+    }
+
+    /// Parses and remembers the stored base.
+    pub(super) fn learn_base(&self, stored: Option<&KeyValue>) -> Result<Option<u64>> {
+        let parse = |stored: &KeyValue| {
+            let base = str::from_utf8(&stored.value).ok().and_then(|text| text.parse::<u64>().ok());
+            // Transactions compare the text, so no other spelling of the number will do.
+            let is_valid =
+                |base: &u64| (1..MAX_BASE).contains(base) && stored.value == base.to_string();
+            base.filter(is_valid).ok_or_else(|| {
+                let key = String::from_utf8_lossy(&stored.key);
+                let message = format!("`{key}` is not a valid base for fencing tokens; delete it");
+                Error::new(ErrorKind::Corrupt, message)
+            })
+        };
+        let base = stored.map(parse).transpose()?;
+        self.set_base(base);
+        Ok(base)
+    }
+}
+
+/// Returns a base with which tokens continue from the current time in microseconds.
+///
+/// Revisions advance more slowly than that, so the tokens exceed those from before a data loss.
+pub(super) fn new_base(revision: i64) -> u64 {
+    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    let micros = u64::try_from(now.as_micros()).unwrap_or(u64::MAX);
+    micros.saturating_sub(revision.unsigned_abs()).clamp(1, MAX_BASE - 1)
+}
+
+/// Rounds a TTL up to the whole seconds that etcd counts in.
+pub(super) fn seconds(ttl: Ttl) -> i64 {
+    ttl.as_millis().div_ceil(1_000).cast_signed()
+}
+
+/// Remembers, inexactly, which locks had claims when they were last read.
+///
+/// An attempt normally assumes that its lock is free, which saves a read but wastes three log
+/// entries if it is not. On these locks it reads first.
+pub(super) struct BusyLocks {
+    hasher: RandomState,
+    slots: Box<[AtomicU64]>,
+}
+
+impl BusyLocks {
+    fn new() -> Self {
+        Self { hasher: RandomState::new(), slots: (0..1_024).map(|_| AtomicU64::new(0)).collect() }
+    }
+
+    pub(super) fn contains(&self, span: &Span) -> bool {
+        let (slot, hash) = self.slot(span);
+        slot.load(Ordering::Relaxed) == hash
+    }
+
+    pub(super) fn set(&self, span: &Span, is_busy: bool) {
+        let (slot, hash) = self.slot(span);
+        if is_busy {
+            slot.store(hash, Ordering::Relaxed);
+        } else {
+            let _ = slot.compare_exchange(hash, 0, Ordering::Relaxed, Ordering::Relaxed);
+        }
+    }
+
+    fn slot(&self, span: &Span) -> (&AtomicU64, u64) {
+        let hash = self.hasher.hash_one(&span.start);
+        (&self.slots[usize::from((hash >> 48) as u16) % self.slots.len()], hash)
+    }
+}

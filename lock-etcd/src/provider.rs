@@ -1,0 +1,115 @@
+//! The provider, and the checks it makes when connecting.
+
+use std::fmt;
+use std::sync::Arc;
+
+use lock_core::backend::{
+    Claim, Examine, Inspect, Limit, List, ProviderInfo, RenewBatch, Revoke, Values, require_runtime,
+};
+use lock_core::connection::timed_out;
+use lock_core::{Lock, LockProvider, Result};
+use tokio::time::timeout;
+
+use crate::config::EtcdConfig;
+use crate::ops::{EtcdLock, Store};
+
+/// Every attempt reads all claims on its key, so the cost of filling a semaphore is quadratic.
+const MAX_PERMITS: u32 = 256;
+
+/// A lock provider backed by an etcd cluster.
+///
+/// Clones share the same connection.
+///
+/// # Examples
+///
+/// ```no_run
+/// use lock_core::LockClient;
+/// use lock_etcd::{EtcdConfig, EtcdProvider};
+///
+/// # async fn example() -> lock_core::Result<()> {
+/// let config = EtcdConfig::new(["etcd-1:2379", "etcd-2:2379", "etcd-3:2379"]).prefix("locks/");
+/// let locks = LockClient::new(EtcdProvider::connect(config).await?);
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone)]
+pub struct EtcdProvider {
+    store: Arc<Store>,
+    info: ProviderInfo,
+}
+
+impl EtcdProvider {
+    /// Connects to a member of the cluster, and checks that the user can read under the prefix.
+    ///
+    /// # Errors
+    ///
+    /// * [`Unavailable`](lock_core::ErrorKind::Unavailable) if no member responds, or the cluster
+    ///   has no leader.
+    /// * [`Denied`](lock_core::ErrorKind::Denied) if etcd rejects the login, or the user lacks
+    ///   permission.
+    /// * [`Misconfigured`](lock_core::ErrorKind::Misconfigured) if a setting or a certificate is
+    ///   wrong.
+    pub async fn connect(config: EtcdConfig) -> Result<Self> {
+        require_runtime()?;
+        config.check()?;
+        let store = Store::new(&config)?;
+        store.client.connection().await?;
+        let header = timeout(config.connect_timeout, store.prepare()).await;
+        let cluster = header.map_err(|_| timed_out())??.cluster_id;
+        let info = info(&config).with_store_id(format!("etcd cluster {cluster:x}"));
+        Ok(Self { store: Arc::new(store), info })
+    }
+}
+
+/// Describes the provider as far as that is possible without connecting.
+pub(crate) fn info(config: &EtcdConfig) -> ProviderInfo {
+    let info = ProviderInfo::new("etcd")
+        .with_fencing(true)
+        .with_metadata(true)
+        .with_server_clock(true)
+        .with_shared_locks(true)
+        .with_semaphores(true)
+        .with_max_holders(Limit::new(MAX_PERMITS).unwrap_or(Limit::MAX))
+        .with_max_requests(config.max_requests);
+    config.endpoints.iter().fold(info, |info, endpoint| info.with_store_alias(("etcd", endpoint)))
+}
+
+impl LockProvider for EtcdProvider {
+    fn info(&self) -> &ProviderInfo {
+        &self.info
+    }
+
+    fn lock(&self, claim: Claim) -> Arc<dyn Lock> {
+        Arc::new(EtcdLock::new(Arc::clone(&self.store), claim))
+    }
+
+    fn as_inspect(&self) -> Option<&dyn Inspect> {
+        Some(&*self.store)
+    }
+
+    fn as_list(&self) -> Option<&dyn List> {
+        Some(&*self.store)
+    }
+
+    fn as_revoke(&self) -> Option<&dyn Revoke> {
+        Some(&*self.store)
+    }
+
+    fn as_values(&self) -> Option<&dyn Values> {
+        Some(&*self.store)
+    }
+
+    fn as_examine(&self) -> Option<&dyn Examine> {
+        Some(&*self.store)
+    }
+
+    fn as_renew_batch(&self) -> Option<&dyn RenewBatch> {
+        Some(&*self.store)
+    }
+}
+
+impl fmt::Debug for EtcdProvider {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("EtcdProvider").field("keys", &self.store.keys).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,239 @@
+//! The provider's subscriptions, and one task per lock that follows its line through a watch.
+//!
+//! The task signals waiters when they are due, keeps their places in the queue alive, and skips a
+//! waiter ahead of them that does not confirm its grant. Safety never depends on it.
+
+use std::collections::HashMap;
+use std::convert::Infallible;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use lock_core::Result;
+use lock_core::backend::{Mode, Signal, SignalSender, Subscription, limited};
+use lock_core::clock::SystemClock;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::line::{Entry, Line};
+use crate::mutex::lock;
+use crate::net::Client;
+use crate::net::proto::Txn;
+use crate::net::txn::Span;
+
+/// The TTL of a place in the queue, in seconds. It limits how long a dead waiter can block
+/// attempts that do not wait.
+pub(crate) const PLACE_TTL: i64 = 10;
+
+/// The interval at which closed subscriptions are noticed.
+const TICK: Duration = Duration::from_secs(1);
+const TICKS_PER_KEEP_ALIVE: u64 = 3;
+
+const WATCH_TIMEOUT: Duration = Duration::from_secs(5);
+const MIN_PAUSE: Duration = Duration::from_millis(20);
+const MAX_PAUSE: Duration = Duration::from_millis(500);
+
+#[derive(Default)]
+pub(crate) struct Waiters {
+    lines: Mutex<HashMap<Span, Followed>>,
+    tasks: AtomicU64,
+}
+
+/// A lock that this provider is waiting for.
+struct Followed {
+    task: u64,
+    /// The subscriptions, by the key of their claim.
+    waiters: HashMap<Bytes, Waiter>,
+    /// What the watch has reported so far, which may be out of date.
+    line: Line,
+}
+
+struct Waiter {
+    signals: SignalSender,
+    mode: Mode,
+    has_entry: bool,
+}
+
+impl Waiters {
+    /// Subscribes without waiting for the watch, since its first read catches earlier changes.
+    pub(crate) fn subscribe(
+        self: &Arc<Self>,
+        client: &Arc<Client>,
+        span: &Span,
+        claim: &Span,
+        mode: Mode,
+    ) -> Subscription {
+        let (signals, subscription) = Subscription::channel();
+        let task = self.tasks.fetch_add(1, Ordering::Relaxed);
+        let mut lines = lock(&self.lines);
+        let new = || Followed { task, waiters: HashMap::new(), line: Line::default() };
+        let followed = lines.entry(span.clone()).or_insert_with(new);
+        followed.waiters.insert(claim.start.clone(), Waiter { signals, mode, has_entry: false });
+        let is_new = followed.task == task;
+        // A runtime that is shutting down drops the follower at once, which needs the mutex.
+        drop(lines);
+        if is_new {
+            let (waiters, client) = (Arc::clone(self), Arc::clone(client));
+            tokio::spawn(Follower { waiters, client, span: span.clone(), task }.run());
+        }
+        subscription
+    }
+
+    pub(crate) fn unsubscribe(&self, span: &Span, claim: &Span) {
+        if let Some(followed) = lock(&self.lines).get_mut(span) {
+            followed.waiters.remove(&claim.start);
+        }
+    }
+
+    pub(crate) fn is_subscribed(&self, span: &Span, claim: &Span) -> bool {
+        let lines = lock(&self.lines);
+        let waiter = lines.get(span).and_then(|followed| followed.waiters.get(&claim.start));
+        waiter.is_some_and(|waiter| !waiter.signals.is_closed())
+    }
+
+    /// Returns the line as last seen, if the claim was due in it.
+    pub(crate) fn line_if_due(&self, span: &Span, claim: &Span) -> Option<Line> {
+        let lines = lock(&self.lines);
+        let line = &lines.get(span)?.line;
+        let index = line.position(claim)?;
+        (line.entries[index].is_waiting() && index < line.admitted()).then(|| line.clone())
+    }
+}
+
+impl Followed {
+    /// Signals the waiters that should make an attempt. Returns the waiters of any client that
+    /// have yet to confirm their grants, and whether one of ours is queued behind them.
+    fn notify(&mut self) -> (Vec<Entry>, bool) {
+        let (line, admitted, mut is_blocked) = (&self.line, self.line.admitted(), false);
+        let positions: HashMap<_, _> = line.entries.iter().map(|e| &e.key).zip(0..).collect();
+        for (key, waiter) in &mut self.waiters {
+            let position = positions.get(key).copied();
+            let had_entry = std::mem::replace(&mut waiter.has_entry, position.is_some());
+            match position {
+                Some(index) if index >= admitted => is_blocked = true,
+                Some(_) => _ = waiter.signals.send(Signal::Granted),
+                // A waiter that has lost its place needs an attempt to get a new one.
+                None if had_entry || line.admits(waiter.mode) => {
+                    waiter.signals.send(Signal::Hint);
+                }
+                None => {}
+            }
+        }
+        let due = line.entries[..admitted].iter().filter(|entry| entry.is_waiting());
+        (due.cloned().collect(), is_blocked)
+    }
+}
+
+/// The task for one lock. If its runtime drops it, the subscriptions close.
+struct Follower {
+    waiters: Arc<Waiters>,
+    client: Arc<Client>,
+    span: Span,
+    task: u64,
+}
+
+impl Follower {
+    async fn run(self) {
+        let watching = async {
+            let mut pause = MIN_PAUSE;
+            loop {
+                let began = Instant::now();
+                let Err(error) = self.follow().await;
+                tracing::debug!(%error, "restarting a watch");
+                pause = if began.elapsed() > TICK { MIN_PAUSE } else { MAX_PAUSE.min(pause * 2) };
+                sleep(pause).await;
+            }
+        };
+        tokio::select! {
+            () = watching => {}
+            () = self.tend_places() => {}
+        }
+    }
+
+    /// Follows the line until the watch fails.
+    ///
+    /// The watch starts at the current revision and the line is read afterwards. Nothing depends on
+    /// older revisions, which may have been compacted.
+    async fn follow(&self) -> Result<Infallible> {
+        let start = async {
+            let watcher = self.client.watch(&self.span).await?;
+            Ok((watcher, self.client.txn(Txn::of([self.span.get()])).await?))
+        };
+        let (mut watcher, read) = limited(&SystemClock, WATCH_TIMEOUT, start).await?;
+        let line = Line::new(&self.span, read.header.revision, read.read());
+        let (mut due, mut is_blocked) = self.update(|known| *known = line);
+        // When the confirmation window of each due waiter ends, by the revision of its entry.
+        let mut windows = HashMap::new();
+        loop {
+            let next_end = Instant::now() + Signal::CONFIRM_WINDOW;
+            let end_of = |entry: &Entry| windows.get(&entry.modified).copied().unwrap_or(next_end);
+            windows = due.iter().map(|entry| (entry.modified, end_of(entry))).collect();
+            let first_end = windows.values().min().copied().filter(|_| is_blocked);
+            tokio::select! {
+                biased;
+                events = watcher.next() => {
+                    let events = events?;
+                    (due, is_blocked) = self.update(|line| line.apply(&self.span, events));
+                }
+                () = sleep_until(first_end.unwrap_or(next_end)), if first_end.is_some() => {
+                    windows.retain(|_, end| *end > Instant::now());
+                    let lapsed = due.iter().filter(|entry| !windows.contains_key(&entry.modified));
+                    lapsed.for_each(|entry| self.skip(entry));
+                }
+            }
+        }
+    }
+
+    fn update(&self, change: impl FnOnce(&mut Line)) -> (Vec<Entry>, bool) {
+        let mut lines = lock(&self.waiters.lines);
+        let Some(followed) = lines.get_mut(&self.span) else { return Default::default() };
+        change(&mut followed.line);
+        followed.notify()
+    }
+
+    /// Removes a waiter from the queue, unless it has confirmed its grant in the meantime.
+    fn skip(&self, entry: &Entry) {
+        let key = entry.span();
+        self.client.txn_later(Txn::when([key.was_written_at(entry.modified)], [key.delete()], []));
+    }
+
+    /// Keeps the places of open subscriptions alive and frees the others, until none is left.
+    async fn tend_places(&self) {
+        for tick in 1_u64.. {
+            sleep(TICK).await;
+            let mut lines = lock(&self.waiters.lines);
+            let Some(Followed { waiters, line, .. }) = lines.get_mut(&self.span) else { return };
+            let (mut kept, mut abandoned) = (Vec::new(), Vec::new());
+            for entry in line.entries.iter().filter(|entry| entry.is_waiting()) {
+                match waiters.get(&entry.key) {
+                    Some(waiter) if waiter.signals.is_closed() => abandoned.push(entry.lease),
+                    Some(_) => kept.push(entry.lease),
+                    None => {}
+                }
+            }
+            waiters.retain(|_, waiter| !waiter.signals.is_closed());
+            let is_idle = waiters.is_empty();
+            if is_idle {
+                lines.remove(&self.span);
+            }
+            drop(lines);
+            // A grant has a lease of its own, so this cannot end one.
+            abandoned.into_iter().for_each(|lease| self.client.discard(lease));
+            if is_idle {
+                return;
+            }
+            if tick % TICKS_PER_KEEP_ALIVE == 0 && !kept.is_empty() {
+                self.client.keep_alive_later(kept);
+            }
+        }
+    }
+}
+
+impl Drop for Follower {
+    fn drop(&mut self) {
+        let mut lines = lock(&self.waiters.lines);
+        if lines.get(&self.span).is_some_and(|followed| followed.task == self.task) {
+            lines.remove(&self.span);
+        }
+    }
+}

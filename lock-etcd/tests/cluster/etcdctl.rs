@@ -1,0 +1,58 @@
+//! Sharing a lock with `etcdctl lock`.
+
+use lock_core::backend::{Attempt, Renewal};
+use lock_core::{LockClient, LockProvider as _};
+use lock_harness::etcd::Cluster;
+use lock_harness::{Process, Signal, directory};
+
+use crate::support::{
+    Admin, TIMEOUT, TTL, attempt, claim, grant, provider, release, unique_prefix, until,
+    when_available,
+};
+
+/// A running `etcdctl lock`, which prints its key once it holds the lock.
+struct Theirs(Process, #[allow(dead_code, reason = "it holds the log")] tempfile::TempDir);
+
+impl Theirs {
+    fn start(cluster: &Cluster, name: &str) -> Self {
+        let (files, mut command) = (directory(), cluster.etcdctl(0));
+        command.args(["lock", "--ttl=3600", name]);
+        Self(Process::server(&mut command, &files.path().join("log"), Signal::KILL), files)
+    }
+
+    fn holds(&self, name: &str) -> bool {
+        self.0.log().lines().any(|line| line.starts_with(name))
+    }
+}
+
+/// Covers X1.
+#[tokio::test]
+async fn etcdctl_and_our_locks_take_turns() {
+    let (cluster, prefix) = (Cluster::common(), unique_prefix());
+    let (port, name) = (cluster.members[0].port, format!("{prefix}job"));
+    let (store, admin) = (provider(&[port], &prefix).await, Admin::new(port));
+    // A lock with a longer name is not in the range that `etcdctl` waits for.
+    let _nested = grant(&store, "job/done/1").await;
+    let (ours, granted) = grant(&store, "job").await;
+
+    let theirs = Theirs::start(&cluster, &name);
+    until("`etcdctl` waits", async || admin.keys(&format!("{name}/")).len() == 2).await;
+    // Another TTL moves our key to a new lease, which must not look like a release.
+    let moved = when_available(async || ours.renew((TTL * 2).try_into()?).await).await;
+    assert_eq!(moved, Renewal::Renewed(granted));
+    tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+    assert!(!theirs.holds(&name), "`etcdctl` entered while we held the lock");
+
+    release(&*ours).await;
+    let refused = attempt(&*store.lock(claim("job"))).await;
+    assert!(matches!(refused, Attempt::Held(busy) if busy.foreign), "{refused:?}");
+    until("`etcdctl` holds the lock", async || theirs.holds(&name)).await;
+
+    let locks = LockClient::builder(store).request_timeout(TIMEOUT).unavailable_after(TIMEOUT);
+    let acquire = locks.build().unwrap().lock("job").ttl(TTL).wait_at_most(TIMEOUT).acquire();
+    let waiter = tokio::spawn(acquire);
+    until("we wait", async || admin.keys(&format!("{name}/")).len() == 2).await;
+    assert!(!waiter.is_finished());
+    theirs.0.signal(Signal::INT);
+    assert!(waiter.await.unwrap().unwrap().fencing_token() > granted.fencing);
+}

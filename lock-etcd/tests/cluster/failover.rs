@@ -1,0 +1,87 @@
+//! Leader changes, and members that fail.
+
+use std::time::Duration;
+
+use lock_core::backend::{Attempt, Renewal, limited};
+use lock_core::clock::SystemClock;
+use lock_core::{Lock, LockProvider as _};
+use lock_harness::etcd::{Cluster, Options, PREFIX};
+
+use crate::support::{Admin, TTL, attempt, claim, grant, provider, renew, until, when_available};
+
+/// The paused leader itself is among the campaigns. This pins the rule that makes it harmless.
+///
+/// Covers G1, F1.
+#[tokio::test]
+async fn renewals_write_only_to_leave_a_lease_that_an_earlier_leader_knew() {
+    let cluster = Cluster::start();
+    let port = cluster.members[2].port;
+    let (store, admin) = (provider(&[port], PREFIX).await, Admin::new(port));
+    let (single, batched) = (claim("single"), claim("batched"));
+    let (lock, batch) = (store.lock(single), store.as_renew_batch().unwrap());
+    let Attempt::Granted(first) = attempt(&*lock).await else { panic!("the key is free") };
+    let Attempt::Granted(second) = attempt(&*store.lock(batched.clone())).await else {
+        panic!("the key is free")
+    };
+    let renew_both = async || {
+        assert_eq!(renew(&*lock).await, Renewal::Renewed(first));
+        let renew = async || batch.renew_batch(std::slice::from_ref(&batched)).await;
+        until("the batch is confirmed", async || when_available(renew).await == [Some(second)])
+            .await;
+    };
+    let leases = || ["single", "batched"].map(|key| admin.key(&format!("{PREFIX}{key}/")).lease);
+    let expect_no_write = async || loop {
+        let term = admin.header("raft_term");
+        renew_both().await;
+        let revision = admin.header("revision");
+        renew_both().await;
+        let revisions = admin.header("revision") - revision;
+        // A stalled machine can cause an election of its own.
+        if admin.header("raft_term") == term {
+            return assert_eq!(revisions, 0, "a renewal within one term created a revision");
+        }
+    };
+
+    expect_no_write().await;
+    let before = leases();
+    cluster.move_leader((cluster.leader() + 1) % 3);
+    renew_both().await;
+    assert!(leases().iter().all(|lease| !before.contains(lease)), "an old lease is still in use");
+    expect_no_write().await;
+}
+
+/// Renews with the timeout that a client would apply, which is what reveals a silent member.
+async fn renew_in_time(lock: &dyn Lock) -> Renewal {
+    let (timeout, ttl) = (Duration::from_secs(3), TTL.try_into().unwrap());
+    when_available(async || limited(&SystemClock, timeout, lock.renew(ttl)).await).await
+}
+
+/// Covers E1, F1.
+#[tokio::test]
+async fn lock_survives_a_leader_that_is_isolated_frozen_or_killed() {
+    let mut cluster = Cluster::with(Options { partitions: true, ..Options::default() });
+    for fault in ["isolated", "frozen", "killed"] {
+        let leader = cluster.leader();
+        let ports = [0, 1, 2].map(|offset| cluster.members[(leader + offset) % 3].port);
+        let store = provider(&ports, PREFIX).await;
+        let (lock, granted) = grant(&store, fault).await;
+        match fault {
+            "isolated" => cluster.isolate(Some(leader)),
+            "frozen" => cluster.members[leader].process().freeze(),
+            _ => cluster.kill(leader),
+        }
+
+        assert_eq!(renew_in_time(&*lock).await, Renewal::Renewed(granted), "{fault}");
+        let refused = attempt(&*store.lock(claim(fault))).await;
+        assert!(matches!(refused, Attempt::Held(_)), "{fault}: {refused:?}");
+        assert!(grant(&store, &format!("after {fault}")).await.1.fencing > granted.fencing);
+
+        match fault {
+            "isolated" => cluster.isolate(None),
+            "frozen" => cluster.members[leader].process().thaw(),
+            _ => continue,
+        }
+        // The next fault must find all three members working.
+        provider(&ports[..1], PREFIX).await;
+    }
+}

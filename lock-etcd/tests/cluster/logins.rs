@@ -1,0 +1,129 @@
+//! Roles, auth tokens and client certificates.
+
+use std::time::Duration;
+
+use lock_core::backend::{Finding, ProviderUrl, Renewal};
+use lock_core::{Error, LockProvider as _};
+use lock_etcd::{EtcdConfig, EtcdProvider};
+use lock_harness::etcd::{Cluster, Options, PREFIX};
+use lock_harness::{Proxy, Tls, ca, certificate, directory};
+
+use crate::support::{TIMEOUT, config, grant, provider, release, renew, until, when_available};
+
+async fn connect(url: &str) -> lock_core::Result<EtcdProvider> {
+    EtcdProvider::connect(EtcdConfig::from_url(&ProviderUrl::parse(url)?)?.connect_timeout(TIMEOUT))
+        .await
+}
+
+/// Returns the error of a login that the cluster rejects.
+async fn rejection(url: &str) -> Error {
+    let connect = async || match connect(url).await.unwrap_err() {
+        error if error.is_unavailable() => Err(error),
+        error => Ok(error),
+    };
+    when_available(connect).await
+}
+
+/// Covers W3.
+#[tokio::test]
+async fn connecting_says_what_the_login_lacks() {
+    let cluster = Cluster::common();
+    let address = format!("127.0.0.1:{}", cluster.members[0].port);
+    for (url, says) in [
+        (format!("etcd://{address}?prefix={PREFIX}"), "requires a login"),
+        (format!("etcd://app@{address}?prefix={PREFIX}"), "both a user and a password"),
+        (format!("etcd://app:s3cret@{address}?prefix=other/"), "`readwrite`"),
+        (format!("etcd://app:s3cret@{address}"), "`readwrite`"),
+    ] {
+        let error = rejection(&url).await;
+        assert!(error.to_string().contains(says), "{url}: {error}");
+    }
+}
+
+#[tokio::test]
+async fn logs_in_again_when_an_idle_token_expires() {
+    let cluster = Cluster::single(&["--auth-token-ttl=2"]);
+    let proxy = Proxy::to(cluster.members[0].port);
+    let (lock, granted) = grant(&provider(&[proxy.port], PREFIX).await, "k").await;
+    let logins = proxy.accepted();
+    until("the token has expired", async || {
+        tokio::time::sleep(Duration::from_secs(4)).await;
+        assert_eq!(renew(&*lock).await, Renewal::Renewed(granted));
+        proxy.accepted() > logins
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn no_request_fails_when_a_jwt_goes_stale_or_authentication_is_switched() {
+    let files = directory();
+    let secret = files.path().join("secret");
+    std::fs::write(&secret, "0123456789abcdef0123456789abcdef").unwrap();
+    let jwt = format!("--auth-token=jwt,sign-method=HS256,priv-key={},ttl=1h", secret.display());
+    let cluster = Cluster::single(&[&jwt]);
+    let proxy = Proxy::to(cluster.members[0].port);
+    let store = provider(&[proxy.port], PREFIX).await;
+    let expect_login = async |store: &EtcdProvider| {
+        let logins = proxy.accepted();
+        store.as_inspect().unwrap().inspect(&"k".try_into().unwrap()).await.unwrap();
+        assert_eq!(proxy.accepted(), logins + 1);
+    };
+
+    // Any change to the users or roles invalidates every JWT.
+    cluster.run("role add unrelated");
+    expect_login(&store).await;
+
+    cluster.run("auth disable");
+    let early = provider(&[proxy.port], PREFIX).await;
+    grant(&early, "k").await;
+    cluster.run("auth enable");
+    expect_login(&early).await;
+}
+
+#[tokio::test]
+async fn client_certificate_names_the_user() {
+    let tls = Options { size: 1, tls: Some(Tls::ANY), ..Options::default() };
+    let cluster = Cluster::with(Options { client_certificates: true, ..tls });
+    cluster.run("user add localhost --no-password");
+    cluster.run("user grant-role localhost locks");
+    let address = format!("localhost:{}", cluster.members[0].port);
+    let anonymous = format!("etcds://{address}?prefix={PREFIX}&ca={}", ca().display());
+    let presenting = |name: &str| {
+        let [cert, key] = ["crt", "key"].map(|kind| certificate(&format!("{name}.{kind}")));
+        format!("{anonymous}&cert={}&key={}", cert.display(), key.display())
+    };
+
+    let store = when_available(async || connect(&presenting("server")).await).await;
+    release(&*grant(&store, "k").await.0).await;
+    // This certificate is valid, but its common name is not a user.
+    let error = rejection(&presenting("chain")).await;
+    assert!(error.is_denied(), "{error}");
+    connect(&anonymous).await.unwrap_err();
+    let plain = connect(&format!("etcd://{address}")).await.unwrap_err();
+    assert!(plain.to_string().contains("`etcds://`"), "{plain}");
+}
+
+#[tokio::test]
+async fn doctor_finds_a_second_cluster_and_a_dead_endpoint() {
+    let (cluster, other, closed) =
+        (Cluster::common(), Cluster::single(&[]), lock_harness::Port::reserve());
+    let problems = async |ports: &[u16]| {
+        let store =
+            when_available(async || EtcdProvider::connect(config(ports, PREFIX)).await).await;
+        let findings = when_available(async || store.as_examine().unwrap().examine().await).await;
+        let problems = findings.into_iter().filter(|finding| finding.advice.is_some());
+        problems.map(|Finding { what, .. }| what).collect::<Vec<_>>().join("; ")
+    };
+    let ports: Vec<_> = cluster.members.iter().map(|member| member.port).collect();
+
+    let mixed = [ports[0], other.members[0].port, closed.number()];
+    until("both clusters respond", async || problems(&mixed).await.contains("2 different")).await;
+    assert!(problems(&mixed).await.contains(&format!("{} is not usable", closed.number())));
+    assert!(problems(&mixed[1..2]).await.contains("voting members: 1"));
+    until("a healthy cluster has no problem", async || {
+        // The suites may have written enough to be told about compaction.
+        let problems = problems(&ports).await;
+        problems.is_empty() || problems.starts_with("etcd keeps more than")
+    })
+    .await;
+}

@@ -1,0 +1,17 @@
+//! The suites and the behaviour that is specific to etcd, on real clusters.
+
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    reason = "a test fails by panicking"
+)]
+
+mod data;
+mod etcdctl;
+mod failover;
+mod logins;
+mod requests;
+mod suites;
+#[path = "../support/mod.rs"]
+mod support;

@@ -1,0 +1,99 @@
+//! Requests and watches whose connection fails at an awkward moment.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use lock_core::LockProvider as _;
+use lock_core::backend::{Attempt, Effect, Release, Renewal};
+use lock_harness::Proxy;
+use lock_harness::etcd::{Cluster, PREFIX};
+use lock_harness::proxy::{Action, Direction};
+
+use crate::support::{
+    Admin, TIMEOUT, TTL, claim, grant, provider, release, renew, unique_prefix, until,
+    when_available,
+};
+
+/// Returns a proxy that closes the connection in place of each request that contains `text`, and
+/// counts those requests.
+fn losing(port: u16, text: &'static str) -> (Proxy, Arc<AtomicUsize>) {
+    let lost = Arc::new(AtomicUsize::new(0));
+    let count = Arc::clone(&lost);
+    let proxy = Proxy::with_filter(Some(port), move |_| {
+        let count = Arc::clone(&count);
+        move |direction, bytes: &[u8]| {
+            if direction == Direction::Request && String::from_utf8_lossy(bytes).contains(text) {
+                count.fetch_add(1, Ordering::SeqCst);
+                return Action::Truncate(0);
+            }
+            Action::Forward
+        }
+    });
+    (proxy, lost)
+}
+
+/// Covers U1, W3.
+#[tokio::test]
+async fn lost_write_is_not_resent_and_its_undo_revokes_the_lease() {
+    let cluster = Cluster::single(&[]);
+    let port = cluster.members[0].port;
+    let ((proxy, lost), admin) = (losing(port, "exclusive held owner"), Admin::new(port));
+    // The second endpoint would accept a resent write.
+    let store = provider(&[proxy.port, port], PREFIX).await;
+    let lock = store.lock(claim("k"));
+
+    let error = lock.try_acquire().await.unwrap_err();
+    assert!(error.is_unavailable() && error.effect() == Effect::Unknown, "{error:?}");
+    assert_eq!(lost.load(Ordering::SeqCst), 1);
+    assert_eq!(admin.keys(&format!("{PREFIX}k/")), []);
+
+    let [stray] = admin.leases().try_into().unwrap();
+    assert_eq!(when_available(async || lock.release().await).await, Release::NotHeld);
+    until("the lease is revoked", async || !admin.leases().contains(&stray)).await;
+}
+
+/// If the move arrived after a mere keep-alive, the key would end up on an older lease than the one
+/// that the holder relies on.
+///
+/// Covers G1.
+#[tokio::test]
+async fn renewal_invalidates_a_move_that_may_still_arrive() {
+    let (cluster, prefix) = (Cluster::common(), unique_prefix());
+    let port = cluster.members[0].port;
+    let ((proxy, lost), admin) = (losing(port, " ttl=7200 "), Admin::new(port));
+    let (lock, granted) = grant(&provider(&[proxy.port], &prefix).await, "k").await;
+    until("the move is lost", async || {
+        lock.renew((TTL * 2).try_into().unwrap()).await.unwrap_err();
+        lost.load(Ordering::SeqCst) > 0
+    })
+    .await;
+
+    let before = admin.key(&format!("{prefix}k/")).modified;
+    assert_eq!(renew(&*lock).await, Renewal::Renewed(granted));
+    assert!(admin.key(&format!("{prefix}k/")).modified > before);
+}
+
+/// Covers N1, R-41.
+#[tokio::test]
+async fn waiter_hears_of_a_release_that_was_compacted_while_it_was_disconnected() {
+    // A compaction would make a waiting `etcdctl lock` on the common cluster fail.
+    let (cluster, prefix) = (Cluster::single(&[]), unique_prefix());
+    let port = cluster.members[0].port;
+    let (proxy, direct) = (Proxy::to(port), provider(&[port], &prefix).await);
+    let (holder, _) = grant(&direct, "k").await;
+    let waiter = provider(&[proxy.port], &prefix).await.lock(claim("k"));
+    let queue = waiter.as_queue().unwrap();
+    let enqueue = async || queue.try_acquire_or_enqueue().await;
+    let mut subscription = queue.subscribe().await.unwrap();
+    assert!(matches!(when_available(enqueue).await, Attempt::Held(_)));
+
+    proxy.refuse(true);
+    release(&*holder).await;
+    grant(&direct, "later revision").await;
+    Admin::new(port).compact();
+    proxy.refuse(false);
+
+    let signal = tokio::time::timeout(TIMEOUT, subscription.next()).await;
+    assert!(matches!(signal, Ok(Some(_))), "{signal:?}");
+    assert!(matches!(when_available(enqueue).await, Attempt::Granted(_)));
+}
