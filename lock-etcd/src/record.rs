@@ -77,7 +77,9 @@ pub(crate) fn split(value: &Bytes) -> Option<(&str, Bytes)> {
 
 impl Record {
     pub(crate) fn new(claim: &Claim, mode: Mode, hold: Option<Hold>) -> Self {
-        let metadata = Bytes::copy_from_slice(claim.metadata().as_bytes());
+        // Every attempt reads the whole queue, so waiters leave their metadata out.
+        let metadata = hold.map(|_| Bytes::copy_from_slice(claim.metadata().as_bytes()));
+        let metadata = metadata.unwrap_or_default();
         Self { mode, owner: claim.owner_token().fingerprint(), hold, metadata }
     }
 
