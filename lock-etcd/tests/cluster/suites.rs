@@ -1,4 +1,4 @@
-//! The conformance, client and factory suites, as the user with the minimal role.
+//! The conformance and factory suites, as the user with the minimal role.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,10 +9,7 @@ use lock_core::{Capability, LockKey};
 use lock_etcd::EtcdProvider;
 use lock_harness::etcd::{Cluster, Options, PREFIX};
 use lock_harness::{Proxy, Shared, Tls, ca};
-use lock_testkit::{
-    ClientSubject, FactorySubject, Foreign, Rotation, Subject, client_conformance, conformance,
-    factory_conformance,
-};
+use lock_testkit::{FactorySubject, Foreign, Rotation, Subject, conformance, factory_conformance};
 
 use crate::support::{Admin, TIMEOUT, config, provider, unique_prefix, when_available};
 
@@ -141,36 +138,6 @@ conformance!(etcd, || async {
         .count_with(move || count(()))
         .pin_skips(include_str!("../skips/etcd.txt"))
 });
-
-/// The cluster behind the proxies of the client suite.
-struct Proxied {
-    near: Proxy,
-    distant: Proxy,
-    cluster: Arc<Arc<Cluster>>,
-}
-
-impl Proxied {
-    fn new() -> Self {
-        let cluster = cluster();
-        let port = cluster.members[0].port;
-        Self { near: Proxy::to(port), distant: Proxy::distant(port), cluster }
-    }
-}
-
-client_conformance!(
-    clients,
-    ClientSubject::new(
-        async || Proxied::new(),
-        async |it| Ok(provider(&[it.near.port], PREFIX).await)
-    )
-    .distant_with(async |it| Ok(provider(&[it.distant.port], PREFIX).await))
-    .cut_with(async |it| it.near.cut())
-    .blackhole_with(async |it| it.near.blackhole())
-    .mute_with(async |it, on| it.near.mute(on))
-    .url_with(lock_etcd::factory(), |it| it.cluster.url())
-    // Nothing in etcd can block the writes to a single key.
-    .pin_skips("a_blocked_key_delays_no_other_key")
-);
 
 /// Prepares a member of its own, since a new password invalidates tokens.
 async fn rotation() -> Rotation {

@@ -1,6 +1,6 @@
 //! Connects providers to the clusters of `lock-harness`, and looks at their keys.
 
-#![allow(dead_code, reason = "each test target uses different helpers")]
+#![allow(dead_code, unused_imports, reason = "each test target uses different helpers")]
 
 mod admin;
 
