@@ -36,7 +36,7 @@ pub(crate) enum Reason {
 }
 
 /// etcd uses one status code for unrelated errors, so its own clients also go by the message.
-const MESSAGES: [(&str, Reason); 12] = [
+const MESSAGES: [(&str, Reason); 13] = [
     ("invalid auth token", Reason::StaleToken),
     ("revision of auth store is old", Reason::StaleToken),
     ("revision in header is old", Reason::StaleToken),
@@ -48,6 +48,8 @@ const MESSAGES: [(&str, Reason); 12] = [
     ("lease not found", Reason::NoLease),
     ("no leader", Reason::NoLeader),
     ("not supported for learner", Reason::MemberFailed),
+    // The member has a backlog, or has applied nothing since it caught up from a snapshot.
+    ("too many requests", Reason::MemberFailed),
     ("has been compacted", Reason::Compacted),
 ];
 

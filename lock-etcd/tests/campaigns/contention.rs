@@ -17,7 +17,7 @@ const LENGTH: Duration = Duration::from_secs(300);
 const TTL: Duration = Duration::from_secs(6);
 
 /// Each lock, and the most milliseconds for which it is held. The long turns need renewals.
-const LOCKS: [(&str, u64); 2] = [("short", 40), ("long", 12_000)];
+const LOCKS: [(&str, u64); 2] = [("short", 200), ("long", 12_000)];
 
 /// One grant, with the first and last times at which its holder relied on it.
 #[derive(Debug)]
@@ -34,9 +34,8 @@ fn micros() -> u64 {
 async fn take_turns(locks: &LockClient, (key, longest): (&str, u64)) {
     let mut journal = OpenOptions::new().create(true).append(true).open(key).unwrap();
     loop {
-        let guard =
-            when_available(async || locks.lock(key).ttl(TTL).wait_forever().acquire().await);
-        let (guard, from) = (guard.await, micros());
+        let acquire = async || locks.lock(key).ttl(TTL).auto_renew().wait_forever().acquire().await;
+        let (guard, from) = (when_available(acquire).await, micros());
         let (end, mut until) = (from + fastrand::u64(..longest) * 1_000, None);
         while until.is_none_or(|until| until < end) {
             let now = micros();
@@ -127,6 +126,11 @@ async fn holders_never_overlap_while_members_fail() {
         }
         let (grants, longest) = (turns.len(), Duration::from_micros(longest));
         println!("`{key}`: {grants} grants through {faults} faults, at most {longest:.1?} apart");
+        let is_renewed = |turn: &&Turn| Duration::from_micros(turn.until - turn.from) > TTL;
+        println!(
+            "  {} of them were held for longer than the TTL",
+            turns.iter().filter(is_renewed).count()
+        );
         assert!(grants >= faults / 2, "`{key}` made too little progress");
     }
 }

@@ -28,7 +28,8 @@ async fn ten_thousand_held_locks_create_no_revision_until_the_leader_changes() {
     let port = cluster.members[0].port;
     let (locks, admin) = (LockClient::new(provider(&[port], PREFIX).await), Admin::new(port));
     let acquire = async |number| {
-        when_available(async || locks.lock(format!("k{number}")).ttl(TTL).acquire().await).await
+        let lock = || locks.lock(format!("k{number}")).ttl(TTL).auto_renew();
+        when_available(async || lock().acquire().await).await
     };
     let guards: Vec<_> = stream::iter(0..LOCKS).map(acquire).buffer_unordered(16).collect().await;
     let counters = || {

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use lock_core::backend::Renewal;
-use lock_core::{LockClient, LockGuard};
+use lock_core::{LockClient, LockGuard, LockProvider as _};
 use lock_harness::etcd::{Cluster, Options, PREFIX};
 use tokio::time::sleep;
 
-use crate::support::{Admin, grant, provider, renew, when_available};
+use crate::support::{Admin, claim, grant, provider, renew, when_available};
 
 const ROUNDS: usize = 20;
 const TTL: Duration = Duration::from_secs(6);
@@ -35,7 +35,8 @@ async fn paused_leader_causes_no_overlap() {
         };
         let (holders, rivals) = (client(1).await, client(2).await);
         let key = format!("round {round}");
-        let holder = when_available(async || holders.lock(&*key).ttl(TTL).acquire().await).await;
+        let acquire = async || holders.lock(&*key).ttl(TTL).auto_renew().acquire().await;
+        let holder = when_available(acquire).await;
 
         let pause = async {
             sleep(Duration::from_millis(fastrand::u64(..1_000))).await;
@@ -45,6 +46,7 @@ async fn paused_leader_causes_no_overlap() {
             cluster.members[leader].process().thaw();
         };
         let (overlap, ()) = tokio::join!(overlaps(&holder, &rivals, PAUSE + TTL), pause);
+        println!("round {round}: overlap {overlap}, {survived} pauses outlasted so far");
         overlapping += usize::from(overlap);
     }
     println!(
@@ -55,32 +57,30 @@ async fn paused_leader_causes_no_overlap() {
     assert!(survived >= ROUNDS / 4, "too few locks lasted until the leader resumed");
 }
 
-/// Such a member goes on reporting the term that it knew before, until it applies a log entry.
+/// Until it applies another log entry, such a member reports an old term and rejects all writes.
 ///
 /// Covers G1.
 #[tokio::test]
 async fn renewal_notices_a_new_term_on_a_member_that_caught_up_from_a_snapshot() {
     /// More than the 5,000 entries that etcd keeps for slow followers after a snapshot.
-    const ENTRIES: usize = 5_300;
+    const ENTRIES: i64 = 5_300;
     // With these, the member's return causes no election, and neither does a busy machine.
     let arguments = ["--pre-vote", "--election-timeout=5000", "--snapshot-count=100"];
     let arguments = arguments.map(String::from).to_vec();
     let cluster = Cluster::with(Options { partitions: true, arguments, ..Options::default() });
     let [ahead, behind] = [1, 2].map(|index| cluster.members[index].port);
-    let (lock, granted) = grant(&provider(&[behind], PREFIX).await, "k").await;
-    let (writer, _) = grant(&provider(&[ahead], PREFIX).await, "writer").await;
+    let (lock, granted) = grant(&provider(&[behind, ahead], PREFIX).await, "k").await;
+    let writer = provider(&[ahead], PREFIX).await.lock(claim("writer"));
     let (ahead, behind) = (Admin::new(ahead), Admin::new(behind));
     let lease = || behind.key(&format!("{PREFIX}k/")).lease;
     let old_lease = lease();
 
     cluster.isolate(Some(2));
     cluster.move_leader(1);
-    let end = ahead.status("raftIndex") + i64::try_from(ENTRIES).unwrap();
+    let end = ahead.status("raftIndex") + ENTRIES;
     while ahead.status("raftIndex") < end {
-        join_all((0..100).map(|_| renew(&*writer))).await;
+        join_all((0..100).map(|_| when_available(async || writer.release().await))).await;
     }
-    // This outlasts the revocations that are still running in the background.
-    sleep(Duration::from_secs(6)).await;
     let term = ahead.header("raft_term");
     cluster.isolate(None);
 
