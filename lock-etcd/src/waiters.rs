@@ -17,9 +17,9 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::line::{Entry, Line};
 use crate::mutex::lock;
-use crate::net::Client;
 use crate::net::proto::Txn;
 use crate::net::txn::Span;
+use crate::net::{Client, Watcher};
 
 /// The TTL of a place in the queue, in seconds. It limits how long a dead waiter can block
 /// attempts that do not wait.
@@ -157,11 +157,10 @@ impl Follower {
     async fn follow(&self) -> Result<Infallible> {
         let start = async {
             let watcher = self.client.watch(&self.span).await?;
-            Ok((watcher, self.client.txn(Txn::of([self.span.get()])).await?))
+            Ok((watcher, self.read().await?))
         };
-        let (mut watcher, read) = limited(&SystemClock, WATCH_TIMEOUT, start).await?;
-        let line = Line::new(&self.span, read.header.revision, read.read());
-        let (mut due, mut is_blocked) = self.update(|known| *known = line);
+        let (mut watcher, (mut due, mut is_blocked)) =
+            limited(&SystemClock, WATCH_TIMEOUT, start).await?;
         // When the confirmation window of each due waiter ends, by the revision of its entry.
         let mut windows = HashMap::new();
         loop {
@@ -171,10 +170,7 @@ impl Follower {
             let first_end = windows.values().min().copied().filter(|_| is_blocked);
             tokio::select! {
                 biased;
-                events = watcher.next() => {
-                    let events = events?;
-                    (due, is_blocked) = self.update(|line| line.apply(&self.span, events));
-                }
+                update = self.next_update(watcher.as_mut()) => (due, is_blocked) = update?,
                 () = sleep_until(first_end.unwrap_or(next_end)), if first_end.is_some() => {
                     windows.retain(|_, end| *end > Instant::now());
                     let lapsed = due.iter().filter(|entry| !windows.contains_key(&entry.modified));
@@ -182,6 +178,22 @@ impl Follower {
                 }
             }
         }
+    }
+
+    /// Waits for a change, or polls if there is no room for a watch. This is cancel safe.
+    async fn next_update(&self, watcher: Option<&mut Watcher<'_>>) -> Result<(Vec<Entry>, bool)> {
+        let Some(watcher) = watcher else {
+            sleep(MAX_PAUSE).await;
+            return limited(&SystemClock, WATCH_TIMEOUT, self.read()).await;
+        };
+        let events = watcher.next().await?;
+        Ok(self.update(|line| line.apply(&self.span, events)))
+    }
+
+    async fn read(&self) -> Result<(Vec<Entry>, bool)> {
+        let read = self.client.txn(Txn::of([self.span.get()])).await?;
+        let line = Line::new(&self.span, read.header.revision, read.read());
+        Ok(self.update(|known| *known = line))
     }
 
     fn update(&self, change: impl FnOnce(&mut Line)) -> (Vec<Entry>, bool) {

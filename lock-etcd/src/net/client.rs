@@ -137,14 +137,17 @@ impl Client {
     }
 
     /// Starts watching a span from the member's current revision.
-    pub(crate) async fn watch(&self, span: &Span) -> Result<Watcher<'_>> {
+    ///
+    /// Returns `None` if watches already take half of the calls that the connection allows. More of
+    /// them could leave no room for renewals.
+    pub(crate) async fn watch(&self, span: &Span) -> Result<Option<Watcher<'_>>> {
         let create = WatchCreate { key: span.start.clone(), range_end: span.end.clone() };
-        let connection = self.connection().await?;
+        let Some(connection) = Watching::new(self.connection().await?) else { return Ok(None) };
         let responses =
-            self.attend(&connection, connection.open(&[Watch { create }], false)).await?;
+            self.attend(&connection.0, connection.0.open(&[Watch { create }], false)).await?;
         let mut watcher = Watcher { client: self, connection, responses };
         watcher.next().await?; // the confirmation
-        Ok(watcher)
+        Ok(Some(watcher))
     }
 
     async fn call<R: Request>(&self, request: &R) -> Result<R::Response> {
@@ -234,10 +237,26 @@ impl Client {
     }
 }
 
+/// A connection on which one watch is counted.
+struct Watching(Arc<Connection>);
+
+impl Watching {
+    fn new(connection: Arc<Connection>) -> Option<Self> {
+        let others = connection.watches.fetch_add(1, Ordering::Relaxed);
+        Some(Self(connection)).filter(|watching| others < watching.0.max_calls() / 2)
+    }
+}
+
+impl Drop for Watching {
+    fn drop(&mut self) {
+        self.0.watches.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
 /// A stream of changes to a span of keys.
 pub(crate) struct Watcher<'a> {
     client: &'a Client,
-    connection: Arc<Connection>,
+    connection: Watching,
     responses: Responses,
 }
 
@@ -249,7 +268,7 @@ impl Watcher<'_> {
     pub(crate) async fn next(&mut self) -> Result<Vec<Event>> {
         let response = tokio::select! {
             response = self.responses.next::<WatchResponse>() => response,
-            () = self.connection.retired.cancelled() => Ok(None),
+            () = self.connection.0.retired.cancelled() => Ok(None),
         };
         let error = match response {
             Ok(Some(response)) if !response.canceled => return Ok(response.events),
@@ -257,7 +276,7 @@ impl Watcher<'_> {
             Ok(None) => broken("the watch has ended"),
             Err(error) => error,
         };
-        Err(self.client.react(&self.connection, error))
+        Err(self.client.react(&self.connection.0, error))
     }
 }
 

@@ -1,6 +1,7 @@
 //! gRPC calls on one HTTP/2 connection. Nothing here reconnects or resends.
 
 use std::sync::Mutex;
+use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
@@ -34,6 +35,8 @@ pub(crate) struct Connection {
     pub(super) retired: CancellationToken,
     /// When the oldest request since the last response was sent.
     waiting_since: Mutex<Option<Instant>>,
+    /// The number of watches that are open.
+    pub(super) watches: AtomicUsize,
     driver: AbortHandle,
 }
 
@@ -56,12 +59,17 @@ impl Connection {
                 tracing::debug!(%error, "a connection to etcd ended");
             }
         });
-        let (waiting_since, driver) = (Mutex::default(), driver.abort_handle());
-        Ok(Self { requests, origin, token: None, retired, waiting_since, driver })
+        let ((waiting_since, watches), driver) = (Default::default(), driver.abort_handle());
+        Ok(Self { requests, origin, token: None, retired, waiting_since, watches, driver })
     }
 
     pub(super) fn authority(&self) -> &Authority {
         &self.origin.1
+    }
+
+    /// Returns how many concurrent calls the server allows.
+    pub(super) fn max_calls(&self) -> usize {
+        self.requests.current_max_send_streams()
     }
 
     /// Returns for how long requests have gone without any response.

@@ -9,7 +9,7 @@ pub(crate) mod proto;
 mod tls;
 pub(crate) mod txn;
 
-pub(crate) use client::{Client, Lease};
+pub(crate) use client::{Client, Lease, Watcher};
 pub(crate) use dial::Endpoint;
 pub(crate) use error::Reason;
 pub(crate) use grpc::Connection;

@@ -97,3 +97,26 @@ async fn waiter_hears_of_a_release_that_was_compacted_while_it_was_disconnected(
     assert!(matches!(signal, Ok(Some(_))), "{signal:?}");
     assert!(matches!(when_available(enqueue).await, Attempt::Granted(_)));
 }
+
+/// Proxies and older versions of etcd allow 100 to 250 calls, and each awaited lock needs a watch.
+///
+/// Covers G3, N1.
+#[tokio::test]
+async fn watches_leave_room_for_requests_if_the_server_limits_concurrent_calls() {
+    let cluster = Cluster::single(&["--max-concurrent-streams=4"]);
+    let store = provider(&[cluster.members[0].port], PREFIX).await;
+    let scenario = async {
+        let mut locks = Vec::new();
+        for key in ["a", "b", "c", "d", "e", "f"] {
+            let ((holder, granted), waiter) = (grant(&store, key).await, store.lock(claim(key)));
+            let subscription = waiter.as_hints().unwrap().subscribe().await.unwrap();
+            locks.push((holder, granted, subscription));
+        }
+        for (holder, granted, mut subscription) in locks.into_iter().rev() {
+            assert_eq!(renew(&*holder).await, Renewal::Renewed(granted));
+            release(&*holder).await;
+            assert!(subscription.next().await.is_some());
+        }
+    };
+    tokio::time::timeout(TIMEOUT, scenario).await.unwrap();
+}
