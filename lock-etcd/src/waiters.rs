@@ -13,6 +13,7 @@ use bytes::Bytes;
 use lock_core::Result;
 use lock_core::backend::{Mode, Signal, SignalSender, Subscription, limited};
 use lock_core::clock::SystemClock;
+use tokio::runtime::{self, Handle};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::line::{Entry, Line};
@@ -33,14 +34,18 @@ const WATCH_TIMEOUT: Duration = Duration::from_secs(5);
 const MIN_PAUSE: Duration = Duration::from_millis(20);
 const MAX_PAUSE: Duration = Duration::from_millis(500);
 
+/// Each runtime follows a lock for itself, because another one may be idle.
+type Lines = HashMap<Span, Vec<Followed>>;
+
 #[derive(Default)]
 pub(crate) struct Waiters {
-    lines: Mutex<HashMap<Span, Followed>>,
+    lines: Mutex<Lines>,
     tasks: AtomicU64,
 }
 
-/// A lock that this provider is waiting for.
+/// A lock that this provider is waiting for on one runtime.
 struct Followed {
+    runtime: runtime::Id,
     task: u64,
     /// The subscriptions, by the key of their claim.
     waiters: HashMap<Bytes, Waiter>,
@@ -66,13 +71,18 @@ impl Waiters {
         let (signals, subscription) = Subscription::channel();
         let task = self.tasks.fetch_add(1, Ordering::Relaxed);
         let mut lines = lock(&self.lines);
-        let new = || Followed { task, waiters: HashMap::new(), line: Line::default() };
-        let followed = lines.entry(span.clone()).or_insert_with(new);
-        followed.waiters.insert(claim.start.clone(), Waiter { signals, mode, has_entry: false });
-        let is_new = followed.task == task;
+        let all = lines.entry(span.clone()).or_default();
+        let (runtime, waiter) =
+            (Handle::current().id(), Waiter { signals, mode, has_entry: false });
+        let known = all.iter().position(|followed| followed.runtime == runtime);
+        if known.is_none() {
+            all.push(Followed { runtime, task, waiters: HashMap::new(), line: Line::default() });
+        }
+        let index = known.unwrap_or(all.len() - 1);
+        all[index].waiters.insert(claim.start.clone(), waiter);
         // A runtime that is shutting down drops the follower at once, which needs the mutex.
         drop(lines);
-        if is_new {
+        if known.is_none() {
             let (waiters, client) = (Arc::clone(self), Arc::clone(client));
             tokio::spawn(Follower { waiters, client, span: span.clone(), task }.run());
         }
@@ -80,27 +90,30 @@ impl Waiters {
     }
 
     pub(crate) fn unsubscribe(&self, span: &Span, claim: &Span) {
-        if let Some(followed) = lock(&self.lines).get_mut(span) {
+        for followed in lock(&self.lines).get_mut(span).into_iter().flatten() {
             followed.waiters.remove(&claim.start);
         }
     }
 
     pub(crate) fn is_subscribed(&self, span: &Span, claim: &Span) -> bool {
         let lines = lock(&self.lines);
-        let waiter = lines.get(span).and_then(|followed| followed.waiters.get(&claim.start));
-        waiter.is_some_and(|waiter| !waiter.signals.is_closed())
+        lines.get(span).into_iter().flatten().any(|followed| followed.serves(claim))
     }
 
     /// Returns the line as last seen, if the claim was due in it.
     pub(crate) fn line_if_due(&self, span: &Span, claim: &Span) -> Option<Line> {
         let lines = lock(&self.lines);
-        let line = &lines.get(span)?.line;
+        let line = &lines.get(span)?.iter().find(|followed| followed.serves(claim))?.line;
         let index = line.position(claim)?;
         (line.entries[index].is_waiting() && index < line.admitted()).then(|| line.clone())
     }
 }
 
 impl Followed {
+    fn serves(&self, claim: &Span) -> bool {
+        self.waiters.get(&claim.start).is_some_and(|waiter| !waiter.signals.is_closed())
+    }
+
     /// Signals the waiters that should make an attempt. Returns the waiters of any client that
     /// have yet to confirm their grants, and whether one of ours is queued behind them.
     fn notify(&mut self) -> (Vec<Entry>, bool) {
@@ -198,9 +211,21 @@ impl Follower {
 
     fn update(&self, change: impl FnOnce(&mut Line)) -> (Vec<Entry>, bool) {
         let mut lines = lock(&self.waiters.lines);
-        let Some(followed) = lines.get_mut(&self.span) else { return Default::default() };
+        let Some(followed) = self.find(&mut lines) else { return Default::default() };
         change(&mut followed.line);
         followed.notify()
+    }
+
+    fn find<'a>(&self, lines: &'a mut Lines) -> Option<&'a mut Followed> {
+        lines.get_mut(&self.span)?.iter_mut().find(|followed| followed.task == self.task)
+    }
+
+    fn remove(&self, lines: &mut Lines) {
+        let Some(all) = lines.get_mut(&self.span) else { return };
+        all.retain(|followed| followed.task != self.task);
+        if all.is_empty() {
+            lines.remove(&self.span);
+        }
     }
 
     /// Removes a waiter from the queue, unless it has confirmed its grant in the meantime.
@@ -214,19 +239,21 @@ impl Follower {
         for tick in 1_u64.. {
             sleep(TICK).await;
             let mut lines = lock(&self.waiters.lines);
-            let Some(Followed { waiters, line, .. }) = lines.get_mut(&self.span) else { return };
+            let Some(Followed { waiters, line, .. }) = self.find(&mut lines) else { return };
             let (mut kept, mut abandoned) = (Vec::new(), Vec::new());
-            for entry in line.entries.iter().filter(|entry| entry.is_waiting()) {
+            let admitted = line.admitted();
+            for (entry, index) in line.entries.iter().zip(0..).filter(|(one, _)| one.is_waiting()) {
                 match waiters.get(&entry.key) {
                     Some(waiter) if waiter.signals.is_closed() => abandoned.push(entry.lease),
-                    Some(_) => kept.push(entry.lease),
-                    None => {}
+                    // A due waiter whose future is not being polled must not block the lock for ever.
+                    Some(_) if index >= admitted => kept.push(entry.lease),
+                    _ => {}
                 }
             }
             waiters.retain(|_, waiter| !waiter.signals.is_closed());
             let is_idle = waiters.is_empty();
             if is_idle {
-                lines.remove(&self.span);
+                self.remove(&mut lines);
             }
             drop(lines);
             // A grant has a lease of its own, so this cannot end one.
@@ -243,9 +270,6 @@ impl Follower {
 
 impl Drop for Follower {
     fn drop(&mut self) {
-        let mut lines = lock(&self.waiters.lines);
-        if lines.get(&self.span).is_some_and(|followed| followed.task == self.task) {
-            lines.remove(&self.span);
-        }
+        self.remove(&mut lock(&self.waiters.lines));
     }
 }

@@ -143,8 +143,9 @@ impl Client {
     pub(crate) async fn watch(&self, span: &Span) -> Result<Option<Watcher<'_>>> {
         let create = WatchCreate { key: span.start.clone(), range_end: span.end.clone() };
         let Some(connection) = Watching::new(self.connection().await?) else { return Ok(None) };
-        let responses =
-            self.attend(&connection.0, connection.0.open(&[Watch { create }], false)).await?;
+        let responses = self
+            .attend(&connection.0, Watch::METHOD, connection.0.open(&[Watch { create }], false))
+            .await?;
         let mut watcher = Watcher { client: self, connection, responses };
         watcher.next().await?; // the confirmation
         Ok(Some(watcher))
@@ -158,7 +159,7 @@ impl Client {
         let mut logins = 0;
         loop {
             let connection = self.connection().await?;
-            match self.attend(&connection, connection.call_each(requests)).await {
+            match self.attend(&connection, R::METHOD, connection.call_each(requests)).await {
                 Err(error) if needs_login(&error) && logins < MAX_LOGINS => logins += 1,
                 result => return result,
             }
@@ -169,18 +170,19 @@ impl Client {
     async fn attend<T>(
         &self,
         connection: &Connection,
+        method: &str,
         request: impl Future<Output = Result<T>>,
     ) -> Result<T> {
         /// Callers enforce their timeouts by dropping the future.
-        struct Pending<'a>(&'a Client, &'a Connection);
+        struct Pending<'a>(&'a Client, &'a Connection, &'a str);
         impl Drop for Pending<'_> {
             fn drop(&mut self) {
-                if self.1.silence() >= MAX_SILENCE {
+                if self.1.silence(self.2) >= MAX_SILENCE {
                     self.0.fail_over(self.1);
                 }
             }
         }
-        let _pending = Pending(self, connection);
+        let _pending = Pending(self, connection, method);
         request.await.map_err(|error| self.react(connection, error))
     }
 

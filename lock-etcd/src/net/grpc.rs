@@ -1,5 +1,6 @@
 //! gRPC calls on one HTTP/2 connection. Nothing here reconnects or resends.
 
+use std::collections::HashMap;
 use std::sync::Mutex;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
@@ -33,8 +34,9 @@ pub(crate) struct Connection {
     pub(super) token: Option<HeaderValue>,
     /// Cancelled once the connection must not be used for new requests.
     pub(super) retired: CancellationToken,
-    /// When the oldest request since the last response was sent.
-    waiting_since: Mutex<Option<Instant>>,
+    /// For each method, when the oldest request since its last response was sent. A member whose
+    /// disk hangs still answers keep-alives, so one method says nothing about another.
+    waiting_since: Mutex<HashMap<&'static str, Instant>>,
     /// The number of watches that are open.
     pub(super) watches: AtomicUsize,
     driver: AbortHandle,
@@ -72,9 +74,9 @@ impl Connection {
         self.requests.current_max_send_streams()
     }
 
-    /// Returns for how long requests have gone without any response.
-    pub(super) fn silence(&self) -> Duration {
-        lock(&self.waiting_since).map(|since| since.elapsed()).unwrap_or_default()
+    /// Returns for how long the requests of a method have gone without any response.
+    pub(super) fn silence(&self, method: &str) -> Duration {
+        lock(&self.waiting_since).get(method).map(Instant::elapsed).unwrap_or_default()
     }
 
     pub(crate) async fn call<R: Request>(&self, request: &R) -> Result<R::Response> {
@@ -99,13 +101,13 @@ impl Connection {
     ) -> Result<Responses> {
         let unsent = |cause| broken(cause).with_effect(Effect::NotApplied);
         let (head, body) = (self.head(R::METHOD)?, frames(requests)?);
-        lock(&self.waiting_since).get_or_insert_with(Instant::now);
+        lock(&self.waiting_since).entry(R::METHOD).or_insert_with(Instant::now);
         let mut ready = self.requests.clone().ready().await.map_err(unsent)?;
         let (response, mut sender) = ready.send_request(head, false).map_err(unsent)?;
         // If the server has already ended the stream, the response says why.
         let _ = sender.send_data(body, is_complete);
         let (head, body) = response.await.map_err(broken)?.into_parts();
-        *lock(&self.waiting_since) = None;
+        lock(&self.waiting_since).remove(R::METHOD);
         check_status(&head.headers)?;
         if head.status.is_server_error() {
             return Err(broken(format!("a proxy responded with {}", head.status)));

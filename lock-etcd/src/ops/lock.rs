@@ -18,8 +18,8 @@ pub(crate) struct EtcdLock {
     pub(super) line: Span,
     /// The key of this claim.
     pub(super) key: Span,
-    /// The leases of writes whose outcome is unknown. An undo revokes them, so that such a write
-    /// fails even if it arrives after the tombstone has expired.
+    /// The leases of writes whose outcome is unknown. A release revokes them, so that such a write
+    /// fails however late it arrives.
     pub(super) strays: Mutex<Vec<i64>>,
 }
 

@@ -31,7 +31,14 @@ impl EtcdLock {
             return self.undo().await;
         }
         response.read().iter().for_each(|own| store.client.discard(own.lease));
+        self.discard_strays();
         Ok(Release::Released)
+    }
+
+    /// Makes sure that no earlier copy of an acquisition can still take effect.
+    fn discard_strays(&self) {
+        let strays = std::mem::take(&mut *lock(&self.strays));
+        strays.into_iter().for_each(|lease| self.store.client.discard(lease));
     }
 
     /// Leaves a tombstone, and removes the claim if it is waiting or has only just been granted.
@@ -42,8 +49,7 @@ impl EtcdLock {
             Txn::when(key.starts_with(FORMAT), remove, tombstone)
         };
         let response = store.bury(key, txn).await?;
-        let strays = std::mem::take(&mut *lock(&self.strays));
-        strays.into_iter().for_each(|lease| store.client.discard(lease));
+        self.discard_strays();
         let line = Line::new(&self.line, response.header.revision, response.read());
         let Some(index) = line.position(key) else { return Ok(Release::NotHeld) };
         store.client.discard(line.entries[index].lease);

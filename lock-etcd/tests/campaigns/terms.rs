@@ -8,9 +8,13 @@ use lock_core::{LockClient, LockGuard, LockProvider as _};
 use lock_harness::etcd::{Cluster, Options, PREFIX};
 use tokio::time::sleep;
 
-use crate::support::{Admin, claim, grant, provider, renew, when_available};
+use crate::support::{Admin, claim, grant, provider, provider_on_first, renew, when_available};
 
 const ROUNDS: usize = 20;
+
+/// etcd revokes 16 leases at a time. With more than that, a deposed leader is likely to send some
+/// revocations only after it has found its successor, which applies them.
+const LOCKS: usize = 24;
 const TTL: Duration = Duration::from_secs(6);
 
 /// Longer than the TTL, so that the leader resumes with deadlines that have passed.
@@ -34,23 +38,27 @@ async fn paused_leader_causes_no_overlap() {
             LockClient::new(provider(&[port], PREFIX).await)
         };
         let (holders, rivals) = (client(1).await, client(2).await);
-        let key = format!("round {round}");
-        let acquire = async || holders.lock(&*key).ttl(TTL).auto_renew().acquire().await;
-        let holder = when_available(acquire).await;
+        let acquire = async |number| {
+            let lock = || holders.lock(format!("{round}/{number}")).ttl(TTL).auto_renew();
+            when_available(async || lock().acquire().await).await
+        };
+        let guards = join_all((0..LOCKS).map(acquire)).await;
 
         let pause = async {
             sleep(Duration::from_millis(fastrand::u64(..1_000))).await;
             cluster.members[leader].process().freeze();
             sleep(PAUSE).await;
-            survived += usize::from(holder.is_held());
+            survived += usize::from(guards.iter().all(|guard| guard.is_held()));
             cluster.members[leader].process().thaw();
         };
-        let (overlap, ()) = tokio::join!(overlaps(&holder, &rivals, PAUSE + TTL), pause);
-        println!("round {round}: overlap {overlap}, {survived} pauses outlasted so far");
-        overlapping += usize::from(overlap);
+        let rivals = join_all(guards.iter().map(|guard| overlaps(guard, &rivals, PAUSE + TTL)));
+        let (overlaps, ()) = tokio::join!(rivals, pause);
+        let overlaps = overlaps.into_iter().filter(|overlap| *overlap).count();
+        println!("round {round}: {overlaps} of {LOCKS} locks had two holders");
+        overlapping += usize::from(overlaps > 0);
     }
     println!(
-        "paused leader: {overlapping} of {ROUNDS} rounds had two holders; the lock outlasted \
+        "paused leader: {overlapping} of {ROUNDS} rounds had two holders; all locks outlasted \
          {survived} pauses"
     );
     assert_eq!(overlapping, 0);
@@ -69,7 +77,8 @@ async fn renewal_notices_a_new_term_on_a_member_that_caught_up_from_a_snapshot()
     let arguments = arguments.map(String::from).to_vec();
     let cluster = Cluster::with(Options { partitions: true, arguments, ..Options::default() });
     let [ahead, behind] = [1, 2].map(|index| cluster.members[index].port);
-    let (lock, granted) = grant(&provider(&[behind, ahead], PREFIX).await, "k").await;
+    let (store, _proxies) = provider_on_first(&[behind, ahead]).await;
+    let (lock, granted) = grant(&store, "k").await;
     let writer = provider(&[ahead], PREFIX).await.lock(claim("writer"));
     let (ahead, behind) = (Admin::new(ahead), Admin::new(behind));
     let lease = || behind.key(&format!("{PREFIX}k/")).lease;

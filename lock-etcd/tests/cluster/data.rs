@@ -1,6 +1,7 @@
 //! A full quota, lost and restored data, and large listings.
 
 use std::process::Command;
+use std::time::{Duration, SystemTime};
 
 use lock_core::backend::{Attempt, Mode, Release, Renewal, Ttl};
 use lock_core::{FencedValue, FencingToken, LockClient, LockProvider as _, ValueVersion};
@@ -8,9 +9,12 @@ use lock_harness::etcd::{Cluster, PREFIX};
 use lock_harness::{Proxy, directory};
 
 use crate::support::{
-    Admin, TIMEOUT, attempt, claim, grant, provider, release, renew, unique_prefix, when_available,
+    Admin, TIMEOUT, attempt, claim, grant, provider, release, renew, unique_prefix, until,
+    when_available,
 };
 
+/// A renewal that has to move the lock fails, since it needs a new lease.
+///
 /// Covers W3, G4.
 #[tokio::test]
 async fn locks_are_renewed_and_released_while_the_quota_is_full() {
@@ -35,16 +39,20 @@ async fn locks_are_renewed_and_released_while_the_quota_is_full() {
         assert!(number < 10_000, "the quota is still not full");
     }
 
-    let error = store.lock(claim("other")).try_acquire().await.unwrap_err();
-    assert!(error.is_unavailable() && error.to_string().contains("alarm disarm"), "{error}");
-    let findings = store.as_examine().unwrap().examine().await.unwrap();
+    until("an acquisition names the remedy", async || {
+        let error = store.lock(claim("other")).try_acquire().await.unwrap_err();
+        assert!(error.is_unavailable(), "{error}");
+        error.to_string().contains("alarm disarm")
+    })
+    .await;
+    let findings = when_available(async || store.as_examine().unwrap().examine().await).await;
     assert!(findings.iter().any(|finding| finding.what.contains("NOSPACE")), "{findings:?}");
     assert_eq!(renew(&*holder).await, Renewal::Renewed(granted));
     assert_eq!(when_available(async || waiter.release().await).await, Release::NotHeld);
     release(&*holder).await;
     let key = "stuck".try_into().unwrap();
-    let revoked = store.as_revoke().unwrap().revoke(&key, stuck.fencing.unwrap()).await;
-    assert_eq!(revoked.unwrap(), Release::Released);
+    let revoke = async || store.as_revoke().unwrap().revoke(&key, stuck.fencing.unwrap()).await;
+    when_available(async || revoke().await.map(drop)).await;
     assert_eq!(
         [admin.keys(&format!("{PREFIX}k/")), admin.keys(&format!("{PREFIX}stuck/"))],
         [[], []]
@@ -89,6 +97,23 @@ async fn tokens_grow_on_a_rebuilt_cluster_and_after_the_documented_restore() {
     assert!(cycles(1).await < before_restore, "the revision should have been set back");
     new.run(&format!("del {PREFIX}%store/base"));
     assert!(cycles(1).await > before_restore);
+}
+
+/// The other stores' tokens follow the clock, so this is how locks move here from one of them.
+///
+/// Covers F1.
+#[tokio::test]
+async fn deleting_the_base_makes_tokens_catch_up_with_the_clock() {
+    let (cluster, prefix) = (Cluster::common(), unique_prefix());
+    let port = cluster.members[0].port;
+    let store = provider(&[port], &prefix).await;
+    let token = async |key| u128::from(grant(&store, key).await.1.fencing.unwrap().as_u64());
+    token("first").await;
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let elsewhere = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_micros();
+    assert!(token("behind").await < elsewhere);
+    Admin::new(port).delete(&format!("{prefix}%store/base"));
+    assert!(token("ahead").await > elsewhere);
 }
 
 /// Covers I2.

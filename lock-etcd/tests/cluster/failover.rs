@@ -7,7 +7,9 @@ use lock_core::clock::SystemClock;
 use lock_core::{Lock, LockProvider as _};
 use lock_harness::etcd::{Cluster, Options, PREFIX};
 
-use crate::support::{Admin, TTL, attempt, claim, grant, provider, renew, until, when_available};
+use crate::support::{
+    Admin, TTL, attempt, claim, grant, provider, provider_on_first, renew, until, when_available,
+};
 
 /// The paused leader itself is among the campaigns. This pins the rule that makes it harmless.
 ///
@@ -63,7 +65,7 @@ async fn lock_survives_a_leader_that_is_isolated_frozen_or_killed() {
     for fault in ["isolated", "frozen", "killed"] {
         let leader = cluster.leader();
         let ports = [0, 1, 2].map(|offset| cluster.members[(leader + offset) % 3].port);
-        let store = provider(&ports, PREFIX).await;
+        let (store, _proxies) = provider_on_first(&ports).await;
         let (lock, granted) = grant(&store, fault).await;
         match fault {
             "isolated" => cluster.isolate(Some(leader)),

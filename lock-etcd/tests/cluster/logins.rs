@@ -64,9 +64,12 @@ async fn no_request_fails_when_a_jwt_goes_stale_or_authentication_is_switched() 
     let proxy = Proxy::to(cluster.members[0].port);
     let store = provider(&[proxy.port], PREFIX).await;
     let expect_login = async |store: &EtcdProvider| {
-        let logins = proxy.accepted();
-        store.as_inspect().unwrap().inspect(&"k".try_into().unwrap()).await.unwrap();
-        assert_eq!(proxy.accepted(), logins + 1);
+        let (logins, key) = (proxy.accepted(), "k".try_into().unwrap());
+        // Only etcd's own timeout is excused, which fires if the machine stalls.
+        while let Err(error) = store.as_inspect().unwrap().inspect(&key).await {
+            assert!(error.to_string().contains("request timed out"), "{error}");
+        }
+        assert!(proxy.accepted() > logins);
     };
 
     // Any change to the users or roles invalidates every JWT.

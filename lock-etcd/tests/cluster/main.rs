@@ -15,3 +15,4 @@ mod requests;
 mod suites;
 #[path = "../support/mod.rs"]
 mod support;
+mod waiting;

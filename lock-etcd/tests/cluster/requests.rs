@@ -10,8 +10,8 @@ use lock_harness::etcd::{Cluster, PREFIX};
 use lock_harness::proxy::{Action, Direction};
 
 use crate::support::{
-    Admin, TIMEOUT, TTL, claim, grant, provider, release, renew, unique_prefix, until,
-    when_available,
+    Admin, TIMEOUT, TTL, attempt, claim, grant, provider, provider_on_first, release, renew,
+    unique_prefix, until, when_available,
 };
 
 /// Returns a proxy that closes the connection in place of each request that contains `text`, and
@@ -34,22 +34,30 @@ fn losing(port: u16, text: &'static str) -> (Proxy, Arc<AtomicUsize>) {
 
 /// Covers U1, W3.
 #[tokio::test]
-async fn lost_write_is_not_resent_and_its_undo_revokes_the_lease() {
+async fn lost_write_is_not_resent_and_a_release_revokes_its_lease() {
     let cluster = Cluster::single(&[]);
     let port = cluster.members[0].port;
-    let ((proxy, lost), admin) = (losing(port, "exclusive held owner"), Admin::new(port));
-    // The second endpoint would accept a resent write.
-    let store = provider(&[proxy.port, port], PREFIX).await;
-    let lock = store.lock(claim("k"));
+    let admin = Admin::new(port);
+    for is_repeated in [false, true] {
+        let (proxy, lost) = losing(port, "exclusive held owner");
+        // The second endpoint would accept a resent write.
+        let (store, _proxies) = provider_on_first(&[proxy.port, port]).await;
+        let (lock, earlier) = (store.lock(claim("k")), admin.leases());
 
-    let error = lock.try_acquire().await.unwrap_err();
-    assert!(error.is_unavailable() && error.effect() == Effect::Unknown, "{error:?}");
-    assert_eq!(lost.load(Ordering::SeqCst), 1);
-    assert_eq!(admin.keys(&format!("{PREFIX}k/")), []);
+        let error = lock.try_acquire().await.unwrap_err();
+        assert!(error.is_unavailable() && error.effect() == Effect::Unknown, "{error:?}");
+        assert_eq!(lost.load(Ordering::SeqCst), 1);
+        assert_eq!(admin.keys(&format!("{PREFIX}k/")), []);
 
-    let [stray] = admin.leases().try_into().unwrap();
-    assert_eq!(when_available(async || lock.release().await).await, Release::NotHeld);
-    until("the lease is revoked", async || !admin.leases().contains(&stray)).await;
+        let stray = admin.leases().into_iter().find(|lease| !earlier.contains(lease)).unwrap();
+        if is_repeated {
+            assert!(matches!(attempt(&*lock).await, Attempt::Granted(_)));
+            release(&*lock).await;
+        } else {
+            assert_eq!(when_available(async || lock.release().await).await, Release::NotHeld);
+        }
+        until("the lease is revoked", async || !admin.leases().contains(&stray)).await;
+    }
 }
 
 /// If the move arrived after a mere keep-alive, the key would end up on an older lease than the one

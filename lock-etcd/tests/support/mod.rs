@@ -11,6 +11,7 @@ pub(crate) use admin::Admin;
 use lock_core::backend::{Attempt, Claim, Grant, Release, Renewal};
 use lock_core::{Lock, LockProvider as _, Result};
 use lock_etcd::{EtcdConfig, EtcdProvider};
+use lock_harness::Proxy;
 use lock_harness::etcd::PREFIX;
 use tokio::time::{Instant, sleep};
 
@@ -32,6 +33,16 @@ pub(crate) fn config(ports: &[u16], prefix: &str) -> EtcdConfig {
 
 pub(crate) async fn provider(ports: &[u16], prefix: &str) -> EtcdProvider {
     when_available(async || EtcdProvider::connect(config(ports, prefix)).await).await
+}
+
+/// Connects to the first port, however slow it is. The others are behind the returned proxies.
+pub(crate) async fn provider_on_first(ports: &[u16]) -> (EtcdProvider, Vec<Proxy>) {
+    let others: Vec<_> = ports[1..].iter().map(|port| Proxy::to(*port)).collect();
+    others.iter().for_each(|proxy| proxy.refuse(true));
+    let ports: Vec<_> = [ports[0]].into_iter().chain(others.iter().map(|one| one.port)).collect();
+    let store = provider(&ports, PREFIX).await;
+    others.iter().for_each(|proxy| proxy.refuse(false));
+    (store, others)
 }
 
 pub(crate) fn claim(key: &str) -> Claim {
