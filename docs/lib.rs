@@ -38,6 +38,9 @@ mod recipes {}
 #[doc = include_str!("sqlx.md")]
 mod sqlx {}
 
+#[doc = include_str!("stores/etcd.md")]
+mod etcd {}
+
 #[doc = include_str!("stores/kubernetes.md")]
 mod kubernetes {}
 

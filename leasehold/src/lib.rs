@@ -11,6 +11,9 @@ pub use lock_core::{
     LockProvider, Metadata, Occupancy, OwnerFingerprint, OwnerToken, ReleaseError, Result,
     RetryStrategy, backend, clock, connection, fencing, forward, loss, observe, registry,
 };
+#[cfg(feature = "etcd")]
+#[doc(inline)]
+pub use lock_etcd as etcd;
 #[cfg(feature = "kubernetes")]
 #[doc(inline)]
 pub use lock_kubernetes as kubernetes;

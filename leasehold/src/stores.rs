@@ -11,7 +11,8 @@ struct Store {
     schemes: &'static [&'static str],
 }
 
-const STORES: [Store; 7] = [
+const STORES: [Store; 8] = [
+    Store { feature: "etcd", is_enabled: cfg!(feature = "etcd"), schemes: &["etcd", "etcds"] },
     Store {
         feature: "kubernetes",
         is_enabled: cfg!(feature = "kubernetes"),
@@ -100,6 +101,8 @@ pub fn registry() -> ProviderRegistry {
 
 fn compiled_in() -> ProviderRegistry {
     let registry = ProviderRegistry::new().replacing(lock_memory::factory());
+    #[cfg(feature = "etcd")]
+    let registry = registry.replacing(lock_etcd::factory());
     #[cfg(feature = "kubernetes")]
     let registry = registry.replacing(lock_kubernetes::factory());
     #[cfg(feature = "mysql")]
@@ -118,7 +121,7 @@ fn compiled_in() -> ProviderRegistry {
     })
 }
 
-#[cfg(all(test, feature = "kubernetes"))]
+#[cfg(all(test, feature = "etcd", feature = "kubernetes"))]
 #[cfg(all(feature = "mysql", feature = "postgres", feature = "redis", feature = "sqlite"))]
 mod tests {
     use std::collections::BTreeSet;
@@ -128,7 +131,8 @@ mod tests {
     /// A scheme missing from the table would be reported as unknown, without naming its feature.
     #[test]
     fn every_scheme_and_alias_is_listed_under_its_feature() {
-        let factories: [(&str, &dyn ProviderFactory); 5] = [
+        let factories: [(&str, &dyn ProviderFactory); 6] = [
+            ("etcd", &lock_etcd::factory()),
             ("kubernetes", &lock_kubernetes::factory()),
             ("mysql", &lock_mysql::factory()),
             ("postgres", &lock_postgres::factory()),

@@ -16,6 +16,7 @@ async fn a_url_either_has_a_store_or_names_the_missing_feature() {
         ("redis+sentinel://127.0.0.1/main", "redis-sentinel", cfg!(feature = "redis-sentinel")),
         ("postgresql://app@127.0.0.1/app", "postgres", cfg!(feature = "postgres")),
         ("mariadb://app@127.0.0.1/app", "mysql", cfg!(feature = "mysql")),
+        ("etcd://127.0.0.1:2379", "etcd", cfg!(feature = "etcd")),
         ("k8s://billing", "kubernetes", cfg!(feature = "kubernetes")),
         ("sqlite:///locks.db", "sqlite", cfg!(feature = "sqlite")),
     ] {

@@ -278,7 +278,7 @@ fn etcdctl(port: u16) -> Command {
     command
 }
 
-fn program(name: &str) -> Command {
+pub(crate) fn program(name: &str) -> Command {
     let directory = PathBuf::from(std::env::var_os("LOCK_TEST_ETCD").unwrap_or_default());
     let mut command = Command::new(directory.join(name));
     // Both programs take settings from the environment, which could point at another cluster.

@@ -52,7 +52,7 @@ impl Server {
         let (directory, reserved) = (crate::directory(), [(); 3].map(|()| Port::reserve()));
         let [port, client, peer] = reserved.each_ref().map(Port::number);
         let file = |name: &str| directory.path().join(name);
-        let mut etcd = Command::new("etcd");
+        let mut etcd = crate::etcd::program("etcd");
         etcd.arg("--data-dir").arg(file("etcd"));
         etcd.args(
             ["listen", "advertise"].map(|use_| format!("--{use_}-client-urls={}", local(client))),

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use lock_harness::redis::{Cluster, Sentinels};
 use lock_harness::{
-    Process, Signal, Tls, ca, certificate, directory, kubernetes, mysql, postgres, redis,
+    Process, Signal, Tls, ca, certificate, directory, etcd, kubernetes, mysql, postgres, redis,
     wait_until,
 };
 
@@ -132,6 +132,20 @@ fn postgres() {
 fn mysql() {
     let server = mysql::Server::start();
     excludes(&format!("{}?migrate=on&{PATIENT}", server.url()));
+}
+
+#[test]
+fn etcd() {
+    let cluster = etcd::Cluster::single(&[]);
+    excludes(&format!("{}&{PATIENT}", cluster.url()));
+}
+
+#[test]
+fn etcd_with_tls() {
+    let options = etcd::Options { size: 1, tls: Some(Tls::ANY), ..etcd::Options::default() };
+    let cluster = etcd::Cluster::with(options);
+    let url = cluster.url();
+    excludes_over_tls(&format!("{}&{PATIENT}", url.split_once("&ca=").unwrap().0));
 }
 
 #[test]

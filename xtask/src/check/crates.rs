@@ -8,11 +8,12 @@ use crate::{
 /// Every published crate, with the workspace crates it may depend on.
 ///
 /// Dev-dependencies are exempt, since every crate is tested with `lock-testkit`.
-const MAY_DEPEND_ON: [(&str, &[&str]); 14] = [
+const MAY_DEPEND_ON: [(&str, &[&str]); 15] = [
     ("lock-core", &[]),
     ("lock-memory", &["lock-core"]),
     ("lock-register", &["lock-core"]),
     ("lock-testkit", &["lock-core", "lock-memory", "lock-recipes", "lock-register"]),
+    ("lock-etcd", &["lock-core"]),
     ("lock-kubernetes", &["lock-core", "lock-register"]),
     ("lock-metrics", &["lock-core"]),
     ("lock-mysql", &["lock-core", "lock-register"]),
@@ -25,6 +26,7 @@ const MAY_DEPEND_ON: [(&str, &[&str]); 14] = [
         "leasehold",
         &[
             "lock-core",
+            "lock-etcd",
             "lock-kubernetes",
             "lock-memory",
             "lock-metrics",

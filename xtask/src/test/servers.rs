@@ -47,13 +47,10 @@ pub(super) fn ensure_prometheus() -> Result {
     Ok(())
 }
 
-/// Installs etcd and the Kubernetes programs if they are missing. Returns the environment variable
-/// that the tests need to find the latter.
+/// Installs the Kubernetes programs if they are missing. Returns the environment variable
+/// that the tests need to find them.
 pub(super) fn ensure_kubernetes() -> Result<(&'static str, PathBuf)> {
     const VARIABLE: &str = "LOCK_TEST_KUBERNETES";
-    if !runs("etcd --version") {
-        install(&["etcd-server"])?;
-    }
     let programs = match env::var_os(VARIABLE) {
         Some(programs) => programs.into(),
         None => tools::from_conda_forge(
@@ -74,12 +71,15 @@ fn runs(words: &str) -> bool {
 
 /// Lists the Debian packages whose programs are missing.
 fn missing() -> Vec<&'static str> {
+    let has_etcd = env::var_os("LOCK_TEST_ETCD").is_some();
     let found = [
         ("redis-server", server().is_some()),
         ("postgresql", runs("postgres --version") || Path::new("/usr/lib/postgresql").is_dir()),
         ("pgbouncer", runs("pgbouncer --version")),
         ("mariadb-server-core", runs("mariadbd --version")),
         ("mariadb-client-core", runs("mariadb --version")),
+        ("etcd-server", has_etcd || runs("etcd --version")),
+        ("etcd-client", has_etcd || runs("etcdctl version")),
         ("openssl", runs("openssl version")),
     ];
     found.into_iter().filter(|(_, found)| !found).map(|(package, _)| package).collect()

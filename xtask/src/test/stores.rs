@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::run::Result;
 
 /// Each store, and the last segment of its suite's name.
-const STORES: [(&str, &str); 4] = [
+const STORES: [(&str, &str); 5] = [
     ("Redis", "redis_tcp"),
     ("PostgreSQL", "postgres_with_every_hook"),
     ("MariaDB", "mariadb"),
     ("SQLite", "sqlite"),
+    ("etcd", "etcd"),
 ];
 
 /// The suite whose cases define a full run. Names alone are not enough, because the much smaller
@@ -56,6 +57,7 @@ mod tests {
             "servers::conformance::redis_tcp",
             "all::conformance::postgres_with_every_hook",
             "conformance::sqlite",
+            "cluster::suites::etcd",
         ]);
         assert_eq!(check(&(others.clone() + &report(&["conformance::mariadb"]))), Ok(()));
 
