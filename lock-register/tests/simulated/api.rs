@@ -106,7 +106,9 @@ impl State {
     /// Gives an object a new version, and returns it for changing.
     fn modify(&mut self, name: &str) -> &mut Object {
         self.revision += 1;
-        self.watched.get(name).map(|writes| writes.send_replace(()));
+        if let Some(writes) = self.watched.get(name) {
+            writes.send_replace(());
+        }
         let object = self.objects.entry(name.to_owned()).or_default();
         object.version.revision = self.revision;
         object
