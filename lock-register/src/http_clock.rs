@@ -39,9 +39,10 @@ const MAX_DISTANCE: Duration = Duration::from_secs(60 * 60);
 /// use lock_register::HttpClock;
 /// use std::time::Duration;
 ///
+/// # let date = httpdate::fmt_http_date(std::time::SystemTime::now());
 /// let clock = HttpClock::new().with_skew(Duration::from_secs(5));
 /// // Pass the headers `Date` and `Age` of the response that returned the record.
-/// let time = clock.read(Some("Sat, 26 Dec 2026 09:00:00 GMT"), None)?;
+/// let time = clock.read(Some(&date), None)?;
 /// assert!(time.error() >= Duration::from_secs(6));
 /// # Ok::<(), lock_core::Error>(())
 /// ```
