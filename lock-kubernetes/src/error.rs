@@ -95,10 +95,8 @@ pub(crate) fn building(error: kube::Error) -> Error {
 fn plugin(error: &kube::Error) -> Option<Error> {
     let mut causes = std::iter::successors(error.source(), |&cause| cause.source());
     let message = match causes.find_map(|cause| cause.downcast_ref())? {
-        AuthError::AuthExecRun { status, .. } => {
-            format!(
-                "the kubeconfig's credential plugin failed with {status}; try it with `kubectl`"
-            )
+        AuthError::AuthExecRun { .. } => {
+            "the kubeconfig's credential plugin failed; try it with `kubectl`".into()
         }
         AuthError::AuthExecParse(_) | AuthError::AuthExec(_) | AuthError::ParseTokenKey(_) => {
             "the kubeconfig's credential plugin returned no credentials; try it with `kubectl`"

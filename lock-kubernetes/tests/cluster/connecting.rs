@@ -109,7 +109,7 @@ async fn unusable_kubeconfigs_are_explained_without_their_secrets() {
     };
     for (old, new, kind, says) in [
         (&*token, format!("{token} ]"), ErrorKind::Misconfigured, "malformed"),
-        (&token, plugin("echo $SECRET; exit 3"), ErrorKind::Denied, "exit status: 3"),
+        (&token, plugin("echo $SECRET; exit 3"), ErrorKind::Denied, "plugin failed"),
         (&token, plugin("echo $SECRET"), ErrorKind::Denied, "returned no credentials"),
         (&token, "tokenFile: /no/such/file".into(), ErrorKind::Denied, "/no/such/file"),
         ("current-context: test", "current-context: gone".into(), ErrorKind::Misconfigured, "gone"),
