@@ -55,9 +55,9 @@ conformance!(kubernetes, || async {
         // A lease is extended by the resolution of `Date`, and then expires on a whole second.
         .granularity(Duration::from_secs(1))
         .late_by(Duration::from_secs(2))
-        .cut_with(move || std::future::ready(cutting.cut()))
-        .mute_with(move |on| std::future::ready(muting.mute(on)))
-        .refuse_with(move |on| std::future::ready(refusing.refuse(on)))
+        .cut_with(move || { cutting.cut(); async {} })
+        .mute_with(move |on| { muting.mute(on); async {} })
+        .refuse_with(move |on| { refusing.refuse(on); async {} })
         .deny_with(move |denied| {
             let namespace = denying.clone();
             async move { namespace.allow(!denied).await }

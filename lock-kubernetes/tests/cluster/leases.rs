@@ -253,3 +253,24 @@ async fn only_idle_leases_that_we_created_are_deleted() {
         assert_eq!(namespace.lease(key).await.is_null(), key == "idle", "{key}");
     }
 }
+
+/// The fixture is a dump of the Lease that the first version wrote. Never change it.
+#[tokio::test]
+async fn a_stored_lease_still_holds_its_key() {
+    let (namespace, key) = (Namespace::create().await, "invoice/42");
+    let lease = serde_json::from_str(include_str!("lease.json")).unwrap();
+    namespace.expect(Method::POST, &namespace.leases(), lease).await;
+    // Its lease has expired since.
+    namespace.edit_record(key, |record| record["holders"][0]["ends"] = (1_u64 << 60).into()).await;
+    let locks = namespace.locks().await;
+    let listed = locks.list("invoice/").next_page().await.unwrap().unwrap();
+    let [(_, occupancy)] = &listed[..] else { panic!("{listed:?}") };
+    let (holder, token) = (occupancy.holder().unwrap(), 1_798_281_681_438_830);
+    assert_eq!(holder.metadata().to_string(), "pod-1");
+    assert_eq!(holder.fencing().unwrap().as_u64(), token);
+    assert!(locks.lock(key).try_acquire().await.unwrap_err().is_contended());
+    assert!(locks.revoke(key, holder.fencing().unwrap()).await.unwrap());
+    assert_eq!(namespace.holder(key).await, "");
+    let next = locks.lock(key).try_acquire().await.unwrap();
+    assert!(next.fencing_token().unwrap().as_u64() > token);
+}
