@@ -1,7 +1,7 @@
 //! Requests to the cluster, through whichever member currently works.
 //!
-//! A request is sent again only if etcd has rejected its auth token, and so cannot have applied it.
-//! After any other failure the caller decides, and the next request goes to another member.
+//! A request is sent again only if etcd says that it has not run it, because of its auth token or a
+//! backlog. After any other failure the caller decides, and the next request goes to another member.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -33,6 +33,9 @@ const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Every change to a user or role invalidates tokens, and such changes often come in a series.
 const MAX_LOGINS: u32 = 5;
+
+/// Each rejection for a backlog takes a second, so the caller's timeout usually comes first.
+const MAX_BACKLOG_WAITS: u32 = 30;
 
 /// A lease that has just been granted.
 #[derive(Clone, Copy)]
@@ -156,11 +159,12 @@ impl Client {
     }
 
     async fn call_each<R: Request>(&self, requests: &[R]) -> Result<Vec<R::Response>> {
-        let mut logins = 0;
+        let (mut logins, mut waits) = (0, 0);
         loop {
             let connection = self.connection().await?;
             match self.attend(&connection, R::METHOD, connection.call_each(requests)).await {
                 Err(error) if needs_login(&error) && logins < MAX_LOGINS => logins += 1,
+                Err(error) if is_backlog(&error) && waits < MAX_BACKLOG_WAITS => waits += 1,
                 result => return result,
             }
         }
@@ -200,12 +204,9 @@ impl Client {
     }
 
     fn fail_over(&self, connection: &Connection) {
-        // A late failure on an old connection says nothing about the current member.
-        if !connection.retired.is_cancelled() {
-            tracing::debug!(endpoint = %connection.authority(), "leaving an etcd member");
-            self.dialer.avoid(connection);
-            connection.retired.cancel();
-        }
+        tracing::debug!(endpoint = %connection.authority(), "leaving an etcd member");
+        self.dialer.avoid(connection);
+        connection.retired.cancel();
     }
 
     /// Returns this runtime's connection, opening one if necessary.
@@ -285,6 +286,10 @@ impl Watcher<'_> {
 /// `NoUser` means that authentication was enabled after the connection was opened.
 fn needs_login(error: &Error) -> bool {
     matches!(Reason::of(error), Some(Reason::StaleToken | Reason::NoUser))
+}
+
+fn is_backlog(error: &Error) -> bool {
+    Reason::of(error) == Some(Reason::Backlog)
 }
 
 /// Marks the error of a request that cannot have changed any lock.

@@ -88,7 +88,9 @@ impl Dialer {
     pub(super) fn avoid(&self, connection: &Connection) {
         let mut authorities = self.endpoints.iter().map(|endpoint| &endpoint.authority);
         if let Some(index) = authorities.position(|one| one == connection.authority()) {
-            self.preferred.store(index + 1, Ordering::Relaxed);
+            // A late failure on an old connection says nothing about another member.
+            let order = Ordering::Relaxed;
+            let _ = self.preferred.compare_exchange(index, index + 1, order, order);
         }
     }
 

@@ -30,13 +30,15 @@ pub(crate) enum Reason {
     NoLease,
     NoLeader,
     Compacted,
+    /// The leader gave up on a lease request after waiting a second for earlier writes.
+    Backlog,
     /// The member cannot serve the request, though another one might.
     MemberFailed,
     Other,
 }
 
 /// etcd uses one status code for unrelated errors, so its own clients also go by the message.
-const MESSAGES: [(&str, Reason); 13] = [
+const MESSAGES: [(&str, Reason); 14] = [
     ("invalid auth token", Reason::StaleToken),
     ("revision of auth store is old", Reason::StaleToken),
     ("revision in header is old", Reason::StaleToken),
@@ -50,6 +52,7 @@ const MESSAGES: [(&str, Reason); 13] = [
     ("not supported for learner", Reason::MemberFailed),
     // The member has a backlog, or has applied nothing since it caught up from a snapshot.
     ("too many requests", Reason::MemberFailed),
+    ("waiting for the applied index", Reason::Backlog),
     ("has been compacted", Reason::Compacted),
 ];
 
