@@ -34,6 +34,11 @@ pub(crate) enum Library {
     GetLock,
     Flock,
     MutexMap,
+    /// `etcd-client`, with a new lease for each lock or with leases that it reuses.
+    #[cfg(feature = "etcd")]
+    EtcdClient {
+        reuses_leases: bool,
+    },
 }
 
 pub(crate) enum Client {
@@ -43,6 +48,8 @@ pub(crate) enum Client {
     GetLock(mysql_async::Pool),
     Flock(PathBuf),
     MutexMap(std::sync::Mutex<HashMap<String, Arc<Mutex<()>>>>),
+    #[cfg(feature = "etcd")]
+    Etcd(Arc<crate::etcd::Rival>),
 }
 
 pub(crate) enum Guard {
@@ -52,6 +59,8 @@ pub(crate) enum Guard {
     GetLock(mysql_async::Conn, String),
     Flock(File),
     MutexMap(OwnedMutexGuard<()>),
+    #[cfg(feature = "etcd")]
+    Etcd(crate::etcd::Held),
 }
 
 /// A lock's number, and the name derived from it.
@@ -73,7 +82,10 @@ impl Client {
         let location = plain.split_once("://").map_or(plain, |(_, location)| location);
         Ok(match library {
             Library::Leasehold | Library::Racing | Library::Reader => {
-                Self::Leasehold(leasehold::connect(url).await?, library)
+                let registry = leasehold::registry();
+                #[cfg(feature = "etcd")]
+                let registry = registry.replacing(lock_etcd::factory());
+                Self::Leasehold(registry.connect(url).await?, library)
             }
             Library::Rslock => {
                 let urls = location.split(',').map(|host| format!("redis://{host}"));
@@ -94,6 +106,10 @@ impl Client {
             }
             Library::Flock => Self::Flock(location.into()),
             Library::MutexMap => Self::MutexMap(Default::default()),
+            #[cfg(feature = "etcd")]
+            Library::EtcdClient { reuses_leases } => {
+                Self::Etcd(crate::etcd::Rival::connect(location, reuses_leases).await?)
+            }
         })
     }
 
@@ -138,6 +154,8 @@ impl Client {
                 };
                 Guard::MutexMap(mutex.lock_owned().await)
             }
+            #[cfg(feature = "etcd")]
+            Self::Etcd(rival) => Guard::Etcd(rival.acquire(name, TTL).await?),
         })
     }
 }
@@ -164,6 +182,8 @@ impl Guard {
             }
             Self::Flock(file) => drop(file),
             Self::MutexMap(guard) => drop(guard),
+            #[cfg(feature = "etcd")]
+            Self::Etcd(held) => held.release().await?,
         }
         Ok(())
     }

@@ -1,6 +1,8 @@
 //! The benchmarks' command line. `docs/benchmarks.md` describes the method and has the results.
 
 mod burst;
+#[cfg(feature = "etcd")]
+mod etcd;
 mod instructions;
 mod interop;
 mod library;

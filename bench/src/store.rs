@@ -67,6 +67,24 @@ pub(crate) const ALL: &[Store] = &[
         reach: Reach::Network,
         start: start_mysql,
     },
+    #[cfg(feature = "etcd")]
+    Store {
+        name: "etcd",
+        title: "etcd",
+        rival: ("`etcd-client`", Library::EtcdClient { reuses_leases: false }),
+        rows: &scenario::ALL,
+        reach: Reach::Network,
+        start: start_etcd,
+    },
+    #[cfg(feature = "etcd")]
+    Store {
+        name: "etcd",
+        title: "etcd",
+        rival: ("`etcd-client`, reusing leases", Library::EtcdClient { reuses_leases: true }),
+        rows: &[&LATENCY],
+        reach: Reach::Network,
+        start: start_etcd,
+    },
     Store {
         name: "sqlite",
         title: "SQLite",
@@ -119,4 +137,17 @@ fn start_mysql() -> Server {
     let version = server.run("SELECT SUBSTRING_INDEX(VERSION(), '-', 1)");
     let url = format!("{}?migrate=on", server.url());
     Server { url, version: Some(format!("{product} {version}")), _running: Box::new(server) }
+}
+
+#[cfg(feature = "etcd")]
+fn start_etcd() -> Server {
+    use lock_harness::etcd::{Cluster, Options};
+
+    let cluster = Cluster::with(Options { fsync: true, ..Options::default() });
+    cluster.run("auth disable");
+    // Both libraries talk to the leader, since the rival would otherwise use all members in turn.
+    let url = format!("etcd://127.0.0.1:{}", cluster.members[0].port);
+    let status = cluster.run("endpoint status");
+    let version = status.split(", ").nth(2).map(|version| format!("etcd {version}"));
+    Server { url, version, _running: Box::new(cluster) }
 }
