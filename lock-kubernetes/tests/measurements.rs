@@ -66,9 +66,9 @@ impl Cluster {
     /// Starts a server that logs each request for a Lease.
     fn start() -> Self {
         let directory = lock_harness::directory().keep();
-        let policy = "{apiVersion: audit.k8s.io/v1, kind: Policy, \
-                      omitStages: [ResponseStarted, ResponseComplete], \
-                      rules: [{level: Metadata, resources: [{group: coordination.k8s.io}]}]}";
+        let policy = "apiVersion: audit.k8s.io/v1\nkind: Policy\n\
+                      omitStages: [ResponseStarted, ResponseComplete]\n\
+                      rules: [{level: Metadata, resources: [{group: coordination.k8s.io}]}]";
         fs::write(directory.join("policy"), policy).unwrap();
         let server = Server::with(&[
             format!("--audit-policy-file={}/policy", directory.display()),
@@ -82,9 +82,11 @@ impl Cluster {
         let server = &self.server;
         server.kubectl(&["create", "serviceaccount", account]);
         let subject = format!("--serviceaccount={NAMESPACE}:{account}");
-        // The scheduler needs more than Leases before it starts to contend.
+        // The scheduler needs more than Leases, and `kube-lease-manager` needs `patch`.
         let [kind, rights] = match role {
-            "client-go" => ["clusterrolebinding", "--clusterrole=cluster-admin"],
+            "client-go" | "kube-lease-manager" => {
+                ["clusterrolebinding", "--clusterrole=cluster-admin"]
+            }
             _ => ["rolebinding", "--role=locks"],
         };
         server.kubectl(&["create", kind, account, rights, &subject]);
