@@ -7,6 +7,7 @@ use std::time::{Instant, SystemTime};
 
 use lock_core::backend::Ttl;
 use lock_core::{Error, ErrorKind, Result};
+use tokio::sync::Semaphore;
 
 use super::renew::Moves;
 use crate::config::EtcdConfig;
@@ -26,6 +27,9 @@ pub(crate) struct Store {
     pub(super) waiters: Arc<Waiters>,
     pub(super) busy: BusyLocks,
     pub(super) moves: Moves,
+    /// Limits the moves of batches. After a leader change, thousands would otherwise run at once,
+    /// and time out with their leases granted but their keys not yet written.
+    pub(super) move_slots: Semaphore,
     /// The lease that new tombstones share, and when it was requested.
     pub(super) tombstone_lease: Mutex<Option<(i64, Instant)>>,
     /// The base of fencing tokens as last read, or zero. Every grant verifies it.
@@ -41,6 +45,7 @@ impl Store {
             waiters: Arc::default(),
             busy: BusyLocks::new(),
             moves: Moves::default(),
+            move_slots: Semaphore::new(config.max_requests),
             tombstone_lease: Mutex::default(),
             base: AtomicU64::new(0),
         })

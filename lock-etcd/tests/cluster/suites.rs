@@ -1,7 +1,7 @@
 //! The conformance and factory suites, as the user with the minimal role.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use lock_core::connection::{CredentialSource, Credentials};
@@ -14,15 +14,15 @@ use lock_testkit::{FactorySubject, Foreign, Rotation, Subject, conformance, fact
 use crate::support::{Admin, TIMEOUT, config, provider, unique_prefix, when_available};
 
 /// Returns the common cluster, with a user `stranger` who has no role.
-fn cluster() -> Arc<Arc<Cluster>> {
-    static CLUSTER: Shared<Arc<Cluster>> = Shared::new();
-    CLUSTER.get(|| {
-        let cluster = Cluster::common();
-        if !cluster.run("user list").contains("stranger") {
-            cluster.run("user add stranger:s3cret");
-        }
-        cluster
-    })
+fn cluster() -> Arc<Cluster> {
+    static PREPARED: Mutex<Weak<Cluster>> = Mutex::new(Weak::new());
+    let cluster = Cluster::common();
+    let mut prepared = PREPARED.lock().unwrap();
+    if prepared.as_ptr() != Arc::as_ptr(&cluster) {
+        cluster.run("user add stranger:s3cret");
+        *prepared = Arc::downgrade(&cluster);
+    }
+    cluster
 }
 
 /// One case's prefix, and its proxies to the leader and to a follower.
@@ -31,7 +31,7 @@ struct Site {
     admin: Admin,
     proxies: [Proxy; 2],
     is_denied: AtomicBool,
-    cluster: Arc<Arc<Cluster>>,
+    cluster: Arc<Cluster>,
 }
 
 impl Site {
@@ -148,7 +148,10 @@ async fn rotation() -> Rotation {
         Admin::new(cluster.members[0].port).set_password("app", &password);
         std::future::ready(())
     };
-    Rotation::new(url, set_password, move || std::future::ready(proxy.cut()))
+    Rotation::new(url, set_password, move || {
+        proxy.cut();
+        std::future::ready(())
+    })
 }
 
 factory_conformance!(urls, || async {
