@@ -8,11 +8,13 @@ use crate::{
 /// Every published crate, with the workspace crates it may depend on.
 ///
 /// Dev-dependencies are exempt, since every crate is tested with `lock-testkit`.
-const MAY_DEPEND_ON: [(&str, &[&str]); 13] = [
+const MAY_DEPEND_ON: [(&str, &[&str]); 15] = [
     ("lock-core", &[]),
     ("lock-memory", &["lock-core"]),
     ("lock-register", &["lock-core"]),
     ("lock-testkit", &["lock-core", "lock-memory", "lock-recipes", "lock-register"]),
+    ("lock-etcd", &["lock-core"]),
+    ("lock-kubernetes", &["lock-core", "lock-register"]),
     ("lock-metrics", &["lock-core"]),
     ("lock-mysql", &["lock-core", "lock-register"]),
     ("lock-postgres", &["lock-core"]),
@@ -24,6 +26,8 @@ const MAY_DEPEND_ON: [(&str, &[&str]); 13] = [
         "leasehold",
         &[
             "lock-core",
+            "lock-etcd",
+            "lock-kubernetes",
             "lock-memory",
             "lock-metrics",
             "lock-mysql",

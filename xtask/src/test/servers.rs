@@ -1,8 +1,14 @@
 //! Finds or installs the servers that the tests start.
 
-use std::{env, path::Path};
+use std::{
+    env,
+    path::{Path, PathBuf},
+};
 
-use crate::run::{Result, command, output, run};
+use crate::{
+    run::{Result, command, output, run},
+    tools,
+};
 
 /// The oldest major version of Redis that runs all tests.
 const MINIMUM: u32 = 7;
@@ -41,18 +47,39 @@ pub(super) fn ensure_prometheus() -> Result {
     Ok(())
 }
 
+/// Installs the Kubernetes programs if they are missing. Returns the environment variable
+/// that the tests need to find them.
+pub(super) fn ensure_kubernetes() -> Result<(&'static str, PathBuf)> {
+    const VARIABLE: &str = "LOCK_TEST_KUBERNETES";
+    let programs = match env::var_os(VARIABLE) {
+        Some(programs) => programs.into(),
+        None => tools::from_conda_forge(
+            "kubernetes-1.34",
+            "kubernetes-server=1.34 kubernetes-client=1.34",
+        )
+        .map_err(|error| {
+            format!("{error}; or set {VARIABLE} to the directory with kube-apiserver")
+        })?
+        .join("bin"),
+    };
+    Ok((VARIABLE, programs))
+}
+
 fn runs(words: &str) -> bool {
     output(command(words)).is_ok()
 }
 
 /// Lists the Debian packages whose programs are missing.
 fn missing() -> Vec<&'static str> {
+    let has_etcd = env::var_os("LOCK_TEST_ETCD").is_some();
     let found = [
         ("redis-server", server().is_some()),
         ("postgresql", runs("postgres --version") || Path::new("/usr/lib/postgresql").is_dir()),
         ("pgbouncer", runs("pgbouncer --version")),
         ("mariadb-server-core", runs("mariadbd --version")),
         ("mariadb-client-core", runs("mariadb --version")),
+        ("etcd-server", has_etcd || runs("etcd --version")),
+        ("etcd-client", has_etcd || runs("etcdctl version")),
         ("openssl", runs("openssl version")),
     ];
     found.into_iter().filter(|(_, found)| !found).map(|(package, _)| package).collect()
