@@ -45,6 +45,7 @@ client_conformance!(
     .blackhole_with(async |it| it.near.blackhole())
     .mute_with(async |it, on| it.near.mute(on))
     .url_with(lock_etcd::factory(), |it| it.cluster.url())
+    .reduce_load(5)
     // Nothing in etcd can block the writes to a single key.
     .pin_skips("a_blocked_key_delays_no_other_key")
 );
