@@ -148,7 +148,8 @@ fn quorum(scheme: &str, name: &str, nodes: Arc<Vec<Server>>, options: &str) -> F
 factory_conformance!(redlock, || async {
     quorum("redlock", "127.0.0.1", THREE.get(|| three(Server::start)), "").rotation(|| async {
         let nodes = three(Server::start);
-        let url = format!("redlock://{}?node_timeout=1s", hosts("127.0.0.1", &nodes));
+        // A node's timeout covers logging in again, and must stay below the case's request timeout.
+        let url = format!("redlock://{}?node_timeout=3s", hosts("127.0.0.1", &nodes));
         rotation(&url, nodes, Vec::as_slice)
     })
 });

@@ -9,7 +9,7 @@ mod processes;
 mod recipes;
 mod runner;
 mod runtimes;
-mod stalls;
+pub(crate) mod stalls;
 mod store;
 mod subject;
 
