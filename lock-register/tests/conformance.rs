@@ -87,3 +87,15 @@ client_conformance!(
     )
     .pin_skips(include_str!("skips/register_clients.txt"))
 );
+
+// The pace of Kubernetes, with the time unit that the suite uses in real time.
+conformance!(queue_with_rare_polls, Pace::Paused, || async {
+    let day = Duration::from_secs(1_700_000_000);
+    let store = Memory::with_watch(&TokioClock::starting_at(SystemTime::UNIX_EPOCH + day), day);
+    let provider =
+        || store.provider_polling_every(Duration::from_secs(5)).with_values().with_queue();
+    Subject::new(provider())
+        .another(provider())
+        .unit(Duration::from_millis(500))
+        .pin_skips(include_str!("skips/queue.txt"))
+});

@@ -99,7 +99,14 @@ impl Memory {
 
     /// Connects to the register.
     pub(crate) fn provider(self: &Arc<Self>) -> RegisterProvider<Arc<Self>> {
+        self.provider_polling_every(Duration::ZERO)
+    }
+
+    pub(crate) fn provider_polling_every(
+        self: &Arc<Self>,
+        interval: Duration,
+    ) -> RegisterProvider<Arc<Self>> {
         let info = ProviderInfo::new("register").with_clock(Arc::new(self.clock));
-        RegisterProvider::new(Arc::clone(self), info)
+        RegisterProvider::new(Arc::clone(self), info.with_poll_interval(interval))
     }
 }

@@ -386,7 +386,9 @@ pub async fn w3_a_dead_backend_is_reported_to_everybody_in_line(subject: &Subjec
         let error = waiter.await.unwrap().unwrap_err();
         assert_kind(&error, ErrorKind::Unavailable, "the store is down");
     }
-    let (took, max) = (elapsed(subject.clock(), died), subject.units(12));
+    // The first waiter notices the outage at its next poll.
+    let max = subject.units(12) + client.info().poll_interval();
+    let took = elapsed(subject.clock(), died);
     assert!(
         took < max,
         "guarantee W3: all 50 waiters should get the error within {max:?}, but took {took:?}"
