@@ -9,7 +9,7 @@ mod processes;
 mod recipes;
 mod runner;
 mod runtimes;
-pub(crate) mod stalls;
+mod stalls;
 mod store;
 mod subject;
 

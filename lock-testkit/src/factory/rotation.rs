@@ -5,7 +5,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::Duration;
 
 use lock_core::connection::Credentials;
 use lock_core::registry::{LocksConfig, ProviderConfig};
@@ -16,7 +16,6 @@ use tokio::task::JoinSet;
 use super::subject::FactorySubject;
 use super::table;
 use super::text::Parts;
-use crate::client::stalls::Stalls;
 
 pub(super) type Pending<T> = Pin<Box<dyn Future<Output = T>>>;
 
@@ -137,30 +136,6 @@ async fn lead(client: LockClient, key: String, elected: mpsc::UnboundedSender<Le
     let _ = client.lock(key).ttl(TTL).run(work).await;
 }
 
-/// Watches for what makes a request fail or a lease end regardless of the rotation.
-struct Machine {
-    stalls: Stalls,
-    started: (Instant, SystemTime),
-}
-
-impl Machine {
-    fn watch() -> Self {
-        let stalls = Stalls::default();
-        stalls.add_this_thread();
-        stalls.watch();
-        Self { stalls, started: (Instant::now(), SystemTime::now()) }
-    }
-
-    /// Returns what the machine did that could have used up a timeout or lease of this length.
-    fn fault(&self, time: Duration) -> Option<String> {
-        // A local server expires leases by this clock.
-        let wall_time = self.started.1.elapsed().unwrap_or_default();
-        let jump = wall_time.saturating_sub(self.started.0.elapsed());
-        let jumped = (jump >= time / 2).then(|| format!("the wall clock jumped by {jump:.1?}"));
-        jumped.or_else(|| self.stalls.excuse(time).err().map(|skip| skip.reason))
-    }
-}
-
 pub(super) async fn check(subject: &FactorySubject, rotation: Rotation) {
     let url = Parts::of(&rotation.url);
     let current = Arc::new(Mutex::new(url.decoded_credentials()));
@@ -181,7 +156,6 @@ pub(super) async fn check(subject: &FactorySubject, rotation: Rotation) {
     let source = table::source(move || Ok(current.lock().unwrap().clone()));
     let by_callback = ProviderConfig::new(secret.url.url()).with_credentials(source);
     let by_callback = subject.expect_ok("connecting with a callback", connect(&by_callback)).await;
-    let machine = Machine::watch();
     let holders = [
         Holder::start(subject, "file", by_file).await,
         Holder::start(subject, "callback", by_callback).await,
@@ -212,11 +186,6 @@ pub(super) async fn check(subject: &FactorySubject, rotation: Rotation) {
         }
         let when = format!("a rotation (connections closed: {closes}, secret {late} s late)");
         let failures: Vec<_> = acquisitions.join_all().await.into_iter().flatten().collect();
-        if !failures.is_empty()
-            && let Some(fault) = machine.fault(REQUEST_TIMEOUT)
-        {
-            return subject.skip_as_slow(fault);
-        }
         assert!(
             failures.is_empty(),
             "every acquisition and release should survive {when}, but {} failed, such as {}",
@@ -224,14 +193,7 @@ pub(super) async fn check(subject: &FactorySubject, rotation: Rotation) {
             subject.redacted(&failures[0])
         );
         for Holder { name, guard, leadership, .. } in &holders {
-            let renewed = guard.renew().await;
-            let limit = if guard.is_held() && leadership.is_held() { REQUEST_TIMEOUT } else { TTL };
-            if (renewed.is_err() || !leadership.is_held())
-                && let Some(fault) = machine.fault(limit)
-            {
-                return subject.skip_as_slow(fault);
-            }
-            subject.expect_ok(&format!("renewing ({name}) after {when}"), async { renewed }).await;
+            subject.expect_ok(&format!("renewing ({name}) after {when}"), guard.renew()).await;
             assert!(leadership.is_held(), "the leader ({name}) should survive {when}");
         }
     }
