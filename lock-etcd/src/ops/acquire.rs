@@ -1,7 +1,7 @@
 //! Attempts: taking a free lock, joining the queue, and confirming a grant.
 //!
 //! An attempt decides from a view of the lock, and writes under conditions that hold only if the
-//! decision is still right. A refused write returns a fresh view. The first view may therefore be a
+//! decision is still right. A failed write returns a fresh view. The first view may therefore be a
 //! guess, and each repetition means that another claim has made progress.
 
 use lock_core::backend::{Attempt, Busy, Effect, Grant, Mode};
@@ -130,7 +130,7 @@ impl EtcdLock {
     }
 
     /// Writes the claim as a holder, at its `position` in the queue or as a newcomer. Returns a
-    /// fresh view if the write is refused.
+    /// fresh view if the comparison fails.
     ///
     /// The lease was granted during this attempt, so no leader, past or present, can have a deadline
     /// for it that is earlier than one TTL after the attempt began.

@@ -98,7 +98,7 @@ impl Revoke for Store {
         let has_token = |entry: &Entry| {
             entry.hold().is_some_and(|hold| hold.token.at(entry.modified) == fencing.as_u64())
         };
-        // The write is refused if the holder has just moved to another lease.
+        // The comparison fails if the holder has just moved to another lease.
         loop {
             let line = self.read_line(&self.keys.line(key)).await?;
             let Some(entry) = line.entries.into_iter().find(has_token) else {
