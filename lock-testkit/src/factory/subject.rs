@@ -234,10 +234,6 @@ impl FactorySubject {
         self.reruns.lock().unwrap_or_else(PoisonError::into_inner).push(self.redacted(error));
     }
 
-    pub(super) fn skip_as_slow(&self, reason: String) {
-        self.skip.set(SkipKind::Slow, reason);
-    }
-
     /// Returns the report of a case that has not failed, checked against the pinned skips.
     pub(super) fn report(&self, case: &str, all: &[&str]) -> CaseReport {
         let reruns = self.reruns.lock().unwrap_or_else(PoisonError::into_inner).clone();
