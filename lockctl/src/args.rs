@@ -13,6 +13,8 @@ use crate::status::{ResetArgs, StatusArgs};
 
 /// Run commands under a distributed lock, and inspect and free locks.
 ///
+/// Locks can be kept in Redis, PostgreSQL, MySQL, MariaDB, etcd, Kubernetes or a SQLite file.
+///
 /// The store is selected by `--url`, `--provider` or the variable `LOCK_DEFAULT`. Otherwise, locks
 /// are kept in `~/.local/state/lockctl/locks.db`, which only excludes this user's processes on this
 /// host.
@@ -53,6 +55,9 @@ Exit codes: the command's own, or 128 + the signal that terminated it. Otherwise
 #[derive(Args, Clone, Debug)]
 pub(crate) struct StoreArgs {
     /// Use the store at this URL, such as `redis://db-1` or `postgres://app@db-1/app`.
+    ///
+    /// Other stores have URLs such as `mysql://app@db-1/app`, `etcd://etcd-1:2379`,
+    /// `kubernetes://namespace` and `sqlite:///var/lib/locks.db`.
     ///
     /// Other users of the host can see command-line arguments. If the URL has a password, put it in
     /// `LOCK_<NAME>_URL` and use `--provider`.
@@ -225,7 +230,7 @@ pub(crate) struct ListArgs {
     /// Include job markers, the keys that record completed runs.
     #[arg(long)]
     pub(crate) all: bool,
-    /// Only list locks that have been held for at least this long.
+    /// Only list locks that have been held for at least this long. Does not work on etcd.
     #[arg(long, value_parser = time, value_name = "TIME")]
     pub(crate) held_longer_than: Option<Duration>,
 }
