@@ -8,7 +8,7 @@ use lock_core::{Capability, FencingToken, LockKey, OwnerFingerprint};
 
 use super::queue::Queued;
 use super::{
-    expect_held, expect_lost, expect_not_held, expect_same, expect_undone, grant, release,
+    expect_held, expect_lost, expect_not_held, expect_same, expect_undone, grant, release, renew,
 };
 use crate::Subject;
 use crate::handle::Handle;
@@ -69,10 +69,15 @@ pub async fn i2_k1_a_listing_compares_beginnings_byte_by_byte(subject: &Subject)
         return;
     }
     let names = ["a_b", "axb", "a%b", "a*b", "a[x]b", "A_b", "a\\b", "é/b", "a?b", "a=5fb", "a{b}"];
-    for name in names {
-        grant(&subject.lock(&subject.key(name), subject.long())).await;
+    let locks = names.map(|name| subject.lock(&subject.key(name), subject.long()));
+    for lock in &locks {
+        grant(lock).await;
     }
     for name in names {
+        // A listing may scan the whole store, so together they can outlast a lease.
+        for lock in &locks {
+            renew(lock).await;
+        }
         for end in name.char_indices().map(|(at, c)| at + c.len_utf8()) {
             let prefix = subject.key(&name[..end]);
             let found: Vec<_> = list(subject, prefix.as_str()).await.into_keys().collect();
