@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! leasehold/1 permit held owner=9f2c41d07be3a655 limit=3 ttl=30 term=4 seat=0 base=1798276601000000
+//! leasehold/1 shared held owner=18b6cc350d93d1b0 ttl=30 term=5 token=42 since=1798279000000
 //! leasehold/1 exclusive waiting owner=50c8e1f6a2d4937b
 //! ```
 //!
@@ -9,6 +10,7 @@
 //! fields are ignored.
 
 use std::fmt::Write as _;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use lock_core::backend::{Claim, Grant, Limit, Mode};
@@ -34,6 +36,8 @@ pub(crate) struct Hold {
     pub(crate) term: u64,
     pub(crate) seat: Option<u32>,
     pub(crate) token: Token,
+    /// When the holder acquired the lock, in milliseconds since 1970 by its own clock.
+    pub(crate) since: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -47,6 +51,10 @@ impl Hold {
     /// Returns the grant, given the revision at which the record was written.
     pub(crate) fn grant(&self, revision: i64) -> Grant {
         Grant::new(FencingToken::new(self.token.at(revision))).with_seat(self.seat)
+    }
+
+    pub(crate) fn acquired_at(&self) -> Option<SystemTime> {
+        SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(self.since?))
     }
 }
 
@@ -100,6 +108,9 @@ impl Record {
                 Token::Base(base) => field("base", base),
                 Token::Fixed(token) => field("token", token),
             }
+            if let Some(since) = hold.since {
+                field("since", since);
+            }
         }
         [line.as_bytes(), b"\n", &self.metadata].concat()
     }
@@ -112,6 +123,7 @@ impl Record {
             return None;
         };
         let (mut owner, mut limit, mut ttl, mut term, mut seat, mut token) = Default::default();
+        let mut since = None;
         for (name, text) in words.filter_map(|word| word.split_once('=')) {
             match name {
                 "owner" => owner = u64::from_str_radix(text, 16).ok(),
@@ -121,6 +133,7 @@ impl Record {
                 "seat" => seat = text.parse::<u32>().ok(),
                 "base" => token = text.parse().ok().map(Token::Base),
                 "token" => token = text.parse().ok().map(Token::Fixed),
+                "since" => since = text.parse().ok(),
                 _ => {}
             }
         }
@@ -131,7 +144,7 @@ impl Record {
             _ => return None,
         };
         let hold = match state {
-            "held" => Some(Hold { ttl: ttl?, term: term?, seat, token: token? }),
+            "held" => Some(Hold { ttl: ttl?, term: term?, seat, token: token?, since }),
             "waiting" => None,
             _ => return None,
         };
@@ -152,6 +165,7 @@ mod tests {
         for text in [
             "leasehold/1 permit held owner=9f2c41d07be3a655 limit=3 ttl=30 term=4 seat=0 base=17\n",
             "leasehold/1 shared held owner=0000000000000001 ttl=2 term=9 token=21\nworker\n7",
+            "leasehold/1 shared held owner=0000000000000001 ttl=2 term=9 base=17 since=1798\n",
             "leasehold/1 exclusive waiting owner=50c8e1f6a2d4937b\n",
         ] {
             assert_eq!(decode(text).unwrap().encode(), text.as_bytes());

@@ -230,7 +230,7 @@ pub(crate) struct ListArgs {
     /// Include job markers, the keys that record completed runs.
     #[arg(long)]
     pub(crate) all: bool,
-    /// Only list locks that have been held for at least this long. Does not work on etcd.
+    /// Only list locks that have been held for at least this long.
     #[arg(long, value_parser = time, value_name = "TIME")]
     pub(crate) held_longer_than: Option<Duration>,
 }

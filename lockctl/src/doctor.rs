@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant, SystemTime};
 
 use leasehold::backend::Finding;
-use leasehold::{Capability, Error, LockClient, OwnerToken};
+use leasehold::{Capability, Error, Holder, LockClient, OwnerToken};
 use serde_json::json;
 
 use crate::end::{Failure, Result};
@@ -91,9 +91,12 @@ async fn try_lock(locks: &LockClient, key: &str) -> leasehold::Result<Vec<Findin
         let started = Instant::now();
         let guard = locks.lock(key).try_acquire().await?;
         times.push(started.elapsed());
-        store_time = guard.fencing_token().map(|token| Duration::from_micros(token.as_u64()));
         guard.renew().await?;
-        locks.inspect(key).await?;
+        // A store that records the holder's time has none of its own to put into tokens.
+        let has_no_time =
+            locks.inspect(key).await?.holder().and_then(Holder::acquired_at).is_some();
+        let timestamp = guard.fencing_token().filter(|_| !has_no_time);
+        store_time = timestamp.map(|token| Duration::from_micros(token.as_u64()));
         guard.release().await?;
     }
     times.sort_unstable();

@@ -144,6 +144,9 @@ fn unlisted(occupancy: &Occupancy) -> Option<String> {
 /// Returns how long a lock has been held. On most stores, the fencing token is the time of the
 /// grant in microseconds since 1970.
 fn held_for(holder: &Holder) -> Option<Duration> {
+    if let Some(time) = holder.acquired_at() {
+        return Some(time.elapsed().unwrap_or_default());
+    }
     let granted = Duration::from_micros(holder.fencing()?.as_u64());
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).ok()?;
     let is_timestamp = granted < now + Duration::from_secs(60) && granted + MAX_AGE > now;

@@ -7,7 +7,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use lock_harness::redis::{Cluster, Sentinels};
 use lock_harness::{
@@ -24,16 +24,18 @@ fn binary() -> PathBuf {
     std::path::absolute(path).unwrap()
 }
 
-/// Prepares `lockctl run` for a shell script, as a user with an empty environment.
-fn run(home: &Path, url: &str, arguments: &[&str], script: &str) -> Command {
+/// Prepares `lockctl`, as a user with an empty environment.
+fn lockctl(home: &Path, url: &str, arguments: &[&str]) -> Command {
     let mut command = Command::new(binary());
     command.env_clear().env("PATH", std::env::var_os("PATH").unwrap()).env("HOME", home);
     command.env("LOCK_STORE_URL", url).current_dir(home).stdin(Stdio::null());
+    command.args(["--provider", "store"]).args(arguments);
     command
-        .args(["--provider", "store", "run", "--ttl", "1m"])
-        .args(arguments)
-        .args(["-c", script]);
-    command
+}
+
+/// Prepares `lockctl run` for a shell script.
+fn run(home: &Path, url: &str, arguments: &[&str], script: &str) -> Command {
+    lockctl(home, url, &[&["run", "--ttl", "1m"], arguments, &["-c", script]].concat())
 }
 
 /// Runs a command to its end, checks its exit code, and returns its standard error.
@@ -138,6 +140,28 @@ fn mysql() {
 fn etcd() {
     let cluster = etcd::Cluster::single(&[]);
     excludes(&format!("{}&{PATIENT}", cluster.url()));
+}
+
+/// The fencing tokens of the other stores are timestamps. etcd's stay near the time of its first lock.
+#[test]
+fn etcd_that_has_been_in_use_for_a_year() {
+    let (cluster, home) = (etcd::Cluster::single(&[]), directory());
+    let last_year = SystemTime::UNIX_EPOCH.elapsed().unwrap() - Duration::from_secs(365 * 86_400);
+    cluster.run(&format!("put {}%store/base {}", etcd::PREFIX, last_year.as_micros()));
+    let url = format!("{}&{PATIENT}", cluster.url());
+    let output = |arguments: &str| {
+        let arguments: Vec<_> = arguments.split(' ').collect();
+        String::from_utf8(lockctl(home.path(), &url, &arguments).output().unwrap().stdout).unwrap()
+    };
+
+    output("acquire fresh --ttl 1h --token-file token");
+    // Another TTL moves the lock to a new lease.
+    output("renew fresh --ttl 2h --token-file token");
+    let listed: serde_json::Value = serde_json::from_str(&output("list --json")).unwrap();
+    assert!(listed["holders"][0]["held_for_s"].as_f64().unwrap() < 3_600.0, "{listed}");
+    assert_eq!(output("list --held-longer-than 1h"), "");
+    let report = output("doctor");
+    assert!(report.contains("acquiring takes") && !report.contains("clock differs"), "{report}");
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! The optional trait for reporting who holds a key.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 
@@ -193,14 +193,15 @@ pub struct Holder {
     metadata: Metadata,
     remaining: Option<Duration>,
     fencing: Option<FencingToken>,
+    acquired_at: Option<SystemTime>,
     foreign: bool,
 }
 
 impl Holder {
     /// Creates an exclusive holder with only a fingerprint.
     pub fn new(owner: OwnerFingerprint) -> Self {
-        let (metadata, remaining, fencing) = Default::default();
-        Self { owner, mode: Mode::Exclusive, metadata, remaining, fencing, foreign: false }
+        let (mode, metadata, remaining, fencing, acquired_at) = Default::default();
+        Self { owner, mode, metadata, remaining, fencing, acquired_at, foreign: false }
     }
 
     /// Creates a holder that belongs to another lock library, from the value it stored.
@@ -235,6 +236,13 @@ impl Holder {
     #[must_use]
     pub fn with_fencing(mut self, fencing: impl Into<Option<FencingToken>>) -> Self {
         self.fencing = fencing.into();
+        self
+    }
+
+    /// Sets the time at which the holder acquired the lock, by its own clock.
+    #[must_use]
+    pub fn with_acquired_at(mut self, time: impl Into<Option<SystemTime>>) -> Self {
+        self.acquired_at = time.into();
         self
     }
 
@@ -273,5 +281,14 @@ impl Holder {
     /// Returns the grant's fencing token, or `None` if the store is not certain of it.
     pub fn fencing(&self) -> Option<FencingToken> {
         self.fencing
+    }
+
+    /// Returns the time at which the holder acquired the lock, by its own clock, if the store
+    /// records it.
+    ///
+    /// etcd does, because it has no timestamps of its own. On the other built-in stores, the fencing
+    /// token is the store's time of the grant in microseconds. Use either one only for display.
+    pub fn acquired_at(&self) -> Option<SystemTime> {
+        self.acquired_at
     }
 }

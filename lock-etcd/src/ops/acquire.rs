@@ -8,7 +8,7 @@ use lock_core::backend::{Attempt, Busy, Effect, Grant, Mode};
 use lock_core::{Error, ErrorKind, Result};
 
 use super::lock::EtcdLock;
-use super::store::{new_base, seconds};
+use super::store::{new_base, seconds, wall_micros};
 use crate::line::Line;
 use crate::mutex::lock;
 use crate::net::Lease;
@@ -150,7 +150,8 @@ impl EtcdLock {
         let mode = place.and_then(|place| place.mode()).unwrap_or(self.claim.mode());
         let seat = mode.limit().and_then(|_| line.seat(position.unwrap_or(line.entries.len())));
         let base = view.base.unwrap_or_else(|| new_base(line.revision));
-        let hold = Hold { ttl, term: lease.term, seat, token: Token::Base(base) };
+        let since = Some(wall_micros() / 1_000);
+        let hold = Hold { ttl, term: lease.term, seat, token: Token::Base(base), since };
 
         let mut conditions = self.conditions(line, position, mode);
         let record = Record::new(&self.claim, mode, Some(hold));

@@ -40,6 +40,7 @@ impl Store {
             Some(record) => Holder::new(record.owner)
                 .with_mode(record.mode)
                 .with_metadata(Metadata::from_stored(&record.metadata))
+                .with_acquired_at(record.hold.and_then(|hold| hold.acquired_at()))
                 .with_fencing(record.hold.and_then(|hold| hold.grant(entry.modified).fencing)),
         };
         Ok(holder.with_remaining(self.remaining(entry).await?))

@@ -95,9 +95,13 @@ impl Store {
 ///
 /// Revisions advance more slowly than that, so the tokens exceed those from before a data loss.
 pub(super) fn new_base(revision: i64) -> u64 {
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    let micros = u64::try_from(now.as_micros()).unwrap_or(u64::MAX);
-    micros.saturating_sub(revision.unsigned_abs()).clamp(1, MAX_BASE - 1)
+    wall_micros().saturating_sub(revision.unsigned_abs()).clamp(1, MAX_BASE - 1)
+}
+
+/// Returns this host's time in microseconds since 1970.
+pub(super) fn wall_micros() -> u64 {
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    u64::try_from(now.as_micros()).unwrap_or(u64::MAX)
 }
 
 /// Rounds a TTL up to the whole seconds that etcd counts in.
