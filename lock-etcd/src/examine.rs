@@ -40,6 +40,7 @@ impl Examine for Store {
                 "clients of different clusters can hold the same lock; list the members of only one",
             ));
         }
+        findings.extend(self.examine_quota().await?);
         findings.extend(self.examine_permission().await?);
         findings.extend(self.examine_history().await?);
         findings.extend(examine_size(&*self.client.connection().await?, endpoints.len()).await?);
@@ -65,17 +66,26 @@ impl Store {
             true => Finding::problem(what, "this version is not supported; use 3.4 or later"),
             false => Finding::fine(what),
         }];
-        findings.extend(status.errors.iter().map(|alarm| {
-            let advice = match alarm.contains("NOSPACE") {
-                true => {
-                    "no lock can be acquired; compact and defragment the cluster, then run \
-                     `etcdctl alarm disarm`"
-                }
-                false => "requests may fail; see the member's log",
-            };
+        let alarms = status.errors.iter().filter(|alarm| !alarm.contains("NOSPACE"));
+        findings.extend(alarms.map(|alarm| {
+            let advice = "requests may fail; see the member's log";
             Finding::problem(format!("{name} reports: {}", alarm.trim()), advice)
         }));
         Ok((header.cluster_id, findings))
+    }
+
+    /// Tries to grant a lease, because recent versions show their alarms only to `root`.
+    async fn examine_quota(&self) -> Result<Option<Finding>> {
+        match self.client.grant(1).await {
+            Err(error) if Reason::of(&error) == Some(Reason::NoSpace) => {
+                Ok(Some(Finding::problem(
+                    "the storage quota is full, and etcd has raised its NOSPACE alarm",
+                    "no lock can be acquired; compact and defragment the cluster, then run `etcdctl \
+                 alarm disarm`",
+                )))
+            }
+            granted => granted.map(|_| None),
+        }
     }
 
     async fn examine_permission(&self) -> Result<Option<Finding>> {
