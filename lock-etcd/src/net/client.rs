@@ -12,7 +12,7 @@ use lock_core::{Error, Result};
 use tokio::runtime::{self, Handle};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep_until, timeout};
 
 use super::dial::Dialer;
 use super::error::{Reason, Status, broken};
@@ -30,6 +30,9 @@ const MAX_SILENCE: Duration = Duration::from_millis(500);
 
 /// The timeout for requests that nobody waits for.
 const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long [`Client::discard_later`] collects leases.
+const DISCARD_DELAY: Duration = Duration::from_millis(50);
 
 /// Every change to a user or role invalidates tokens, and such changes often come in a series.
 const MAX_LOGINS: u32 = 5;
@@ -51,6 +54,7 @@ pub(crate) struct Client {
     slots: Mutex<Vec<Slot>>,
     /// The term of the latest response. It is not a maximum, since a rebuilt cluster starts over.
     term: Arc<AtomicU64>,
+    next_discard: Mutex<Instant>,
 }
 
 /// A connection that is open or being opened.
@@ -80,7 +84,8 @@ impl Drop for Slot {
 impl Client {
     pub(crate) fn new(config: &EtcdConfig, probe: Span) -> Result<Self> {
         let dialer = Arc::new(Dialer::new(config, probe)?);
-        Ok(Self { dialer, slots: Mutex::default(), term: Arc::default() })
+        let next_discard = Mutex::new(Instant::now());
+        Ok(Self { dialer, slots: Mutex::default(), term: Arc::default(), next_discard })
     }
 
     pub(crate) fn term(&self) -> u64 {
@@ -125,6 +130,22 @@ impl Client {
             let client = Arc::clone(self);
             in_background(async move { client.call(&LeaseRevoke { id: lease }).await });
         }
+    }
+
+    /// Revokes a lease that no key is attached to, together with others that end at about the same
+    /// time. They then share a disk flush, instead of each delaying the next acquisition by one.
+    pub(crate) fn discard_later(self: &Arc<Self>, lease: i64) {
+        let now = Instant::now();
+        let mut next = lock(&self.next_discard);
+        if *next <= now {
+            *next = now + DISCARD_DELAY;
+        }
+        let (client, at) = (Arc::clone(self), *next);
+        drop(next);
+        in_background(async move {
+            sleep_until(at).await;
+            client.call(&LeaseRevoke { id: lease }).await
+        });
     }
 
     /// Runs a transaction in the background.

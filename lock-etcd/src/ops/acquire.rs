@@ -168,7 +168,7 @@ impl EtcdLock {
             return self.view(response).map(Err);
         }
         store.set_base(Some(base));
-        place.inspect(|place| store.client.discard(place.lease));
+        place.inspect(|place| store.client.discard_later(place.lease));
         Ok(Ok(hold.grant(response.header.revision)))
     }
 

@@ -30,7 +30,7 @@ impl EtcdLock {
         if !response.succeeded {
             return self.undo().await;
         }
-        response.read().iter().for_each(|own| store.client.discard(own.lease));
+        response.read().iter().for_each(|own| store.client.discard_later(own.lease));
         self.discard_strays();
         Ok(Release::Released)
     }
