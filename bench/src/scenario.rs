@@ -1,5 +1,6 @@
-//! The four workloads of the main table.
+//! The workloads that compare leasehold with a rival.
 
+use std::ops::Range;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -69,7 +70,16 @@ pub(crate) const HANDOFF: Scenario = Scenario {
     // Only used for warming up.
     load: Load { is_contended: true, hold_ms: 1, ..Load::ALONE },
     window: Duration::from_millis(300),
-    measure: handoff,
+    measure: |this, team| handoff(this, team, 10..30),
+};
+
+/// etcd can take 100 ms to start a watch, so there the waiter gets more time to settle.
+#[cfg(feature = "etcd")]
+pub(crate) const SETTLED_HANDOFF: Scenario = Scenario {
+    title: "Handoff after a long wait",
+    window: Duration::from_millis(800),
+    measure: |this, team| handoff(this, team, 150..170),
+    ..HANDOFF
 };
 
 pub(crate) const CONTENTION: Scenario = Scenario {
@@ -107,13 +117,13 @@ impl Scenario {
 }
 
 /// Passes a lock back and forth, timing from the call to `release` until the waiter has the lock.
-fn handoff(scenario: &Scenario, team: &mut [Worker]) -> Result<Sample> {
+fn handoff(scenario: &Scenario, team: &mut [Worker], wait_ms: Range<u64>) -> Result<Sample> {
     let (start, mut turns) = (Instant::now(), Vec::new());
     team[0].call(Order::Acquire)?;
     while turns.len() < 3 || start.elapsed() < scenario.window {
         team[1].send(Order::Acquire)?;
         // Random, so that the release is not in step with a waiter that polls.
-        sleep(Duration::from_millis(fastrand::u64(10..30)));
+        sleep(Duration::from_millis(fastrand::u64(wait_ms.clone())));
         team[0].send(Order::Release)?;
         team[1].receive()?;
         turns.append(&mut team[0].receive()?);

@@ -72,7 +72,7 @@ pub(crate) const ALL: &[Store] = &[
         name: "etcd",
         title: "etcd",
         rival: ("`etcd-client`", Library::EtcdClient { reuses_leases: false }),
-        rows: &scenario::ALL,
+        rows: &[&LATENCY, &THROUGHPUT, &scenario::HANDOFF, &scenario::SETTLED_HANDOFF, &CONTENTION],
         reach: Reach::Network,
         start: start_etcd,
     },
