@@ -203,6 +203,21 @@ async fn standby_is_kept_out_of_the_wait_and_hold_gauges() {
     assert_eq!(oldest().await, 0.0);
 }
 
+#[tokio::test]
+async fn oldest_hold_covers_clients_with_separate_observers_and_the_same_labels() {
+    let (stuck, busy) = (observed("twins"), observed("twins"));
+    let oldest = async |locks: &LockClient| {
+        locks.flush().await;
+        sum("lock_oldest_hold_timestamp_seconds", &["client=\"twins\""])
+    };
+    let guard = stuck.lock("stuck").auto_renew().acquire().await.unwrap();
+    let since = oldest(&stuck).await;
+    busy.lock("brief").run(async |_| ()).await.unwrap();
+    assert!(since > 1e9 && oldest(&busy).await == since);
+    guard.release().await.unwrap();
+    assert_eq!(oldest(&stuck).await, 0.0);
+}
+
 /// Returns the metric names that occur in `text`.
 fn metric_names(text: &str) -> impl Iterator<Item = &str> {
     let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
