@@ -10,7 +10,7 @@ use std::time::Duration;
 use lock_core::backend::{Effect, require_runtime};
 use lock_core::{Error, Result};
 use tokio::runtime::{self, Handle};
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -31,8 +31,14 @@ const MAX_SILENCE: Duration = Duration::from_millis(500);
 /// The timeout for requests that nobody waits for.
 const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long [`Client::discard_later`] collects leases.
-const DISCARD_DELAY: Duration = Duration::from_millis(50);
+/// The longest lease, in seconds, that may be left to expire if the process exits.
+const MAX_SHORT_LEASE: i64 = 60;
+
+/// How long short leases are collected before they are revoked.
+const GROUP_DELAY: Duration = Duration::from_millis(50);
+
+/// The most by which revoking a long lease delays a request. By then it has at least been sent.
+const MAX_REVOCATION_WAIT: Duration = Duration::from_millis(200);
 
 /// Every change to a user or role invalidates tokens, and such changes often come in a series.
 const MAX_LOGINS: u32 = 5;
@@ -54,7 +60,7 @@ pub(crate) struct Client {
     slots: Mutex<Vec<Slot>>,
     /// The term of the latest response. It is not a maximum, since a rebuilt cluster starts over.
     term: Arc<AtomicU64>,
-    next_discard: Mutex<Instant>,
+    next_group: Mutex<Instant>,
 }
 
 /// A connection that is open or being opened.
@@ -84,8 +90,8 @@ impl Drop for Slot {
 impl Client {
     pub(crate) fn new(config: &EtcdConfig, probe: Span) -> Result<Self> {
         let dialer = Arc::new(Dialer::new(config, probe)?);
-        let next_discard = Mutex::new(Instant::now());
-        Ok(Self { dialer, slots: Mutex::default(), term: Arc::default(), next_discard })
+        let next_group = Mutex::new(Instant::now());
+        Ok(Self { dialer, slots: Mutex::default(), term: Arc::default(), next_group })
     }
 
     pub(crate) fn term(&self) -> u64 {
@@ -132,20 +138,33 @@ impl Client {
         }
     }
 
-    /// Revokes a lease that no key is attached to, together with others that end at about the same
-    /// time. They then share a disk flush, instead of each delaying the next acquisition by one.
-    pub(crate) fn discard_later(self: &Arc<Self>, lease: i64) {
-        let now = Instant::now();
-        let mut next = lock(&self.next_discard);
-        if *next <= now {
-            *next = now + DISCARD_DELAY;
-        }
-        let (client, at) = (Arc::clone(self), *next);
-        drop(next);
+    /// Revokes a lease of `seconds` that no key is attached to. Failures are ignored.
+    ///
+    /// Short leases are revoked later and in groups, which share a disk flush instead of each
+    /// delaying the next acquisition by one. A long lease is awaited, because the process may be
+    /// about to exit, and such leases would pile up.
+    pub(crate) async fn dispose_of(self: &Arc<Self>, lease: i64, seconds: i64) {
+        let is_short = seconds <= MAX_SHORT_LEASE;
+        let (client, (revoking, revoked)) = (Arc::clone(self), oneshot::channel::<()>());
         in_background(async move {
-            sleep_until(at).await;
+            let _revoking = revoking;
+            if is_short {
+                sleep_until(client.next_group()).await;
+            }
             client.call(&LeaseRevoke { id: lease }).await
         });
+        if !is_short {
+            let _ = timeout(MAX_REVOCATION_WAIT, revoked).await;
+        }
+    }
+
+    /// Returns when the current group of short leases is revoked, starting one if necessary.
+    fn next_group(&self) -> Instant {
+        let (now, mut next) = (Instant::now(), lock(&self.next_group));
+        if *next <= now {
+            *next = now + GROUP_DELAY;
+        }
+        *next
     }
 
     /// Runs a transaction in the background.

@@ -36,18 +36,25 @@ impl Drop for Spare<'_> {
 
 impl EtcdLock {
     pub(super) async fn attempt(&self, may_queue: bool) -> Result<Attempt> {
-        let mut has_joined = false;
-        let attempt = self.decide(may_queue, &mut has_joined).await;
+        let (mut has_joined, mut spare) = (false, Spare(self, None));
+        let attempt = self.decide(may_queue, &mut has_joined, &mut spare).await;
+        if let Some(lease) = spare.1.take() {
+            self.store.client.dispose_of(lease.id, seconds(self.claim.ttl())).await;
+        }
         if let Ok(Attempt::Granted(_)) = attempt {
             self.store.waiters.unsubscribe(&self.line, &self.key);
         }
         attempt.map_err(|error| if has_joined { error.with_effect(Effect::Unknown) } else { error })
     }
 
-    async fn decide(&self, may_queue: bool, has_joined: &mut bool) -> Result<Attempt> {
+    async fn decide(
+        &self,
+        may_queue: bool,
+        has_joined: &mut bool,
+        spare: &mut Spare<'_>,
+    ) -> Result<Attempt> {
         let (mode, ttl) = (self.claim.mode(), seconds(self.claim.ttl()));
         let is_subscribed = self.store.waiters.is_subscribed(&self.line, &self.key);
-        let mut spare = Spare(self, None);
         let mut view = match self.guess(is_subscribed) {
             Some(guess) => guess,
             None => self.read().await?,
@@ -78,7 +85,7 @@ impl EtcdLock {
             // Another program may have overwritten our key, which is then not ours to replace.
             let has_key = line.entries.iter().any(|entry| entry.key == self.key.start);
             view = if can_take {
-                match self.take(&view, position, &mut spare).await? {
+                match self.take(&view, position, spare).await? {
                     Ok(grant) => return Ok(Attempt::Granted(grant)),
                     Err(fresh) => fresh,
                 }
@@ -168,7 +175,9 @@ impl EtcdLock {
             return self.view(response).map(Err);
         }
         store.set_base(Some(base));
-        place.inspect(|place| store.client.discard_later(place.lease));
+        if let Some(place) = place {
+            store.dispose_of(place).await;
+        }
         Ok(Ok(hold.grant(response.header.revision)))
     }
 

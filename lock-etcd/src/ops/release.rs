@@ -30,8 +30,10 @@ impl EtcdLock {
         if !response.succeeded {
             return self.undo().await;
         }
-        response.read().iter().for_each(|own| store.client.discard_later(own.lease));
         self.discard_strays();
+        if let Some(own) = response.read().pop() {
+            store.dispose_of(&Entry::new(own)).await;
+        }
         Ok(Release::Released)
     }
 
@@ -52,7 +54,7 @@ impl EtcdLock {
         self.discard_strays();
         let line = Line::new(&self.line, response.header.revision, response.read());
         let Some(index) = line.position(key) else { return Ok(Release::NotHeld) };
-        store.client.discard(line.entries[index].lease);
+        store.dispose_of(&line.entries[index]).await;
         let was_granted = line.holders().any(|holder| holder.key == key.start);
         Ok(if was_granted { Release::Released } else { Release::NotHeld })
     }
@@ -110,7 +112,7 @@ impl Revoke for Store {
                 Txn::when([claim.was_written_at(entry.modified)], remove, [])
             };
             if self.bury(&claim, txn).await?.succeeded {
-                self.client.discard(entry.lease);
+                self.dispose_of(&entry).await;
                 return Ok(Release::Released);
             }
         }

@@ -98,7 +98,10 @@ impl Store {
         let txn = Txn::when([key.was_written_at(entry.modified)], [key.put(value, lease.id)], []);
         let has_moved = self.client.txn(txn).await?.succeeded;
         self.moves.settle(entry.modified);
-        self.client.discard(if has_moved { entry.lease } else { lease.id });
+        match has_moved {
+            true => self.dispose_of(entry).await,
+            false => self.client.discard(lease.id),
+        }
         Ok(has_moved.then_some(grant))
     }
 

@@ -12,11 +12,11 @@ use tokio::sync::Semaphore;
 use super::renew::Moves;
 use crate::config::EtcdConfig;
 use crate::keys::Keys;
-use crate::line::Line;
+use crate::line::{Entry, Line};
 use crate::net::Client;
 use crate::net::proto::{Header, KeyValue, Txn};
 use crate::net::txn::Span;
-use crate::waiters::Waiters;
+use crate::waiters::{PLACE_TTL, Waiters};
 
 /// Leaves room for more revisions than a cluster can ever reach.
 const MAX_BASE: u64 = 1 << 62;
@@ -62,6 +62,11 @@ impl Store {
     pub(super) async fn read_line(&self, span: &Span) -> Result<Line> {
         let response = self.client.txn(Txn::of([span.get()])).await?;
         Ok(Line::new(span, response.header.revision, response.read()))
+    }
+
+    /// Revokes the lease of an entry whose key has been deleted, or has moved to another lease.
+    pub(super) async fn dispose_of(&self, entry: &Entry) {
+        self.client.dispose_of(entry.lease, entry.hold().map_or(PLACE_TTL, |hold| hold.ttl)).await;
     }
 
     pub(super) fn base(&self) -> Option<u64> {

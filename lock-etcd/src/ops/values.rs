@@ -37,10 +37,13 @@ impl Values for Store {
         let response = self.client.txn(txn).await?;
         let (is_written, previous) = (response.succeeded, response.read().pop());
         if is_written {
-            previous.inspect(|previous| self.client.discard(previous.lease));
+            // The previous TTL is not stored, but is usually the same.
+            if let Some(previous) = previous {
+                self.client.dispose_of(previous.lease, seconds(ttl)).await;
+            }
             return Ok(ValueWrite::Written);
         }
-        self.client.discard(lease);
+        self.client.dispose_of(lease, seconds(ttl)).await;
         let stored = previous.as_ref().map(decode).transpose()?;
         let is_repeat = stored.is_some_and(|stored| stored.version == new.version);
         Ok(if is_repeat { ValueWrite::Written } else { ValueWrite::Conflict })

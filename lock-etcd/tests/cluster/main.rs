@@ -10,6 +10,7 @@
 mod data;
 mod etcdctl;
 mod failover;
+mod leases;
 mod logins;
 mod requests;
 mod suites;

@@ -60,17 +60,6 @@ async fn lost_write_is_not_resent_and_a_release_revokes_its_lease() {
     }
 }
 
-#[tokio::test]
-async fn released_lock_leaves_no_lease_behind() {
-    let (cluster, prefix) = (Cluster::common(), unique_prefix());
-    let port = cluster.members[0].port;
-    let (store, admin) = (provider(&[port], &prefix).await, Admin::new(port));
-    let (lock, _) = grant(&store, "k").await;
-    let lease = admin.key(&format!("{prefix}k/")).lease;
-    release(&*lock).await;
-    until("the lease is revoked", async || !admin.leases().contains(&lease)).await;
-}
-
 /// If the move arrived after a mere keep-alive, the key would end up on an older lease than the one
 /// that the holder relies on.
 ///
