@@ -78,6 +78,11 @@ impl EtcdConfig {
     /// ```
     pub fn from_url(url: &ProviderUrl) -> Result<Self> {
         let options = url.connection_options(&OPTIONS, &[])?;
+        if url.path().starts_with("//") {
+            let message = "write the members without `http://` or `https://`, as in \
+                           `etcd://etcd-1:2379,etcd-2:2379`; use `etcds://` for TLS";
+            return Err(Error::misconfigured(message));
+        }
         if !matches!(&*url.path(), "" | "/") {
             let message = "an etcd URL has no path; to keep locks under one, write `?prefix=path/`";
             return Err(Error::misconfigured(message));
@@ -189,6 +194,7 @@ mod tests {
             ("etcd://h", "`etcd-1:2379`"),
             ("etcd://h:1,i:0", "endpoint 2"),
             ("etcd://h:1/locks", "`?prefix=path/`"),
+            ("etcd://http://h:1", "without `http://`"),
             ("etcd://h:1?prefix=%0A", "control character"),
             ("etcd://h:1?max_requests=0", "between 1 and 4096"),
             ("etcd://h:1?sslmode=prefer", "cannot negotiate TLS"),

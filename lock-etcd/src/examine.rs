@@ -7,7 +7,7 @@ use lock_core::Result;
 use lock_core::backend::{Examine, Finding, async_trait, limited};
 use lock_core::clock::SystemClock;
 
-use crate::net::proto::{MemberList, MemberStatus, Txn};
+use crate::net::proto::{Header, MemberList, MemberStatus, Txn};
 use crate::net::{Connection, Endpoint, Reason};
 use crate::ops::Store;
 
@@ -19,16 +19,18 @@ impl Examine for Store {
     async fn examine(&self) -> Result<Vec<Finding>> {
         let endpoints = &self.client.dialer.endpoints;
         let members: Vec<_> = endpoints.iter().map(|one| self.examine_member(one)).collect();
-        let (mut findings, mut clusters) = (Vec::new(), BTreeSet::new());
+        let (mut findings, mut clusters, mut reached) =
+            (Vec::new(), BTreeSet::new(), BTreeSet::new());
         for (endpoint, examined) in endpoints.iter().zip(join_all(members).await) {
             let name = &endpoint.authority;
             match examined {
-                Ok((cluster, found)) => {
-                    clusters.insert(cluster);
+                Ok((header, found)) => {
+                    clusters.insert(header.cluster_id);
+                    reached.insert(header.member_id);
                     findings.extend(found);
                 }
                 Err(error) => findings.push(Finding::problem(
-                    format!("{name} is not usable: {error}"),
+                    format!("{name} is not usable: {error:#}"),
                     "the cluster tolerates one failure fewer; repair the member, or remove it from \
                      the URL",
                 )),
@@ -43,20 +45,20 @@ impl Examine for Store {
         findings.extend(self.examine_quota().await?);
         findings.extend(self.examine_permission().await?);
         findings.extend(self.examine_history().await?);
-        findings.extend(examine_size(&*self.client.connection().await?, endpoints.len()).await?);
+        findings.extend(examine_size(&*self.client.connection().await?, reached.len()).await?);
         Ok(findings)
     }
 }
 
 impl Store {
-    /// Returns the id of a member's cluster, and what the member reports about itself.
-    async fn examine_member(&self, endpoint: &Endpoint) -> Result<(u64, Vec<Finding>)> {
+    /// Returns a member's identity, and what it reports about itself.
+    async fn examine_member(&self, endpoint: &Endpoint) -> Result<(Header, Vec<Finding>)> {
         let (dialer, name) = (&self.client.dialer, &endpoint.authority);
         let (connection, header) = dialer.dial_member(endpoint).await?;
         let status = limited(&SystemClock, dialer.timeout, connection.call(&MemberStatus {})).await;
         let Some(status) = unless_denied(status)? else {
             let what = format!("{name} responds, but shows its status only to `root`");
-            return Ok((header.cluster_id, vec![Finding::fine(what)]));
+            return Ok((header, vec![Finding::fine(what)]));
         };
         let (version, megabytes) =
             (&status.version, status.db_size.unsigned_abs().div_ceil(1 << 20));
@@ -71,7 +73,7 @@ impl Store {
             let advice = "requests may fail; see the member's log";
             Finding::problem(format!("{name} reports: {}", alarm.trim()), advice)
         }));
-        Ok((header.cluster_id, findings))
+        Ok((header, findings))
     }
 
     /// Tries to grant a lease, because recent versions show their alarms only to `root`.
@@ -116,11 +118,11 @@ impl Store {
     }
 }
 
-async fn examine_size(connection: &Connection, endpoints: usize) -> Result<Option<Finding>> {
+async fn examine_size(connection: &Connection, reached: usize) -> Result<Option<Finding>> {
     let Some(list) = unless_denied(connection.call(&MemberList {}).await)? else { return Ok(None) };
     let voters = list.members.iter().filter(|member| !member.is_learner).count();
-    let what = format!("voting members: {voters}; endpoints in the URL: {endpoints}");
-    Ok(Some(match (voters, endpoints) {
+    let what = format!("voting members: {voters}; reached through the URL: {reached}");
+    Ok(Some(match (voters, reached) {
         (..3, _) => Finding::problem(what, "locks stop working if one member fails; run three"),
         (_, 1) => Finding::problem(
             what,

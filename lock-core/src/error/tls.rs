@@ -46,7 +46,12 @@ const EXPLANATIONS: [(&str, &str); 18] = [
         "the server requires a client certificate; set `cert` and `key` to its PEM files",
     ),
     ("alert: CertificateExpired", "the client certificate in `cert` has expired; renew it"),
-    ("alert: BadCertificate", "the server does not accept the client certificate in `cert`"),
+    // Older Go servers also send this if there is no client certificate.
+    (
+        "alert: BadCertificate",
+        "the server does not accept the client certificate in `cert`, or requires one; set `cert` and \
+         `key` to a certificate that it trusts",
+    ),
     (
         "alert: UnknownCA",
         "the server does not know the authority of the client certificate in `cert`",

@@ -2,6 +2,8 @@
 
 use std::collections::VecDeque;
 use std::error::Error as StdError;
+use std::io;
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -12,7 +14,7 @@ use http::uri::{Authority, Scheme};
 use lock_core::backend::Effect;
 use lock_core::connection::{Login, Secrets, explain, timed_out, wrong_protocol};
 use lock_core::{Error, ErrorKind, Result};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{sleep, timeout};
 
 use super::error::Reason;
@@ -24,10 +26,16 @@ use crate::config::EtcdConfig;
 /// How long a member may take to accept a login before the next one is tried as well.
 const HEAD_START: Duration = Duration::from_millis(500);
 
+/// An endpoint may stand for several members, through DNS or a load balancer. If there are fewer
+/// endpoints than this, they are therefore tried more than once.
+const MIN_ATTEMPTS: usize = 3;
+
 /// The client address of a member.
 pub(crate) struct Endpoint {
     pub(crate) authority: Authority,
     port: u16,
+    /// The number of connections so far, each of which started with another of the host's addresses.
+    connections: AtomicUsize,
 }
 
 impl Endpoint {
@@ -46,7 +54,25 @@ impl Endpoint {
     fn parse(text: &str) -> Option<Self> {
         let authority: Authority = text.parse().ok()?;
         let port = authority.port_u16().filter(|port| *port != 0)?;
-        (!text.contains('@') && !authority.host().is_empty()).then_some(Self { authority, port })
+        let is_valid = !text.contains('@') && !authority.host().is_empty();
+        is_valid.then_some(Self { authority, port, connections: AtomicUsize::new(0) })
+    }
+
+    async fn connect(&self) -> io::Result<TcpStream> {
+        let addresses = self.in_turn(lookup_host((self.host(), self.port)).await?.collect());
+        let stream = TcpStream::connect(&*addresses).await?;
+        stream.set_nodelay(true).map(|()| stream)
+    }
+
+    /// Orders addresses for the next connection. A member that hangs still accepts connections, so
+    /// it must not always come first.
+    fn in_turn(&self, mut addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
+        // The resolver may rotate them too, which could cancel this out.
+        addresses.sort_unstable();
+        let turn = self.connections.fetch_add(1, Ordering::Relaxed);
+        let first = turn.checked_rem(addresses.len()).unwrap_or(0);
+        addresses.rotate_left(first);
+        addresses
     }
 
     /// Returns the host, without the brackets of an IPv6 address.
@@ -124,9 +150,10 @@ impl Dialer {
     /// Members that have failed are tried again for as long as another hangs. The one that hangs
     /// may be a frozen leader, and the others recover once they have elected a new one.
     async fn race(&self, secrets: &Secrets) -> Result<(Connection, Header)> {
-        let (count, first) = (self.endpoints.len(), self.preferred.load(Ordering::Relaxed));
+        let (listed, first) = (self.endpoints.len(), self.preferred.load(Ordering::Relaxed));
+        let count = listed.max(MIN_ATTEMPTS);
         let head_start = HEAD_START.min(self.timeout / u32::try_from(count).unwrap_or(u32::MAX));
-        let mut idle: VecDeque<_> = (first..first + count).map(|index| index % count).collect();
+        let mut idle: VecDeque<_> = (first..first + count).map(|index| index % listed).collect();
         let (mut attempts, mut started, mut worst) = (FuturesUnordered::new(), 0, None::<Error>);
         loop {
             if let Some(index) = idle.pop_front() {
@@ -151,7 +178,8 @@ impl Dialer {
                 let endpoint = &self.endpoints[index].authority;
                 tracing::debug!(%endpoint, %error, "cannot use an etcd member");
                 idle.push_back(index);
-                let error = worst.take().filter(Error::is_misconfigured).unwrap_or(error);
+                let error =
+                    worst.take().filter(|worst| rank(worst) > rank(&error)).unwrap_or(error);
                 if started >= count && attempts.is_empty() {
                     return Err(error);
                 }
@@ -176,23 +204,22 @@ impl Dialer {
     }
 
     async fn connect(&self, endpoint: &Endpoint, secrets: &Secrets) -> Result<Connection> {
-        let failed = |cause: std::io::Error| self.explain(&cause).with_source(cause);
-        let tcp = async {
-            let stream = TcpStream::connect((endpoint.host(), endpoint.port)).await?;
-            stream.set_nodelay(true).map(|()| stream)
-        };
+        let failed = |cause: io::Error| self.explain(&cause).with_source(cause);
         let authority = endpoint.authority.clone();
         #[cfg(feature = "tls-no-provider")]
         if self.is_tls {
             let connector = super::tls::connector(secrets.certificates())?;
             let name = super::tls::server_name(endpoint.host())?;
-            let stream = connector.connect(name, tcp.await.map_err(failed)?).await;
+            let stream = connector
+                .connect(name, super::tls::ReadsOn(endpoint.connect().await.map_err(failed)?))
+                .await;
             return Connection::handshake(stream.map_err(failed)?, (Scheme::HTTPS, authority))
                 .await;
         }
         #[cfg(not(feature = "tls-no-provider"))]
         let _ = secrets;
-        Connection::handshake(tcp.await.map_err(failed)?, (Scheme::HTTP, authority)).await
+        Connection::handshake(endpoint.connect().await.map_err(failed)?, (Scheme::HTTP, authority))
+            .await
     }
 
     /// Obtains an auth token if there is a password. Either way, the member proves that it can
@@ -238,5 +265,26 @@ impl Dialer {
             };
             Error::new(ErrorKind::Unavailable, message).with_effect(Effect::NotApplied)
         })
+    }
+}
+
+/// Ranks the failures of different members by how much they say about the cluster. A response from
+/// etcd, such as "no leader", also shows that the settings are right.
+fn rank(error: &Error) -> (bool, bool) {
+    (Reason::of(error).is_some(), error.is_misconfigured())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn connections_start_with_each_address_in_turn() {
+        let endpoint = Endpoint::parse("etcd:2379").unwrap();
+        let [a, b] = [1, 2].map(|last| SocketAddr::from(([127, 0, 0, last], 2379)));
+        let orders = [[a, b], [b, a], [a, b]].map(|resolved| endpoint.in_turn(resolved.into()));
+        assert_eq!(orders, [[a, b], [b, a], [a, b]]);
+        assert_eq!(endpoint.in_turn(vec![a, b]), [b, a]);
+        assert_eq!(endpoint.in_turn(Vec::new()), []);
     }
 }

@@ -99,15 +99,11 @@ impl From<Status> for Error {
                 "the etcd member has no leader; check that a majority of the cluster is running",
             ),
             (Reason::Other, UNIMPLEMENTED) => wrong_protocol("etcd v3"),
-            (Reason::Other, INVALID_ARGUMENT) => Self::misconfigured(format!(
-                "etcd rejected the request ({}); keep `--max-txn-ops` and `--max-request-bytes` \
-                 at their defaults or higher",
-                status.message
-            )),
-            _ => Self::new(
-                ErrorKind::Unavailable,
-                format!("etcd could not serve the request: {}", status.message),
+            (Reason::Other, INVALID_ARGUMENT) => Self::misconfigured(
+                "etcd rejected the request; keep `--max-txn-ops` and `--max-request-bytes` at \
+                 their defaults or higher",
             ),
+            _ => unavailable("etcd could not serve the request"),
         };
         error.with_source(status)
     }

@@ -5,10 +5,14 @@ use std::time::Duration;
 use lock_core::backend::{Attempt, Renewal, limited};
 use lock_core::clock::SystemClock;
 use lock_core::{Lock, LockProvider as _};
+use lock_etcd::EtcdProvider;
 use lock_harness::etcd::{Cluster, Options, PREFIX};
+use lock_harness::proxy::Action;
+use lock_harness::{Port, Proxy};
 
 use crate::support::{
-    Admin, TTL, attempt, claim, grant, provider, provider_on_first, renew, until, when_available,
+    Admin, TTL, attempt, claim, config, grant, provider, provider_on_first, renew, until,
+    when_available,
 };
 
 /// The paused leader itself is among the campaigns. This pins the rule that makes it harmless.
@@ -86,4 +90,29 @@ async fn lock_survives_a_leader_that_is_isolated_frozen_or_killed() {
         // The next fault must find all three members working.
         provider(&ports[..1], PREFIX).await;
     }
+}
+
+#[tokio::test]
+async fn connects_through_a_load_balancer_whose_first_choice_hangs() {
+    let (cluster, mut connections) = (Cluster::common(), 0);
+    let balancer = Proxy::with_filter(Some(cluster.members[0].port), move |_| {
+        connections += 1;
+        let hangs = connections == 1;
+        move |_, _: &[u8]| if hangs { Action::Discard } else { Action::Forward }
+    });
+    EtcdProvider::connect(config(&[balancer.port], PREFIX)).await.unwrap();
+}
+
+/// Covers W3.
+#[tokio::test]
+async fn lost_majority_is_reported_rather_than_the_last_endpoint_that_is_down() {
+    let (mut cluster, closed) = (Cluster::start(), Port::reserve());
+    cluster.kill(1);
+    cluster.kill(2);
+    let config = config(&[cluster.members[0].port, closed.number(), closed.number()], PREFIX);
+    until("the error names the cause", async || {
+        let error = EtcdProvider::connect(config.clone()).await.unwrap_err();
+        error.to_string().contains("majority")
+    })
+    .await;
 }

@@ -67,7 +67,7 @@ async fn no_request_fails_when_a_jwt_goes_stale_or_authentication_is_switched() 
         let (logins, key) = (proxy.accepted(), "k".try_into().unwrap());
         // Only etcd's own timeout is excused, which fires if the machine stalls.
         while let Err(error) = store.as_inspect().unwrap().inspect(&key).await {
-            assert!(error.to_string().contains("request timed out"), "{error}");
+            assert!(format!("{error:#}").contains("request timed out"), "{error:#}");
         }
         assert!(proxy.accepted() > logins);
     };
@@ -101,7 +101,11 @@ async fn client_certificate_names_the_user() {
     // This certificate is valid, but its common name is not a user.
     let error = rejection(&presenting("chain")).await;
     assert!(error.is_denied(), "{error}");
-    connect(&anonymous).await.unwrap_err();
+    // With TLS 1.3, the server's alert races with the client's first request.
+    for _ in 0..20 {
+        let error = connect(&anonymous).await.unwrap_err();
+        assert!(error.is_misconfigured() && error.to_string().contains("`cert`"), "{error:#}");
+    }
     let plain = connect(&format!("etcd://{address}")).await.unwrap_err();
     assert!(plain.to_string().contains("`etcds://`"), "{plain}");
 }
@@ -122,6 +126,7 @@ async fn doctor_finds_a_second_cluster_and_a_dead_endpoint() {
     let mixed = [ports[0], other.members[0].port, closed.number()];
     until("both clusters respond", async || problems(&mixed).await.contains("2 different")).await;
     assert!(problems(&mixed).await.contains(&format!("{} is not usable", closed.number())));
+    assert!(problems(&[ports[0]; 3]).await.contains("reached through the URL: 1"));
     assert!(problems(&mixed[1..2]).await.contains("voting members: 1"));
     until("a healthy cluster has no problem", async || {
         // The suites may have written enough to be told about compaction.
