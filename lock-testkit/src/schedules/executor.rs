@@ -140,6 +140,9 @@ impl<'a> Executor<'a> {
                         self.model.drop_request(key, request.request);
                         response = self.send_and_check(number, key, Op::Release).await?;
                     }
+                    if let Op::HandOver(further) = op {
+                        self.settle_subscription((number + further) % OWNERS, key).await?;
+                    }
                 }
                 let mode = self.slots[number].mode;
                 self.replace(number, mode).await
@@ -181,11 +184,24 @@ impl<'a> Executor<'a> {
 
     /// Renews a key for every owner, which confirms any grants by the queue.
     async fn renew_all(&mut self, key: usize) -> Outcome {
-        let ttl = u64::try_from(self.generator.ttl().as_millis()).unwrap_or(u64::MAX);
         for number in 0..OWNERS {
-            self.send_and_check(number, key, Op::Renew(ttl)).await?;
+            self.renew(number, key).await?;
         }
         Ok(())
+    }
+
+    async fn renew(&mut self, number: usize, key: usize) -> Outcome {
+        let ttl = u64::try_from(self.generator.ttl().as_millis()).unwrap_or(u64::MAX);
+        self.send_and_check(number, key, Op::Renew(ttl)).await.map(drop)
+    }
+
+    /// Finds out whether a cancelled hand-over has reached a waiter. If so, its subscription has
+    /// ended, and it needs a new one to queue again.
+    async fn settle_subscription(&mut self, number: usize, key: usize) -> Outcome {
+        match self.slots[number].subscriptions[key] {
+            Some(_) => self.renew(number, key).await,
+            None => Ok(()),
+        }
     }
 
     async fn pass(&mut self, time: Duration) {
