@@ -78,16 +78,15 @@ impl Store {
 
     /// Tries to grant a lease, because recent versions show their alarms only to `root`.
     async fn examine_quota(&self) -> Result<Option<Finding>> {
-        match self.client.grant(1).await {
-            Err(error) if Reason::of(&error) == Some(Reason::NoSpace) => {
-                Ok(Some(Finding::problem(
-                    "the storage quota is full, and etcd has raised its NOSPACE alarm",
-                    "no lock can be acquired; compact and defragment the cluster, then run `etcdctl \
-                 alarm disarm`",
-                )))
-            }
-            granted => granted.map(|_| None),
+        let Err(error) = self.client.grant(1).await else { return Ok(None) };
+        if Reason::of(&error) != Some(Reason::NoSpace) {
+            return Err(error);
         }
+        Ok(Some(Finding::problem(
+            "the storage quota is full, and etcd has raised its NOSPACE alarm",
+            "no lock can be acquired; compact and defragment the cluster, then run `etcdctl alarm \
+             disarm`",
+        )))
     }
 
     async fn examine_permission(&self) -> Result<Option<Finding>> {

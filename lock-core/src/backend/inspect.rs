@@ -286,8 +286,8 @@ impl Holder {
     /// Returns the time at which the holder acquired the lock, by its own clock, if the store
     /// records it.
     ///
-    /// etcd does, because it has no timestamps of its own. On the other built-in stores, the fencing
-    /// token is the store's time of the grant in microseconds. Use either one only for display.
+    /// etcd does, because it has no timestamps of its own. On most other stores, the fencing token
+    /// is the store's time of the grant in microseconds. Use either one only for display.
     pub fn acquired_at(&self) -> Option<SystemTime> {
         self.acquired_at
     }

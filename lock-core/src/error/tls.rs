@@ -49,8 +49,8 @@ const EXPLANATIONS: [(&str, &str); 18] = [
     // Older Go servers also send this if there is no client certificate.
     (
         "alert: BadCertificate",
-        "the server does not accept the client certificate in `cert`, or requires one; set `cert` and \
-         `key` to a certificate that it trusts",
+        "the server does not accept the client certificate in `cert`, or requires one; set `cert` \
+         and `key` to a certificate that it trusts",
     ),
     (
         "alert: UnknownCA",

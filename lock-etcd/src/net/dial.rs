@@ -34,7 +34,7 @@ const MIN_ATTEMPTS: usize = 3;
 pub(crate) struct Endpoint {
     pub(crate) authority: Authority,
     port: u16,
-    /// The number of connections so far, each of which started with another of the host's addresses.
+    /// Counts the connections, so that each can start with another of the host's addresses.
     connections: AtomicUsize,
 }
 
@@ -210,16 +210,14 @@ impl Dialer {
         if self.is_tls {
             let connector = super::tls::connector(secrets.certificates())?;
             let name = super::tls::server_name(endpoint.host())?;
-            let stream = connector
-                .connect(name, super::tls::ReadsOn(endpoint.connect().await.map_err(failed)?))
-                .await;
-            return Connection::handshake(stream.map_err(failed)?, (Scheme::HTTPS, authority))
-                .await;
+            let socket = super::tls::Socket(endpoint.connect().await.map_err(failed)?);
+            let stream = connector.connect(name, socket).await.map_err(failed)?;
+            return Connection::handshake(stream, (Scheme::HTTPS, authority)).await;
         }
         #[cfg(not(feature = "tls-no-provider"))]
         let _ = secrets;
-        Connection::handshake(endpoint.connect().await.map_err(failed)?, (Scheme::HTTP, authority))
-            .await
+        let stream = endpoint.connect().await.map_err(failed)?;
+        Connection::handshake(stream, (Scheme::HTTP, authority)).await
     }
 
     /// Obtains an auth token if there is a password. Either way, the member proves that it can

@@ -67,9 +67,9 @@ fn certificates(option: &str, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>
 ///
 /// In TLS 1.3, a server rejects a client certificate after the client has finished its handshake.
 /// The first request could otherwise fail with "broken pipe" before the server's alert is read.
-pub(super) struct ReadsOn(pub(super) TcpStream);
+pub(super) struct Socket(pub(super) TcpStream);
 
-impl AsyncRead for ReadsOn {
+impl AsyncRead for Socket {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -79,7 +79,7 @@ impl AsyncRead for ReadsOn {
     }
 }
 
-impl AsyncWrite for ReadsOn {
+impl AsyncWrite for Socket {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
