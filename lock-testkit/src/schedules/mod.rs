@@ -124,3 +124,32 @@ async fn shrink(
     }
     failed.why
 }
+
+#[cfg(test)]
+mod tests {
+    use lock_memory::MemoryProvider;
+
+    use super::step::{Op, Who};
+    use super::*;
+    use crate::{Pace, cases, run};
+
+    #[test]
+    fn waiter_queues_again_after_a_cancelled_hand_over_reached_it() {
+        async fn body(subject: &Subject) {
+            let enqueue = |owner| Step::Send(Who::Owner(owner), 0, Op::Enqueue);
+            let queue = [enqueue(0), enqueue(1), enqueue(2)];
+            let hand_over = [Step::Drop(0, 0, Op::HandOver(2), 100), Step::Expire(0)];
+            let steps = [&queue[..], &hand_over, &[enqueue(2), Step::Inspect(0)]].concat();
+            let played = play(subject, &Generator::of(subject, 2), (0, 0), &steps).await;
+            assert_eq!(played.err().map(|failed| failed.why), None);
+        }
+        let case = cases::case("cancelled_hand_over", |subject| Box::pin(body(subject)));
+        run("schedules", Pace::Paused, case, || async {
+            let store = MemoryProvider::new();
+            Subject::new(store.clone()).expire_with(move |key| {
+                store.expire_now(&key);
+                async {}
+            })
+        });
+    }
+}
