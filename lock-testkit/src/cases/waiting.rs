@@ -130,7 +130,11 @@ pub async fn w1_a_slow_backend_answers_the_last_attempt(subject: &Subject) {
     let (client, faults) = subject.faulty_client();
     let key = subject.key("k");
     let holder = subject.client().lock(&key).acquire().await.unwrap();
-    faults.next(Verb::TryAcquire, 1_000, Fault::DelayAnswer(Duration::from_millis(120)));
+    // The grace period is twice the latency, so the delay is also the margin for the store. Where
+    // possible, it exceeds the 250 ms below which the runner does not count a request as slow.
+    let ms = Duration::from_millis;
+    let delay = ms(750).saturating_sub(subject.latency()).min(subject.units(1));
+    faults.next(Verb::TryAcquire, 1_000, Fault::DelayAnswer(delay.clamp(ms(120), ms(300))));
     faults.next(Verb::Subscribe, 1_000, Fault::unavailable()); // no release notifications
     let long_backoff = Backoff::fixed(subject.units(60));
     let waiting = client.lock(&key).wait_at_most(subject.units(2)).retry(long_backoff).acquire();
