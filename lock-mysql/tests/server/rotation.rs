@@ -77,14 +77,16 @@ async fn lock_survives_a_new_certificate_authority() {
             "{request} -x509 -subj /CN=CA -keyout ca.key -out ca.crt \
              && {request} -subj /CN=host -addext subjectAltName=IP:127.0.0.1 -keyout host.key \
              | openssl x509 -req -CA ca.crt -CAkey ca.key -copy_extensions copy -out host.crt \
-             && chmod a+rx . host.key host.crt"
+             && chmod a+rx . ca.crt host.key host.crt"
         );
         let output = Command::new("sh").args(["-c", &script]).current_dir(&files).output().unwrap();
         assert!(output.status.success(), "{output:?}");
     };
     issue();
-    let (certificate, key) = (path("host.crt"), path("host.key"));
-    let server = Server::with(&[&format!("--ssl-cert={certificate}"), &format!("--ssl-key={key}")]);
+    // MySQL reloads a certificate only if it can verify it.
+    let options = [("ca", "ca.crt"), ("cert", "host.crt"), ("key", "host.key")];
+    let options = options.map(|(option, file)| format!("--ssl-{option}={}", path(file)));
+    let server = Server::with(&options.each_ref().map(String::as_str));
     let url = format!("{}?migrate=on&sslmode=require&ca={}", server.url(), path("ca.crt"));
     let registry = ProviderRegistry::new().register(lock_mysql::factory()).unwrap();
     let store = registry.provider(&url).await.unwrap();
