@@ -64,12 +64,14 @@ impl<E: Clone> Campaign<E> {
     /// Each item of `renewals` is a node index and the token that node returned.
     ///
     /// Renewing never changes a token, so the agreed one remains valid even if some nodes have
-    /// another.
+    /// another. A token up to the agreed one always counts, because a renewal can overtake a raise.
+    /// Had a later owner held the key on that node, our token there would be larger.
     pub(crate) fn token_kept_by(
         &self,
         renewals: impl Iterator<Item = (usize, Option<FencingToken>)>,
     ) -> Option<FencingToken> {
-        let known = renewals.filter(|(node, token)| self.peers[*node].token == *token);
+        let known = renewals
+            .filter(|(node, token)| *token <= self.fencing || *token == self.peers[*node].token);
         self.fencing.filter(|_| known.count() >= self.majority())
     }
 

@@ -63,6 +63,14 @@ fn retried_claim_leaves_nothing_behind() {
     assert!(holds(World { attempts: 2, ..World::new(3, 1) }) > 1_000);
 }
 
+/// A renewal can overtake the request that raises a node's token, while another node fails.
+///
+/// Covers F1, Q1.
+#[test]
+fn renewal_keeps_the_token_while_a_node_is_raised() {
+    assert!(holds(World { skewed: true, attempts: 1, give_up: 1, ..World::new(3, 1) }) > 1_000);
+}
+
 /// Covers F1, Q1.
 #[test]
 fn detects_data_loss_without_a_token_floor() {
@@ -185,6 +193,14 @@ mod large {
     fn claims_that_time_out_twice_leave_nothing_behind() {
         assert!(holds(World { attempts: 2, give_up: 2, ..World::new(3, 1) }) > 100_000);
         assert!(holds(World { attempts: 1, give_up: 1, ..World::new(2, 2) }) > 1_000_000);
+    }
+
+    /// Covers F1, Q1.
+    #[test]
+    #[ignore = "takes long without optimization: `cargo xtask test model`"]
+    fn renewal_keeps_the_token_despite_two_timeouts() {
+        let world = World { skewed: true, attempts: 1, give_up: 2, ..World::new(3, 1) };
+        assert!(holds(world) > 100_000);
     }
 
     /// A delayed rollback of one attempt must not release the next.

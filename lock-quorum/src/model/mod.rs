@@ -55,6 +55,8 @@ struct World {
     repeats: bool,
     /// Whether claims propose a token, which the nodes use as a floor.
     proposals: bool,
+    /// Whether the nodes start with different tokens, so that even the first claim must raise them.
+    skewed: bool,
     /// How many attempts each claim makes. Zero models a single acquisition and nothing after it.
     ///
     /// Any other value models the full lifecycle, in which a claim can be rejected, retry or be
@@ -83,6 +85,7 @@ impl World {
             mutant: None,
             repeats: false,
             proposals: false,
+            skewed: false,
             attempts: 0,
             give_up: 0,
             first_alone: false,

@@ -28,8 +28,9 @@ impl Model for World {
         for other in clients.iter_mut().skip(1).filter(|_| self.first_alone) {
             (other.attempts, other.timeouts_left) = (0, 0);
         }
+        let counters = (0..).map(|index| if self.skewed { index } else { 0 }).take(self.nodes);
         vec![State {
-            nodes: vec![Node::default(); self.nodes],
+            nodes: counters.map(|counter| Node { counter, ..Node::default() }).collect(),
             clients,
             network: BTreeMap::new(),
             now: 0,
