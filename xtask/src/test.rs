@@ -1,5 +1,6 @@
 //! Runs the tests in two tiers: the tests every change must pass, and slower groups called parts.
 
+mod background;
 mod examples;
 mod mysql;
 mod parts;
@@ -16,6 +17,7 @@ use std::{
 };
 
 use crate::run::{Result, cargo};
+use background::Background;
 use session::Session;
 
 const SEED: &str = "LOCK_TESTKIT_SEED";
@@ -39,10 +41,14 @@ pub(crate) fn all() -> Result<ExitCode> {
     session.note(note);
     session.set_variable(SEED, seed);
     session.set_variable("LOCK_TESTKIT_SLOW", "1".to_owned());
+    let mut names = parts::names()?;
+    names.retain(|name| !background::PARTS.contains(&name.as_str()));
+    let background = Background::start()?;
     first_tier(&mut session);
-    for name in parts::names()? {
+    for name in names {
         parts::run(&mut session, &name);
     }
+    session.step("background parts", |_| background.finish());
     Ok(session.end())
 }
 

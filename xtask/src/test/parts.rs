@@ -31,7 +31,7 @@ const PARTS: [Part; 12] = [
 /// The test target that needs an installed `lockctl`, and therefore runs in the part `lockctl`.
 const INSTALLED_LOCKCTL: &str = "lockctl/stores";
 
-/// Lists all parts, in the order in which `test all` runs them.
+/// Lists all parts.
 pub(super) fn names() -> Result<Vec<String>> {
     let mut names = manifest::opt_in_tests()?;
     names.retain(|name| name != INSTALLED_LOCKCTL);
