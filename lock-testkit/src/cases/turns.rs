@@ -35,7 +35,8 @@ async fn order_of_service(subject: &Subject, fairness: Fairness) -> Vec<usize> {
         let listening = if fairness == Fairness::Fifo { number / clients.len() + 1 } else { 1 };
         let queues = || {
             let calls = faults.calls();
-            let subscriptions = calls.iter().filter(|call| call.verb == Verb::Subscribe).count();
+            let completed = calls.iter().filter(|call| call.answer.is_some());
+            let subscriptions = completed.filter(|call| call.verb == Verb::Subscribe).count();
             let last = calls
                 .last()
                 .is_some_and(|call| call.verb == Verb::TryAcquire && call.answer.is_some());
@@ -110,11 +111,12 @@ pub async fn m3_a_busy_client_lets_others_have_their_turn(subject: &Subject) {
         faults.forget_calls();
         let waiting = tokio::spawn(other.lock(&key).acquire());
         // The busy client may continue until the other has joined the queue, which can take many
-        // holds on a slow machine.
+        // holds on a slow machine. A subscription that a retry interrupted has no answer.
         let queues = || {
             let calls = faults.calls();
-            let mut listens = calls.iter().skip_while(|call| call.verb != Verb::Subscribe).skip(1);
-            let asked = listens.any(|call| call.verb == Verb::TryAcquire && call.answer.is_some());
+            let mut completed = calls.iter().filter(|call| call.answer.is_some());
+            let asked = completed.any(|call| call.verb == Verb::Subscribe)
+                && completed.any(|call| call.verb == Verb::TryAcquire);
             asked || waiting.is_finished()
         };
         subject.until("the waiter has joined the queue", queues).await;
