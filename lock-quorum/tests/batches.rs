@@ -3,10 +3,11 @@
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use lock_core::backend::{Claim, RenewBatch as _};
-use lock_core::{ErrorKind, LockClient, LockGuard, LockProvider};
+use lock_core::{ErrorKind, LockClient, LockGuard, LockProvider, OwnerToken};
 use lock_memory::{Fault, Verb};
 use lock_quorum::Quorum;
 use lock_testkit::internals::batching::{Batching, TTL, Trouble, hold, release};
@@ -15,7 +16,11 @@ use tokio::time::sleep;
 
 async fn holding(ttl: Duration) -> ([Arc<Batching>; 3], Vec<LockGuard>) {
     let nodes = [(); 3].map(|()| Batching::new());
-    let locks = LockClient::new(Quorum::new(nodes.clone()).unwrap());
+    // Owner tokens seed the renewal jitter. Random ones sometimes leave a lock without a batch.
+    let next = AtomicU64::new(0);
+    let mint = move || Ok(OwnerToken::from_text(&next.fetch_add(1, Relaxed).to_string()));
+    let quorum = Quorum::new(nodes.clone()).unwrap();
+    let locks = LockClient::builder(quorum).owner_tokens(mint).build().unwrap();
     let guards = hold(&locks, "k", 300, ttl).await;
     (nodes, guards)
 }
