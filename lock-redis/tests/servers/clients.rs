@@ -8,7 +8,9 @@ use lock_core::{LockClient, LockProvider, Result};
 use lock_harness::Proxy;
 use lock_harness::redis::Server;
 use lock_recipes::{Job, Once};
-use lock_redis::{RedisOptions, RedisProvider, deadpool_redis};
+use lock_redis::deadpool_redis::{Manager, Pool};
+use lock_redis::redis::AsyncConnectionConfig;
+use lock_redis::{RedisOptions, RedisProvider};
 use lock_testkit::{ClientSubject, client_conformance};
 
 async fn connect(url: &str) -> Result<Arc<dyn LockProvider>> {
@@ -60,8 +62,13 @@ client_conformance!(
 client_conformance!(
     redis_pool,
     subject(async |[port]| {
-        let config = deadpool_redis::Config::from_url(format!("redis://127.0.0.1:{port}"));
-        RedisProvider::with_pool(config.create_pool(None).unwrap(), RedisOptions::new()).await
+        // The provider's own limit for a response. A loaded machine exceeds the driver's 500 ms.
+        let config = AsyncConnectionConfig::new()
+            .set_response_timeout(Some(Duration::from_secs(5)))
+            .set_connection_timeout(Some(Duration::from_secs(30)));
+        let manager = Manager::new_with_config(format!("redis://127.0.0.1:{port}"), config);
+        let pool = Pool::builder(manager.unwrap()).build().unwrap();
+        RedisProvider::with_pool(pool, RedisOptions::new()).await
     })
     // An application's pool cannot be described by a URL.
     .pin_skips(
