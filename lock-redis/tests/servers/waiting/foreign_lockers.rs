@@ -1,5 +1,10 @@
 //! Sharing a key with other lock libraries, which use `SET NX PX` and `DEL`.
 
+use std::sync::Arc;
+
+use lock_core::backend::{Claim, ProviderInfo};
+use lock_core::{Lock, LockProvider};
+
 use super::*;
 
 /// Spawns a waiter whose polling interval is longer than any test.
@@ -37,19 +42,35 @@ async fn waits_after_a_long_foreign_hold(server: &Server, locks: &LockClient) ->
     waits
 }
 
+/// A provider whose waiters poll so rarely that only a notification can wake them during a test.
+#[derive(Debug)]
+struct NeverPolled(RedisProvider, ProviderInfo);
+
+impl LockProvider for NeverPolled {
+    fn info(&self) -> &ProviderInfo {
+        &self.1
+    }
+
+    fn lock(&self, claim: Claim) -> Arc<dyn Lock> {
+        self.0.lock(claim)
+    }
+}
+
 /// Covers N1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn foreign_release_wakes_a_waiter_immediately() {
+async fn foreign_release_wakes_a_waiter_without_polling() {
     let server = Server::start();
-    let config = server.config().prefix("app:");
-    let locks = LockClient::new(RedisProvider::connect(config).await.unwrap());
-    let waits = waits_after_a_long_foreign_hold(&server, &locks).await;
-    // Without tracking, a waiter would by now be polling every 120 to 600 ms.
-    assert!(waits[2] < ms(100), "the median of {waits:?}");
-    // Tracking stops when the keys next change with no waiter left.
-    for number in 0..5 {
-        server.command(&format!("SET app:k{number} somebody PX 60000"));
-    }
+    let provider = RedisProvider::connect(server.config()).await.unwrap();
+    let info = provider.info().clone().with_poll_interval(TIMEOUT * 2);
+    let locks = LockClient::new(NeverPolled(provider, info));
+    server.command("SET k somebody PX 600000");
+    let waiter = slow_waiter(&locks, "k");
+    until_queued(&server, 1).await;
+    until(|| tracks(&server)).await;
+    server.command("DEL k");
+    soon(waiter).await.unwrap().unwrap().release().await.unwrap();
+    // Tracking stops when the key next changes with no waiter left.
+    server.command("SET k somebody PX 60000");
     until(|| !tracks(&server)).await;
 }
 
