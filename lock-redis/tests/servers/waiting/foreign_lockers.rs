@@ -60,17 +60,16 @@ impl LockProvider for NeverPolled {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn foreign_release_wakes_a_waiter_without_polling() {
     let server = Server::start();
-    let provider = RedisProvider::connect(server.config()).await.unwrap();
+    let provider = RedisProvider::connect(server.config().prefix("app:")).await.unwrap();
     let info = provider.info().clone().with_poll_interval(TIMEOUT * 2);
     let locks = LockClient::new(NeverPolled(provider, info));
-    server.command("SET k somebody PX 600000");
+    server.command("SET app:k other PX 600000");
     let waiter = slow_waiter(&locks, "k");
-    until_queued(&server, 1).await;
     until(|| tracks(&server)).await;
-    server.command("DEL k");
+    server.command("DEL app:k");
     soon(waiter).await.unwrap().unwrap().release().await.unwrap();
     // Tracking stops when the key next changes with no waiter left.
-    server.command("SET k somebody PX 60000");
+    server.command("SET app:k other PX 60000");
     until(|| !tracks(&server)).await;
 }
 
