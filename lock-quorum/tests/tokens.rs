@@ -58,7 +58,7 @@ async fn renewal_that_overtakes_a_raise_keeps_the_token() {
     assert_eq!(renew(&*lock).await, token);
 }
 
-/// With one of the nodes that agreed down, only the original lock knows which token was agreed.
+/// If a node of the original majority is down, the others cannot tell which token was agreed.
 ///
 /// Covers F1, Q1.
 #[tokio::test(start_paused = true)]

@@ -62,7 +62,7 @@ client_conformance!(
 client_conformance!(
     redis_pool,
     subject(async |[port]| {
-        // The provider's own limit for a response. A loaded machine exceeds the driver's 500 ms.
+        // Match the provider's own response timeout. The driver's 500 ms is too short under load.
         let config = AsyncConnectionConfig::new()
             .set_response_timeout(Some(Duration::from_secs(5)))
             .set_connection_timeout(Some(Duration::from_secs(30)));

@@ -111,13 +111,13 @@ pub async fn m3_a_busy_client_lets_others_have_their_turn(subject: &Subject) {
         faults.forget_calls();
         let waiting = tokio::spawn(other.lock(&key).acquire());
         // The busy client may continue until the other has joined the queue, which can take many
-        // holds on a slow machine. A subscription that a retry interrupted has no answer.
+        // holds on a slow machine. A subscription that was interrupted by a retry does not count.
         let queues = || {
             let calls = faults.calls();
             let mut completed = calls.iter().filter(|call| call.answer.is_some());
-            let asked = completed.any(|call| call.verb == Verb::Subscribe)
+            let joined = completed.any(|call| call.verb == Verb::Subscribe)
                 && completed.any(|call| call.verb == Verb::TryAcquire);
-            asked || waiting.is_finished()
+            joined || waiting.is_finished()
         };
         subject.until("the waiter has joined the queue", queues).await;
         let (before, began) = (count(), subject.clock().now());
