@@ -58,8 +58,8 @@ pub(crate) fn translate(path: &Path, source: rusqlite::Error) -> Error {
 }
 
 fn cannot_grow_index(error: &rusqlite::Error) -> bool {
-    matches!(error, rusqlite::Error::SqliteFailure(error, _)
-        if error.extended_code == ffi::SQLITE_IOERR_SHMSIZE)
+    // Compares whole errors, because the type of `extended_code` depends on rusqlite's version.
+    error.sqlite_error() == Some(&ffi::Error::new(ffi::SQLITE_IOERR_SHMSIZE))
 }
 
 /// Converts an error from creating or flushing the database at `path`.
