@@ -25,6 +25,7 @@ mod macros;
 #[cfg(feature = "mocks")]
 mod mock;
 mod model;
+mod pins;
 #[doc(hidden)]
 pub mod register;
 mod running;
@@ -32,6 +33,7 @@ mod safety;
 mod schedules;
 mod skip;
 mod slot;
+mod soak;
 mod steps;
 mod subject;
 

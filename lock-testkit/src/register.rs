@@ -10,8 +10,9 @@ use lock_core::{LockProvider, Result};
 use lock_register::{Change, Found, NewRecord, Register, RegisterProvider, Replacement, Write};
 use tokio::task::JoinSet;
 
+use crate::pins::Pins;
 use crate::running::{CaseReport, report};
-use crate::skip::{Pins, Skip, SkipKind};
+use crate::skip::{Skip, SkipKind};
 
 mod cycles;
 

@@ -10,6 +10,7 @@ use super::stalls::Stalls;
 use super::store::{Store, Verdict, time_limit};
 use super::subject::ClientSubject;
 use crate::running::{CaseReport, Outcome, Pace, report};
+use crate::soak::is_soak;
 
 /// Runs the named case and records its outcome. `suite` is the module path of the calling test.
 ///
@@ -55,7 +56,7 @@ fn play<S: 'static>(
     #[cfg(all(unix, feature = "processes"))]
     super::processes::take_over_if_child(&subject.registry);
 
-    let pins = subject.pins.clone();
+    let pins = subject.pins.clone().in_virtual_time(pace == Pace::Paused);
     let all: Vec<_> = cases::ALL.iter().map(|(name, _)| *name).collect();
     let result = supervised(test, pace, case, subject).map(Result::err);
     CaseReport::new(result).pinned(&pins, case, &all)
@@ -76,7 +77,7 @@ fn supervised<S: 'static>(
         let _running = running;
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build();
         let runtime = runtime.expect("a tokio runtime");
-        let load_divisor = subject.load_divisor;
+        let load_divisor = if is_soak() { 1 } else { subject.load_divisor };
         let server = runtime.block_on(subject.start());
         // The server's destructor may need the runtime.
         let _context = runtime.enter();

@@ -12,6 +12,7 @@ use super::stalls::Stalls;
 use super::subject::{Connected, Server};
 use crate::Pace;
 use crate::skip::{Skip, SkipKind};
+use crate::soak::allow_for_load;
 
 /// The timeout for something that takes a moment, with room for a loaded machine.
 pub(super) const SOON: Duration = Duration::from_secs(30);
@@ -128,9 +129,9 @@ pub(super) fn builder(provider: impl LockProvider) -> ClientBuilder {
 }
 
 /// Builds a client with a long request timeout, so that a request that hangs fails the case but a
-/// slow machine does not.
+/// slow machine does not. In a soak run, the client has the default timeout.
 pub(super) fn patient(provider: impl LockProvider) -> LockClient {
-    builder(provider).request_timeout(2 * SOON).build().unwrap()
+    allow_for_load(builder(provider), 2 * SOON).build().unwrap()
 }
 
 /// Returns the TTL closest to `wanted` that the store supports.

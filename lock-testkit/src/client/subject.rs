@@ -9,7 +9,7 @@ use lock_core::backend::ProviderFactory;
 use lock_core::registry::ProviderRegistry;
 use lock_core::{LockProvider, Result};
 
-use crate::skip::Pins;
+use crate::pins::Pins;
 
 type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
@@ -177,7 +177,8 @@ impl<S: 'static> ClientSubject<S> {
     }
 
     /// Divides the number of jobs, locks and rounds in the heavy cases, for a store that serves only
-    /// hundreds of requests per second. `LOCK_TESTKIT_SCALE` multiplies them again.
+    /// hundreds of requests per second. `LOCK_TESTKIT_SCALE` multiplies them again, and
+    /// `LOCK_TESTKIT_SOAK` turns the reduction off.
     pub fn reduce_load(mut self, divisor: u32) -> Self {
         self.load_divisor = divisor.max(1);
         self

@@ -16,6 +16,7 @@ use tokio::task::JoinSet;
 use super::subject::FactorySubject;
 use super::table;
 use super::text::Parts;
+use crate::soak::allow_for_load;
 
 pub(super) type Pending<T> = Pin<Box<dyn Future<Output = T>>>;
 
@@ -146,7 +147,7 @@ pub(super) async fn check(subject: &FactorySubject, rotation: Rotation) {
     let vars = [("LOCK_FILE_URL_FILE", secret.file.display().to_string())];
     let connect = async |config: &ProviderConfig| {
         let provider = subject.registry().provider_for(config).await?;
-        LockClient::builder(provider).request_timeout(REQUEST_TIMEOUT).build()
+        allow_for_load(LockClient::builder(provider), REQUEST_TIMEOUT).build()
     };
     let by_file = async {
         let config = LocksConfig::from_vars(vars)?;

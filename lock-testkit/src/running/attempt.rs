@@ -12,7 +12,8 @@ use super::watchdog::Watchdog;
 use super::{Pace, report, speed};
 use crate::Subject;
 use crate::case::Case;
-use crate::skip::{Pins, Skip, SkipKind};
+use crate::pins::Pins;
+use crate::skip::{Skip, SkipKind};
 use crate::steps::StepTracker;
 use crate::subject::RunState;
 

@@ -134,6 +134,7 @@ fn supervise(suite: &'static str, pace: Pace, case: Case, subject: SubjectFactor
     match finished {
         Ok(Finished { skip, pins, .. }) => {
             let all: Vec<_> = crate::cases::all().iter().map(|case| case.name).collect();
+            let pins = pins.in_virtual_time(pace == Pace::Paused);
             CaseReport { result: Ok(skip), reruns }.pinned(&pins, case.name, &all)
         }
         Err(panic) => CaseReport { result: Err(panic), reruns },

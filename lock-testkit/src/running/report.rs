@@ -9,7 +9,8 @@ use std::panic::resume_unwind;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use crate::skip::{Pins, Skip, SkipKind};
+use crate::pins::Pins;
+use crate::skip::{Skip, SkipKind};
 use crate::steps::codes;
 
 /// The outcome of a case that did not fail.

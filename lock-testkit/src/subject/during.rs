@@ -15,7 +15,8 @@ use super::Subject;
 use super::state::RunState;
 use crate::Pace;
 use crate::handle::Handle;
-use crate::skip::{Pins, Skip, SkipKind};
+use crate::pins::Pins;
+use crate::skip::{Skip, SkipKind};
 use crate::slot::Slot;
 use crate::steps::{Action, StepTracker};
 

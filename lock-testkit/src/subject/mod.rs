@@ -15,7 +15,7 @@ use std::time::Duration;
 use lock_core::clock::{Clock, SystemClock};
 use lock_core::{Capabilities, Capability, LockProvider};
 
-use crate::skip::Pins;
+use crate::pins::Pins;
 use disguise::{Disguise, Disguised};
 pub use hook::Foreign;
 use hook::Hooks;
@@ -148,6 +148,9 @@ impl Subject {
     /// `list` holds case names separated by whitespace, and `#` starts a comment. A case fails if
     /// it is skipped for such a reason without being listed, or if it passes although it is listed.
     /// Skips that vary between runs, such as those on a slow machine, are only reported.
+    ///
+    /// The word `@strict` in the list pins every skip that does not depend on the machine: also
+    /// those of optional behaviour such as batching, and in paused time, all of them.
     ///
     /// A new version of this crate may add cases, so expect to update the list when you upgrade.
     /// `docs/writing-a-backend.md` in the repository shows how to generate it as a file for

@@ -13,6 +13,7 @@ use tokio::task::JoinSet;
 
 use super::{UNIT, faulty_client};
 use crate::client::store::{SOON, Store, Verdict, builder, require, ttl};
+use crate::soak::allow_for_load;
 
 /// A set acquires its keys in this order.
 const KEYS: [&str; 3] = ["a", "b", "c"];
@@ -126,7 +127,7 @@ pub(in crate::client) async fn s3_losing_a_key_ends_the_work_of_a_set(store: &St
 pub(in crate::client) async fn sets_never_deadlock(store: &Store) -> Verdict {
     let client = async |name| {
         let provider = Prefixed::new(store.provider().await, name).unwrap();
-        builder(provider).name(name).request_timeout(SOON).build().unwrap()
+        allow_for_load(builder(provider).name(name), SOON).build().unwrap()
     };
     let (one, other) = (client("one/").await, client("other/").await);
     let rounds = store.scaled(if store.is_virtual() { 200 } else { 50 });
