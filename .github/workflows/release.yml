@@ -37,7 +37,7 @@ jobs:
       - name: check that the binary is static
         run: file "$LOCK_TEST_LOCKCTL" | grep -E 'static(ally|-pie) linked'
       - name: test the binary against every store
-        run: cargo xtask test -- -p lockctl --test stores --test migrate --test store_selection
+        run: cargo xtask test -- -p lockctl --test stores --test commands
       - name: package the binary
         run: |
           mkdir dist

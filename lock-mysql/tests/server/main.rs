@@ -1,4 +1,4 @@
-//! Behaviour that is specific to MariaDB and MySQL, tested against real servers.
+//! The suites and the behaviour that is specific to MariaDB and MySQL, on real servers.
 
 #![allow(
     clippy::unwrap_used,
@@ -8,13 +8,17 @@
 )]
 
 mod blocked;
+mod conformance;
 mod connecting;
+mod duplicates;
 mod failover;
 mod fence;
 mod logins;
 mod queue;
 mod rotation;
 mod sessions;
+#[path = "../support/subjects.rs"]
+mod subjects;
 #[path = "../support/mod.rs"]
 mod support;
 #[path = "../support/switchover.rs"]

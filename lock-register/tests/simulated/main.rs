@@ -5,12 +5,16 @@
 mod api;
 mod cleanup;
 mod contention;
+mod eras;
 mod foreign;
 mod http_time;
 mod names;
 mod queue;
 mod reboots;
+mod reference;
 mod renewals;
 mod server;
+#[path = "../support/mod.rs"]
+mod support;
 mod values;
 mod watching;

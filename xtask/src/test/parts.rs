@@ -116,7 +116,7 @@ fn model() -> Result<String> {
 /// Simulates a year of scheduled jobs, which needs an optimized build.
 fn year() -> Result<String> {
     run::run(cargo(
-        "test --release -p lock-recipes --all-features --test serve one_year -- --ignored \
+        "test --release -p lock-recipes --all-features --test behaviour one_year -- --ignored \
          --show-output",
     ))?;
     Ok(String::new())

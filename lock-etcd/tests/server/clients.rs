@@ -1,0 +1,40 @@
+//! The client, process and recipe suites, as the user with the minimal role.
+
+use std::sync::Arc;
+
+use lock_harness::Proxy;
+use lock_harness::etcd::{Cluster, PREFIX};
+use lock_testkit::{ClientSubject, client_conformance};
+
+use crate::support::provider;
+
+/// The cluster, behind one case's proxies.
+struct Proxied {
+    near: Proxy,
+    distant: Proxy,
+    cluster: Arc<Cluster>,
+}
+
+impl Proxied {
+    fn new() -> Self {
+        let cluster = Cluster::common();
+        let port = cluster.members[0].port;
+        Self { near: Proxy::to(port), distant: Proxy::distant(port), cluster }
+    }
+}
+
+client_conformance!(
+    clients,
+    ClientSubject::new(
+        async || Proxied::new(),
+        async |it| Ok(provider(&[it.near.port], PREFIX).await)
+    )
+    .distant_with(async |it| Ok(provider(&[it.distant.port], PREFIX).await))
+    .cut_with(async |it| it.near.cut())
+    .blackhole_with(async |it| it.near.blackhole())
+    .mute_with(async |it, on| it.near.mute(on))
+    .url_with(lock_etcd::factory(), |it| it.cluster.url())
+    .reduce_load(5)
+    // Nothing in etcd can block the writes to a single key.
+    .pin_skips("a_blocked_key_delays_no_other_key")
+);

@@ -1,0 +1,15 @@
+//! The suites and the behaviour of a quorum, on in-memory nodes.
+
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    reason = "a test fails by panicking"
+)]
+
+mod batches;
+mod duplicates;
+mod quorum;
+#[path = "../support/mod.rs"]
+mod support;
+mod tokens;

@@ -1,0 +1,14 @@
+//! The recipes on the memory store, in virtual time.
+
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    reason = "a test fails by panicking"
+)]
+
+mod large_sets;
+mod regressions;
+mod responses;
+mod serve;
+mod virtual_time;

@@ -1,0 +1,18 @@
+//! The commands of `lockctl`, run as a user would. `LOCK_TEST_LOCKCTL` selects another binary.
+
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    reason = "a test fails by panicking"
+)]
+
+mod arguments;
+mod locks;
+mod migrate;
+mod printing;
+mod released;
+mod run;
+mod store_selection;
+mod support;
+mod token_files;
