@@ -1,5 +1,5 @@
 # Every change runs what `.ci/run` does, plus the quick parts and other operating systems. The
-# nightly job runs everything. `cargo xtask` installs the servers and tools that it needs.
+# nightly jobs run everything. `cargo xtask` installs the servers and tools that it needs.
 name: check
 
 on:
@@ -97,6 +97,23 @@ jobs:
           micromamba-binary-path: ${{ runner.temp }}/micromamba/micromamba
       - run: echo "$RUNNER_TEMP/micromamba" >>"$GITHUB_PATH"
       - run: cargo xtask test all
+
+  # A job of its own, because it needs a quiet machine.
+  soak:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-latest
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup toolchain install stable --profile minimal
+      - run: rustup default stable
+      # Kubernetes and Valkey come from conda-forge.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+          micromamba-binary-path: ${{ runner.temp }}/micromamba/micromamba
+      - run: echo "$RUNNER_TEMP/micromamba" >>"$GITHUB_PATH"
+      - run: cargo xtask soak
 
   minimum-rust:
     runs-on: ubuntu-latest

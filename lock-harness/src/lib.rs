@@ -23,6 +23,7 @@ mod certificates;
 mod directory;
 pub mod etcd;
 pub mod kubernetes;
+mod load;
 pub mod mysql;
 mod port;
 pub mod postgres;
@@ -34,6 +35,7 @@ mod wait;
 
 pub use certificates::{Tls, ca, certificate};
 pub use directory::directory;
+pub use load::{allow_for_load, is_soak};
 pub use port::Port;
 pub use process::{Process, Signal, signal};
 pub use proxy::Proxy;

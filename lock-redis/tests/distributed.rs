@@ -13,8 +13,8 @@ mod support;
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
-use lock_harness::Shared;
 use lock_harness::redis::{Cluster, PASSWORD, REDLOCK_ACL, Server};
+use lock_harness::{Shared, allow_for_load};
 use lock_redis::{RedisProvider, RedlockConfig};
 use lock_testkit::conformance;
 use support::Connect as _;
@@ -46,7 +46,8 @@ conformance!(redlock_of_3, || async {
             server.config().user("locks").password(PASSWORD).prefix(prefix)
         };
         let nodes: Vec<_> = servers.all().map(node).collect();
-        RedlockConfig::new(nodes).node_timeout(Duration::from_secs(1)).connect().await.unwrap()
+        let patient = |config: RedlockConfig| config.node_timeout(Duration::from_secs(1));
+        allow_for_load(RedlockConfig::new(nodes), patient).connect().await.unwrap()
     };
     let providers = [connect("app:").await, connect("app:").await, connect("app:other:").await];
     with_hooks(subject(providers), &servers, REDLOCK_ACL)

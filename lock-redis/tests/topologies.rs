@@ -1,4 +1,4 @@
-//! The conformance suite on one server: over a Unix socket, through a pool, and in other modes.
+//! The conformance suite over a Unix socket, through a pool, through Sentinel, and in other modes.
 
 #![allow(
     clippy::unwrap_used,
@@ -13,11 +13,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lock_harness::Shared;
-use lock_harness::redis::{ACL, PASSWORD, Server};
+use lock_harness::redis::{ACL, PASSWORD, Sentinels, Server};
 use lock_redis::{RedisConfig, RedisOptions, RedisProvider};
 use lock_testkit::{Subject, conformance};
-use support::foreign;
 use support::hooks::{Servers, subject, with_hooks, with_losses};
+use support::{Connect as _, foreign};
 
 static SERVER: Shared<Server> = Shared::new();
 
@@ -29,26 +29,34 @@ async fn over_a_socket() -> Subject {
     let connect =
         async |prefix| RedisProvider::connect(config.clone().prefix(prefix)).await.unwrap();
     let providers = [connect("app:").await, connect("app:").await, connect("app:other:").await];
-    let (expiring, planting, reading) =
-        (Arc::clone(&server), Arc::clone(&server), Arc::clone(&server));
-    let subject = subject(providers).guarded_by(server).expire_with(move |key| {
-        expiring.expire(&format!("app:{key}"));
+    with_key_hooks(subject(providers), &server, |server| server)
+}
+
+/// Adds the hooks that affect only one key, so that other cases can share the deployment.
+fn with_key_hooks<D: Send + Sync + 'static>(
+    subject: Subject,
+    deployment: &Arc<D>,
+    master: fn(&D) -> &Server,
+) -> Subject {
+    let [expiring, planting, reading] = std::array::from_fn(|_| Arc::clone(deployment));
+    let subject = subject.guarded_by(Arc::clone(deployment)).expire_with(move |key| {
+        master(&expiring).expire(&format!("app:{key}"));
         async {}
     });
     subject.plant_with(
         move |key, what| {
-            let planted = foreign::plant(&planting, &format!("app:{key}"), what);
+            let planted = foreign::plant(master(&planting), &format!("app:{key}"), what);
             async move { planted }
         },
         move |key| {
-            let found = foreign::read(&reading, &format!("app:{key}"));
+            let found = foreign::read(master(&reading), &format!("app:{key}"));
             async { found }
         },
     )
 }
 
 conformance!(redis_unix, || async {
-    over_a_socket().await.pin_skips(include_str!("skips/redis_unix.txt"))
+    over_a_socket().await.pin_skips(include_str!("skips/shared_server.txt"))
 });
 
 conformance!(redis_permits_of_one, || async {
@@ -60,6 +68,17 @@ conformance!(redis_permits_of_one, || async {
 
 conformance!(redis_one_reader, || async {
     over_a_socket().await.with_one_reader().pin_skips(include_str!("skips/redis_one_reader.txt"))
+});
+
+conformance!(sentinel_with_replicas, || async {
+    static DEPLOYMENT: Shared<Sentinels> = Shared::new();
+    let deployment = DEPLOYMENT.get(|| Sentinels::start(Duration::from_secs(60)));
+    let config = deployment.config().user("locks").password(PASSWORD);
+    let connect =
+        async |prefix| RedisProvider::connect(config.clone().prefix(prefix)).await.unwrap();
+    let providers = [connect("app:").await, connect("app:").await, connect("app:other:").await];
+    with_key_hooks(subject(providers), &deployment, |deployment| &deployment.servers[0])
+        .pin_skips(include_str!("skips/shared_server.txt"))
 });
 
 conformance!(redis_pool, || async {

@@ -1,4 +1,4 @@
-//! Development tasks for the workspace: `check`, `fix`, `test`, `bench` and more.
+//! Development tasks for the workspace: `check`, `fix`, `test`, `soak`, `bench` and more.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "this is a command-line tool")]
 
@@ -25,8 +25,9 @@ usage: cargo xtask <command>
   check [name]     checks formatting, lints, docs, links, imports, citations and dependencies
   fix              applies clippy's fixes and formats the code
   test             runs the first tier: the tests of every crate, and the examples
-  test all         also runs every part and the slow cases, with a fresh random seed
+  test all         runs every test and every part, with a fresh random seed
   test <part>…     runs only these parts; an unknown name lists them
+  soak [step…]     runs what needs a quiet machine: volume, latency bounds, and default timeouts
   test -- args     runs `cargo test` with these arguments, after installing missing servers
   conformance <directory> [-- args]
                    tests the crate in that directory and prints its conformance results by guarantee
@@ -51,6 +52,7 @@ fn main() -> ExitCode {
         ["test", "all"] => enter_root().and_then(|()| test::all()),
         ["test", "--", ref extra @ ..] => enter_root().and_then(|()| test::cargo_test(extra)),
         ["test", ref parts @ ..] => enter_root().and_then(|()| test::parts(parts)),
+        ["soak", ref steps @ ..] => enter_root().and_then(|()| test::soak(steps)),
         ["conformance", directory] => {
             enter_root().and_then(|()| report::conformance(directory.as_ref(), &[]))
         }

@@ -122,7 +122,13 @@ fn describe(command: &Command) -> String {
         .get_envs()
         .filter_map(|(name, value)| Some(format!("{}={:?}", name.display(), value?)));
     let words = [command.get_program()].into_iter().chain(command.get_args());
-    let words = words.map(|word| word.to_string_lossy().into_owned());
+    let mut words: Vec<_> = words.map(|word| word.to_string_lossy().into_owned()).collect();
+    // A test run can have hundreds of filters.
+    let filters = words.iter().position(|word| word == "--").map_or(words.len(), |at| at + 6);
+    if words.len() > filters + 1 {
+        let hidden = words.drain(filters..).len();
+        words.push(format!("… and {hidden} more"));
+    }
     variables.chain(words).collect::<Vec<_>>().join(" ")
 }
 

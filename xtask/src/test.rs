@@ -1,14 +1,19 @@
-//! Runs the tests in two tiers: the tests every change must pass, and slower groups called parts.
+//! Runs the tests: the first tier, which every change must pass, slower groups called parts, and
+//! the soak run.
 
 mod background;
 mod examples;
+mod known;
+mod libtest;
 mod mysql;
 mod parts;
 mod released;
 mod scratch;
 mod servers;
 mod session;
+mod soak;
 mod stores;
+mod tiers;
 
 use std::{
     env,
@@ -19,6 +24,7 @@ use std::{
 use crate::run::{Result, cargo};
 use background::Background;
 use session::Session;
+pub(crate) use soak::soak;
 
 const SEED: &str = "LOCK_TESTKIT_SEED";
 
@@ -26,12 +32,13 @@ const SEED: &str = "LOCK_TESTKIT_SEED";
 pub(crate) fn test() -> Result<ExitCode> {
     let mut session = Session::begin()?;
     first_tier(&mut session);
-    session
-        .note(format!("not run: {}; `cargo xtask test all` runs them", parts::names()?.join(", ")));
+    let parts = parts::names()?.join(", ");
+    session.note(format!("not run: {parts}; `cargo xtask test all` runs them"));
+    session.note("the tests that were filtered out run in `cargo xtask soak`".to_owned());
     Ok(session.end())
 }
 
-/// Runs what [`test()`] runs and every part, including the slow cases, with a fresh random seed.
+/// Runs every test and every part, including the slow cases, with a fresh random seed.
 pub(crate) fn all() -> Result<ExitCode> {
     let seed = env::var(SEED).ok().filter(|seed| !seed.is_empty());
     let seed = seed.unwrap_or_else(|| RandomState::new().hash_one(()).to_string());
@@ -40,6 +47,7 @@ pub(crate) fn all() -> Result<ExitCode> {
     println!("{note}");
     session.note(note);
     session.set_variable(SEED, seed);
+    session.include_soak_tests();
     session.set_variable("LOCK_TESTKIT_SLOW", "1".to_owned());
     let mut names = parts::names()?;
     names.retain(|name| !background::PARTS.contains(&name.as_str()));
@@ -78,8 +86,8 @@ pub(crate) fn cargo_test(arguments: &[&str]) -> Result<ExitCode> {
 
 fn first_tier(session: &mut Session) {
     session.step("workspace", |session| {
-        session.run(cargo("test --workspace --all-features --no-fail-fast"))?;
-        stores::check(&session.report_text()).map(|()| String::new())
+        session.run_tier(cargo("test --workspace --all-features --no-fail-fast"))?;
+        stores::check(&session.report_text(), &tiers::soak_only()).map(|()| String::new())
     });
     session.step("examples", examples::run_all);
 }

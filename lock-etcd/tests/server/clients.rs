@@ -24,7 +24,7 @@ impl Proxied {
 }
 
 client_conformance!(
-    clients,
+    etcd_clients,
     ClientSubject::new(
         async || Proxied::new(),
         async |it| Ok(provider(&[it.near.port], PREFIX).await)

@@ -8,10 +8,10 @@ use lock_core::connection::{CredentialSource, Credentials};
 use lock_core::{Capability, LockKey};
 use lock_etcd::EtcdProvider;
 use lock_harness::etcd::{Cluster, Options, PREFIX};
-use lock_harness::{Proxy, Shared, Tls, ca};
+use lock_harness::{Proxy, Shared, Tls, allow_for_load, ca};
 use lock_testkit::{FactorySubject, Foreign, Rotation, Subject, conformance, factory_conformance};
 
-use crate::support::{Admin, TIMEOUT, config, provider, unique_prefix, when_available};
+use crate::support::{Admin, TIMEOUT, config, connect, provider, unique_prefix};
 
 /// Returns the common cluster, with a user `stranger` who has no role.
 fn cluster() -> Arc<Cluster> {
@@ -51,8 +51,8 @@ impl Site {
             std::future::ready(Ok::<_, ()>(Credentials::new(user, "s3cret")))
         });
         let config = config(&[self.proxies[member].port], &self.prefix);
-        let config = config.credentials(users.with_timeout(TIMEOUT));
-        when_available(async || EtcdProvider::connect(config.clone()).await).await
+        connect(config.credentials(allow_for_load(users, |users| users.with_timeout(TIMEOUT))))
+            .await
     }
 
     fn line(&self, key: &LockKey) -> String {

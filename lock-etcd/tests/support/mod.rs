@@ -11,8 +11,8 @@ pub(crate) use admin::Admin;
 use lock_core::backend::{Attempt, Claim, Grant, Release, Renewal};
 use lock_core::{Lock, LockProvider as _, Result};
 use lock_etcd::{EtcdConfig, EtcdProvider};
-use lock_harness::Proxy;
 use lock_harness::etcd::PREFIX;
+use lock_harness::{Proxy, allow_for_load, is_soak};
 use tokio::time::{Instant, sleep};
 
 /// Long enough for anything on a machine that stalls.
@@ -28,11 +28,18 @@ pub(crate) fn unique_prefix() -> String {
 
 pub(crate) fn config(ports: &[u16], prefix: &str) -> EtcdConfig {
     let endpoints = ports.iter().map(|port| format!("127.0.0.1:{port}"));
-    EtcdConfig::new(endpoints).prefix(prefix).user("app", "s3cret").connect_timeout(TIMEOUT)
+    let config = EtcdConfig::new(endpoints).prefix(prefix).user("app", "s3cret");
+    allow_for_load(config, |config| config.connect_timeout(TIMEOUT))
 }
 
 pub(crate) async fn provider(ports: &[u16], prefix: &str) -> EtcdProvider {
-    when_available(async || EtcdProvider::connect(config(ports, prefix)).await).await
+    connect(config(ports, prefix)).await
+}
+
+/// Connects once the cluster is available. In a soak run, the first attempt must succeed.
+pub(crate) async fn connect(config: EtcdConfig) -> EtcdProvider {
+    let connect = async || EtcdProvider::connect(config.clone()).await;
+    if is_soak() { connect().await.unwrap() } else { when_available(connect).await }
 }
 
 /// Connects to the first port, however slow it is. The others are behind the returned proxies.

@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use http::Method;
 use lock_core::{Capability, LockKey};
-use lock_harness::Proxy;
+use lock_harness::{Proxy, allow_for_load};
 use lock_kubernetes::KubernetesProvider;
 use lock_testkit::{ClientSubject, Foreign, Subject, client_conformance, conformance};
 use serde_json::{Value, json};
@@ -96,7 +96,7 @@ client_conformance!(
         .mute_with(async |it, on| it.near.mute(on))
         .url_with(lock_kubernetes::factory(), |Proxied { namespace, .. }| {
             let url = namespace.server.url().replacen("billing", &namespace.name, 1);
-            format!("{url}&skew=0s&connect_timeout=60s")
+            allow_for_load(url + "&skew=0s", |url| url + "&connect_timeout=60s")
         })
         // On two cores, the server handles a few hundred requests per second for all cases together.
         .reduce_load(5)

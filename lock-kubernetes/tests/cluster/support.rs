@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use http::{Method, Request, Response};
 use lock_core::LockClient;
-use lock_harness::Shared;
 use lock_harness::kubernetes::{ADMIN, NAMESPACE, Server};
+use lock_harness::{Shared, allow_for_load};
 use lock_kubernetes::kube::client::Body;
 use lock_kubernetes::kube::config::Kubeconfig;
 use lock_kubernetes::kube::{self, Client, Config};
@@ -181,7 +181,8 @@ impl Namespace {
     }
 
     fn configure(&self, config: KubernetesConfig) -> KubernetesConfig {
-        config.namespace(&self.name).skew(Duration::ZERO).connect_timeout(PATIENCE)
+        let config = config.namespace(&self.name).skew(Duration::ZERO);
+        allow_for_load(config, |config| config.connect_timeout(PATIENCE))
     }
 
     pub(crate) async fn locks(&self) -> LockClient {

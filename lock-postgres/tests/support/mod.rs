@@ -58,7 +58,9 @@ impl Admin for Server {
     fn config(&self) -> Config {
         let mut config = Config::new();
         config.host("localhost").port(self.port).user("postgres").dbname("postgres");
-        config.connect_timeout(PATIENCE);
+        if !lock_harness::is_soak() {
+            config.connect_timeout(PATIENCE);
+        }
         config
     }
 }

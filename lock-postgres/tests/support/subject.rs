@@ -83,7 +83,10 @@ impl Case {
 pub(crate) fn elsewhere(config: &Config, port: u16) -> Config {
     let mut other = Config::new();
     other.host("127.0.0.1").port(port).dbname(config.get_dbname().unwrap());
-    other.user(config.get_user().unwrap()).connect_timeout(*config.get_connect_timeout().unwrap());
+    other.user(config.get_user().unwrap());
+    if let Some(timeout) = config.get_connect_timeout() {
+        other.connect_timeout(*timeout);
+    }
     other
 }
 

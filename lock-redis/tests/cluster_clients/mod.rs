@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use lock_core::registry::ProviderRegistry;
-use lock_harness::Shared;
 use lock_harness::redis::{Cluster, PASSWORD};
+use lock_harness::{Shared, allow_for_load};
 use lock_testkit::{ClientSubject, client_conformance};
 
 /// A per-case user on a shared cluster, so that a case can kill only its own connections.
@@ -29,7 +29,7 @@ impl ClusterUser {
 
     fn url(&self) -> String {
         let url = self.cluster.url().replacen("://", &format!("://{}:{PASSWORD}@", self.name), 1);
-        url + "?connect_timeout=30s"
+        allow_for_load(url, |url| url + "?connect_timeout=30s")
     }
 
     fn cut(&self) {

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use lock_core::registry::ProviderRegistry;
 use lock_core::{LockClient, LockProvider, Result};
-use lock_harness::Proxy;
 use lock_harness::redis::Server;
+use lock_harness::{Proxy, allow_for_load};
 use lock_recipes::{Job, Once};
 use lock_redis::deadpool_redis::{Manager, Pool};
 use lock_redis::redis::AsyncConnectionConfig;
@@ -52,9 +52,13 @@ fn subject<const N: usize, P: LockProvider>(
     .mute_with(async |all, on| all.iter().for_each(|one| one.near.mute(on)))
 }
 
+fn url(port: u16) -> String {
+    allow_for_load(format!("redis://127.0.0.1:{port}"), |url| url + "?connect_timeout=30s")
+}
+
 client_conformance!(
     redis,
-    subject(async |[port]| connect(&format!("redis://127.0.0.1:{port}?connect_timeout=30s")).await)
+    subject(async |[port]| connect(&url(port)).await)
         .url_with(lock_redis::factory(), |[one]| one.server.url())
         .pin_skips("a_blocked_key_delays_no_other_key")
 );
@@ -63,9 +67,11 @@ client_conformance!(
     redis_pool,
     subject(async |[port]| {
         // Match the provider's own response timeout. The driver's 500 ms is too short under load.
-        let config = AsyncConnectionConfig::new()
-            .set_response_timeout(Some(Duration::from_secs(5)))
-            .set_connection_timeout(Some(Duration::from_secs(30)));
+        let config = allow_for_load(AsyncConnectionConfig::new(), |config| {
+            config
+                .set_response_timeout(Some(Duration::from_secs(5)))
+                .set_connection_timeout(Some(Duration::from_secs(30)))
+        });
         let manager = Manager::new_with_config(format!("redis://127.0.0.1:{port}"), config);
         let pool = Pool::builder(manager.unwrap()).build().unwrap();
         RedisProvider::with_pool(pool, RedisOptions::new()).await
@@ -79,10 +85,10 @@ client_conformance!(
     )
 );
 
-/// On a loaded machine, a node may need longer than the default timeout.
 fn redlock_url(ports: [u16; 3]) -> String {
     let hosts = ports.map(|port| format!("127.0.0.1:{port}"));
-    format!("redlock://{}?node_timeout=10s&connect_timeout=30s", hosts.join(","))
+    let url = format!("redlock://{}", hosts.join(","));
+    allow_for_load(url, |url| url + "?node_timeout=10s&connect_timeout=30s")
 }
 
 client_conformance!(

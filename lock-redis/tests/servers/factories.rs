@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use lock_harness::redis::{Cluster, PASSWORD, REDLOCK_ACL, Sentinels, Server};
-use lock_harness::{Shared, Tls, ca};
+use lock_harness::{Shared, Tls, allow_for_load, ca};
 use lock_testkit::{FactorySubject, Rotation, factory_conformance};
 
 const WRONG_PASSWORD: &str = "hunter2";
@@ -82,10 +82,14 @@ fn rotation<D: 'static>(url: &str, deployment: D, servers: fn(&D) -> &[Server]) 
     )
 }
 
+fn node_timeout() -> &'static str {
+    allow_for_load("", |_| "&node_timeout=1s")
+}
+
 /// Adds the TLS cases, which enable TLS by options in a URL with a plaintext scheme.
 fn with_tls(subject: FactorySubject, scheme: &str, address: &str) -> FactorySubject {
     let url = format!("{scheme}://locks:{PASSWORD}@{address}?{}&{LONG_TIMEOUT}", prefix());
-    let node_timeout = if scheme == "redlock" { "&node_timeout=1s" } else { "" };
+    let node_timeout = if scheme == "redlock" { node_timeout() } else { "" };
     subject.tls(format!("{url}{node_timeout}"), ca())
 }
 
@@ -133,8 +137,7 @@ fn three(start: fn() -> Server) -> Vec<Server> {
 }
 
 fn quorum(scheme: &str, name: &str, nodes: Arc<Vec<Server>>, options: &str) -> FactorySubject {
-    // A machine that runs dozens of tests concurrently may stall for longer than the default.
-    let options = format!("&node_timeout=1s{options}");
+    let options = format!("{}{options}", node_timeout());
     let hosts = hosts(name, &*nodes);
     let working =
         format!("{scheme}://locks:{PASSWORD}@{hosts}?{}&{LONG_TIMEOUT}{options}", prefix());
@@ -149,7 +152,8 @@ factory_conformance!(redlock, || async {
     quorum("redlock", "127.0.0.1", THREE.get(|| three(Server::start)), "").rotation(|| async {
         let nodes = three(Server::start);
         // A node's timeout covers logging in again, and must stay below the case's request timeout.
-        let url = format!("redlock://{}?node_timeout=3s", hosts("127.0.0.1", &nodes));
+        let url = format!("redlock://{}", hosts("127.0.0.1", &nodes));
+        let url = allow_for_load(url, |url| url + "?node_timeout=3s");
         rotation(&url, nodes, Vec::as_slice)
     })
 });

@@ -17,6 +17,7 @@ pub(crate) mod hooks;
 use std::time::Duration;
 
 use lock_core::{FencedValue, FencingToken, LockClient, ValueVersion};
+use lock_harness::allow_for_load;
 use lock_harness::redis::{Cluster, Sentinels, Server};
 use lock_redis::{RedisConfig, RedisProvider};
 
@@ -38,20 +39,24 @@ pub(crate) trait Connect {
 
 impl Connect for Server {
     fn config(&self) -> RedisConfig {
-        RedisConfig::tcp("127.0.0.1", self.port).connect_timeout(TIMEOUT)
+        patient(RedisConfig::tcp("127.0.0.1", self.port))
     }
 }
 
 impl Connect for Cluster {
     fn config(&self) -> RedisConfig {
-        RedisConfig::cluster(addresses(&self.servers)).connect_timeout(TIMEOUT)
+        patient(RedisConfig::cluster(addresses(&self.servers)))
     }
 }
 
 impl Connect for Sentinels {
     fn config(&self) -> RedisConfig {
-        RedisConfig::sentinel(Self::SERVICE, addresses(&self.sentinels)).connect_timeout(TIMEOUT)
+        patient(RedisConfig::sentinel(Self::SERVICE, addresses(&self.sentinels)))
     }
+}
+
+fn patient(config: RedisConfig) -> RedisConfig {
+    allow_for_load(config, |config| config.connect_timeout(TIMEOUT))
 }
 
 pub(crate) fn addresses(servers: &[Server]) -> impl Iterator<Item = (&'static str, u16)> {

@@ -2,7 +2,7 @@
 
 use std::ffi::OsStr;
 use std::fs;
-use std::io::{Read, Write as _, read_to_string};
+use std::io::{Read, read_to_string};
 use std::path::PathBuf;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
@@ -107,11 +107,6 @@ impl Running {
         kill(signal, &self.0.id().to_string());
     }
 
-    /// Types on the process's terminal.
-    pub(crate) fn press(&mut self, keys: &str) {
-        self.0.stdin.as_mut().unwrap().write_all(keys.as_bytes()).unwrap();
-    }
-
     /// Waits for the process to exit.
     pub(crate) fn end(mut self) -> Ended {
         wait("the process exits", || self.0.try_wait().unwrap().is_some());
@@ -169,12 +164,6 @@ impl From<Output> for Ended {
 
 pub(crate) fn kill(signal: &str, process: &str) {
     assert!(Command::new("kill").args([signal, process]).status().unwrap().success());
-}
-
-/// Returns whether a process exists and is not a zombie.
-pub(crate) fn is_alive(process: &str) -> bool {
-    fs::read_to_string(format!("/proc/{process}/stat"))
-        .is_ok_and(|stat| !stat.rsplit_once(") ").unwrap().1.starts_with(['Z', 'X']))
 }
 
 /// Waits until a process handles SIGINT and SIGTERM.

@@ -49,10 +49,9 @@ pub(super) fn run(session: &mut Session, name: &str) {
             }
             let mut test = test_target(name)?;
             if name.starts_with("lock-kubernetes/") {
-                // The server needs so much CPU time that more threads would only slow it down.
-                test.envs([servers::ensure_kubernetes()?]).env("RUST_TEST_THREADS", "10");
+                test.envs([servers::ensure_kubernetes()?]);
             }
-            session.run(test).map(|()| String::new())
+            session.run_tier(test).map(|()| String::new())
         }),
     }
 }
@@ -71,6 +70,11 @@ fn test_target(name: &str) -> Result<Command> {
 
 /// Tests `lockctl` as `cargo install` builds it, without features enabled by other crates.
 fn lockctl(session: &mut Session) -> Result<String> {
+    session.run(with_installed_lockctl()?).map(|()| String::new())
+}
+
+/// Installs `lockctl`, and prepares the command that tests it against every store.
+pub(super) fn with_installed_lockctl() -> Result<Command> {
     let root = tools::directory("lockctl")?;
     // This shares the workspace's target directory, so only crates with other features are rebuilt.
     let mut install = cargo("install --path lockctl --locked --debug --force --root");
@@ -78,7 +82,7 @@ fn lockctl(session: &mut Session) -> Result<String> {
     run::run(install)?;
     let mut test = test_target(INSTALLED_LOCKCTL)?;
     test.env("LOCK_TEST_LOCKCTL", root.join("bin/lockctl")).envs([servers::ensure_kubernetes()?]);
-    session.run(test).map(|()| String::new())
+    Ok(test)
 }
 
 /// Runs the tests of `lockctl`'s process supervision that are slow or need user namespaces.

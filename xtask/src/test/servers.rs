@@ -65,6 +65,15 @@ pub(super) fn ensure_kubernetes() -> Result<(&'static str, PathBuf)> {
     Ok((VARIABLE, programs))
 }
 
+/// Installs Valkey if it is missing. Returns the environment variable that makes the tests use it.
+pub(super) fn ensure_valkey() -> Result<(&'static str, PathBuf)> {
+    let program = match runs("valkey-server --version") {
+        true => "valkey-server".into(),
+        false => tools::from_conda_forge("valkey", "valkey-server")?.join("bin/valkey-server"),
+    };
+    Ok((VARIABLE, program))
+}
+
 fn runs(words: &str) -> bool {
     output(command(words)).is_ok()
 }

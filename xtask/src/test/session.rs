@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
-use super::{mysql, scratch::Scratch, servers};
+use super::{mysql, scratch::Scratch, servers, tiers};
 use crate::{
     package,
     report::File,
@@ -19,6 +19,7 @@ pub(super) struct Session {
     report: File,
     variables: Vec<(&'static str, String)>,
     has_servers: bool,
+    includes_soak_tests: bool,
     summary: Vec<String>,
     notes: Vec<String>,
     failures: Vec<String>,
@@ -31,6 +32,7 @@ impl Session {
             report: File::empty()?,
             variables: Vec::new(),
             has_servers: false,
+            includes_soak_tests: false,
             summary: Vec::new(),
             notes: Vec::new(),
             failures: Vec::new(),
@@ -40,6 +42,11 @@ impl Session {
     /// Sets an environment variable for all later tests.
     pub(super) fn set_variable(&mut self, name: &'static str, value: String) {
         self.variables.push((name, value));
+    }
+
+    /// Makes [`run_tier`](Self::run_tier) filter nothing out.
+    pub(super) fn include_soak_tests(&mut self) {
+        self.includes_soak_tests = true;
     }
 
     /// Adds a line to the summary.
@@ -84,6 +91,14 @@ impl Session {
         run(command)
     }
 
+    /// Runs a `cargo test` command without the tests that are left to the soak run.
+    pub(super) fn run_tier(&mut self, mut test: Command) -> Result {
+        if !self.includes_soak_tests {
+            test.arg("--").args(tiers::soak_only().iter().map(|name| format!("--skip={name}")));
+        }
+        self.run(test)
+    }
+
     /// Installs any missing servers, and gives a command the environment of the tests.
     pub(super) fn prepare(&mut self, command: &mut Command) -> Result {
         if !self.has_servers {
@@ -91,7 +106,12 @@ impl Session {
             self.has_servers = true;
         }
         mysql::default_to_mariadb(command);
-        command.envs(self.variables.iter().cloned()).env("TMPDIR", self.scratch.path());
+        for (name, value) in &self.variables {
+            if !command.get_envs().any(|(own, _)| own == *name) {
+                command.env(name, value);
+            }
+        }
+        command.env("TMPDIR", self.scratch.path());
         self.report.attach_to(command);
         Ok(())
     }

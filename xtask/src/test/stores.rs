@@ -1,4 +1,4 @@
-//! Checks that the first tier ran the full lock suite on every store.
+//! Checks that the first tier ran the lock suite on every store.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,8 +17,9 @@ const STORES: [(&str, &str); 5] = [
 /// register and factory suites can have the same ones.
 const REFERENCE: &str = "memory_paused";
 
-/// Fails unless the conformance report has every lock case for every store.
-pub(super) fn check(report: &str) -> Result {
+/// Fails unless the conformance report has every lock case for every store, other than those in
+/// `deferred`, whose entries look like `suite::case`.
+pub(super) fn check(report: &str, deferred: &[String]) -> Result {
     let mut suites: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for line in report.lines() {
         let mut columns = line.split('\t');
@@ -33,7 +34,11 @@ pub(super) fn check(report: &str) -> Result {
     let Some(all) = named(REFERENCE).max_by_key(|cases| cases.len()) else {
         return Err(format!("the conformance suite `{REFERENCE}` did not run"));
     };
-    let missing = STORES.iter().filter(|(_, suite)| !named(suite).any(|ran| ran.is_superset(all)));
+    let is_complete = |suite: &'static str| {
+        let is_deferred = |case: &&str| deferred.contains(&format!("{suite}::{case}"));
+        named(suite).any(|ran| all.difference(ran).all(is_deferred))
+    };
+    let missing = STORES.iter().filter(|(_, suite)| !is_complete(suite));
     let missing: Vec<_> = missing.map(|(store, suite)| format!("{store} (`{suite}`)")).collect();
     if missing.is_empty() {
         return Ok(());
@@ -57,9 +62,9 @@ mod tests {
             "servers::conformance::redis_tcp",
             "all::conformance::postgres_with_every_hook",
             "conformance::sqlite",
-            "cluster::suites::etcd",
+            "server::suites::etcd",
         ]);
-        assert_eq!(check(&(others.clone() + &report(&["conformance::mariadb"]))), Ok(()));
+        assert_eq!(check(&(others.clone() + &report(&["conformance::mariadb"])), &[]), Ok(()));
 
         let expected = Err("the full lock suite did not run on MariaDB (`mariadb`)".to_owned());
         for incomplete in [
@@ -67,8 +72,12 @@ mod tests {
             "lock_mysql::register::tests::mariadb\tno_version_comes_again\t\tshown\t0\n",
             "conformance::mariadb\te1_a\tlaw E1\tshown\t0\n",
         ] {
-            assert_eq!(check(&(others.clone() + incomplete)), expected, "{incomplete}");
+            assert_eq!(check(&(others.clone() + incomplete), &[]), expected, "{incomplete}");
         }
-        assert!(check("").is_err());
+        assert!(check("", &[]).is_err());
+
+        let short = others + "conformance::mariadb\te1_a\tlaw E1\tshown\t0\n";
+        assert_eq!(check(&short, &["mariadb::f1_b".to_owned()]), Ok(()));
+        assert_eq!(check(&short, &["sqlite::f1_b".to_owned()]), expected);
     }
 }

@@ -1,0 +1,11 @@
+//! Allowances for a loaded machine.
+
+/// Returns whether this is a run of `cargo xtask soak`, which has the machine to itself.
+pub fn is_soak() -> bool {
+    std::env::var_os("LOCK_TESTKIT_SOAK").is_some()
+}
+
+/// Lengthens a timeout for a machine that runs many tests at once. A soak run keeps the default.
+pub fn allow_for_load<T>(settings: T, lengthen: impl FnOnce(T) -> T) -> T {
+    if is_soak() { settings } else { lengthen(settings) }
+}
