@@ -124,5 +124,4 @@ jobs:
         run: |
           version=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)
           rustup toolchain install "$version" --profile minimal
-          cargo "+$version" check --locked --workspace --all-features
-          cargo "+$version" check --locked --workspace --no-default-features
+          cargo "+$version" xtask check "minimum Rust version" # every feature but `sqlx09`, and none

@@ -66,7 +66,9 @@ impl dyn Connection {
 pub(crate) enum Row {
     Native(tokio_postgres::Row),
     #[cfg(feature = "sqlx08")]
-    Sqlx(sqlx_postgres::PgRow),
+    Sqlx08(sqlx08_postgres::PgRow),
+    #[cfg(feature = "sqlx09")]
+    Sqlx09(sqlx09_postgres::PgRow),
 }
 
 type DecodeError = Box<dyn std::error::Error + Send + Sync>;
@@ -75,7 +77,9 @@ pub(crate) fn column<'a, T: FromSql<'a>>(row: &'a Row, name: &str) -> Result<T> 
     let value: Result<T, DecodeError> = match row {
         Row::Native(row) => row.try_get(name).map_err(Into::into),
         #[cfg(feature = "sqlx08")]
-        Row::Sqlx(row) => decode(row, name),
+        Row::Sqlx08(row) => sqlx08::decode(row, name),
+        #[cfg(feature = "sqlx09")]
+        Row::Sqlx09(row) => sqlx09::decode(row, name),
     };
     value.map_err(|error| {
         let message = format!("failed to read the column `{name}` of the server's response");
@@ -83,13 +87,43 @@ pub(crate) fn column<'a, T: FromSql<'a>>(row: &'a Row, name: &str) -> Result<T> 
     })
 }
 
-#[cfg(feature = "sqlx08")]
-fn decode<'a, T: FromSql<'a>>(row: &'a sqlx_postgres::PgRow, name: &str) -> Result<T, DecodeError> {
-    use sqlx_core::{row::Row as _, value::ValueRef as _};
-    let value = row.try_get_raw(name)?;
-    let kind = value.type_info().oid().and_then(|oid| Type::from_oid(oid.0));
-    T::from_sql_nullable(&kind.filter(T::accepts).ok_or("unexpected type")?, value.as_bytes().ok())
+/// Defines a module that reads the rows and errors of one version of sqlx.
+macro_rules! sqlx_version {
+    ($feature:literal, $module:ident, $variant:ident, $core:ident, $postgres:ident) => {
+        #[cfg(feature = $feature)]
+        mod $module {
+            use $core::{row::Row as _, value::ValueRef as _};
+            use $postgres::{PgDatabaseError, PgRow};
+
+            use super::{DecodeError, Error, FromSql, Row, Type};
+
+            impl From<PgRow> for Row {
+                fn from(row: PgRow) -> Self {
+                    Self::$variant(row)
+                }
+            }
+
+            pub(super) fn decode<'a, T: FromSql<'a>>(
+                row: &'a PgRow,
+                name: &str,
+            ) -> Result<T, DecodeError> {
+                let value = row.try_get_raw(name)?;
+                let kind = value.type_info().oid().and_then(|oid| Type::from_oid(oid.0));
+                let kind = kind.filter(T::accepts).ok_or("unexpected type")?;
+                T::from_sql_nullable(&kind, value.as_bytes().ok())
+            }
+
+            pub(super) fn report(error: &Error) -> Option<(&str, &str)> {
+                let cause: &$core::Error = std::error::Error::source(error)?.downcast_ref()?;
+                let cause: &PgDatabaseError = cause.as_database_error()?.try_downcast_ref()?;
+                Some((cause.code(), cause.message()))
+            }
+        }
+    };
 }
+
+sqlx_version!("sqlx08", sqlx08, Sqlx08, sqlx08_core, sqlx08_postgres);
+sqlx_version!("sqlx09", sqlx09, Sqlx09, sqlx09_core, sqlx09_postgres);
 
 pub(crate) fn only_row(rows: Vec<Row>) -> Result<Row> {
     let missing = || Error::new(ErrorKind::Corrupt, "the server's response has no row");
@@ -99,10 +133,12 @@ pub(crate) fn only_row(rows: Vec<Row>) -> Result<Row> {
 /// Returns the SQLSTATE and message behind a translated error, if it came from the server.
 pub(crate) fn report(error: &Error) -> Option<(&str, &str)> {
     #[cfg(feature = "sqlx08")]
-    if let Some(cause) = std::error::Error::source(error)?.downcast_ref::<sqlx_core::Error>() {
-        let cause: &sqlx_postgres::PgDatabaseError =
-            cause.as_database_error()?.try_downcast_ref()?;
-        return Some((cause.code(), cause.message()));
+    if let Some(report) = sqlx08::report(error) {
+        return Some(report);
+    }
+    #[cfg(feature = "sqlx09")]
+    if let Some(report) = sqlx09::report(error) {
+        return Some(report);
     }
     server_error(error).map(|cause| (cause.code().code(), cause.message()))
 }

@@ -25,6 +25,9 @@ mod schema;
 #[cfg(feature = "sqlx08")]
 #[cfg_attr(docsrs, doc(cfg(feature = "sqlx08")))]
 pub mod sqlx08;
+#[cfg(feature = "sqlx09")]
+#[cfg_attr(docsrs, doc(cfg(feature = "sqlx09")))]
+pub mod sqlx09;
 mod store;
 mod tls;
 mod url;

@@ -1,49 +1,24 @@
-//! The conformance and client suites over a sqlx pool, both directly and behind a pooler.
+//! Runs the conformance and client suites with each version of sqlx.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+#![allow(clippy::duplicate_mod, reason = "the tests are compiled once for each version of sqlx")]
 
 mod support;
 
-use std::sync::Arc;
+#[path = "sqlx"]
+mod sqlx08 {
+    use lock_postgres::sqlx08 as driver;
 
-use lock_harness::Shared;
-use lock_harness::postgres::{Pooler, Server};
-use lock_postgres::sqlx08::SqlxConfig;
-use lock_testkit::{client_conformance, conformance};
-use support::sqlx::{options, pool};
-use support::subject::{CONNECTIONS, elsewhere, in_database, in_one_schema};
-use support::{Admin as _, common_server};
+    use crate::support::sqlx::sqlx08 as pools;
 
-conformance!(sqlx_with_every_hook, || async {
-    let connect = async |server| {
-        SqlxConfig::new(pool(&server, CONNECTIONS)).schema("cases").connect().await.unwrap()
-    };
-    let subject = in_database(common_server().config(), connect).await;
-    subject.pin_skips(include_str!("skips/postgres.txt"))
-});
+    mod suites;
+}
 
-client_conformance!(
-    sqlx_client,
-    support::clients::subject(async |server| {
-        SqlxConfig::new(pool(&server, 10)).migrate(true).connect().await
-    })
-    .pin_skips(include_str!("skips/sqlx_client.txt"))
-);
+#[path = "sqlx"]
+mod sqlx09 {
+    use lock_postgres::sqlx09 as driver;
 
-static POOLED: Shared<(Arc<Server>, Pooler)> = Shared::new();
+    use crate::support::sqlx::sqlx09 as pools;
 
-conformance!(sqlx_behind_a_pooler, || async {
-    let pooled = POOLED.get(|| {
-        let server = Arc::new(Server::start());
-        let pooler = Pooler::to(&server);
-        (server, pooler)
-    });
-    let (server, direct) = (Arc::clone(&pooled.0), pooled.0.config());
-    let pooler = elsewhere(&direct, pooled.1.port);
-    let connect = async || {
-        let config = SqlxConfig::new(pool(&pooler, 10)).listen(options(&direct));
-        config.migrate(true).connect().await.unwrap()
-    };
-    let subject = in_one_schema(server, connect).await;
-    subject.guarded_by(pooled).pin_skips(include_str!("skips/pooler.txt"))
-});
+    mod suites;
+}

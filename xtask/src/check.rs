@@ -21,6 +21,9 @@ const FORBIDDEN_IN_CORE: [&str; 6] =
 /// Crates that build against the workspace without being members.
 const OUTSIDE: [&str; 2] = ["examples/backend", "compat/peer"];
 
+/// The only feature that is exempt from the minimum Rust version, because sqlx 0.9 needs 1.94.
+const NEEDS_NEWER_RUST: &str = "sqlx09";
+
 /// A check: its name in the summary, and a function that returns a remark for the summary.
 type Step = (&'static str, fn() -> Result<String>);
 
@@ -178,8 +181,15 @@ fn minimum_rust() -> Result<String> {
              their `rust-version`"
         ));
     };
-    run(command(&format!("rustup run {toolchain} cargo check --workspace --all-features")))?;
-    Ok(format!("compiled with {toolchain}"))
+    let mut features = Vec::new();
+    for name in manifest::published()? {
+        let own = manifest::features(&name)?.into_iter().filter(|one| one != NEEDS_NEWER_RUST);
+        features.extend(own.map(|feature| format!("{name}/{feature}")));
+    }
+    let check = format!("rustup run {toolchain} cargo check --locked --workspace");
+    run(command(&format!("{check} --features {}", features.join(","))))?;
+    run(command(&format!("{check} --no-default-features")))?;
+    Ok(format!("compiled with {toolchain}, without `{NEEDS_NEWER_RUST}`"))
 }
 
 /// Finds the installed toolchain for a version, such as `1.88.0-x86_64-…` for `1.88`.

@@ -64,7 +64,12 @@ async fn batch_works_through_a_pooler_with_each_driver() {
     let providers = [
         provider(pooled.clone()).await,
         #[cfg(feature = "sqlx08")]
-        lock_postgres::sqlx08::SqlxConfig::new(crate::support::sqlx::pool(&pooled, 2))
+        lock_postgres::sqlx08::SqlxConfig::new(crate::support::sqlx::sqlx08::pool(&pooled, 2))
+            .connect()
+            .await
+            .unwrap(),
+        #[cfg(all(feature = "sqlx08", feature = "sqlx09"))]
+        lock_postgres::sqlx09::SqlxConfig::new(crate::support::sqlx::sqlx09::pool(&pooled, 2))
             .connect()
             .await
             .unwrap(),

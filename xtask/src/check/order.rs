@@ -76,6 +76,7 @@ const ORDERS: [(&str, &[&str]); 3] = [
             "fence",
             "factory",
             "sqlx08",
+            "sqlx09",
         ],
     ),
 ];

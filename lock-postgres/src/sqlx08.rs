@@ -8,7 +8,7 @@
 //! ```no_run
 //! use lock_core::LockClient;
 //! use lock_postgres::sqlx08::{SqlxConfig, fence};
-//! # mod sqlx { pub use {sqlx_core::query::query, sqlx_postgres::PgPool}; }
+//! # mod sqlx { pub use {sqlx08_core::query::query, sqlx08_postgres::PgPool}; }
 //!
 //! # async fn example(pool: sqlx::PgPool) -> Result<(), Box<dyn std::error::Error>> {
 //! let locks = LockClient::new(SqlxConfig::new(pool.clone()).migrate(true).connect().await?);
@@ -23,14 +23,26 @@
 //! # }
 //! ```
 
+#[path = "sqlx/config.rs"]
 mod config;
+#[path = "sqlx/connection.rs"]
 mod connection;
+#[path = "sqlx/error.rs"]
 mod error;
+#[path = "sqlx/fence.rs"]
 mod fence;
+#[path = "sqlx/listener.rs"]
 mod listener;
+#[path = "sqlx/pool.rs"]
 mod pool;
 
 pub use config::SqlxConfig;
 pub use fence::{fence, fence_reader, fence_resource};
+use sqlx08_core as sqlx_core;
 /// The crate behind `sqlx::postgres`, in the matching version.
-pub use sqlx_postgres;
+pub use sqlx08_postgres as sqlx_postgres;
+
+/// Passes a statement that was built at run time to sqlx, which accepts any string.
+fn dynamic(sql: &str) -> &str {
+    sql
+}

@@ -13,6 +13,7 @@ use tokio::time::{Instant, timeout};
 
 use super::connection::SqlxConnection;
 use super::error::translate_connecting;
+use super::{sqlx_core, sqlx_postgres};
 use crate::driver::{Connection, Driver};
 
 /// How long opening a connection outside the application's pool may take.

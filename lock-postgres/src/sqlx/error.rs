@@ -5,6 +5,8 @@ use lock_core::{Error, ErrorKind, connection};
 use sqlx_core::Error as SqlxError;
 use sqlx_postgres::{PgDatabaseError, PgSeverity};
 
+use super::{sqlx_core, sqlx_postgres};
+
 pub(super) fn server_report(error: &SqlxError) -> Option<&PgDatabaseError> {
     error.as_database_error()?.try_downcast_ref()
 }

@@ -14,6 +14,7 @@ use sqlx_postgres::{PgArgumentBuffer, PgConnection, PgPool, PgRow, PgTypeInfo, P
 use tokio::runtime::Handle;
 
 use super::error::{is_statement_error, translate};
+use super::{dynamic, sqlx_core, sqlx_postgres};
 use crate::driver::{Argument, Connection, Row};
 
 /// Starts the transaction that keeps a pooler from switching sessions while sqlx parses and runs an
@@ -90,7 +91,7 @@ impl SqlxConnection {
         arguments: &[Argument<'_>],
         prepare: bool,
     ) -> Result<Vec<PgRow>, SqlxError> {
-        let mut query = sqlx_core::query::query::<Postgres>(sql).persistent(prepare);
+        let mut query = sqlx_core::query::query::<Postgres>(dynamic(sql)).persistent(prepare);
         for argument in arguments {
             query = query.bind(Binary(argument));
         }
@@ -115,11 +116,11 @@ impl Connection for SqlxConnection {
         prepare: bool,
     ) -> Result<Vec<Row>> {
         let rows = self.fetch(sql, arguments, prepare).await;
-        Ok(self.finish(rows).await?.into_iter().map(Row::Sqlx).collect())
+        Ok(self.finish(rows).await?.into_iter().map(Row::from).collect())
     }
 
     async fn execute(&mut self, sql: &str) -> Result<()> {
-        let result = self.start().map_err(translate)?.execute(sql).await;
+        let result = self.start().map_err(translate)?.execute(dynamic(sql)).await;
         self.finish(result).await.map(drop)
     }
 

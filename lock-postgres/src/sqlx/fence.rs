@@ -5,6 +5,7 @@ use sqlx_core::executor::Executor as _;
 use sqlx_postgres::{PgTransaction, Postgres};
 
 use super::error::translate;
+use super::{sqlx_core, sqlx_postgres};
 
 /// Records the lease's fencing token, or fails if a later holder has already recorded its own.
 ///

@@ -14,6 +14,7 @@ use tokio::time::timeout;
 use super::error::translate;
 use super::listener::{SqlxListener, check_listen, connect_directly};
 use super::pool::SqlxPool;
+use super::{sqlx_core, sqlx_postgres};
 use crate::checks::{check_privileges, check_server, store_id};
 use crate::provider::{PostgresProvider, info};
 use crate::schema::{check_name, installed, prepare};

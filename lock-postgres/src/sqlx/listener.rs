@@ -11,6 +11,7 @@ use tokio::time::timeout;
 
 use super::error::{server_report, translate, translate_connecting};
 use super::pool::{CONNECT_TIMEOUT, SqlxPool};
+use super::{dynamic, sqlx_core, sqlx_postgres};
 use crate::driver::{Driver as _, column};
 use crate::waiters::{HEARTBEAT, Inbox, Listen, RANDOM_NUMBER, listen_sql};
 
@@ -47,7 +48,7 @@ impl SqlxListener {
         listener.eager_reconnect(false);
         let number = listener.fetch_one(RANDOM_NUMBER).await;
         let number = number.and_then(|row| row.try_get(0)).map_err(translate)?;
-        listener.execute(&*listen_sql(number)).await.map_err(translate)?;
+        listener.execute(dynamic(&listen_sql(number))).await.map_err(translate)?;
         Ok((number, listener))
     }
 }
@@ -109,7 +110,7 @@ pub(super) async fn check_listen(pool: &SqlxPool, server: PgConnectOptions) -> R
     };
     // Advisory locks conflict only within one server and database.
     let lock = format!("SELECT n, pg_advisory_lock(n) FROM ({RANDOM_NUMBER}) r (n)");
-    let number = listener.fetch_one(&*lock).await.and_then(|row| row.try_get::<i64, _>(0));
+    let number = listener.fetch_one(dynamic(&lock)).await.and_then(|row| row.try_get::<i64, _>(0));
     let lock = format!("SELECT pg_try_advisory_xact_lock({}) AS free", number.map_err(translate)?);
     let row = pool.checkout().await?.query_one(&lock).await?;
     drop(listener.close().await);
