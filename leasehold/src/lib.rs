@@ -7,9 +7,10 @@ use lock_core::registry::LocksConfig;
 #[doc(inline)]
 pub use lock_core::{
     Acquire, Backoff, CancellationToken, Capabilities, Capability, ClientBuilder, Error, ErrorKind,
-    Fairness, FencingToken, Holder, Lease, Listing, Lock, LockClient, LockGuard, LockKey,
-    LockProvider, Metadata, Occupancy, OwnerFingerprint, OwnerToken, ReleaseError, Result,
-    RetryStrategy, backend, clock, connection, fencing, forward, loss, observe, registry,
+    Fairness, FencedValue, FencingToken, Holder, Lease, Listing, Lock, LockClient, LockGuard,
+    LockKey, LockProvider, Metadata, Occupancy, OwnerFingerprint, OwnerToken, ReleaseError, Result,
+    RetryStrategy, ValueSnapshot, ValueVersion, backend, clock, connection, fencing, forward, loss,
+    observe, registry,
 };
 #[cfg(feature = "etcd")]
 #[doc(inline)]
@@ -31,6 +32,9 @@ pub use lock_postgres as postgres;
 #[cfg(feature = "sqlx08")]
 #[doc(inline)]
 pub use lock_postgres::sqlx08;
+#[cfg(feature = "sqlx09")]
+#[doc(inline)]
+pub use lock_postgres::sqlx09;
 #[cfg(feature = "quorum")]
 #[doc(inline)]
 pub use lock_quorum as quorum;
@@ -40,6 +44,9 @@ pub use lock_recipes as recipes;
 #[cfg(feature = "redis")]
 #[doc(inline)]
 pub use lock_redis as redis;
+#[cfg(feature = "register")]
+#[doc(inline)]
+pub use lock_register as register;
 #[cfg(feature = "sqlite")]
 #[doc(inline)]
 pub use lock_sqlite as sqlite;

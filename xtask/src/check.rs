@@ -2,6 +2,7 @@
 
 mod citations;
 mod crates;
+mod facade;
 mod files;
 mod includes;
 mod links;
@@ -27,7 +28,7 @@ const NEEDS_NEWER_RUST: &str = "sqlx09";
 /// A check: its name in the summary, and a function that returns a remark for the summary.
 type Step = (&'static str, fn() -> Result<String>);
 
-const STEPS: [Step; 14] = [
+const STEPS: [Step; 15] = [
     ("format", || run_cargo("fmt --all --check")),
     ("lints", lints),
     ("lints, no features", no_features),
@@ -35,6 +36,7 @@ const STEPS: [Step; 14] = [
     ("benchmarks", benchmarks),
     ("docs", docs),
     ("imports run one way", imports),
+    ("the facade is complete", || report(&facade::check()?)),
     ("lock-harness is a dev-dependency", || report(&crates::harness_dependents()?)),
     ("#[path] stays in its crate", || report(&includes::foreign_paths()?)),
     ("links", || report(&links::check()?)),

@@ -35,6 +35,7 @@ const MAY_DEPEND_ON: [(&str, &[&str]); 15] = [
             "lock-quorum",
             "lock-recipes",
             "lock-redis",
+            "lock-register",
             "lock-sqlite",
             "lock-testkit",
         ],
