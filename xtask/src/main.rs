@@ -14,6 +14,7 @@ mod report;
 mod run;
 mod test;
 mod tools;
+mod versions;
 
 use std::{env, path::Path, process::ExitCode};
 

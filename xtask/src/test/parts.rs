@@ -6,20 +6,23 @@ use super::{mysql, released, servers, session::Session};
 use crate::{
     api, builds, manifest, package, report,
     run::{self, Result, cargo, try_all},
-    tools,
+    tools, versions,
 };
 
 /// A part's name, and a function that runs it and returns a remark for the summary.
 type Part = (&'static str, fn(&mut Session) -> Result<String>);
 
 /// The parts other than test targets with `test = false`, which are named `crate/target`.
-const PARTS: [Part; 12] = [
+const PARTS: [Part; 15] = [
     ("lockctl", lockctl),
     ("supervision", supervision),
     ("tls", tls),
     (mysql::PART, mysql::run),
     ("builds", |_| builds::each_crate()),
     ("platforms", |_| builds::platforms()),
+    ("new-application", |session| versions::new_application(|redis| session.prepare(redis))),
+    ("minimal-versions", |_| versions::minimal_versions()),
+    ("rusqlite-range", |_| versions::rusqlite_range()),
     ("licenses", |_| licenses()),
     ("api", |_| api::check()),
     ("year", |_| year()),
