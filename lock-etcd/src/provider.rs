@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use lock_core::backend::{
     Claim, Examine, Inspect, Limit, List, ProviderInfo, RenewBatch, Revoke, Values, require_runtime,
@@ -69,6 +70,9 @@ pub(crate) fn info(config: &EtcdConfig) -> ProviderInfo {
         .with_server_clock(true)
         .with_shared_locks(true)
         .with_semaphores(true)
+        .with_ttl_granularity(Duration::from_secs(1))
+        // The minimum TTL is one more second, and etcd looks for expired leases twice a second.
+        .with_expiry_delay(Duration::from_secs(2))
         .with_max_holders(Limit::new(MAX_PERMITS).unwrap_or(Limit::MAX))
         .with_max_requests(config.max_requests);
     config.endpoints.iter().fold(info, |info, endpoint| info.with_store_alias(("etcd", endpoint)))

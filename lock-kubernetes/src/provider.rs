@@ -80,6 +80,10 @@ fn info(config: &KubernetesConfig) -> ProviderInfo {
     let info = ProviderInfo::new("kubernetes")
         // Each request in flight takes a connection, since the client library speaks HTTP/1.1.
         .with_max_requests(16)
+        // `HttpClock` extends a lease by the skew, the resolution of `Date`, and the second by
+        // which the client's clock may differ from it. The lease then ends on a whole second.
+        .with_ttl_granularity(Duration::from_secs(1))
+        .with_expiry_delay(config.skew.saturating_add(Duration::from_secs(2)))
         .with_request_timeout(Duration::from_secs(5))
         // The watch reports releases, so polling is only a safety net.
         .with_poll_interval(Duration::from_secs(5));

@@ -89,6 +89,12 @@ impl Members {
         if let Some(interval) = infos().map(ProviderInfo::poll_interval).max() {
             info = info.with_poll_interval(interval);
         }
+        if let Some(step) = infos().map(ProviderInfo::ttl_granularity).max() {
+            info = info.with_ttl_granularity(step);
+        }
+        if let Some(delay) = infos().map(ProviderInfo::expiry_delay).max() {
+            info = info.with_expiry_delay(delay);
+        }
         if let Some(timeout) = infos().filter_map(ProviderInfo::request_timeout).max() {
             info = info.with_request_timeout(timeout);
         }

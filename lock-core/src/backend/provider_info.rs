@@ -38,6 +38,8 @@ pub struct ProviderInfo {
     process_local: bool,
     resending: bool,
     ttls: RangeInclusive<Ttl>,
+    ttl_granularity: Duration,
+    expiry_delay: Duration,
     max_key_len: usize,
     max_holders: Option<Limit>,
     poll_interval: Duration,
@@ -62,6 +64,8 @@ impl ProviderInfo {
             process_local: false,
             resending: false,
             ttls: Ttl::MIN..=Ttl::MAX,
+            ttl_granularity: Duration::ZERO,
+            expiry_delay: Duration::ZERO,
             max_key_len: LockKey::MAX_LEN,
             max_holders: None,
             poll_interval: Duration::ZERO,
@@ -161,6 +165,49 @@ impl ProviderInfo {
     /// Returns the range of TTLs that the store supports.
     pub fn ttls(&self) -> &RangeInclusive<Ttl> {
         &self.ttls
+    }
+
+    /// Declares that the store rounds TTLs up to a multiple of `step`. The default is zero.
+    ///
+    /// A lease may then expire up to one step late, and the remaining time that the store reports
+    /// may be off by another step. The conformance suite allows for both. Clients are unaffected,
+    /// because they only rely on a lease never expiring early (guarantee T1).
+    #[must_use]
+    pub fn with_ttl_granularity(mut self, step: Duration) -> Self {
+        self.ttl_granularity = step;
+        self
+    }
+
+    /// Returns the step to which the store rounds TTLs up, or zero if it keeps them as they are.
+    pub fn ttl_granularity(&self) -> Duration {
+        self.ttl_granularity
+    }
+
+    /// Declares how long a lease may outlast its [rounded](Self::with_ttl_granularity) TTL, for
+    /// example until the store's next sweep. The default is zero.
+    ///
+    /// The conformance suite waits this much longer before it expects a key to be free.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use lock_core::backend::ProviderInfo;
+    /// use std::time::Duration;
+    ///
+    /// // TTLs are whole seconds, and the store looks for expired leases twice a second.
+    /// let info = ProviderInfo::new("mine")
+    ///     .with_ttl_granularity(Duration::from_secs(1))
+    ///     .with_expiry_delay(Duration::from_millis(500));
+    /// ```
+    #[must_use]
+    pub fn with_expiry_delay(mut self, delay: Duration) -> Self {
+        self.expiry_delay = delay;
+        self
+    }
+
+    /// Returns how long a lease may outlast its rounded TTL.
+    pub fn expiry_delay(&self) -> Duration {
+        self.expiry_delay
     }
 
     /// Declares that the driver may send a request more than once.

@@ -63,6 +63,8 @@ impl Subject {
         Self {
             capabilities: Capabilities::of(&*provider),
             expected: None,
+            late: provider.info().expiry_delay(),
+            granularity: provider.info().ttl_granularity(),
             provider,
             another: None,
             neighbour: None,
@@ -70,8 +72,6 @@ impl Subject {
             hooks: Hooks::default(),
             pins: Pins::default(),
             unit: None,
-            late: Duration::ZERO,
-            granularity: Duration::ZERO,
             salt: fastrand::u64(..),
             during: RunState::default(),
             _guard: Box::new(()),
@@ -176,8 +176,9 @@ impl Subject {
     /// Declares that a lease may expire up to this much late. It must never expire early (guarantee
     /// T1).
     ///
-    /// Use this for stores that remove expired leases periodically: for a sweep every half second,
-    /// pass 500 ms.
+    /// The default is the provider's
+    /// [`expiry_delay`](lock_core::backend::ProviderInfo::with_expiry_delay). Prefer declaring it
+    /// there, unless the delay comes from the way your tests set up the store.
     #[must_use]
     pub fn late_by(mut self, late: Duration) -> Self {
         self.late = late;
@@ -189,6 +190,9 @@ impl Subject {
     ///
     /// The store must round TTLs up to a multiple of `step`, so a lease may expire up to one step
     /// late. The remaining time that it reports may be rounded again, in either direction.
+    ///
+    /// The default is the provider's
+    /// [`ttl_granularity`](lock_core::backend::ProviderInfo::with_ttl_granularity).
     #[must_use]
     pub fn granularity(mut self, step: Duration) -> Self {
         self.granularity = step;
