@@ -11,6 +11,7 @@ use lock_core::backend::{
 };
 use lock_core::{FencingToken, Holder, Lock, LockProvider, Occupancy, Result};
 
+use crate::resend::Resent;
 use crate::steps::{Action, Owner, StepTracker};
 
 /// A lock, together with its claim and the provider that created it.
@@ -22,6 +23,8 @@ pub(crate) struct Handle {
     steps: Arc<StepTracker>,
     claim: Arc<Claim>,
     lock: Arc<dyn Lock>,
+    /// Whether a request is resent if its connection turns out to be closed.
+    resends: bool,
 }
 
 impl Handle {
@@ -32,7 +35,13 @@ impl Handle {
     ) -> Self {
         let lock = provider.lock(claim.clone());
         let (provider, other) = (Arc::clone(provider), Arc::clone(other));
-        Self { provider, other, steps: Arc::clone(steps), claim: Arc::new(claim), lock }
+        let (steps, claim) = (Arc::clone(steps), Arc::new(claim));
+        Self { provider, other, steps, claim, lock, resends: true }
+    }
+
+    /// Returns the same lock, for a caller that needs to see the error of every copy of a request.
+    pub(crate) fn without_resends(&self) -> Self {
+        Self { resends: false, ..self.clone() }
     }
 
     pub(crate) fn claim(&self) -> &Claim {
@@ -66,42 +75,60 @@ impl Handle {
 
     /// Records a request as the case's current step until its response arrives.
     #[track_caller]
-    fn request<'a, T>(
+    fn request_in_detail<'a, T: Send + 'a, F: Future<Output = Result<T>> + Send + 'a>(
         &'a self,
         operation: &'static str,
-        request: impl Future<Output = Result<T>> + Send + 'a,
-    ) -> impl Future<Output = Result<T>> + Send + 'a {
+        mut request: impl FnMut() -> F + Send + 'a,
+    ) -> impl Future<Output = Result<Resent<T>>> + Send + 'a {
         let step = self.steps.step(Action::Request(operation, Arc::clone(&self.claim)));
         async move {
-            let response = request.await;
-            drop(step);
-            response
+            let _step = step;
+            if self.resends {
+                return self.steps.resends().send_in_detail(request).await;
+            }
+            Ok(Resent { response: request().await?, has_stray: false })
         }
     }
 
     #[track_caller]
+    fn request<'a, T: Send + 'a, F: Future<Output = Result<T>> + Send + 'a>(
+        &'a self,
+        operation: &'static str,
+        request: impl FnMut() -> F + Send + 'a,
+    ) -> impl Future<Output = Result<T>> + Send + 'a {
+        let request = self.request_in_detail(operation, request);
+        async move { Ok(request.await?.response) }
+    }
+
+    #[track_caller]
     pub(crate) fn try_acquire(&self) -> impl Future<Output = Result<Attempt>> + Send {
-        self.request("try_acquire", self.lock.try_acquire())
+        self.request("try_acquire", move || self.lock.try_acquire())
     }
 
     #[track_caller]
     pub(crate) fn renew(&self, ttl: Ttl) -> impl Future<Output = Result<Renewal>> + Send {
-        self.request("renew", self.lock.renew(ttl))
+        self.request("renew", move || self.lock.renew(ttl))
     }
 
     #[track_caller]
     pub(crate) fn release(&self) -> impl Future<Output = Result<Release>> + Send {
-        self.request("release", self.lock.release())
+        self.request("release", move || self.lock.release())
+    }
+
+    /// Releases the key, and tells whether an earlier copy of the request may have freed it.
+    #[track_caller]
+    pub(crate) fn release_in_detail(&self) -> impl Future<Output = Result<Resent<Release>>> + Send {
+        self.request_in_detail("release", move || self.lock.release())
     }
 
     #[track_caller]
     pub(crate) fn enqueue(&self) -> impl Future<Output = Result<Attempt>> + Send {
-        self.request("try_acquire_or_enqueue", self.queue().try_acquire_or_enqueue())
+        self.request("try_acquire_or_enqueue", move || self.queue().try_acquire_or_enqueue())
     }
 
     #[track_caller]
     pub(crate) fn listen(&self) -> impl Future<Output = Result<Attempt>> + Send {
-        self.request("try_acquire_or_listen", self.hints().try_acquire_or_listen())
+        self.request("try_acquire_or_listen", move || self.hints().try_acquire_or_listen())
     }
 
     #[track_caller]
@@ -109,7 +136,7 @@ impl Handle {
         &'a self,
         next: &'a Claim,
     ) -> impl Future<Output = Result<Transfer>> + Send + 'a {
-        self.request("hand_over", self.hand_over().hand_over(next))
+        self.request("hand_over", move || self.hand_over().hand_over(next))
     }
 
     #[track_caller]
@@ -117,7 +144,7 @@ impl Handle {
         &self,
         floor: FencingToken,
     ) -> impl Future<Output = Result<Attempt>> + Send {
-        self.request("try_acquire_above", self.floor().try_acquire_above(floor))
+        self.request("try_acquire_above", move || self.floor().try_acquire_above(floor))
     }
 
     #[track_caller]
@@ -125,7 +152,7 @@ impl Handle {
         &self,
         to: FencingToken,
     ) -> impl Future<Output = Result<Option<FencingToken>>> + Send {
-        self.request("raise", self.floor().raise(to))
+        self.request("raise", move || self.floor().raise(to))
     }
 
     /// Prepares the failure message for the next request.
@@ -146,10 +173,7 @@ impl Handle {
             .provider
             .as_inspect()
             .expect("the provider declares inspection, so `as_inspect` should return `Some`");
-        let step = self.steps.step(Action::Request("inspect", Arc::clone(&self.claim)));
-        let response = inspect.inspect(self.claim.key()).await;
-        drop(step);
-        response
+        self.request("inspect", || inspect.inspect(self.claim.key())).await
     }
 
     pub(crate) fn hints(&self) -> &dyn Hints {
@@ -178,7 +202,7 @@ impl Handle {
 
     #[track_caller]
     pub(crate) fn subscribe(&self) -> impl Future<Output = Result<Subscription>> + Send {
-        self.request("subscribe", self.hints().subscribe())
+        self.request("subscribe", move || self.hints().subscribe())
     }
 
     /// Subscribes if the lock supports hints.

@@ -16,6 +16,7 @@ pub mod client;
 mod concurrent;
 #[doc(hidden)]
 pub mod factory;
+mod failure;
 mod handle;
 mod history;
 #[cfg(feature = "internals")]
@@ -28,6 +29,7 @@ mod model;
 mod pins;
 #[doc(hidden)]
 pub mod register;
+mod resend;
 mod running;
 mod safety;
 mod schedules;

@@ -1,24 +1,27 @@
 //! The conformance suite for a `Register`, the trait for stores with compare-and-swap.
 
-use std::collections::HashSet;
-use std::future::Future;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, Instant};
 
-use lock_core::backend::{Attempt, Claim, MAX_BATCH, ProviderInfo, Release};
-use lock_core::{LockProvider, Result};
-use lock_register::{Change, Found, NewRecord, Register, RegisterProvider, Replacement, Write};
+use lock_core::LockProvider;
+use lock_core::backend::{Attempt, Claim, MAX_BATCH, ProviderInfo};
+use lock_register::{Change, Found, NewRecord, Register, RegisterProvider, Replacement, Time};
 use tokio::task::JoinSet;
 
-use crate::pins::Pins;
-use crate::running::{CaseReport, report};
-use crate::skip::{Skip, SkipKind};
+use crate::failure::Cause;
 
 mod cycles;
+mod requests;
+mod runner;
+mod versions;
 
 pub use cycles::compare_cycles;
-
-const CASE_TIMEOUT: Duration = Duration::from_secs(60);
+use requests::{
+    create_to_keep, expect_record, expect_released, expect_written, fresh_name, own_name, read,
+    record_name, write,
+};
+pub use runner::{connect, report, run, skip};
+use runner::{record_progress, send};
+pub use versions::no_version_comes_again;
 
 /// The number of rounds in which the writers race.
 const RACES: usize = 20;
@@ -90,8 +93,11 @@ macro_rules! __register_tests {
             #[test]
             fn $case() {
                 $crate::register::report(module_path!(), stringify!($case), __CASES, $pins, async {
-                    let connect = $connect;
-                    let (one, other) = (connect().await, connect().await);
+                    let (one, other) = $crate::register::connect(|| async {
+                        let connect = $connect;
+                        (connect().await, connect().await)
+                    })
+                    .await;
                     let skip = $crate::register::skip(stringify!($case), &one);
                     $crate::register::$case(one, other).await;
                     skip
@@ -101,81 +107,12 @@ macro_rules! __register_tests {
     };
 }
 
-/// Runs one of the cases in `all`, and records its outcome.
-pub fn report(
-    suite: &'static str,
-    name: &'static str,
-    all: &[&str],
-    pins: Option<&str>,
-    case: impl Future<Output = Option<Skip>>,
-) {
-    let (started, mut skip) = (Instant::now(), None);
-    let result = catch_unwind(AssertUnwindSafe(|| run(async { skip = case.await })));
-    let pins = pins.map(Pins::parse).unwrap_or_default();
-    let report = CaseReport::new(result.map(|()| skip)).pinned(&pins, name, all);
-    report::record(suite, name, report, started.elapsed(), all.len());
-}
-
-/// Returns the reason to skip `case` for this register, if there is one.
-pub fn skip(case: &str, register: &impl Register) -> Option<Skip> {
-    let lacks = case.starts_with("if_there_are_batches") && register.as_batches().is_none();
-    lacks
-        .then(|| Skip { kind: SkipKind::Unsupported, reason: "the register has no batches".into() })
-}
-
-/// Runs a case with a timeout.
-pub fn run(case: impl Future<Output = ()>) {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let limited = async { tokio::time::timeout(CASE_TIMEOUT, case).await };
-    let ended = runtime.expect("failed to build a tokio runtime").block_on(limited);
-    assert!(ended.is_ok(), "the case timed out after {CASE_TIMEOUT:?}; a request is hanging");
-}
-
-/// Returns a unique name that is `length` bytes long.
-fn fresh_name(length: usize) -> String {
-    let name: String = std::iter::repeat_with(|| fastrand::char('a'..='z')).take(24).collect();
-    format!("{name}{}", "=2f-_x9".repeat(length / 7 + 1))[..length].to_owned()
-}
-
-/// Returns a unique name that the register accepts.
-fn record_name(register: &impl Register) -> String {
-    own_name(register, fresh_name(40))
-}
-
-/// Converts a default name, if the register chooses its own [`Names`](lock_register::Names).
-fn own_name(register: &impl Register, name: String) -> String {
-    register.as_names().map(|names| names.name(&name)).unwrap_or(name)
-}
-
-/// Writes `text` if the record is at the expected version.
-async fn write<R: Register>(
-    register: &R,
-    name: &str,
-    expected: Option<&R::Version>,
-    text: &str,
-) -> Result<bool> {
-    register.swap(name, expected, Write::new(text.as_bytes(), fastrand::u64(..), RETENTION)).await
-}
-
-/// Asserts that the record exists and contains `text`, and returns its version.
-async fn expect_record<R: Register>(register: &R, name: &str, text: &str) -> R::Version {
-    let found = register.read(name).await.expect("`read` failed").record;
-    let (version, bytes) =
-        found.expect("`read` should find the record that `swap` wrote, but found none");
-    assert_eq!(
-        String::from_utf8_lossy(&bytes),
-        text,
-        "`read` should return the last value written"
-    );
-    version
-}
-
 pub async fn a_record_is_created_only_if_there_is_none<R: Register>(one: R, other: R) {
     let name = record_name(&one);
-    let absent =
-        one.read(&name).await.expect("`read` should succeed for a name that has no record").record;
+    let absent = send(|| one.read(&name)).await;
+    let absent = absent.expect("`read` should succeed for a name that has no record").record;
     assert!(absent.is_none(), "`read` should find no record under an unused name, but found one");
-    assert!(write(&one, &name, None, "1").await.unwrap(), "`swap` should create a record");
+    expect_written(&one, &name, None, "1").await;
     expect_record(&other, &name, "1").await;
     for register in [&one, &other] {
         let created = write(register, &name, None, "2").await.unwrap();
@@ -186,13 +123,10 @@ pub async fn a_record_is_created_only_if_there_is_none<R: Register>(one: R, othe
 
 pub async fn a_record_is_replaced_only_if_it_is_unchanged<R: Register>(one: R, other: R) {
     let name = record_name(&one);
-    assert!(write(&one, &name, None, "1").await.unwrap(), "`swap` should create a record");
+    expect_written(&one, &name, None, "1").await;
     let first = expect_record(&one, &name, "1").await;
     let same = expect_record(&other, &name, "1").await;
-    assert!(
-        write(&other, &name, Some(&same), "2").await.unwrap(),
-        "`swap` should replace a record whose version matches"
-    );
+    expect_written(&other, &name, Some(&same), "2").await;
     expect_record(&one, &name, "2").await;
     for register in [&one, &other] {
         let replaced = write(register, &name, Some(&first), "3").await.unwrap();
@@ -212,7 +146,7 @@ pub async fn if_there_are_batches_they_replace_only_what_is_unchanged<R: Registe
     let names: Vec<_> = names.iter().map(String::as_str).collect();
     let (absent, present) = (names[0], &names[1..]);
     for name in present {
-        assert!(write(&other, name, None, name).await.unwrap(), "`swap` should create a record");
+        expect_written(&other, name, None, name).await;
     }
     let text = |name: &str| format!("é 🔒 {name}");
     let replacement = |name: &str, version| {
@@ -222,7 +156,7 @@ pub async fn if_there_are_batches_they_replace_only_what_is_unchanged<R: Registe
             NewRecord::new(text(name).into(), fastrand::u64(..), RETENTION),
         )
     };
-    let found = batches.read_all(&names).await.unwrap();
+    let found = send(|| batches.read_all(&names)).await.unwrap();
     assert!(found[0].record.is_none(), "`read_all` returned a record for the unused name {absent}");
     let mut all = Vec::new();
     for (name, found) in present.iter().zip(&found[1..]) {
@@ -244,7 +178,7 @@ pub async fn if_there_are_batches_they_replace_only_what_is_unchanged<R: Registe
     for name in present {
         all.push(replacement(name, expect_record(&other, name, &text(name)).await));
     }
-    assert!(write(&other, present[7], Some(&all[7].expected), "faster").await.unwrap());
+    expect_written(&other, present[7], Some(&all[7].expected), "faster").await;
     assert!(
         !batches.swap_all(all).await.unwrap(),
         "`swap_all` should return `false` if any of the records has changed"
@@ -252,34 +186,13 @@ pub async fn if_there_are_batches_they_replace_only_what_is_unchanged<R: Registe
     expect_record(&one, present[7], "faster").await;
 }
 
-pub async fn no_version_comes_again<R: Register>(one: R, other: R) {
-    let (name, mut versions) = (record_name(&one), HashSet::new());
-    assert!(write(&one, &name, None, "0").await.unwrap(), "`swap` should create a record");
-    for number in 0..20 {
-        let version = expect_record(&other, &name, &number.to_string()).await;
-        let text = format!("{version:?}");
-        assert!(versions.insert(text), "versions must never repeat, but {version:?} was reused");
-        let next = (number + 1).to_string();
-        assert!(
-            write(&one, &name, Some(&version), &next).await.unwrap(),
-            "`swap` should replace a record whose version matches"
-        );
-    }
-}
-
 pub async fn the_largest_record_comes_back_byte_by_byte<R: Register>(one: R, other: R) {
     let (name, max_len) = (record_name(&one), one.limits().record());
     let part = r#"{"é 漢 🔒 % _ ' \\ \" \u0000 $1 ?":1.0}  "#;
     let text = part.repeat(max_len / part.len());
-    assert!(
-        write(&one, &name, None, &text).await.unwrap(),
-        "`swap` should create a record of the maximum size"
-    );
+    expect_written(&one, &name, None, &text).await;
     let version = expect_record(&other, &name, &text).await;
-    assert!(
-        write(&one, &name, Some(&version), "").await.unwrap(),
-        "`swap` should write an empty record"
-    );
+    expect_written(&one, &name, Some(&version), "").await;
     expect_record(&other, &name, "").await;
 }
 
@@ -292,7 +205,8 @@ pub async fn the_longest_names_are_told_apart<R: Register>(one: R, other: R) {
     for name in &names {
         assert!(
             write(&one, name, None, name).await.unwrap(),
-            "`swap` should create {name:?}, but confused it with a similar name"
+            "`swap` confused two names that differ only at the end, so it did not create \
+             {name:?}; if the store limits their length, implement `Register::limits`"
         );
     }
     for name in &names {
@@ -304,7 +218,7 @@ pub async fn one_of_many_writers_wins<R: Register>(one: R, other: R) {
     let name = record_name(&one);
     let registers = [std::sync::Arc::new(one), std::sync::Arc::new(other)];
     for race in 0..RACES {
-        let version = registers[0].read(&name).await.unwrap().record.map(|(version, _)| version);
+        let version = read(&*registers[0], &name).await.record.map(|(version, _)| version);
         let mut writers = JoinSet::new();
         for writer in 0..WRITERS {
             let (register, name) = (registers[writer % 2].clone(), name.clone());
@@ -316,6 +230,15 @@ pub async fn one_of_many_writers_wins<R: Register>(one: R, other: R) {
             });
         }
         let winners: Vec<_> = writers.join_all().await.into_iter().flatten().collect();
+        if winners.is_empty() {
+            let stored = read(&*registers[0], &name).await.record;
+            assert!(
+                stored.is_none_or(|(_, bytes)| !bytes.starts_with(format!("{race}/").as_bytes())),
+                "`swap` returned `false` to all {WRITERS} concurrent writers, although one of \
+                 them wrote the record\n{}",
+                Cause::HiddenRetry
+            );
+        }
         assert!(
             winners.len() == 1,
             "exactly one of {WRITERS} concurrent writers should win, but the winners were \
@@ -364,6 +287,7 @@ async fn count_concurrently<R: Register>(one: R, other: R, exclusive: usize) {
                 } else {
                     register.update(&name, change).await
                 };
+                record_progress();
                 written += u64::from(
                     updated.expect("an update should not return an error under contention"),
                 );
@@ -373,6 +297,12 @@ async fn count_concurrently<R: Register>(one: R, other: R, exclusive: usize) {
     }
     let written: u64 = writers.join_all().await.into_iter().sum();
     assert!(written > 0, "at least one concurrent update should succeed, but none did");
+    let stored = count(read(&*registers[0], &name).await);
+    assert!(
+        stored <= written,
+        "{stored} updates were stored, but only {written} returned `true`\n{}",
+        Cause::HiddenRetry
+    );
     expect_record(&*registers[0], &name, &written.to_string()).await;
     let nothing =
         Change::new(|found: Found<R::Version>| found.record.is_none().then(|| unreachable!()));
@@ -392,26 +322,26 @@ pub async fn only_idle_unchanged_records_are_deleted<R: Register>(one: R, other:
     let prefix = record_name(&one);
     let [idle, in_use, reused] = ["a", "b", "c"].map(|suffix| format!("{prefix}{suffix}"));
     for (name, keep) in [(&idle, Duration::ZERO), (&in_use, RETENTION), (&reused, Duration::ZERO)] {
-        let created = one.swap(name, None, Write::new(b"1", fastrand::u64(..), keep)).await;
-        assert!(created.unwrap(), "`swap` should create a record");
+        create_to_keep(&one, name, "1", keep).await;
     }
-    let error = one.read(&in_use).await.unwrap().time.error();
+    let error = read(&one, &in_use).await.time.error();
     tokio::time::sleep(Duration::from_millis(20) + error).await;
 
     if let Some(sweep) = other.as_sweep() {
-        let scanned = sweep.scan(&prefix, 3).await.unwrap();
+        let scanned = send(|| sweep.scan(&prefix, 3)).await.unwrap();
         let found: Vec<_> = scanned.idle.iter().map(|(name, _, bytes)| (name, &**bytes)).collect();
         let expected = [(&idle, &b"1"[..]), (&reused, b"1")];
         assert_eq!(found, expected, "`scan` should return the records whose `keep` has elapsed");
         assert_eq!(scanned.next.as_ref(), Some(&reused), "`next` should be the last name examined");
 
         let version = expect_record(&one, &reused, "1").await;
-        assert!(write(&one, &reused, Some(&version), "2").await.unwrap());
+        expect_written(&one, &reused, Some(&version), "2").await;
         let versions = scanned.idle.into_iter().map(|(name, version, _)| (name, version));
-        sweep.delete(versions.collect()).await.unwrap();
-        let is_gone = one.read(&idle).await.unwrap().record.is_none();
+        let versions: Vec<_> = versions.collect();
+        send(|| sweep.delete(versions.clone())).await.unwrap();
+        let is_gone = read(&one, &idle).await.record.is_none();
         assert!(is_gone, "`delete` should delete an unchanged record");
-        let is_kept = one.read(&reused).await.unwrap().record.is_some();
+        let is_kept = read(&one, &reused).await.record.is_some();
         assert!(is_kept, "`delete` should spare a record that was written after the scan");
     }
     expect_record(&one, &in_use, "1").await;
@@ -419,14 +349,20 @@ pub async fn only_idle_unchanged_records_are_deleted<R: Register>(one: R, other:
 
 pub async fn the_clocks_go_on<R: Register>(one: R, other: R) {
     let name = record_name(&one);
-    let began = one.read(&name).await.unwrap().time;
+    let started = Instant::now();
+    let began = read(&one, &name).await.time;
     let pause = Duration::from_millis(200) + began.error();
     tokio::time::sleep(pause).await;
-    let ended = other.read(&name).await.unwrap().time;
+    let ended = read(&other, &name).await.time;
+    // A clock that stands still on each connection would differ between the two.
+    let again = read(&one, &name).await.time;
+    // The extra second allows for servers whose clocks differ a little.
+    let elapsed = started.elapsed();
+    let max_elapsed = elapsed.mul_f64(1.1) + began.error() + Duration::from_secs(1);
     // Ten readings in a row without a fractional part cannot be a coincidence.
     let mut is_coarse = began.error().is_zero();
     for _ in 0..10 {
-        let now = one.read(&name).await.unwrap().time.lease();
+        let now = read(&one, &name).await.time.lease();
         is_coarse &= now.subsec_micros() == 0;
         tokio::time::sleep(Duration::from_millis(7)).await;
     }
@@ -441,13 +377,19 @@ pub async fn the_clocks_go_on<R: Register>(one: R, other: R) {
          (`Time::era`)"
     );
     let min_elapsed = pause.saturating_sub(began.error()).mul_f64(0.9);
-    for (what, from, to) in
-        [("lease", began.lease(), ended.lease()), ("day", began.day(), ended.day())]
-    {
+    let clocks =
+        |later: Time| [("lease", began.lease(), later.lease()), ("day", began.day(), later.day())];
+    for (what, from, to) in [ended, again].into_iter().flat_map(clocks) {
         let passed = to.saturating_sub(from);
         assert!(
             passed >= min_elapsed,
-            "the `{what}` clock advanced by only {passed:?} in {pause:?}"
+            "the `{what}` clock advanced by only {passed:?} in {pause:?}; check that it does not \
+             depend on a connection's time zone or on the start of a transaction"
+        );
+        assert!(
+            passed <= max_elapsed,
+            "the `{what}` clock advanced by {passed:?} in {elapsed:?}, so leases would expire \
+             early; check its unit, and that it does not depend on a connection's time zone"
         );
     }
 }
@@ -459,16 +401,17 @@ pub async fn a_lock_can_be_held_and_released<R: Register>(one: R, other: R) {
     let claim = || Claim::mint(&*key, Duration::from_secs(600)).unwrap();
     let [first, second] = registers.map(|register| register.lock(claim()));
     let granted = |attempt: &Attempt| matches!(attempt, Attempt::Granted(_));
-    let (one, other) = (first.try_acquire().await.unwrap(), second.try_acquire().await.unwrap());
+    let one = send(|| first.try_acquire()).await.unwrap();
+    let other = send(|| second.try_acquire()).await.unwrap();
     assert!(
         granted(&one) && !granted(&other),
         "the first owner should be granted the key and the second rejected"
     );
-    assert_eq!(first.release().await.unwrap(), Release::Released);
-    let next = second.try_acquire().await.unwrap();
+    expect_released(&*first).await;
+    let next = send(|| second.try_acquire()).await.unwrap();
     assert!(
         granted(&next),
         "the second owner should be granted the key once the first has released it"
     );
-    assert_eq!(second.release().await.unwrap(), Release::Released);
+    expect_released(&*second).await;
 }

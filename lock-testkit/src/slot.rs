@@ -45,7 +45,7 @@ impl Slot {
         let step = self.steps.step(Action::Value("read_value", self.key.clone()));
         async move {
             let _step = step;
-            self.values(1).read_value(&self.key).await
+            self.steps.resends().send(|| self.values(1).read_value(&self.key)).await
         }
     }
 
@@ -58,7 +58,8 @@ impl Slot {
         let step = self.steps.step(Action::Value("swap_value", self.key.clone()));
         async move {
             let _step = step;
-            self.values(0).swap_value(&self.key, expected, new, self.ttl).await
+            let swap = || self.values(0).swap_value(&self.key, expected, new, self.ttl);
+            self.steps.resends().send(swap).await
         }
     }
 

@@ -9,6 +9,8 @@ use std::time::Duration;
 use lock_core::LockKey;
 use lock_core::backend::Claim;
 
+use crate::resend::Resends;
+
 /// A case that sends this many requests without sleeping is assumed to be in an infinite loop.
 const MAX_STEPS_WITHOUT_PAUSE: u32 = 1_000_000;
 
@@ -20,6 +22,7 @@ pub(crate) struct StepTracker {
     /// Whether the case has timed out.
     ended: AtomicBool,
     steps: Mutex<Steps>,
+    resends: Arc<Resends>,
 }
 
 #[derive(Default)]
@@ -72,8 +75,12 @@ pub(crate) struct StepGuard {
 }
 
 impl StepTracker {
-    pub(crate) fn of(case: &'static str, across: bool) -> Arc<Self> {
-        Arc::new(Self { case, across, ..Self::default() })
+    pub(crate) fn of(case: &'static str, across: bool, resends: &Arc<Resends>) -> Arc<Self> {
+        Arc::new(Self { case, across, resends: Arc::clone(resends), ..Self::default() })
+    }
+
+    pub(crate) fn resends(&self) -> &Arc<Resends> {
+        &self.resends
     }
 
     /// Returns the codes in the case name, such as `guarantee E1, bug B-L35`.

@@ -32,7 +32,7 @@ pub(crate) fn conformance(args: &StoreArgs, only: &ConformanceArgs, json: bool) 
     // Otherwise an unreachable store would be reported as violating every guarantee.
     block_on(async { store.eager().connect().await.map(drop) })?;
     let (count, cases) = (cases.len(), Mutex::new(cases));
-    let [passed, skipped, failed, reruns] = [const { AtomicUsize::new(0) }; 4];
+    let [passed, skipped, failed, reruns, resent, setups] = [const { AtomicUsize::new(0) }; 6];
     // Failures are printed below.
     std::panic::set_hook(Box::new(|_| {}));
     std::thread::scope(|scope| {
@@ -51,16 +51,18 @@ pub(crate) fn conformance(args: &StoreArgs, only: &ConformanceArgs, json: bool) 
                     };
                     counter.fetch_add(1, Ordering::Relaxed);
                     reruns.fetch_add(report.reruns.len(), Ordering::Relaxed);
+                    resent.fetch_add(report.resent, Ordering::Relaxed);
+                    setups.fetch_add(report.repeated_setups.len(), Ordering::Relaxed);
                     if json { print_json(case.name, &report) } else { print(case.name, &report) }
                 }
             });
         }
     });
-    let [passed, skipped, failed, reruns] =
-        [passed, skipped, failed, reruns].map(AtomicUsize::into_inner);
+    let [passed, skipped, failed, reruns, resent, setups] =
+        [passed, skipped, failed, reruns, resent, setups].map(AtomicUsize::into_inner);
     let summary = format!(
         "{count} cases in {}: {passed} passed, {skipped} skipped, {failed} failed; \
-         reruns: {reruns}",
+         reruns: {reruns}; resent requests: {resent}; repeated setups: {setups}",
         say::brief(started.elapsed())
     );
     // Cases are left over if the output was closed.
@@ -82,12 +84,13 @@ async fn subject(store: Store, prefix: String) -> Subject {
     Subject::new(connect().await).another(connect().await)
 }
 
-/// Prints what deserves attention: reruns, failures, and skips caused by a slow machine or store.
+/// Prints what deserves attention: failures, repetitions, and skips caused by slowness.
 fn print(case: &str, report: &CaseReport) {
     let entry = |label: &str, why: &str| {
         let lines = why.lines().map(|line| format!("        {}\n", text::escape(line)));
         say::raw(format!("{label:<7} {case}\n{}", lines.collect::<String>()).as_bytes());
     };
+    report.repeated_setups.iter().for_each(|why| entry("setup", &format!("repeated after: {why}")));
     report.reruns.iter().for_each(|why| entry("rerun", why));
     match &report.result {
         Ok(Some(skip)) if skip.kind == SkipKind::Slow => entry("skipped", &skip.reason),
@@ -102,9 +105,15 @@ fn print_json(case: &str, report: &CaseReport) {
         Ok(Some(skip)) => ("not shown", &*skip.reason, Some(skip.kind.as_str())),
         Err(panic) => ("failed", message(&**panic), None),
     };
-    let reruns = &report.reruns;
-    let line =
-        json!({ "case": case, "outcome": outcome, "why": why, "skip": skip, "reruns": reruns });
+    let line = json!({
+        "case": case,
+        "outcome": outcome,
+        "why": why,
+        "skip": skip,
+        "reruns": report.reruns,
+        "resent": report.resent,
+        "repeated_setups": report.repeated_setups,
+    });
     say::json(&line);
 }
 

@@ -64,7 +64,7 @@ async fn send(subject: &Subject, all: &[Expected]) -> Vec<Option<Grant>> {
     let mut responses = vec![None; all.len()];
     for indices in groups.into_values() {
         let claims: Vec<_> = indices.iter().map(|index| all[*index].claim.clone()).collect();
-        let grants = batches.renew_batch(&claims).await.unwrap();
+        let grants = subject.resends().send(|| batches.renew_batch(&claims)).await.unwrap();
         assert_eq!(
             grants.len(),
             claims.len(),

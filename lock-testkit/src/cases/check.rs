@@ -7,6 +7,7 @@ use std::time::Duration;
 use lock_core::{Error, ErrorKind, FencingToken};
 
 use crate::Subject;
+use crate::failure::Cause;
 
 /// Asserts that a fencing token is greater than an earlier token for the same key.
 #[track_caller]
@@ -35,8 +36,9 @@ impl Subject {
         assert!(
             self.is_at_most(left, ttl),
             "guarantee T1: a lease granted for {ttl:?} should have at most {:?} left, but the \
-             store reported {left:?}",
-            self.max_remaining(ttl)
+             store reported {left:?}\n{}",
+            self.max_remaining(ttl),
+            Cause::LateExpiry
         );
     }
 }

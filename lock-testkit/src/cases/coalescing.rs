@@ -54,7 +54,7 @@ async fn send<const N: usize>(
     let mut responses = [None; N];
     for indices in groups.into_values() {
         let batch: Vec<_> = indices.iter().map(|index| all[*index].clone()).collect();
-        let results = batches.apply_batch(&batch).await.unwrap();
+        let results = subject.resends().send(|| batches.apply_batch(&batch)).await.unwrap();
         assert_eq!(
             results.len(),
             batch.len(),

@@ -63,7 +63,7 @@ fn assert_unavailable(error: &Error, of: &str) {
 ///
 /// Depending on the round, the cut comes either a few polls after the request is sent or a fraction
 /// of the store's latency later, so that some responses are lost after the request has taken
-/// effect.
+/// effect. The request must not be resent, because the cases check the error of its first copy.
 async fn cut_during<T: Send + 'static>(
     subject: &Subject,
     round: usize,
@@ -114,7 +114,7 @@ pub async fn w3_r14_a_cut_attempt_reports_truly_what_it_did(subject: &Subject) {
     for round in (0..).take_while(|round| needs_another_round(subject, *round, began)) {
         let key = subject.key(&format!("k{round}"));
         let lock = subject.lock_in(modes[round % modes.len()], &key, subject.long());
-        let asking = lock.clone();
+        let asking = lock.without_resends();
         let response = cut_during(subject, round, async move { asking.try_acquire().await }).await;
         match response {
             Ok(Attempt::Granted(_)) => {}
@@ -154,7 +154,7 @@ pub async fn w3_r14_other_cut_requests_report_truly_what_they_did(subject: &Subj
         let ttl = lock.claim().ttl();
 
         let longer = Ttl::new(subject.long()).unwrap();
-        let renewing = lock.clone();
+        let renewing = lock.without_resends();
         let renewal = async move { renewing.renew(longer).await };
         if let Err(error) = cut_during(subject, round, renewal).await {
             assert_unavailable(&error, "`renew`");
@@ -169,7 +169,7 @@ pub async fn w3_r14_other_cut_requests_report_truly_what_they_did(subject: &Subj
                 );
             }
         }
-        let releasing = lock.clone();
+        let releasing = lock.without_resends();
         let release = async move { releasing.release().await };
         match cut_during(subject, round + 1, release).await {
             // A driver that resends requests may see the response to the second copy.
@@ -205,7 +205,7 @@ async fn cut_hand_over(subject: &Subject, round: usize) {
     let key = subject.key(&format!("handed {round}"));
     let (lock, next) = (subject.lock(&key, subject.long()), subject.lock(&key, subject.long()));
     grant_eventually(subject, &lock).await;
-    let (giving, to) = (lock.clone(), next.claim().clone());
+    let (giving, to) = (lock.without_resends(), next.claim().clone());
     let transfer = async move { giving.hand_to(&to).await };
     match cut_during(subject, round, transfer).await {
         Ok(Transfer::Granted { .. }) => {}
@@ -400,7 +400,7 @@ pub async fn u1_r14_a_cut_request_does_not_outlive_its_tombstone(subject: &Subje
         .map(|round| subject.lock(&subject.key(&format!("k{round}")), subject.long()))
         .collect();
     for (round, lock) in locks.iter().enumerate() {
-        let asking = lock.clone();
+        let asking = lock.without_resends();
         let _ = cut_during(subject, round, async move { asking.try_acquire().await }).await;
         let _ = retry_while_unavailable(subject, "a release", || lock.release()).await;
     }

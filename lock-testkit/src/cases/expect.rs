@@ -8,6 +8,7 @@ use lock_core::clock::Sleep;
 use lock_core::{FencingToken, Holder, Result};
 
 use crate::handle::Handle;
+use crate::resend::Resent;
 
 /// Sends a request and extracts the expected part of the response. Panics on an error or any other
 /// response.
@@ -114,7 +115,14 @@ pub(super) fn listen(lock: &Handle) -> impl Future<Output = ()> + Send {
 /// Releases the key, and asserts that the owner held it.
 #[track_caller]
 pub(super) fn release(lock: &Handle) -> impl Future<Output = ()> + Send {
-    expect(lock, lock.release(), "`Released`, because this owner holds the key", |release| {
+    let (release, expected) =
+        (lock.release_in_detail(), "`Released`, because this owner holds the key");
+    // If an earlier copy may have freed the key, `NotHeld` is as good as `Released`.
+    let release = async move {
+        let Resent { response, has_stray } = release.await?;
+        Ok(if has_stray { Release::Released } else { response })
+    };
+    expect(lock, release, expected, |release| {
         matches!(release, Release::Released | Release::Contested).then_some(())
     })
 }

@@ -74,7 +74,8 @@ impl<'a> Planted<'a> {
         }
         if let Some(batches) = self.subject.provider().as_batch() {
             let batch = [BatchOperation::Acquire(self.lock().claim().clone())];
-            match batches.apply_batch(&batch).await.unwrap()[..] {
+            let applying = self.subject.resends().send(|| batches.apply_batch(&batch));
+            match applying.await.unwrap()[..] {
                 [None] => self.assert_intact("a skipped acquisition").await,
                 [Some(BatchResponse::Held(busy))] => {
                     responses.push(("apply_batch", Ok(Attempt::Held(busy))));

@@ -264,7 +264,8 @@ pub async fn a1_e3_a_late_revocation_never_hits_a_successor(subject: &Subject) {
             let _ = first.release().await.unwrap();
             grant(&second).await
         };
-        let (revoked, token) = tokio::join!(provider.revoke(&key, token), succeed);
+        let revoke = subject.resends().send(|| provider.revoke(&key, token));
+        let (revoked, token) = tokio::join!(revoke, succeed);
         let _: Release = revoked.unwrap();
         expect_same(&second, token).await;
         release(&second).await;

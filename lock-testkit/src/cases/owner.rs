@@ -109,6 +109,7 @@ pub async fn e3_bl14_copies_of_a_release_free_the_key_once(subject: &Subject) {
         let key = subject.key(&format!("k{round}"));
         let first = subject.lock(&key, subject.long());
         grant(&first).await;
+        let strays = subject.resends().strays();
         let copies: Vec<_> = (0..8)
             .map(|_| {
                 let first = first.clone();
@@ -120,8 +121,9 @@ pub async fn e3_bl14_copies_of_a_release_free_the_key_once(subject: &Subject) {
         for copy in copies {
             frees += usize::from(copy.await.unwrap() == Release::Released);
         }
+        // The copy that freed the key may have lost its response.
         assert!(
-            frees == 1,
+            frees == 1 || frees == 0 && subject.resends().strays() > strays,
             "guarantee E3: exactly one of 8 copies of a release should free `{key}`, but {frees} \
              did"
         );

@@ -172,7 +172,9 @@ pub async fn g4_a_lost_answer_excuses_no_release_after_the_deadline(subject: &Su
     let guard = client.lock(&key).ttl(ttl).acquire().await.unwrap();
     subject.pass(ttl).await;
     subject.until_free(&key, subject.units(20)).await;
-    faults.next(Verb::Release, 1, Fault::LoseAnswer);
+    // `LoseAnswer` would be spent on the first copy if the connection has been closed meanwhile.
+    let lost = lock_core::Error::new(ErrorKind::Unavailable, "injected: the response was lost");
+    faults.next(Verb::Release, 1, Fault::Fail(lost));
     let failed = guard.release_or_keep().await.unwrap_err();
     assert_kind(failed.error(), ErrorKind::Unavailable, "the response was lost");
     let guard =

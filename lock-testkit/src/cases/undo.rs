@@ -69,7 +69,8 @@ pub async fn u1_bl18_an_undo_that_races_its_acquisition_frees_the_key(subject: &
     for round in subject.rounds(50) {
         let key = subject.key(&format!("k{round}"));
         let lock = subject.lock(&key, subject.long());
-        let undoing = lock.clone();
+        let (acquiring, undoing) = (lock.clone(), lock.clone());
+        let strays = subject.resends().strays();
         // Vary the interleaving from round to round, which virtual time would not do by itself.
         let later = |polls| async move {
             for _ in 0..polls {
@@ -79,13 +80,15 @@ pub async fn u1_bl18_an_undo_that_races_its_acquisition_frees_the_key(subject: &
         let (first, second) = (later(round % 4), later(round / 4 % 4));
         let acquiring = tokio::spawn(async move {
             first.await;
-            lock.try_acquire().await.unwrap()
+            acquiring.try_acquire().await.unwrap()
         });
         let undone = tokio::spawn(async move {
             second.await;
             undoing.release().await.unwrap()
         });
         match (acquiring.await.unwrap(), undone.await.unwrap()) {
+            // With a resent request, either may have run twice. The client then undoes again.
+            _ if subject.resends().strays() > strays => _ = lock.release().await.unwrap(),
             (Attempt::Granted(_), Release::Released) => {}
             (Attempt::Undone, Release::NotHeld) => {}
             responses => panic!(

@@ -1,7 +1,6 @@
 //! Runs one factory case on a fresh subject and runtime, with a timeout.
 
 use std::future::Future;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
@@ -11,6 +10,7 @@ use tokio::runtime::Builder;
 use super::case::Case;
 use super::panics;
 use super::subject::FactorySubject;
+use crate::failure::Panics;
 use crate::running::{CaseReport, Outcome, report};
 
 /// The timeout for a whole case. Each connection attempt also has a shorter one.
@@ -107,14 +107,14 @@ where
     builder.worker_threads(2).enable_all();
     let runtime = builder.on_thread_start(move || panics::record_for_case(number)).build();
     let runtime = runtime.expect("failed to build a tokio runtime");
-    let outcome = catch_unwind(AssertUnwindSafe(|| {
+    let outcome = Panics::catch(|| {
         runtime.block_on(async {
             let subject = subject().await;
             case.play(&subject).await;
             let all: Vec<_> = super::cases::all().iter().map(|case| case.name).collect();
             subject.report(case.name, &all)
         })
-    }));
+    });
     runtime.shutdown_timeout(Duration::from_secs(1));
     let panicked = panics::take_first(number);
     // Prefer the case's own failure, which is more informative.

@@ -238,7 +238,7 @@ impl FactorySubject {
     /// Returns the report of a case that has not failed, checked against the pinned skips.
     pub(super) fn report(&self, case: &str, all: &[&str]) -> CaseReport {
         let reruns = self.reruns.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        CaseReport { result: Ok(self.skip.get()), reruns }.pinned(&self.pins, case, all)
+        CaseReport { reruns, ..CaseReport::new(Ok(self.skip.get())) }.pinned(&self.pins, case, all)
     }
 
     pub(super) fn registry(&self) -> &ProviderRegistry {

@@ -1,17 +1,16 @@
 //! Runs a case once, and decides whether a failure can be blamed on timing.
 
-use std::any::Any;
-use std::future::{Future, poll_fn};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::task::Poll;
 use std::time::Duration;
 
-use super::watchdog::Watchdog;
+use super::setup::set_up;
+use super::watchdog::{Stage, Watchdog};
 use super::{Pace, report, speed};
 use crate::Subject;
 use crate::case::Case;
+use crate::failure::{Panics, catch_panic};
 use crate::pins::Pins;
 use crate::skip::{Skip, SkipKind};
 use crate::steps::StepTracker;
@@ -44,7 +43,7 @@ impl Finished {
 }
 
 pub(super) struct Failed {
-    pub(super) panic: Box<dyn Any + Send>,
+    pub(super) message: String,
     /// The time unit to rerun with, if this was a timing failure.
     pub(super) needs_unit: Option<Duration>,
     /// If no unit fits both the latency and the provider's TTLs, the skip to report when reruns do
@@ -53,8 +52,8 @@ pub(super) struct Failed {
 }
 
 impl Failed {
-    fn without_rerun(panic: Box<dyn Any + Send>) -> Self {
-        Self { panic, needs_unit: None, too_slow: None }
+    fn without_rerun(message: String) -> Self {
+        Self { message, needs_unit: None, too_slow: None }
     }
 }
 
@@ -65,21 +64,37 @@ impl Runner<'_> {
         across: bool,
         unit: Option<Duration>,
     ) -> Result<Finished, Failed> {
-        let runtime = self.pace.runtime(self.case, self.watchdog().idle());
+        let panics = self.watchdog().begin_setup();
+        panics.collect_on_this_thread();
+        let runtime = self.pace.runtime(self.case, self.watchdog().idle(), panics.clone());
         let outcome = catch_unwind(AssertUnwindSafe(|| {
-            runtime.block_on(async { self.execute(self.prepare(across, unit).await).await })
+            runtime.block_on(async {
+                let subject = self.set_up(&panics).await.map_err(Failed::without_rerun)?;
+                self.execute(self.prepare(subject, across, unit).await, &panics).await
+            })
         }));
         runtime.shutdown_timeout(Duration::from_secs(1));
-        outcome.unwrap_or_else(|panic| Err(Failed::without_rerun(panic)))
+        outcome.unwrap_or_else(|panic| Err(Failed::without_rerun(panics.describe(&*panic))))
     }
 
-    async fn prepare(&self, across: bool, needed: Option<Duration>) -> Subject {
-        let (pace, subject) = (self.pace, (self.subject)().await);
+    /// Creates the subject. Paused time has no stalls, so a failure there is final.
+    async fn set_up(&self, panics: &Panics) -> Result<Subject, String> {
+        if self.pace == Pace::Real {
+            return set_up(&self.subject, panics, |why| self.watchdog().repeat_setup(why)).await;
+        }
+        catch_panic(async { (self.subject)().await }).await.map_err(|panic| {
+            format!("the setup failed, so nothing was tested: {}", panics.describe(&*panic))
+        })
+    }
+
+    async fn prepare(&self, subject: Subject, across: bool, needed: Option<Duration>) -> Subject {
+        let pace = self.pace;
+        self.watchdog().enter(Stage::Measuring);
         let latency = match pace {
             Pace::Real => speed::latency(self.suite, &subject).await,
             Pace::Paused => speed::measured(&subject).await,
         };
-        let steps = StepTracker::of(self.case.name, across);
+        let steps = StepTracker::of(self.case.name, across, self.watchdog().resends());
         let min_unit = speed::min_unit(latency).max(needed.unwrap_or_default());
         let subject = subject.during(RunState { pace, latency, min_unit, across, ..steps.into() });
         self.watchdog().begin(&subject);
@@ -87,33 +102,37 @@ impl Runner<'_> {
         subject
     }
 
-    async fn execute(&self, subject: Subject) -> Result<Finished, Failed> {
+    async fn execute(&self, subject: Subject, panics: &Panics) -> Result<Finished, Failed> {
         let lateness = (self.pace == Pace::Real).then(speed::Lateness::watch);
         let outcome = catch_panic((self.case.body)(&subject)).await;
         if outcome.is_err() || subject.violation().is_some() {
             self.watchdog().record_failure();
         }
-        let failed = match outcome {
+        // Measuring the store sends further requests, so look at the latest ones first.
+        let cause = subject.resends().take_cause().or(subject.likely_cause());
+        let failed = match outcome.map_err(|panic| panics.describe(&*panic)) {
             Ok(()) => None,
-            Err(panic) if subject.is_exact() || !subject.is_sensitive_to_delays() => {
-                Some(Failed::without_rerun(panic))
+            Err(message) if subject.is_exact() || !subject.is_sensitive_to_delays() => {
+                Some(Failed::without_rerun(message))
             }
-            Err(panic) => Some(self.blame_timing(&subject, lateness, panic).await),
+            Err(message) => Some(self.blame_timing(&subject, lateness, message).await),
         };
         // Checked last, because requests that were in flight at the panic may since have completed.
-        match (subject.violation(), failed) {
-            (None, None) => Ok(Finished::of(&subject)),
-            (None, Some(failed)) => Err(failed),
+        let (mut failed, cause) = match (subject.violation(), failed) {
+            (None, None) => return Ok(Finished::of(&subject)),
+            (None, Some(failed)) => (failed, cause),
             (Some(violation), failed) => {
-                // The panic hook has already printed the message of the case.
-                let violation = report::failure(format!("safety violation: {violation}"));
-                let Some(Failed { panic, .. }) = failed else {
-                    return Err(Failed::without_rerun(violation));
-                };
-                let [first, second] = [&*panic, &*violation].map(report::message);
-                Err(Failed::without_rerun(Box::new(format!("{first}\n{second}"))))
+                let noticed = failed.map(|one| format!("\nthe case noticed: {}", one.message));
+                let message = violation + &noticed.unwrap_or_default();
+                (Failed::without_rerun(message), subject.likely_cause())
             }
+        };
+        if let Some(cause) = cause.map(|cause| cause.to_string())
+            && !failed.message.contains(&cause)
+        {
+            failed.message = format!("{}\n{cause}", failed.message);
         }
+        Err(failed)
     }
 
     /// Measures the store and the machine after a failure that delays could have caused.
@@ -121,11 +140,11 @@ impl Runner<'_> {
         &self,
         subject: &Subject,
         lateness: Option<speed::Lateness>,
-        panic: Box<dyn Any + Send>,
+        message: String,
     ) -> Failed {
         let latency = speed::measured(subject).await;
         let too_slow = (speed::min_unit(latency) > subject.max_unit()).then(|| {
-            let failure = report::one_line(report::message(&*panic));
+            let failure = report::one_line(&message);
             let reason = format!(
                 "a round trip of {latency:.0?} is too long for the provider's TTLs ({failure})"
             );
@@ -137,22 +156,10 @@ impl Runner<'_> {
             speed::record_latency(self.suite, latency);
             speed::unit_after_delays(subject, latency, lateness.worst())
         });
-        Failed { panic, needs_unit, too_slow: too_slow.map(Box::new) }
+        Failed { message, needs_unit, too_slow: too_slow.map(Box::new) }
     }
 
     fn watchdog(&self) -> MutexGuard<'_, Watchdog> {
         self.watchdog.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-/// Runs a future and catches its panic.
-async fn catch_panic(
-    mut future: Pin<Box<dyn Future<Output = ()> + '_>>,
-) -> std::thread::Result<()> {
-    poll_fn(|context| match catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(context))) {
-        Ok(Poll::Pending) => Poll::Pending,
-        Ok(Poll::Ready(())) => Poll::Ready(Ok(())),
-        Err(panic) => Poll::Ready(Err(panic)),
-    })
-    .await
 }

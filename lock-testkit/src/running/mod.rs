@@ -3,6 +3,7 @@
 mod attempt;
 mod pace;
 pub(crate) mod report;
+pub(crate) mod setup;
 mod speed;
 mod watchdog;
 
@@ -16,6 +17,7 @@ pub use report::{CaseReport, Outcome};
 
 use crate::Subject;
 use crate::case::Case;
+use crate::failure;
 use attempt::{Failed, Finished, Runner, SubjectFactory};
 use watchdog::Watchdog;
 
@@ -84,7 +86,7 @@ where
     check_in_detail(suite, pace, case, subject).into_outcome()
 }
 
-/// Like [`check`], but also returns the kind of a skip and the failures that led to reruns.
+/// Like [`check`], but returns the full report and prints nothing.
 pub fn check_in_detail<F, S>(suite: &'static str, pace: Pace, case: Case, subject: F) -> CaseReport
 where
     F: Fn() -> S + Send + 'static,
@@ -96,7 +98,7 @@ where
 /// A message from a case's thread to its supervisor.
 enum Progress {
     Rerun(String),
-    Done(std::thread::Result<Finished>),
+    Done(Result<Finished, String>),
 }
 
 /// Runs a case on its own thread, and abandons it if it hangs.
@@ -116,7 +118,7 @@ fn supervise(suite: &'static str, pace: Pace, case: Case, subject: SubjectFactor
         match update {
             Ok(Progress::Rerun(message)) => reruns.push(message),
             Ok(Progress::Done(finished)) => {
-                break finished.map_err(|panic| watchdog.explain(panic));
+                break finished.map_err(|message| watchdog.explain(&message));
             }
             Err(RecvTimeoutError::Timeout) => {
                 if let Some(hang) = watchdog.find_hang() {
@@ -124,28 +126,31 @@ fn supervise(suite: &'static str, pace: Pace, case: Case, subject: SubjectFactor
                 }
             }
             Err(RecvTimeoutError::Disconnected) => {
-                break Err(thread
-                    .join()
-                    .err()
-                    .unwrap_or_else(|| Box::new("the case's thread exited without an outcome")));
+                let panic = thread.join().err();
+                let why = panic.as_deref().map_or("it has no outcome", failure::message);
+                break Err(format!("the case's thread exited: {why}"));
             }
         }
+    };
+    let watchdog = watchdog.lock().unwrap_or_else(PoisonError::into_inner);
+    let report = |result| CaseReport {
+        result,
+        reruns,
+        resent: watchdog.resends().count(),
+        repeated_setups: watchdog.repeated_setups().to_vec(),
     };
     match finished {
         Ok(Finished { skip, pins, .. }) => {
             let all: Vec<_> = crate::cases::all().iter().map(|case| case.name).collect();
             let pins = pins.in_virtual_time(pace == Pace::Paused);
-            CaseReport { result: Ok(skip), reruns }.pinned(&pins, case.name, &all)
+            report(Ok(skip)).pinned(&pins, case.name, &all)
         }
-        Err(panic) => CaseReport { result: Err(panic), reruns },
+        Err(message) => report(Err(report::failure(message))),
     }
 }
 
 /// Runs a case on one provider and, if the subject has a second one, again across both.
-fn alone_and_across(
-    runner: &Runner<'_>,
-    progress: &Sender<Progress>,
-) -> std::thread::Result<Finished> {
+fn alone_and_across(runner: &Runner<'_>, progress: &Sender<Progress>) -> Result<Finished, String> {
     let alone = with_reruns(runner, false, progress)?;
     if alone.skip.is_none() && alone.has_another {
         return with_reruns(runner, true, progress);
@@ -157,13 +162,13 @@ fn with_reruns(
     runner: &Runner<'_>,
     across: bool,
     progress: &Sender<Progress>,
-) -> std::thread::Result<Finished> {
+) -> Result<Finished, String> {
     let mut outcome = runner.run_once(across, None);
     for _ in 0..MAX_RERUNS {
-        let Err(Failed { panic, needs_unit: Some(unit), .. }) = &outcome else { break };
-        let message = format!("{} (rerun with a unit of {unit:.1?})", report::message(&**panic));
+        let Err(Failed { message, needs_unit: Some(unit), .. }) = &outcome else { break };
+        let message = format!("{message} (rerun with a unit of {unit:.1?})");
         let _ = progress.send(Progress::Rerun(message));
         outcome = runner.run_once(across, Some(*unit));
     }
-    outcome.or_else(|failed| failed.too_slow.map(|skipped| *skipped).ok_or(failed.panic))
+    outcome.or_else(|failed| failed.too_slow.map(|skipped| *skipped).ok_or(failed.message))
 }

@@ -7,6 +7,7 @@ use tokio::runtime::{Builder, Runtime};
 
 use super::watchdog::Idle;
 use crate::case::Case;
+use crate::failure::Panics;
 
 /// Sets how time passes while a case runs.
 ///
@@ -44,13 +45,17 @@ impl Pace {
     }
 
     /// Builds a runtime. In virtual time, it updates `idle` whenever its thread parks or unparks.
-    pub(super) fn runtime(self, case: Case, idle: &Arc<Idle>) -> Runtime {
+    pub(super) fn runtime(self, case: Case, idle: &Arc<Idle>, panics: Panics) -> Runtime {
         let (sleeps, wakes) = (Arc::clone(idle), Arc::clone(idle));
         match self {
             Self::Real if case.needs_one_thread() => {
                 Builder::new_current_thread().enable_all().build()
             }
-            Self::Real => Builder::new_multi_thread().worker_threads(2).enable_all().build(),
+            Self::Real => Builder::new_multi_thread()
+                .worker_threads(2)
+                .enable_all()
+                .on_thread_start(move || panics.collect_on_this_thread())
+                .build(),
             Self::Paused => Builder::new_current_thread()
                 .enable_all()
                 .start_paused(true)

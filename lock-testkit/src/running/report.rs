@@ -9,6 +9,7 @@ use std::panic::resume_unwind;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use crate::failure::message;
 use crate::pins::Pins;
 use crate::skip::{Skip, SkipKind};
 use crate::steps::codes;
@@ -30,12 +31,16 @@ pub struct CaseReport {
     pub result: std::thread::Result<Option<Skip>>,
     /// The message of each timing failure after which the case was rerun, oldest first.
     pub reruns: Vec<String>,
+    /// How many requests the suite resent because their connection had been closed.
+    pub resent: usize,
+    /// The message of each failure after which the setup was repeated, oldest first.
+    pub repeated_setups: Vec<String>,
 }
 
 impl CaseReport {
     /// Creates the report of a case that ran once.
     pub(crate) fn new(result: std::thread::Result<Option<Skip>>) -> Self {
-        Self { result, reruns: Vec::new() }
+        Self { result, reruns: Vec::new(), resent: 0, repeated_setups: Vec::new() }
     }
 
     /// Turns a result that contradicts the pins into a failure. `all` names the suite's cases.
@@ -48,26 +53,23 @@ impl CaseReport {
         self
     }
 
+    /// Returns the outcome, and prints a failure, since its payload cannot be formatted.
+    #[allow(clippy::print_stderr, reason = "libtest shows it if the calling test fails")]
     pub(crate) fn into_outcome(self) -> std::thread::Result<Outcome> {
+        if let Err(panic) = &self.result {
+            eprintln!("{}", message(&**panic));
+        }
         Ok(self.result?.map_or(Outcome::Shown, |skip| Outcome::NotShown(skip.reason)))
     }
 }
 
-/// Creates the payload for a failure that is not a panic, and prints it, since no panic hook will.
-#[allow(clippy::print_stderr, reason = "libtest shows it for a failed test")]
+/// Creates the payload for a failure that is not a panic.
 pub(crate) fn failure(text: String) -> Box<dyn Any + Send> {
-    eprintln!("{text}");
     Box::new(text)
 }
 
-/// Returns the message of a panic.
-pub(crate) fn message(panic: &(dyn Any + Send)) -> &str {
-    let text = panic.downcast_ref::<String>().map(String::as_str);
-    text.or(panic.downcast_ref::<&str>().copied()).unwrap_or("a panic without a message")
-}
-
-/// Records a finished case, and resumes its panic if it failed. Prints a summary once all `total`
-/// cases of the suite have run in this process.
+/// Records a finished case. If it failed, prints the failure at once and resumes its panic. Prints
+/// a summary once all `total` cases of the suite have run in this process.
 #[allow(clippy::print_stdout, reason = "libtest shows it with --show-output")]
 pub(crate) fn record(
     suite: &'static str,
@@ -82,10 +84,7 @@ pub(crate) fn record(
     let mut suites = SUITES.lock().unwrap_or_else(PoisonError::into_inner);
     let summary = suites.entry(suite).or_default();
     summary.add(case, &report);
-    // A filtered run never reaches the summary, so reruns are also announced as they happen.
-    let announce =
-        |message: &String| format!("rerun {suite}::{case} after: {}\n", one_line(message));
-    let mut text: String = report.reruns.iter().map(announce).collect();
+    let mut text = announcement(suite, case, &report);
     if summary.passed + summary.skipped() + summary.failed == total {
         text += &summary.text(suite);
     }
@@ -95,8 +94,29 @@ pub(crate) fn record(
     match report.result {
         Ok(None) => {}
         Ok(Some(skip)) => println!("skipped because {}", skip.reason),
-        Err(panic) => resume_unwind(panic),
+        Err(panic) => {
+            println!("the reason is printed above, under `failed {suite}::{case}`");
+            resume_unwind(panic)
+        }
     }
+}
+
+/// Formats what should be known as soon as a case has finished. libtest would only show a failure
+/// after the last case, and a filtered run never reaches the summary.
+fn announcement(suite: &str, case: &str, report: &CaseReport) -> String {
+    let mut text = String::new();
+    for why in &report.repeated_setups {
+        let _ = writeln!(text, "repeated the setup of {suite}::{case} after: {}", one_line(why));
+    }
+    for why in &report.reruns {
+        let _ = writeln!(text, "rerun {suite}::{case} after: {}", one_line(why));
+    }
+    if let Err(panic) = &report.result {
+        let indented = message(&**panic).replace('\n', "\n    ");
+        // libtest may have left its line unfinished.
+        let _ = writeln!(text, "\nfailed {suite}::{case}\n    {indented}");
+    }
+    text
 }
 
 #[derive(Default)]
@@ -105,6 +125,8 @@ struct Summary {
     failed: usize,
     skips: BTreeMap<Skip, Vec<&'static str>>,
     reruns: Vec<(&'static str, String)>,
+    resent: usize,
+    repeated_setups: usize,
 }
 
 impl Summary {
@@ -114,6 +136,8 @@ impl Summary {
             Ok(Some(skip)) => self.skips.entry(skip.clone()).or_default().push(case),
             Err(_) => self.failed += 1,
         }
+        self.resent += report.resent;
+        self.repeated_setups += report.repeated_setups.len();
         self.reruns.extend(report.reruns.iter().map(|message| (case, one_line(message))));
     }
 
@@ -145,6 +169,12 @@ impl Summary {
         for (case, message) in &self.reruns {
             let _ = writeln!(text, "    rerun {case} after: {message}");
         }
+        if self.resent > 0 {
+            let _ = writeln!(text, "    requests resent after a disconnect: {}", self.resent);
+        }
+        if self.repeated_setups > 0 {
+            let _ = writeln!(text, "    setups repeated: {}", self.repeated_setups);
+        }
         text
     }
 }
@@ -173,7 +203,13 @@ fn line(suite: &str, case: &str, report: &CaseReport, took: Duration) -> String 
         (codes(case, "law").join(", "), took.as_secs_f64(), report.reruns.len());
     let messages: Vec<_> = report.reruns.iter().map(|message| one_line(message)).collect();
     let messages = messages.join(" ;; ");
-    format!("{suite}\t{case}\t{codes}\t{outcome}\t{seconds:.2}\t{kind}\t{reruns}\t{messages}\n")
+    let why = report.result.as_ref().err().map(|panic| one_line(message(&**panic)));
+    let (why, resent, setups) =
+        (why.unwrap_or_default(), report.resent, report.repeated_setups.len());
+    format!(
+        "{suite}\t{case}\t{codes}\t{outcome}\t{seconds:.2}\t{kind}\t{reruns}\t{messages}\t{why}\t\
+         {resent}\t{setups}\n"
+    )
 }
 
 fn append_to_file(line: &str) {
@@ -194,7 +230,9 @@ mod tests {
     }
 
     fn passed_after_a_rerun() -> CaseReport {
-        CaseReport { result: Ok(None), reruns: vec!["no signal\n\tin step 3".to_owned()] }
+        let (reruns, repeated_setups) =
+            (vec!["no signal\n\tin step 3".to_owned()], vec!["refused".to_owned(); 2]);
+        CaseReport { result: Ok(None), reruns, resent: 7, repeated_setups }
     }
 
     #[test]
@@ -214,20 +252,26 @@ mod tests {
                 "2 skipped because it needs a hook (guarantee E1, guarantee X1)",
                 "1 skipped in this run (slow) because it stalled: m3_order",
                 "rerun n1_hint after: no signal in step 3",
+                "requests resent after a disconnect: 7",
+                "setups repeated: 2",
             ]
         );
     }
 
     #[test]
-    fn report_keeps_the_five_released_columns_first() {
+    fn report_keeps_the_released_columns_first() {
         let line = |report| line("mine", "n1_hint", &report, Duration::from_millis(250));
         assert_eq!(
             line(passed_after_a_rerun()),
-            "mine\tn1_hint\tlaw N1\tshown\t0.25\t\t1\tno signal in step 3\n"
+            "mine\tn1_hint\tlaw N1\tshown\t0.25\t\t1\tno signal in step 3\t\t7\t2\n"
         );
         assert_eq!(
             line(skipped(SkipKind::Slow, "it stalled")),
-            "mine\tn1_hint\tlaw N1\tnot shown: it stalled\t0.25\tslow\t0\t\n"
+            "mine\tn1_hint\tlaw N1\tnot shown: it stalled\t0.25\tslow\t0\t\t\t0\t0\n"
+        );
+        assert_eq!(
+            line(CaseReport::new(Err(Box::new("two holders\n\tat step 3")))),
+            "mine\tn1_hint\tlaw N1\tfailed\t0.25\t\t0\t\ttwo holders at step 3\t0\t0\n"
         );
     }
 }

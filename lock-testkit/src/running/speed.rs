@@ -43,7 +43,10 @@ pub(super) async fn latency(suite: &'static str, subject: &Subject) -> Duration 
         Some(latency) => latency,
         None => {
             let measured = measured(subject).await;
-            record_latency(suite, measured);
+            // Zero means that the store failed, so let the next case measure again.
+            if !measured.is_zero() {
+                record_latency(suite, measured);
+            }
             measured
         }
     }

@@ -1,13 +1,14 @@
 //! Detects a hanging case and reports where it is stuck.
 
-use std::any::Any;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use super::report;
+use super::setup;
 use crate::Subject;
 use crate::case::Case;
+use crate::failure::Panics;
+use crate::resend::Resends;
 use crate::steps::StepTracker;
 
 /// A case is considered hung if it starts no step for this long. In real time the timeout is at
@@ -50,6 +51,14 @@ impl Idle {
     }
 }
 
+/// How far one run of a case has come.
+#[derive(Clone, Copy)]
+pub(super) enum Stage {
+    Setup,
+    Measuring,
+    Steps,
+}
+
 /// The watchdog's state for one case.
 pub(super) struct Watchdog {
     case: Case,
@@ -63,16 +72,57 @@ pub(super) struct Watchdog {
     /// Where the case was when it failed, saved because the runner then takes more steps to measure
     /// the store.
     failed: Option<String>,
+    stage: Stage,
+    /// The panics of the current run.
+    panics: Panics,
+    resends: Arc<Resends>,
+    repeated_setups: Vec<String>,
 }
 
 impl Watchdog {
     pub(super) fn new(case: Case) -> Self {
-        let (idle, steps) = (Arc::default(), Arc::default());
-        let seen = (0, Instant::now());
-        Self { case, timeout: STEP_TIMEOUT, seen, sleeps: 0, idle, steps, failed: None }
+        Self {
+            case,
+            timeout: STEP_TIMEOUT,
+            seen: (0, Instant::now()),
+            sleeps: 0,
+            idle: Arc::default(),
+            steps: Arc::default(),
+            failed: None,
+            stage: Stage::Setup,
+            panics: Panics::default(),
+            resends: Arc::default(),
+            repeated_setups: Vec::new(),
+        }
     }
 
-    /// Starts watching one run of the case.
+    /// Forgets the previous run of the case, and returns the collector for the panics of the next.
+    pub(super) fn begin_setup(&mut self) -> Panics {
+        // A setup times out by itself, unless it blocks the thread.
+        self.timeout = setup::TIMEOUT + STEP_TIMEOUT;
+        (self.steps, self.failed, self.panics) = Default::default();
+        self.enter(Stage::Setup);
+        self.panics.clone()
+    }
+
+    pub(super) fn repeat_setup(&mut self, why: String) {
+        self.repeated_setups.push(why);
+        self.enter(Stage::Setup);
+    }
+
+    pub(super) fn enter(&mut self, stage: Stage) {
+        (self.stage, self.seen, self.sleeps) = (stage, (0, Instant::now()), self.idle.times());
+    }
+
+    pub(super) fn resends(&self) -> &Arc<Resends> {
+        &self.resends
+    }
+
+    pub(super) fn repeated_setups(&self) -> &[String] {
+        &self.repeated_setups
+    }
+
+    /// Starts watching the steps of one run.
     pub(super) fn begin(&mut self, subject: &Subject) {
         self.timeout = match subject.is_virtual() {
             true => STEP_TIMEOUT * 5,
@@ -81,9 +131,8 @@ impl Watchdog {
                     + subject.lateness() * MAX_EXPIRIES_PER_STEP
             }
         };
-        (self.seen, self.sleeps) = ((0, Instant::now()), self.idle.times());
         self.steps = Arc::clone(subject.steps());
-        self.failed = None;
+        self.enter(Stage::Steps);
     }
 
     pub(super) fn idle(&self) -> &Arc<Idle> {
@@ -91,11 +140,11 @@ impl Watchdog {
     }
 
     pub(super) fn record_failure(&mut self) {
-        self.failed = Some(self.steps.to_string());
+        self.failed = Some(self.position());
     }
 
     /// If the case is hung, stops it and returns the failure.
-    pub(super) fn find_hang(&mut self) -> Option<Box<dyn Any + Send>> {
+    pub(super) fn find_hang(&mut self) -> Option<String> {
         let begun = self.steps.steps_begun();
         if begun != self.seen.0 {
             (self.seen, self.sleeps) = ((begun, Instant::now()), self.idle.times());
@@ -110,24 +159,25 @@ impl Watchdog {
             return None;
         };
         self.steps.end();
-        let (case, steps) = (self.case.name, &self.steps);
-        Some(report::failure(format!("`{case}` hangs: {why}; it is {steps}")))
+        let hang = format!("`{}` hangs: {why}; it is {}", self.case.name, self.position());
+        Some(self.panics.describe(&hang))
     }
 
-    /// Adds the name of the case and its current step to the message of a failure. The panic hook
-    /// has already printed the original message.
-    #[allow(clippy::print_stderr, reason = "libtest shows it with the message")]
-    pub(super) fn explain(&self, panic: Box<dyn Any + Send>) -> Box<dyn Any + Send> {
-        let text = panic.downcast_ref::<String>().map(String::as_str);
-        let Some(text) = text.or(panic.downcast_ref::<&str>().copied()) else { return panic };
-        let (case, steps) = (self.case.name, &self.steps);
-        let codes = match &*steps.codes() {
+    /// Adds the name of the case and its current step to the message of a failure.
+    pub(super) fn explain(&self, message: &str) -> String {
+        let codes = match &*self.steps.codes() {
             "" => String::new(),
             codes => format!(" ({codes})"),
         };
-        let location = self.failed.clone().unwrap_or_else(|| steps.to_string());
-        let context = format!("`{case}` failed{codes}; it was {location}");
-        eprintln!("{context}");
-        Box::new(format!("{text}\n{context}"))
+        let position = self.failed.clone().unwrap_or_else(|| self.position());
+        format!("{message}\n`{}` failed{codes}; it was {position}", self.case.name)
+    }
+
+    fn position(&self) -> String {
+        match self.stage {
+            Stage::Setup => "in its setup, the closure that creates the subject".to_owned(),
+            Stage::Measuring => "measuring the store's latency, before its first step".to_owned(),
+            Stage::Steps => self.steps.to_string(),
+        }
     }
 }

@@ -12,6 +12,9 @@ use lock_core::backend::{Claim, Mode};
 use lock_core::clock::Moment;
 use lock_core::{FencingToken, OwnerToken};
 
+use super::vacancy::Vacancy;
+use crate::failure::Cause;
+
 /// What a request asks for.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Op {
@@ -91,6 +94,7 @@ pub(super) struct Ledger {
     disturbed: u64,
     raised: bool,
     lapsed: bool,
+    vacancy: Vacancy,
 }
 
 impl Ledger {
@@ -105,6 +109,7 @@ impl Ledger {
             last_event: event,
         });
         owner.last_event = event;
+        self.vacancy.may_hold(id);
         owner.mode = owner.mode.filter(|known| *known == mode);
         let (mut at, mut ttl) = (now, claim.ttl().as_duration());
         match op {
@@ -174,6 +179,35 @@ impl Ledger {
                 Ok(())
             }
             (_, Reply::Inconclusive | Reply::None) => Ok(()),
+        }
+    }
+
+    /// Returns the mistake that would best explain a response, should it turn out to be wrong.
+    /// `late` is how long after its TTL a lease may expire.
+    pub(super) fn suspect(
+        &mut self,
+        sent: &Sent,
+        reply: Reply,
+        now: Moment,
+        late: Duration,
+    ) -> Option<Cause> {
+        match (sent.op, reply) {
+            (Op::Raise, _) | (Op::Enqueue, Reply::DoesNotHold) => {}
+            (_, Reply::Inconclusive | Reply::None) => {}
+            (_, Reply::Holds(_)) => self.vacancy.holds(sent.owner, now.after(sent.ttl + late), now),
+            (_, Reply::Released) => self.vacancy.released(sent.owner, now),
+            (_, Reply::DoesNotHold) => self.vacancy.does_not_hold(sent.owner),
+        }
+        if !matches!(reply, Reply::DoesNotHold) || self.disturbed > 0 {
+            return None;
+        }
+        // An older lease is more likely to have expired early.
+        let is_young = |lease: &Lease| lease.deadline.since(now) > sent.ttl * 3 / 4;
+        match sent.op {
+            Op::Release => sent.lease.filter(is_young).map(|_| Cause::HiddenRetry),
+            _ if self.own_lease(sent).is_some_and(is_young) => Some(Cause::StaleRead),
+            Op::Acquire => self.vacancy.explain_rejection(sent.at),
+            _ => None,
         }
     }
 

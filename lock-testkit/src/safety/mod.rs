@@ -6,6 +6,7 @@
 
 mod ledger;
 mod monitored;
+mod vacancy;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,6 +16,7 @@ use lock_core::backend::{Claim, Release};
 use lock_core::clock::{Clock, Moment};
 use lock_core::{LockKey, Result};
 
+use crate::failure::Cause;
 use ledger::{Ledger, Op, Reply, Sent};
 pub(crate) use monitored::Monitored;
 
@@ -39,6 +41,8 @@ pub(crate) enum Disturbance {
 pub(crate) struct Monitor {
     clock: Arc<dyn Clock>,
     started: Moment,
+    /// How long after its TTL a lease may expire.
+    lateness: Duration,
     state: Mutex<State>,
 }
 
@@ -47,14 +51,16 @@ struct State {
     ledgers: HashMap<(Namespace, LockKey), Ledger>,
     in_progress: Vec<Disturbance>,
     violation: Option<String>,
+    /// The likely cause of the violation or, until there is one, of a wrong latest response.
+    cause: Option<Cause>,
     /// Whether a request failed, was dropped, or waited for a signal. Each involves a timeout.
     timeouts_involved: bool,
     slowest_request: Duration,
 }
 
 impl Monitor {
-    pub(crate) fn new(clock: Arc<dyn Clock>) -> Arc<Self> {
-        Arc::new(Self { started: clock.now(), clock, state: Mutex::default() })
+    pub(crate) fn new(clock: Arc<dyn Clock>, lateness: Duration) -> Arc<Self> {
+        Arc::new(Self { started: clock.now(), clock, lateness, state: Mutex::default() })
     }
 
     /// Returns the first violation.
@@ -62,11 +68,15 @@ impl Monitor {
         self.state().violation.clone()
     }
 
+    pub(crate) fn likely_cause(&self) -> Option<Cause> {
+        self.state().cause
+    }
+
     /// Records a violation that the case detected itself, unless an expired lease could explain it.
     pub(crate) fn report(&self, violation: &str) {
         let mut state = self.state();
         if !self.could_have_expired(&state) {
-            state.violation.get_or_insert_with(|| violation.to_owned());
+            state.violation.get_or_insert_with(|| format!("{violation} (safety violation)"));
         }
     }
 
@@ -187,8 +197,13 @@ impl Drop for InFlight<'_> {
         let monitor = self.timer.monitor;
         let state = &mut *monitor.state();
         let Some(ledger) = state.ledgers.get_mut(&self.key) else { return };
-        if let Err(rule) = ledger.receive(&self.sent, self.reply, monitor.clock.now()) {
-            state.violation.get_or_insert_with(|| format!("`{}`: {rule}", self.key.1));
+        let now = monitor.clock.now();
+        let cause = ledger.suspect(&self.sent, self.reply, now, monitor.lateness);
+        let broken = ledger.receive(&self.sent, self.reply, now).err();
+        if state.violation.is_none() {
+            let key = &self.key.1;
+            state.violation = broken.map(|rule| format!("{rule} (safety violation on `{key}`)"));
+            state.cause = cause;
         }
     }
 }

@@ -307,7 +307,8 @@ impl<'a> Executor<'a> {
     }
 
     async fn send(&self, number: usize, key: usize, sent: Sent) -> lock_core::Result<Response> {
-        let lock = &self.slots[number].locks[key];
+        // The model must see every copy of a request.
+        let lock = self.slots[number].locks[key].without_resends();
         match (sent.op, sent.request) {
             (Op::Listen, _) => response(lock.listen().await),
             (_, Request::Attempt { queues: true, .. }) => response(lock.enqueue().await),
@@ -342,8 +343,15 @@ impl<'a> Executor<'a> {
                 Err(error) if error.is_unavailable() => {
                     if error.effect() != Effect::NotApplied {
                         self.model.drop_request(key, sent.request);
+                        if matches!(op, Op::Release | Op::HandOver(_)) {
+                            self.stop_if_break_may_be_due(key);
+                        }
                     }
-                    self.pass(Duration::from_millis(20)).await;
+                    if error.is_disconnected() {
+                        self.subject.resends().record();
+                    } else {
+                        self.pass(Duration::from_millis(20)).await;
+                    }
                 }
                 Err(error) => return Err(format!("a request failed: {error}")),
             }

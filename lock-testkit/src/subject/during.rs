@@ -16,6 +16,7 @@ use super::state::RunState;
 use crate::Pace;
 use crate::handle::Handle;
 use crate::pins::Pins;
+use crate::resend::{Resending, Resends};
 use crate::skip::{Skip, SkipKind};
 use crate::slot::Slot;
 use crate::steps::{Action, StepTracker};
@@ -29,6 +30,10 @@ const UNIT_STEP: Duration = Duration::from_millis(100);
 impl Subject {
     pub(crate) fn steps(&self) -> &Arc<StepTracker> {
         &self.during.steps
+    }
+
+    pub(crate) fn resends(&self) -> &Arc<Resends> {
+        self.during.steps.resends()
     }
 
     /// Prepares the subject for a run. In exact time no failure is ever rerun, so the cases'
@@ -367,7 +372,8 @@ impl Subject {
 
     pub(crate) fn faulty_builder(&self) -> (ClientBuilder, Faults) {
         let faults = Faults::new();
-        let faulty: Faulty<_> = faults.around(Arc::clone(self.next_providers().0));
+        let provider = Resending::new(Arc::clone(self.next_providers().0), self.resends());
+        let faulty: Faulty<_> = faults.around(provider);
         (self.configured(LockClient::builder(faulty)), faults)
     }
 

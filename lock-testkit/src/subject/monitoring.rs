@@ -9,12 +9,13 @@ use lock_core::LockKey;
 use super::Subject;
 use super::hook::Hook;
 use crate::History;
+use crate::failure::Cause;
 use crate::safety::{Disturbance, Monitor, Monitored, Namespace};
 
 impl Subject {
     /// Routes every later request through a monitor, and tells it about hooks that end leases.
     pub(super) fn monitored(mut self) -> Self {
-        let monitor = Monitor::new(Arc::clone(&self.clock));
+        let monitor = Monitor::new(Arc::clone(&self.clock), self.lateness());
         let wrap = |provider, namespace| Monitored::wrap(provider, &monitor, namespace);
         self.provider = wrap(self.provider, Namespace::Main);
         self.another = self.another.map(|provider| wrap(provider, Namespace::Main));
@@ -31,6 +32,11 @@ impl Subject {
     /// Returns the first safety violation of this run.
     pub(crate) fn violation(&self) -> Option<String> {
         self.during.monitor.as_ref()?.violation()
+    }
+
+    /// Returns the mistake that the first violation or the latest response points to.
+    pub(crate) fn likely_cause(&self) -> Option<Cause> {
+        self.during.monitor.as_ref()?.likely_cause()
     }
 
     /// Returns whether a slow machine or store could have made this run fail.

@@ -8,10 +8,14 @@
     reason = "a test fails by panicking"
 )]
 
+mod disconnects;
 mod factories;
+mod output;
+mod registers;
 mod reruns;
 mod runner;
 mod schedules;
+mod setup;
 #[path = "../stores/mod.rs"]
 pub mod stores;
 

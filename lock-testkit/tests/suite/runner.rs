@@ -1,13 +1,17 @@
 //! Tests what the runner requires of a provider, and how it reports failures.
 
 use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
 
 use lock_core::Capability;
+use lock_core::backend::Prefixed;
 use lock_core::clock::SystemClock;
-use lock_memory::MemoryProvider;
+use lock_memory::{Faults, MemoryProvider};
 use lock_testkit::{Outcome, Pace, Subject, cases, check};
 
 use super::stores::exclusive_lock_mutants::{bug::Bug, subject};
+use super::stores::unusual::{self, Quirk};
 use super::stores::{case, matrix};
 
 #[test]
@@ -37,8 +41,9 @@ fn failure_names_the_guarantee_owner_key_and_line() {
     let case = case("e3_bl13_a_second_release_touches_nobody");
     let found = matrix::run_mutant(Pace::Paused, case, Bug::ReleaseByAnyone, subject);
     let (_, text) = found.expect("a failure");
+    assert!(text.starts_with("expected `NotHeld`, because this owner does not hold"), "{text}");
     for part in [
-        "guarantee E3, bug B-L13: expected `NotHeld`",
+        "(guarantee E3, bug B-L13)",
         "owner #",
         "/k` got Released",
         "owner.rs:",
@@ -47,6 +52,40 @@ fn failure_names_the_guarantee_owner_key_and_line() {
     ] {
         assert!(text.contains(part), "no {part:?} in {text}");
     }
+}
+
+/// Each wrapper must pass the declaration on, or the subject would expect punctual leases.
+#[test]
+fn declared_timing_is_the_default_and_setters_override_it() {
+    const LATE: Duration = Duration::from_secs(3);
+    let run = |quirk, adjust: fn(Subject) -> Subject| {
+        let subject = move || async move {
+            let store = Arc::clone(unusual::subject(&[quirk]).provider());
+            let wrapped = Faults::new().around(Prefixed::new(store, "app/").unwrap());
+            adjust(Subject::new(wrapped).with_permits_of_one())
+        };
+        check(
+            "mine",
+            Pace::Paused,
+            case("e4_bl3_a_stale_owner_cannot_touch_its_successor"),
+            subject,
+        )
+    };
+    assert!(run(Quirk::Late(LATE), |subject| subject).is_ok());
+    assert!(run(Quirk::Late(LATE), |subject| subject.late_by(Duration::ZERO)).is_err());
+    assert!(run(Quirk::Coarse(LATE), |subject| subject).is_ok());
+    assert!(run(Quirk::Coarse(LATE), |subject| subject.granularity(Duration::ZERO)).is_err());
+}
+
+#[test]
+fn undeclared_lateness_is_named_as_the_likely_cause() {
+    const QUIRKS: &[Quirk] =
+        &[Quirk::Late(Duration::from_secs(3)), Quirk::Slow(Duration::from_millis(2))];
+    let subject = || async { unusual::subject(QUIRKS).late_by(Duration::ZERO) };
+    let case = case("e4_bl3_a_stale_owner_cannot_touch_its_successor");
+    let text =
+        check("mine", Pace::Paused, case, subject).unwrap_err().downcast::<String>().unwrap();
+    assert!(text.contains("likely cause: leases that end later than declared"), "{text}");
 }
 
 #[test]

@@ -32,6 +32,7 @@ passes! {
     tombstones_keyed_by_owner_only: Quirk::TombstonePerOwner;
     narrow_ttl_range_and_short_keys: Quirk::Narrow(SECOND, SECOND * 300);
     round_trip_of_600_ms: Quirk::Slow(Duration::from_millis(600));
+    closes_idle_connections: Quirk::ClosesIdle(SECOND), Quirk::Slow(HALF_A_SECOND / 50);
     // On a slow machine, the unit of time becomes this long.
     time_unit_of_30_seconds: Quirk::Unit(SECOND * 30);
     time_unit_that_does_not_divide_evenly: Quirk::Narrow(SECOND, Duration::from_millis(299_999));

@@ -22,6 +22,10 @@ use store::Unusual;
 pub(crate) enum Quirk {
     /// Every request has this round-trip time.
     Slow(Duration),
+    /// It closes a connection that has been idle for this long, which the next request finds out.
+    ClosesIdle(Duration),
+    /// It closes such a connection only after it has executed that request.
+    ClosesAfterRequest,
     /// Every lease expires late by this much.
     Late(Duration),
     /// TTLs and remaining times are rounded up to a multiple of this.
@@ -78,7 +82,7 @@ enum Base {
     Independent(Store),
 }
 
-/// Creates a subject, and declares the quirks that the suite needs to know about.
+/// Creates a subject whose provider declares the quirks that the suite needs to know about.
 pub(crate) fn subject(quirks: &[Quirk]) -> Subject {
     let network = Network::new(quirks);
     let (base, [first, another, neighbour]) = providers(quirks);
@@ -88,10 +92,6 @@ pub(crate) fn subject(quirks: &[Quirk]) -> Subject {
     let first = Unusual::new(first, clock, quirks, &network);
     let (another, neighbour) = (first.on(another), first.on(neighbour));
     quirks.iter().fold(Subject::new(first), |subject, quirk| match *quirk {
-        Quirk::Late(by) => subject.late_by(by),
-        Quirk::Coarse(step) | Quirk::Ticks(step) | Quirk::RoundsDown(step) => {
-            subject.granularity(step)
-        }
         Quirk::Unit(unit) => subject.unit(unit),
         Quirk::Has(Hook::Another) => subject.another(another.clone()),
         Quirk::Has(Hook::Neighbour) => subject.neighbour(neighbour.clone()),

@@ -2,11 +2,13 @@
 
 use std::future::{Ready, ready};
 use std::io;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use lock_core::backend::Effect;
 use lock_core::{Error, ErrorKind, LockKey, Result};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::Quirk;
 
@@ -14,6 +16,9 @@ use super::Quirk;
 pub(super) struct Network {
     one_way: Duration,
     state: watch::Sender<State>,
+    max_idle: Option<Duration>,
+    closes_after_request: bool,
+    last_used: Arc<Mutex<Instant>>,
 }
 
 #[derive(Debug, Default)]
@@ -31,7 +36,17 @@ impl Network {
             Quirk::Slow(round_trip) => Some(*round_trip),
             _ => None,
         });
-        Self { one_way: round_trips.sum::<Duration>() / 2, state: watch::Sender::default() }
+        let max_idle = quirks.iter().find_map(|quirk| match quirk {
+            Quirk::ClosesIdle(after) => Some(*after),
+            _ => None,
+        });
+        Self {
+            one_way: round_trips.sum::<Duration>() / 2,
+            state: watch::Sender::default(),
+            max_idle,
+            closes_after_request: quirks.contains(&Quirk::ClosesAfterRequest),
+            last_used: Arc::new(Mutex::new(Instant::now())),
+        }
     }
 
     /// Changes the state, and returns a future for use as a hook.
@@ -59,13 +74,20 @@ impl Network {
             State { denied: true, .. } => return Err(Error::new(ErrorKind::Denied, "no access")),
             state => state.cuts,
         };
+        let idle =
+            std::mem::replace(&mut *self.last_used.lock().unwrap(), Instant::now()).elapsed();
+        let is_closed = self.max_idle.is_some_and(|max| idle >= max);
+        let closed = || broken(io::ErrorKind::UnexpectedEof).with_disconnected(true);
+        if is_closed && !self.closes_after_request {
+            return Err(closed());
+        }
         let round_trip = async {
             self.travel().await;
             self.until(|state| !state.muted && (key.is_none() || state.stalled.as_ref() != key))
                 .await;
             let response = request.await;
             self.travel().await;
-            response
+            if is_closed { Err(closed()) } else { response }
         };
         tokio::select! {
             biased;

@@ -53,10 +53,17 @@ impl Unusual {
             .with_shared_locks(capabilities.has(Capability::SharedLocks))
             .with_semaphores(capabilities.has(Capability::Semaphores));
         for quirk in quirks {
-            if let Quirk::Narrow(shortest, longest) = quirk {
-                let ttls = Ttl::new(*shortest).unwrap()..=Ttl::new(*longest).unwrap();
-                info = info.with_ttls(ttls).with_max_key_len(64);
-            }
+            info = match *quirk {
+                Quirk::Narrow(shortest, longest) => {
+                    let ttls = Ttl::new(shortest).unwrap()..=Ttl::new(longest).unwrap();
+                    info.with_ttls(ttls).with_max_key_len(64)
+                }
+                Quirk::Late(by) => info.with_expiry_delay(by),
+                Quirk::Coarse(step) | Quirk::Ticks(step) | Quirk::RoundsDown(step) => {
+                    info.with_ttl_granularity(step)
+                }
+                _ => info,
+            };
         }
         let (quirks, network, undone) = (quirks.into(), network.clone(), Arc::default());
         Self { info, capabilities, store, quirks, network, undone }

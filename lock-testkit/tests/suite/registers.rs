@@ -1,0 +1,195 @@
+//! Registers with one common mistake each, and what the suites say about them.
+
+use std::collections::HashMap;
+use std::panic::catch_unwind;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::{Duration, Instant, SystemTime};
+
+use async_trait::async_trait;
+use lock_core::backend::ProviderInfo;
+use lock_core::{Error, ErrorKind, Result};
+use lock_register::{Found, Register, RegisterProvider, Scanned, Sweep, Time, Write};
+use lock_testkit::{Pace, Subject, check, register};
+
+use super::stores::case;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Quirk {
+    /// Versions count up from 1, and `Sweep` deletes records.
+    CounterWithSweep,
+    /// Versions count up from 1, and the store expires records by itself.
+    CounterWithExpiry,
+    /// Versions count up from 1, and records are never deleted. This is correct.
+    CounterForever,
+    /// Every other request is executed, but loses its connection. This is correct.
+    Disconnects,
+    /// The first read after an overwrite returns the previous record.
+    StaleReads,
+    /// The driver sends every overwrite twice, and returns the second response.
+    Retries,
+    /// Overwrites fail, but are reported as written.
+    IgnoresErrors,
+    /// Every further connection's clock is an hour ahead.
+    TimeZones,
+    /// Each connection's clock stops at its first read, as `now()` does in a transaction.
+    FrozenClock,
+}
+
+type Record = (u64, Vec<u8>);
+
+#[derive(Debug, Default)]
+struct Table {
+    records: HashMap<String, (Record, Instant)>,
+    replica: HashMap<String, Record>,
+    requests: u64,
+}
+
+#[derive(Clone, Debug)]
+struct Store {
+    quirk: Quirk,
+    table: Arc<Mutex<Table>>,
+    offset: Duration,
+    first_read: OnceLock<Duration>,
+}
+
+impl Store {
+    fn connect_twice(quirk: Quirk) -> [Self; 2] {
+        let one = Self {
+            quirk,
+            table: Arc::default(),
+            offset: Duration::ZERO,
+            first_read: OnceLock::new(),
+        };
+        let offset = Duration::from_secs(if quirk == Quirk::TimeZones { 3_600 } else { 0 });
+        [one.clone(), Self { offset, ..one }]
+    }
+
+    fn request<T>(&self, execute: impl FnOnce(&mut Table) -> T) -> Result<T> {
+        let mut table = self.table.lock().unwrap();
+        if self.quirk == Quirk::CounterWithExpiry {
+            table.records.retain(|_, (_, expires)| Instant::now() < *expires);
+        }
+        let response = execute(&mut table);
+        table.requests += 1;
+        if self.quirk == Quirk::Disconnects && table.requests % 2 == 1 {
+            return Err(Error::new(ErrorKind::Unavailable, "closed").with_disconnected(true));
+        }
+        Ok(response)
+    }
+}
+
+#[async_trait]
+impl Register for Store {
+    type Version = u64;
+
+    async fn read(&self, name: &str) -> Result<Found<u64>> {
+        let record = self.request(|table| {
+            let stale = table.replica.remove(name).filter(|_| self.quirk == Quirk::StaleReads);
+            stale.or_else(|| table.records.get(name).map(|(record, _)| record.clone()))
+        })?;
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap() + self.offset;
+        let first = *self.first_read.get_or_init(|| now);
+        let now = if self.quirk == Quirk::FrozenClock { first } else { now };
+        Ok(Found { record, time: Time::of_day(now) })
+    }
+
+    async fn swap(&self, name: &str, expected: Option<&u64>, new: Write<'_>) -> Result<bool> {
+        let version = match self.quirk {
+            Quirk::CounterWithSweep | Quirk::CounterWithExpiry | Quirk::CounterForever => {
+                expected.map_or(1, |version| version + 1)
+            }
+            _ => new.nonce,
+        };
+        self.request(|table| {
+            if table.records.get(name).map(|((version, _), _)| version) != expected {
+                return false;
+            }
+            if self.quirk == Quirk::IgnoresErrors && expected.is_some() {
+                return true;
+            }
+            let record = ((version, new.record.to_vec()), Instant::now() + new.keep);
+            let Some((old, _)) = table.records.insert(name.to_owned(), record) else { return true };
+            table.replica.insert(name.to_owned(), old);
+            self.quirk != Quirk::Retries
+        })
+    }
+
+    fn as_sweep(&self) -> Option<&dyn Sweep<u64>> {
+        matches!(self.quirk, Quirk::CounterWithSweep | Quirk::Disconnects).then_some(self)
+    }
+}
+
+#[async_trait]
+impl Sweep<u64> for Store {
+    async fn scan(&self, _: &str, _: usize) -> Result<Scanned<u64>> {
+        Ok(Scanned { idle: Vec::new(), next: None, time: Time::of_day(Duration::ZERO) })
+    }
+
+    async fn delete(&self, records: Vec<(String, u64)>) -> Result<()> {
+        self.request(|table| {
+            table
+                .records
+                .retain(|name, ((version, _), _)| !records.contains(&(name.clone(), *version)));
+        })
+    }
+}
+
+/// Returns the message with which a case of the register suite fails.
+fn failure<F: Future<Output = ()>>(quirk: Quirk, case: fn(Store, Store) -> F) -> String {
+    let [one, other] = Store::connect_twice(quirk);
+    let outcome = catch_unwind(|| register::run(case(one, other)));
+    *outcome.expect_err("the case should fail").downcast::<String>().unwrap()
+}
+
+#[test]
+fn versions_that_restart_after_a_deletion_are_caught() {
+    for quirk in [Quirk::CounterWithSweep, Quirk::CounterWithExpiry] {
+        let message = failure(quirk, register::no_version_comes_again);
+        assert!(message.starts_with("versions restart after a deletion"), "{message}");
+    }
+}
+
+#[test]
+fn register_that_disconnects_passes() {
+    let [one, other] = Store::connect_twice(Quirk::Disconnects);
+    register::run(register::no_version_comes_again(one, other));
+}
+
+#[test]
+fn clock_that_depends_on_the_connection_is_caught() {
+    for quirk in [Quirk::TimeZones, Quirk::FrozenClock] {
+        let message = failure(quirk, register::the_clocks_go_on);
+        assert!(message.starts_with("the `lease` clock advanced by"), "{message}");
+    }
+}
+
+#[test]
+fn register_suite_names_the_likely_cause() {
+    for (quirk, cause) in [
+        (Quirk::StaleReads, "likely cause: a stale read"),
+        (Quirk::Retries, "likely cause: a hidden retry"),
+        (Quirk::IgnoresErrors, "likely cause: a write that was reported as successful"),
+    ] {
+        let message = failure(quirk, register::a_record_is_replaced_only_if_it_is_unchanged);
+        assert!(message.contains(cause), "{message}");
+    }
+}
+
+#[test]
+fn lock_suite_names_a_stale_read() {
+    let subject = || async {
+        let [store, _] = Store::connect_twice(Quirk::StaleReads);
+        Subject::new(RegisterProvider::new(store, ProviderInfo::new("stale")))
+    };
+    let case = case("e3_bl13_a_second_release_touches_nobody");
+    let panic = check("stale", Pace::Real, case, subject).unwrap_err();
+    let message = panic.downcast::<String>().unwrap();
+    assert!(message.starts_with("expected a grant"), "{message}");
+    assert!(message.contains("likely cause: a stale read"), "{message}");
+}
+
+/// Checks the versions of a register that counts them, but never deletes a record.
+pub(crate) async fn check_endless_counter() {
+    let [one, other] = Store::connect_twice(Quirk::CounterForever);
+    register::no_version_comes_again(one, other).await;
+}
