@@ -5,6 +5,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test fails by panicking")]
 
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, SystemTime};
@@ -176,6 +177,65 @@ fn etcd_with_tls() {
 fn kubernetes() {
     let server = kubernetes::Server::start();
     excludes(&format!("{}&{PATIENT}", server.url()));
+}
+
+/// The whole conformance suite with no options, on a server with its default settings.
+mod conformance {
+    use super::*;
+
+    fn passes(url: &str) {
+        let home = directory();
+        exits_with(0, lockctl(home.path(), url, &["migrate"]));
+        let output = lockctl(home.path(), url, &["conformance"]).output().unwrap();
+        let report = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(output.status.success(), "{report}");
+        // A run that skips nearly everything would succeed too.
+        let passed = report.rsplit_once(" passed, ").and_then(|(start, _)| start.rsplit_once(' '));
+        assert!(passed.unwrap().1.parse::<usize>().unwrap() >= 200, "{report}");
+        std::io::stderr().write_all(report.as_bytes()).unwrap();
+    }
+
+    #[test]
+    #[ignore = "runs in `cargo xtask soak`"]
+    fn on_redis() {
+        let server = redis::Server::start();
+        passes(&server.url());
+    }
+
+    #[test]
+    #[ignore = "runs in `cargo xtask soak`"]
+    fn on_postgres() {
+        let server = postgres::Server::start();
+        passes(&server.url());
+    }
+
+    #[test]
+    #[ignore = "runs in `cargo xtask soak`"]
+    fn on_mysql() {
+        let server = mysql::Server::start();
+        passes(&server.url());
+    }
+
+    #[test]
+    #[ignore = "runs in `cargo xtask soak`"]
+    fn on_sqlite() {
+        let directory = directory();
+        passes(&format!("sqlite://{}", directory.path().join("locks.db").display()));
+    }
+
+    #[test]
+    #[ignore = "runs in `cargo xtask soak`"]
+    fn on_etcd() {
+        let cluster = etcd::Cluster::single(&[]);
+        passes(&cluster.url());
+    }
+
+    #[test]
+    #[ignore = "runs in `cargo xtask soak`"]
+    fn on_kubernetes() {
+        let server = kubernetes::Server::start();
+        passes(&server.url());
+    }
 }
 
 fn redis_with_tls(tls: Tls, host: &str) {
