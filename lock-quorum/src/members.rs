@@ -256,3 +256,37 @@ impl Members {
 fn micros(moment: Moment) -> i64 {
     i64::try_from(moment.since_start().as_micros()).unwrap_or(i64::MAX)
 }
+
+#[cfg(test)]
+mod tests {
+    use lock_core::{Lock, LockProvider};
+    use lock_memory::MemoryProvider;
+
+    use super::*;
+    use crate::Quorum;
+
+    #[derive(Debug)]
+    struct Declaring(MemoryProvider, ProviderInfo);
+
+    impl LockProvider for Declaring {
+        fn info(&self) -> &ProviderInfo {
+            &self.1
+        }
+
+        fn lock(&self, claim: Claim) -> Arc<dyn Lock> {
+            self.0.lock(claim)
+        }
+    }
+
+    #[tokio::test]
+    async fn leases_end_as_late_as_on_the_slowest_node() {
+        let seconds = Duration::from_secs;
+        let nodes = [(0, 0), (1, 2), (0, 3)].map(|(step, delay)| {
+            let info = ProviderInfo::new("node").with_ttl_granularity(seconds(step));
+            Declaring(MemoryProvider::new(), info.with_expiry_delay(seconds(delay)))
+        });
+        let quorum = Quorum::new(nodes).unwrap();
+        assert_eq!(quorum.info().ttl_granularity(), seconds(1));
+        assert_eq!(quorum.info().expiry_delay(), seconds(3));
+    }
+}
