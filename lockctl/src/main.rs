@@ -53,12 +53,16 @@ fn main() -> ExitCode {
         Err(error) => return end(help::explain(&error)),
     };
     say::set_quiet(cli.quiet);
-    log::init(cli.verbose);
     #[cfg(feature = "conformance")]
     if let Command::Conformance(args) = &cli.command {
+        // The cases lose locks on purpose, and the warnings about that would bury their failures.
+        if cli.verbose > 0 {
+            log::init(cli.verbose);
+        }
         // Each case starts its own runtime.
         return end(conformance::conformance(&cli.store, args, cli.json));
     }
+    log::init(cli.verbose);
     end(block_on(dispatch(cli)))
 }
 

@@ -189,6 +189,7 @@ mod conformance {
         let output = lockctl(home.path(), url, &["conformance"]).output().unwrap();
         let report = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert!(output.status.success(), "{report}");
+        assert!(!report.contains("warning: lost"), "provoked warnings should be hidden: {report}");
         // A run that skips nearly everything would succeed too.
         let passed = report.rsplit_once(" passed, ").and_then(|(start, _)| start.rsplit_once(' '));
         assert!(passed.unwrap().1.parse::<usize>().unwrap() >= 200, "{report}");
