@@ -260,6 +260,24 @@ async fn busy_key_that_responds_gets_the_slots_it_needs() {
     }
 }
 
+/// The release has to wait for its own lock's renewal, and afterwards has the priority of one.
+///
+/// Covers G4, M2.
+#[tokio::test(start_paused = true)]
+async fn release_during_a_renewal_does_not_queue_behind_other_renewals() {
+    let (store, locks) = Store::new(Kind::Unbatched, 10);
+    let others = readers(&locks, "k", 100).await;
+    let reader = locks.lock("k").shared().ttl(2 * TTL).renew_every(SECOND / 10);
+    let guard = reader.acquire().await.unwrap();
+    store.thaw(SECOND / 2);
+    sleep(SECOND / 4).await;
+    let mut renewals = JoinSet::new();
+    for other in others {
+        renewals.spawn(async move { other.renew().await });
+    }
+    timeout(SECOND, guard.release()).await.expect("waited behind renewals").unwrap();
+}
+
 /// Every retry waits for a slot, and the store needs nearly a whole timeout to respond. If the wait
 /// were deducted from the timeout, no retry would ever get a response.
 ///

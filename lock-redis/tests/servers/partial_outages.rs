@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use lock_core::LockClient;
+use lock_core::{LockClient, LockKey, LockProvider as _};
 use lock_harness::redis::{Cluster, Server};
 use lock_harness::{Proxy, wait_until};
 use lock_redis::{RedisConfig, RedisProvider};
@@ -85,6 +85,21 @@ async fn silent_subscription_is_replaced_along_with_the_other_connections() {
     released(soon(locks.lock("other").wait_forever().acquire()).await.unwrap()).await;
     released(guard).await;
     released(soon(waiter).await.unwrap().unwrap()).await;
+}
+
+/// The client limits its requests per shard, so one silent master cannot use up those of the others.
+///
+///
+#[tokio::test]
+async fn each_master_is_a_shard() {
+    let cluster = Cluster::start(600_000);
+    let provider = cluster.provider().await;
+    let shard = |key: &str| provider.as_renew_batch().unwrap().shard(&LockKey::new(key).unwrap());
+    let keys: Vec<_> = (0..20).map(|number| format!("k{number}")).collect();
+    for key in &keys {
+        let is_together = cluster.home(key) == cluster.home(&keys[0]);
+        assert_eq!(shard(key) == shard(&keys[0]), is_together, "{key}");
+    }
 }
 
 /// `distributed.rs` has the same test at full size.
