@@ -11,9 +11,10 @@ use crate::{
     tools,
 };
 
-/// The suites, each with a name and a path: a native backend and a register.
-const SUITES: [(&str, &str); 2] = [
+/// The suites, each with a name and a path: a native backend, its clients and a register.
+const SUITES: [(&str, &str); 3] = [
     ("backend", "examples/backend/tests/conformance.rs"),
+    ("clients", "examples/backend/tests/clients.rs"),
     ("register", "lock-register/tests/conformance.rs"),
 ];
 
@@ -34,7 +35,7 @@ incremental = false
 [dependencies]
 async-trait = "0.1"
 tempfile = "3"
-tokio = "1"
+tokio = { version = "1", features = ["sync"] }
 "#;
 
 const CRATES: [&str; 4] = ["lock-core", "lock-memory", "lock-register", "lock-testkit"];
@@ -73,6 +74,8 @@ fn run_suites_of(session: &mut Session, commit: &str) -> Result<usize> {
     for name in CRATES {
         let _ = writeln!(manifest, "{name}.path = {:?}", path::absolute(name).map_err(failed)?);
     }
+    // The released pins expect the cases behind these features to run.
+    manifest += "lock-testkit.features = [\"processes\", \"recipes\"]\n";
     for (name, path) in suites.clone() {
         let _ = writeln!(manifest, "\n[[test]]\nname = {name:?}\npath = {path:?}");
     }
