@@ -140,6 +140,8 @@ fn registry() -> Result<ProviderRegistry> {
     let registry = ProviderRegistry::new()
         .register(lock_redis::factory())?
         .register(lock_postgres::factory())?;
+    #[cfg(feature = "lock-etcd")]
+    let registry = registry.register(lock_etcd::factory())?;
     #[cfg(feature = "lock-mysql")]
     let registry = registry.register(lock_mysql::factory())?;
     #[cfg(feature = "lock-sqlite")]

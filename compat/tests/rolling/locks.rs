@@ -10,7 +10,11 @@ const SECONDS: &str = "8";
 /// token does not grow, or if one version hardly gets a turn.
 pub(crate) fn share(store: &Store, versions: [&Version; 2]) {
     exchange(store, versions, "locks");
+    take_turns(store, versions);
+}
 
+/// The part of [`share`] in which the versions contend.
+pub(crate) fn take_turns(store: &Store, versions: [&Version; 2]) {
     // Without a queue, a process that reacquires at once starves those that poll, in any version.
     let pause_ms = if store.has_queue() { "0" } else { "40" };
     let output = compete(store, versions, "turns", [SECONDS, pause_ms]);
@@ -21,6 +25,11 @@ pub(crate) fn share(store: &Store, versions: [&Version; 2]) {
     if store.has_queue() {
         assert!(fewest * 4 >= most, "the queue favors one version: {turns:?}");
     }
+}
+
+/// Fails if one version cannot read or replace a fenced value that the other wrote.
+pub(crate) fn share_values(store: &Store, versions: [&Version; 2]) {
+    exchange(store, versions, "values");
 }
 
 /// Fails if the current version's fenced values disturb the released version, or the reverse. The

@@ -49,13 +49,8 @@ macro_rules! scenarios {
             use super::*;
 
             #[test]
-            fn versions_share_locks_and_take_turns() {
-                roll(Kind::$kind, "lock-core", locks::share);
-            }
-
-            #[test]
-            fn released_versions_work_beside_fenced_values() {
-                roll(Kind::$kind, "lock-core", locks::keep_values);
+            fn versions_share_fenced_values() {
+                roll(Kind::$kind, "values", locks::share_values);
             }
 
             #[test]
@@ -65,7 +60,12 @@ macro_rules! scenarios {
 
             #[test]
             fn rollout_to_serve_and_back_repeats_no_occurrence() {
-                roll(Kind::$kind, "lock-recipes", served::rollout::and_back);
+                roll(Kind::$kind, "lock-recipes", served::rollout::from_a_loop);
+            }
+
+            #[test]
+            fn rollout_between_served_versions_repeats_no_occurrence() {
+                roll(Kind::$kind, "serve", served::rollout::from_serve);
             }
 
             #[test]
@@ -76,7 +76,36 @@ macro_rules! scenarios {
     )*};
 }
 
-scenarios!(on_redis: Redis, on_postgres: Postgres, on_mariadb: Mysql, on_sqlite: Sqlite);
+scenarios!(on_redis: Redis, on_postgres: Postgres, on_mariadb: Mysql, on_sqlite: Sqlite, on_etcd: Etcd);
+
+macro_rules! sample_scenarios {
+    ($($module:ident: $kind:ident),*) => {$(
+        mod $module {
+            use super::*;
+
+            #[test]
+            fn versions_share_locks_and_take_turns() {
+                roll(Kind::$kind, "lock-core", locks::share);
+            }
+
+            #[test]
+            fn released_versions_work_beside_fenced_values() {
+                roll(Kind::$kind, "lock-core", locks::keep_values);
+            }
+        }
+    )*};
+}
+
+sample_scenarios!(
+    locks_on_redis: Redis, locks_on_postgres: Postgres, locks_on_mariadb: Mysql,
+    locks_on_sqlite: Sqlite
+);
+
+/// The sample of locks expects consecutive fencing tokens, whereas etcd's follow its revisions.
+#[test]
+fn versions_take_turns_on_etcd() {
+    roll(Kind::Etcd, "lock-core", locks::take_turns);
+}
 
 macro_rules! queue_scenarios {
     ($($module:ident: $kind:ident),*) => {$(

@@ -41,6 +41,7 @@ fn record_fixture() {
         Store::Redis(server) => (format!("{name}.txt"), dump_redis(&server.url())),
         Store::Mysql(server) => (format!("{name}.sql"), dump_mysql(server)),
         Store::Sqlite(dir) => (format!("{name}.sql"), dump_sqlite(&dir.path().join("locks.db"))),
+        Store::Etcd(_) => unreachable!("etcd has its own recorder"),
         Store::Postgres(server) => {
             let number = server.psql("SELECT locks.version()").parse().unwrap();
             record_schema(server, number, &version);

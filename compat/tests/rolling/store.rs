@@ -1,6 +1,6 @@
 //! An empty store of each kind.
 
-use lock_harness::{mysql, postgres, redis};
+use lock_harness::{etcd, mysql, postgres, redis};
 use tempfile::TempDir;
 
 #[derive(Clone, Copy)]
@@ -9,6 +9,7 @@ pub(crate) enum Kind {
     Postgres,
     Mysql,
     Sqlite,
+    Etcd,
 }
 
 impl Kind {
@@ -18,6 +19,7 @@ impl Kind {
             Self::Postgres => "lock-postgres",
             Self::Mysql => "lock-mysql",
             Self::Sqlite => "lock-sqlite",
+            Self::Etcd => "lock-etcd",
         }
     }
 }
@@ -27,6 +29,7 @@ pub(crate) enum Store {
     Postgres(postgres::Server),
     Mysql(mysql::Server),
     Sqlite(TempDir),
+    Etcd(etcd::Cluster),
 }
 
 impl Store {
@@ -36,6 +39,7 @@ impl Store {
             Kind::Postgres => Self::Postgres(postgres::Server::start()),
             Kind::Mysql => Self::Mysql(mysql::Server::start()),
             Kind::Sqlite => Self::Sqlite(lock_harness::directory()),
+            Kind::Etcd => Self::Etcd(etcd::Cluster::single(&[])),
         }
     }
 
@@ -46,6 +50,7 @@ impl Store {
             Self::Postgres(server) => server.url() + "?migrate=on",
             Self::Mysql(server) => server.url() + "?migrate=on",
             Self::Sqlite(dir) => format!("sqlite://{}/locks.db", dir.path().display()),
+            Self::Etcd(cluster) => cluster.url(),
         }
     }
 
@@ -56,6 +61,6 @@ impl Store {
     }
 
     pub(crate) fn has_queue(&self) -> bool {
-        matches!(self, Self::Redis(_) | Self::Postgres(_))
+        matches!(self, Self::Redis(_) | Self::Postgres(_) | Self::Etcd(_))
     }
 }

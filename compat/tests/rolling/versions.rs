@@ -113,10 +113,12 @@ impl Version {
             }
         }
         if self.has("lockctl") {
+            let stores = ["etcd", "mysql", "postgres", "redis", "sqlite"].into_iter();
+            let stores = Vec::from_iter(stores.filter(|store| self.has(&format!("lock-{store}"))));
             // As a dependency, it shares the builds of the stores with `peer`.
             manifest += &format!(
                 "[dependencies.lockctl]\npath = \"{sources}/lockctl\"\ndefault-features = false\n\
-                 features = [\"mysql\", \"postgres\", \"redis\", \"sqlite\"]\n"
+                 features = {stores:?}\n"
             );
         }
         let optional = manifest.lines().filter(|line| line.contains("optional = true"));

@@ -185,6 +185,7 @@ fn outage(store: &mut Store, crashes: bool, length: Duration) {
             sleep(length);
         }
         (Store::Mysql(_), _) => panic!("the harness cannot interrupt MariaDB"),
+        (Store::Etcd(_), _) => panic!("the campaigns of `lock-etcd` interrupt etcd"),
     }
 }
 
