@@ -38,6 +38,7 @@ impl Cluster {
         }
         // The client library only uses the process's provider, and panics if it finds none.
         #[cfg(feature = "tls")]
+        #[allow(deprecated, reason = "rustls prefers aws-lc, which `tls-no-provider` allows")]
         let _ = rustls::crypto::ring::default_provider().install_default();
         CryptoProvider::get_default().ok_or_else(lock_core::connection::no_crypto_provider)?;
         Client::try_from(self.config()).map_err(error::building)

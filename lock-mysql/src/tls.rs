@@ -104,6 +104,7 @@ fn system_roots() -> impl Iterator<Item = Vec<u8>> {
 pub(crate) fn ensure_crypto_provider() -> Result<()> {
     // This does nothing if the application has already installed one.
     #[cfg(feature = "tls")]
+    #[allow(deprecated, reason = "rustls prefers aws-lc, which `tls-no-provider` allows")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     #[cfg(feature = "tls-no-provider")]
     rustls::crypto::CryptoProvider::get_default().ok_or_else(connection::no_crypto_provider)?;

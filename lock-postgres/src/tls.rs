@@ -84,6 +84,7 @@ mod enabled {
     fn provider() -> Result<Arc<CryptoProvider>> {
         let installed = CryptoProvider::get_default().cloned();
         #[cfg(feature = "tls")]
+        #[allow(deprecated, reason = "rustls prefers aws-lc, which `tls-no-provider` allows")]
         let installed = installed.or_else(|| Some(crypto::ring::default_provider().into()));
         installed.ok_or_else(no_crypto_provider)
     }

@@ -33,6 +33,7 @@ pub(super) fn server_name(host: &str) -> Result<ServerName<'static>> {
 fn config(files: &Certificates) -> Result<ClientConfig> {
     let provider = CryptoProvider::get_default().cloned();
     #[cfg(feature = "tls")]
+    #[allow(deprecated, reason = "rustls prefers aws-lc, which `tls-no-provider` allows")]
     let provider = provider.or_else(|| Some(rustls::crypto::ring::default_provider().into()));
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(match files.ca() {

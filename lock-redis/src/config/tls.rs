@@ -13,6 +13,7 @@ use lock_core::{Result, connection};
 pub(crate) fn require_provider() -> Result<()> {
     // This does nothing if the application has already installed a provider.
     #[cfg(feature = "tls")]
+    #[allow(deprecated, reason = "rustls prefers aws-lc, which `tls-no-provider` allows")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     rustls::crypto::CryptoProvider::get_default()
         .map(drop)
