@@ -122,9 +122,6 @@ conformance!(etcd, || async {
             SharedLocks,
             Values,
         ])
-        .granularity(Duration::from_secs(1))
-        // The minimum TTL is one more second, and etcd looks for expired leases twice a second.
-        .late_by(Duration::from_secs(2))
         .expire_with(site.hook(|site, key| site.expire(&key)))
         .plant_with(move |key, what| plant((key, what)), site.hook(|site, key| site.planted(&key)))
         .cut_with(move || cut(()))

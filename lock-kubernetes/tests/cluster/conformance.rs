@@ -1,6 +1,6 @@
 //! The lock suite and the client suite.
 
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use http::Method;
 use lock_core::{Capability, LockKey};
@@ -52,9 +52,6 @@ conformance!(kubernetes, || async {
         .another(connect(&namespace, proxy.port).await.unwrap())
         .neighbour(connect(&next, next.server.port).await.unwrap())
         .expects(Capability::ALL.iter().copied().filter(|one| *one != Capability::HandOver))
-        // A lease is extended by the resolution of `Date`, and then expires on a whole second.
-        .granularity(Duration::from_secs(1))
-        .late_by(Duration::from_secs(2))
         .cut_with(move || { cutting.cut(); async {} })
         .mute_with(move |on| { muting.mute(on); async {} })
         .refuse_with(move |on| { refusing.refuse(on); async {} })
