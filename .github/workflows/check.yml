@@ -48,7 +48,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [builds, licenses, platforms, tls]
+        part: [builds, licenses, platforms, rusqlite-range, tls]
     runs-on: ubuntu-latest
     timeout-minutes: 45
     steps:
