@@ -6,16 +6,26 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Default)]
 pub(super) struct Output {
     pub(super) ran: BTreeSet<String>,
-    /// The captured output of each failed test.
+    /// The output of each failed test.
     pub(super) failures: BTreeMap<String, String>,
     /// The failed test whose output is being read.
     current: Option<String>,
+    /// The failed case whose indented message is being read. The suites print it at once, so it is
+    /// not part of what libtest captures.
+    announced: Option<String>,
     failed_by_cargo: usize,
     failed_by_libtest: usize,
 }
 
 impl Output {
     pub(super) fn read(&mut self, line: &str) {
+        if let Some(name) = self.announced.as_ref().filter(|_| line.starts_with("    ")) {
+            return self.failures.entry(name.clone()).or_default().extend([line, "\n"]);
+        }
+        // The name of a case starts with its crate, which the name of a test does not.
+        let case = line.strip_prefix("failed ").filter(|case| !case.contains(' '));
+        self.announced = case.and_then(|case| Some(case.split_once("::")?.1.to_owned()));
+
         let header = line.strip_prefix("---- ").and_then(|rest| rest.strip_suffix(" stdout ----"));
         if let Some(name) = header {
             self.current = Some(name.to_owned());
@@ -52,6 +62,9 @@ mod tests {
     const FAILED: &str = "\
 test a::passes ... ok
 test a::waits ... ignored, it is slow
+
+failed server::a::fails
+    two holders
 test a::fails ... FAILED
 
 failures:
@@ -73,7 +86,7 @@ error: test failed, to rerun pass `-p a --test a`
     fn collects_the_tests_that_ran_and_the_output_of_failures() {
         let output = read(FAILED);
         assert_eq!(Vec::from_iter(&output.ran), ["a::fails", "a::passes"]);
-        assert_eq!(output.failures["a::fails"].trim(), "the lock was lost");
+        assert_eq!(output.failures["a::fails"].trim(), "two holders\nthe lock was lost");
         assert!(output.has_only_failed_tests());
     }
 
