@@ -9,6 +9,7 @@ use super::cases;
 use super::stalls::Stalls;
 use super::store::{Store, Verdict, time_limit};
 use super::subject::ClientSubject;
+use crate::failure::Panics;
 use crate::running::{CaseReport, Outcome, Pace, report};
 use crate::soak::is_soak;
 
@@ -83,11 +84,13 @@ fn supervised<S: 'static>(
         let _context = runtime.enter();
         let prefix = format!("{:08x}/", fastrand::u32(..));
         let (background, stalls) = (runtime.handle().clone(), Stalls::default());
-        body(&Store { server, background, pace, stalls, load_divisor, prefix, test })
+        let store = Store { server, background, pace, stalls, load_divisor, prefix, test };
+        // The store is dropped while unwinding, which lets a server print its log.
+        Panics::catch(move || body(&{ store }))
     });
     let (thread, limit) = (thread.expect("a thread for the case"), 2 * time_limit());
     if ended.recv_timeout(limit) == Err(RecvTimeoutError::Timeout) {
         return Err(report::failure(format!("`{case}` did not finish within {limit:?}")));
     }
-    thread.join()
+    thread.join()?
 }
