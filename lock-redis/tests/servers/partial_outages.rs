@@ -87,7 +87,7 @@ async fn silent_subscription_is_replaced_along_with_the_other_connections() {
     released(soon(waiter).await.unwrap().unwrap()).await;
 }
 
-/// The client limits its requests per shard, so one silent master cannot use up those of the others.
+/// The client limits requests per shard, so that a silent master cannot take every request slot.
 ///
 ///
 #[tokio::test]

@@ -149,8 +149,8 @@ impl Subject {
     /// it is skipped for such a reason without being listed, or if it passes although it is listed.
     /// Skips that vary between runs, such as those on a slow machine, are only reported.
     ///
-    /// The word `@strict` in the list pins every skip that does not depend on the machine: also
-    /// those of optional behaviour such as batching, and in paused time, all of them.
+    /// The word `@strict` in the list also pins the cases for optional behavior, such as batching.
+    /// In paused time, it pins every skipped case.
     ///
     /// A new version of this crate may add cases, so expect to update the list when you upgrade.
     /// `docs/writing-a-backend.md` in the repository shows how to generate it as a file for

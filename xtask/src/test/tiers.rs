@@ -27,8 +27,8 @@ const CLIENT_SUITES: [&str; 8] = [
     "kubernetes_clients",
 ];
 
-/// The suites on a single Redis server. They keep the cases that test only the client, so that those
-/// meet a real server before every change.
+/// The suites on a single Redis server. They keep the cases that test only the client, so that
+/// every change runs them against a real server.
 const REDIS_LOCK_SUITE: &str = "redis_tcp";
 const REDIS_CLIENT_SUITE: &str = "redis";
 
@@ -47,7 +47,7 @@ const RECIPES: [&str; 5] = [
 /// The families of client cases that inject faults into a store and its connections.
 const FAULTS: [&str; 3] = ["asynchronous faults", "blocking runtimes", "process contention"];
 
-/// The tests that allow something less than two seconds of real time.
+/// The tests that assert a latency of under two seconds.
 pub(super) const LATENCY_BOUNDS: [&str; 5] = [
     "outages::wait_on_a_frozen_server_ends_soon_after_its_timeout",
     "waiting::a_foreign_release_is_noticed_soon",
