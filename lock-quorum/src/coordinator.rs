@@ -98,7 +98,7 @@ impl Drop for OrphanGuard {
 
 impl Coordinator {
     pub(crate) fn new(members: Arc<Members>, claim: Claim) -> Arc<Self> {
-        let campaign = Mutex::new(members.campaign());
+        let campaign = Mutex::new(members.campaign(&claim));
         let (holders, listeners, progress, user) = Default::default();
         Arc::new(Self { members, claim, campaign, holders, listeners, progress, user })
     }
@@ -200,6 +200,7 @@ impl Coordinator {
                 return;
             }
             tokio::select! {
+                biased;
                 () = progress => {}
                 () = &mut time_is_up => return,
             }

@@ -120,7 +120,7 @@ impl Members {
         }
         let clock = brought.unwrap_or_else(|| Arc::new(SystemClock));
         // Start by assuming that the nodes' clocks match ours.
-        let ours = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        let ours = clock.wall_time().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let ours = i64::try_from(ours.as_micros()).unwrap_or_default();
         let lead = ours.saturating_sub(micros(clock.now()));
         let lead = AtomicI64::new(lead);
@@ -177,8 +177,8 @@ impl Members {
         self.revokes
     }
 
-    pub(crate) fn campaign(&self) -> Campaign<Error> {
-        Campaign::new(self.nodes.len(), self.fences())
+    pub(crate) fn campaign(&self, claim: &Claim) -> Campaign<Error> {
+        Campaign::new(self.nodes.len(), self.fences(), claim.has_new_owner())
     }
 
     pub(crate) fn decide_participation(&self) -> Vec<Participation> {

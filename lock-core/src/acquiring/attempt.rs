@@ -317,7 +317,7 @@ impl Acquisition {
     ///   quorum does this when responses from its nodes are lost.
     /// * This owner's stray requests may be the reason the backend is failing.
     fn rotate_owner(&mut self) -> Result<()> {
-        let fresh = self.bound.claim.clone().with_owner((self.bound.engine.mint)()?);
+        let fresh = self.bound.claim.clone().with_new_owner((self.bound.engine.mint)()?);
         self.undo();
         self.bound.rebind(fresh);
         self.owner_since = self.now();

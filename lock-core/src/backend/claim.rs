@@ -35,12 +35,26 @@ pub struct Claim {
     ttl: Ttl,
     mode: Mode,
     metadata: Metadata,
+    origin: Origin,
+}
+
+/// Whether the client generated the owner token. This is not part of a claim's identity.
+#[derive(Clone, Copy, Debug, Default, Eq)]
+struct Origin {
+    is_client: bool,
+}
+
+impl PartialEq for Origin {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
 }
 
 impl Claim {
     /// Creates an exclusive claim without metadata.
     pub fn new(key: LockKey, owner: OwnerToken, ttl: Ttl) -> Self {
-        Self { key, owner, ttl, mode: Mode::Exclusive, metadata: Metadata::default() }
+        let (metadata, origin) = Default::default();
+        Self { key, owner, ttl, mode: Mode::Exclusive, metadata, origin }
     }
 
     /// Creates an exclusive claim with a newly generated owner token.
@@ -74,10 +88,17 @@ impl Claim {
         self
     }
 
-    /// Replaces the owner, so that an acquisition can continue under a new token.
-    pub(crate) fn with_owner(mut self, owner: OwnerToken) -> Self {
-        self.owner = owner;
+    /// Sets the owner to a token that the client has just generated.
+    pub(crate) fn with_new_owner(mut self, owner: OwnerToken) -> Self {
+        (self.owner, self.origin.is_client) = (owner, true);
         self
+    }
+
+    /// Whether the client generated the owner token for this acquisition, so that no earlier one
+    /// can hold the key under it. For `lock-quorum` only.
+    #[doc(hidden)]
+    pub fn has_new_owner(&self) -> bool {
+        self.origin.is_client
     }
 
     /// Replaces the TTL, for example to renew with a different one in a [batch](super::RenewBatch).

@@ -55,6 +55,7 @@ impl Acquire {
             None => (engine.mint)()?,
         };
         let claim = Claim::new(key, owner, ttl).with_mode(mode).with_metadata(metadata);
+        let claim = if owner_is_minted { claim.with_new_owner(owner) } else { claim };
         let bound = Bound::new(engine, runtime, claim);
         bound.release_orphans();
         let queues = bound.lock.as_queue().is_some();

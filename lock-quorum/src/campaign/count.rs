@@ -139,11 +139,12 @@ impl<E: Clone> Campaign<E> {
     /// Whether the outstanding votes could complete a majority with the same token, in which case
     /// raising waits for them.
     ///
-    /// This matters when an earlier attempt, possibly from another process, already holds the key:
-    /// a majority then has a token below the floor proposed now. If no token is below the floor,
-    /// all the grants are new and there is no reason to wait.
+    /// This matters when the owner already holds the key, possibly through another process, and
+    /// must keep its token (guarantee E2). The responses cannot show that, because an old token may
+    /// be above the floor proposed now. A new owner has no token to keep, so it does not wait.
     pub(super) fn tokens_may_agree(&self) -> bool {
         if let Operation::Acquire { floor: Some(floor) } = self.operation
+            && self.has_new_owner
             && !self.holds
             && self.peers.iter().filter_map(Peer::vote_token).all(|token| token >= Some(floor))
         {

@@ -46,12 +46,13 @@ pub(crate) struct Campaign<E> {
     /// Whether every node has fencing tokens and can raise them. If not, there is no token to agree
     /// on.
     fences: bool,
+    /// Whether the owner is known not to hold the key through another campaign.
+    has_new_owner: bool,
 }
 
 impl<E: Clone> Campaign<E> {
-    /// Creates the campaign for a new claim. `fences` means that every node has fencing tokens and
-    /// can raise them.
-    pub(crate) fn new(nodes: usize, fences: bool) -> Self {
+    /// Creates the campaign for a claim. The flags are described at the fields of the same name.
+    pub(crate) fn new(nodes: usize, fences: bool, has_new_owner: bool) -> Self {
         Self {
             peers: vec![Peer::new(); nodes].into(),
             operation: Operation::Release,
@@ -62,6 +63,7 @@ impl<E: Clone> Campaign<E> {
             holds: false,
             fencing: None,
             fences,
+            has_new_owner,
         }
     }
 

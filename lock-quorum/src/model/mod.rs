@@ -106,9 +106,9 @@ impl World {
     }
 
     /// Creates a campaign. Tokens are checked in untimed models, and timing in models without
-    /// tokens.
+    /// tokens. Without `proposals`, a new owner behaves like any other, so both kinds are covered.
     fn campaign(&self) -> Campaign<()> {
-        Campaign::new(self.nodes, self.horizon.is_none())
+        Campaign::new(self.nodes, self.horizon.is_none(), true)
     }
 
     fn has(&self, mutant: Mutant) -> bool {

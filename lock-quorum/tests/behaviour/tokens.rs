@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use lock_core::backend::{Attempt, Claim, Renewal};
-use lock_core::{FencingToken, Lock, LockProvider};
+use lock_core::{FencingToken, Lock, LockClient, LockProvider};
 use lock_memory::{Fault, Faults, MemoryProvider, Verb};
 use lock_quorum::Quorum;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 const MS: Duration = Duration::from_millis(1);
 
@@ -17,13 +17,21 @@ fn claim() -> Claim {
 /// Returns a quorum whose nodes have last issued these tokens, and the nodes' fault scripts.
 async fn skewed(tokens: [u64; 3]) -> (Quorum, [Faults; 3]) {
     let stores = [(); 3].map(|()| MemoryProvider::new());
+    skew(&stores, tokens).await;
+    quorum_of(&stores)
+}
+
+async fn skew(stores: &[MemoryProvider; 3], tokens: [u64; 3]) {
     for (store, token) in stores.iter().zip(tokens) {
         let (lock, floor) = (store.lock(claim()), FencingToken::new(token).unwrap());
         let _ = lock.as_fencing_floor().unwrap().try_acquire_above(floor).await.unwrap();
         let _ = lock.release().await.unwrap();
     }
+}
+
+fn quorum_of(stores: &[MemoryProvider; 3]) -> (Quorum, [Faults; 3]) {
     let faults = [(); 3].map(|()| Faults::new());
-    let nodes = faults.iter().zip(stores).map(|(faults, store)| faults.around(store));
+    let nodes = faults.iter().zip(stores).map(|(faults, store)| faults.around(store.clone()));
     (Quorum::new(nodes).unwrap(), faults)
 }
 
@@ -74,4 +82,44 @@ async fn resuming_without_the_original_majority_can_raise_the_token() {
     assert!(raised > original);
     let _ = resumed.release().await.unwrap();
     assert!(acquire(&*quorum.lock(claim())).await > raised);
+}
+
+/// The second quorum proposes a token below the original one, and hears first from the node that
+/// granted late with a larger one.
+///
+/// Covers E2, Q1.
+#[tokio::test(start_paused = true)]
+async fn acquiring_again_through_another_provider_keeps_the_token() {
+    let stores = [(); 3].map(|()| MemoryProvider::new());
+    let (one, [_, _, last]) = quorum_of(&stores);
+    let (other, [_, second, _]) = quorum_of(&stores);
+    let earlier = other.lock(claim());
+    acquire(&*earlier).await;
+    let _ = earlier.release().await.unwrap();
+    sleep(MS).await;
+    skew(&stores, [500_000, 500_000, 600_000]).await;
+
+    last.always(Verb::TryAcquire, Fault::DelayAnswer(10 * MS));
+    let held = claim();
+    let lock = one.lock(held.clone());
+    let original = acquire(&*lock).await;
+    sleep(20 * MS).await;
+    second.always(Verb::TryAcquire, Fault::DelayAnswer(MS));
+    assert_eq!(acquire(&*other.lock(held)).await, original);
+}
+
+/// Covers Q1.
+#[tokio::test(start_paused = true)]
+async fn new_owner_does_not_wait_for_a_slow_node_when_tokens_differ() {
+    let stores = [(); 3].map(|()| MemoryProvider::new());
+    let (quorum, [_, _, last]) = quorum_of(&stores);
+    let locks = LockClient::new(quorum);
+    // From now on, the quorum proposes tokens near the nodes' clocks.
+    locks.lock("k").acquire().await.unwrap().release().await.unwrap();
+    sleep(MS).await;
+    skew(&stores, [400_000, 500_000, 600_000]).await;
+    last.always(Verb::TryAcquire, Fault::DelayAnswer(100 * MS));
+    let began = Instant::now();
+    let _guard = locks.lock("k").acquire().await.unwrap();
+    assert_eq!(began.elapsed(), Duration::ZERO);
 }
