@@ -12,6 +12,8 @@ use redis::cluster_async::ClusterConnection;
 use redis::cluster_routing::{MultipleNodeRoutingInfo, RoutingInfo, SingleNodeRoutingInfo};
 use redis::{InfoDict, RedisError, RedisResult, Value};
 use tokio::runtime::Handle;
+use tokio::sync::Notify;
+use tokio::sync::futures::Notified;
 use tokio::time::sleep;
 
 use super::call::Call;
@@ -57,6 +59,8 @@ struct Inner {
     /// Held while reconnecting, so that a silent node triggers one reconnect rather than one per
     /// request.
     opening: Arc<tokio::sync::Mutex<()>>,
+    /// Notified after each attempt to replace a driver that cannot log in.
+    tried_login: Notify,
 }
 
 /// The driver's connections, and what is known about the masters behind them.
@@ -67,6 +71,12 @@ struct Current {
     generation: u64,
     /// The shards that the driver cannot log in to. Requests for the others still go through.
     locked_out: HashSet<u64>,
+}
+
+impl Current {
+    fn is_locked_out(&self, slot: u16) -> bool {
+        !self.locked_out.is_empty() && self.locked_out.contains(&self.shards.id(slot))
+    }
 }
 
 impl Nodes {
@@ -89,6 +99,7 @@ impl Nodes {
                 locked_out: HashSet::new(),
             }),
             opening: Arc::default(),
+            tried_login: Notify::new(),
         })))
     }
 
@@ -196,21 +207,24 @@ impl Nodes {
     ) -> Result<T> {
         let locked_out = {
             let current = locked(&self.0.current);
-            let shards = &current.locked_out;
-            (!shards.is_empty() && shards.contains(&current.shards.id(slot)))
-                .then_some(current.generation)
+            current.is_locked_out(slot).then_some(current.generation)
         };
         if let Some(generation) = locked_out {
             Box::pin(self.log_in(slot, generation)).await?;
         }
         self.wait_for_master(Some(slot)).await?;
+        let tried_login = self.0.tried_login.notified();
         let (mut connection, generation) = {
             let mut current = locked(&self.0.current);
             current.shards.record_request(slot);
             (current.connection.clone(), current.generation)
         };
         let mut in_flight = InFlight { nodes: self, slot, generation, has_response: false };
-        let reply = request(&mut connection).await;
+        let reply = tokio::select! {
+            biased;
+            reply = request(&mut connection) => reply,
+            error = self.until_stranded(slot, generation, tried_login) => Err(error),
+        };
         in_flight.has_response = !reply.as_ref().is_err_and(RedisError::is_timeout);
         drop(in_flight);
         let reply = match reply {
@@ -227,6 +241,24 @@ impl Nodes {
         reply.map_err(|error| error.with_effect(Effect::Unknown))
     }
 
+    /// Waits until another request has found that the driver of `generation` cannot serve the slot.
+    ///
+    /// A driver with an outdated password fails its requests one by one, after several logins for
+    /// each, so those at the end of a burst would time out.
+    async fn until_stranded(&self, slot: u16, generation: u64, tried: Notified<'_>) -> RedisError {
+        tried.await;
+        loop {
+            let tried = self.0.tried_login.notified();
+            let is_stranded =
+                |now: &Current| now.generation != generation || now.is_locked_out(slot);
+            if is_stranded(&locked(&self.0.current)) {
+                return (redis::ErrorKind::ClusterConnectionNotFound, "no usable connection")
+                    .into();
+            }
+            tried.await;
+        }
+    }
+
     /// Replaces the connections of `generation`, and fails only if the login is rejected. In that
     /// case, requests for the slot's shard come here before they are sent.
     async fn log_in(&self, slot: u16, generation: u64) -> Result<()> {
@@ -236,6 +268,7 @@ impl Nodes {
         }
         let replaced = self.0.replace(true).await;
         let mut current = locked(&self.0.current);
+        self.0.tried_login.notify_waiters(); // they read `current` once it is unlocked
         let shard = current.shards.id(slot);
         match replaced {
             Err(error) if error.is_login_pending() || !error.is_unavailable() => {

@@ -8,6 +8,7 @@ use lock_core::connection::{CredentialSource, Credentials};
 use lock_harness::redis::{Cluster, PASSWORD, Sentinels, Server};
 use lock_harness::{Tls, ca, certificate};
 use lock_redis::{RedisConfig, RedisProvider};
+use tokio::task::JoinSet;
 
 use crate::support::{Connect as _, released, soon, until};
 
@@ -45,6 +46,37 @@ async fn waiter_resubscribes_with_the_new_password() {
 async fn cluster_waiter_resubscribes_with_the_new_password() {
     let cluster = Cluster::start(60_000);
     waiter_resubscribes(cluster.config(), &cluster.servers, "PUBSUB SHARDCHANNELS").await;
+}
+
+/// The driver tries the old password on every node, six times for each request that it has queued.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn burst_does_not_wait_for_a_cluster_driver_with_the_old_password() {
+    const LOCKS: usize = 200;
+    let cluster = Cluster::start(60_000);
+    let known = Arc::new(Mutex::new(PASSWORD.to_owned()));
+    let source = Arc::clone(&known);
+    let config = cluster.config().prefix("app:").user("locks");
+    let locks = client(config.password_from(move || source.lock().unwrap().clone())).await;
+    let mut guards = Vec::new();
+    for n in 0..LOCKS {
+        let lock = locks.lock(format!("k{n}")).ttl(Duration::from_secs(600));
+        guards.push(lock.acquire().await.unwrap());
+    }
+    *known.lock().unwrap() = "new".into();
+    for server in &cluster.servers {
+        server.command("ACL SETUSER locks resetpass >new");
+        server.command("CLIENT KILL USER locks");
+    }
+
+    let releases: JoinSet<_> = guards.into_iter().map(|guard| guard.release()).collect();
+    let failures: Vec<_> = releases.join_all().await.into_iter().filter_map(Result::err).collect();
+    let rejected = |server: &Server| {
+        let count = server.field("INFO errorstats", "errorstat_WRONGPASS").unwrap();
+        count.trim_start_matches("count=").parse::<usize>().unwrap()
+    };
+    let rejected: usize = cluster.servers.iter().map(rejected).sum();
+    assert!(failures.is_empty(), "{failures:?}");
+    assert!(rejected < 3 * LOCKS, "{rejected} logins were rejected");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
