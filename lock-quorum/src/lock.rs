@@ -76,6 +76,7 @@ impl QuorumLock {
                 return Err(Error::new(ErrorKind::Unavailable, message));
             }
             tokio::select! {
+                biased;
                 _ = coordinator.process_next(&mut outstanding.responses),
                     if !outstanding.responses.is_empty() => {}
                 () = listener_progress => {}

@@ -228,6 +228,7 @@ impl Candidate {
             // A guard, in case this future is dropped or the work panics.
             let end = Ended(&self.view);
             let ended = tokio::select! {
+                biased;
                 ended = turn => ended,
                 never = self.view.follow(&self.locks, self.interval) => match never {},
             };
@@ -244,8 +245,9 @@ impl Candidate {
             let pause = MAX_PAUSE.mul_f64(fastrand::f64());
             let until = self.locks.clock().now().after(pause);
             tokio::select! {
-                () = self.locks.clock().sleep_until(until) => {}
+                biased;
                 () = self.stop.cancelled() => return Ok(None),
+                () = self.locks.clock().sleep_until(until) => {}
             }
         }
     }
@@ -339,6 +341,7 @@ impl Term {
     /// This method is cancel safe.
     pub async fn over(&self) {
         tokio::select! {
+            biased;
             _ = self.lease.lost() => {}
             () = self.stop.cancelled() => {}
         }

@@ -106,6 +106,7 @@ pub fn observe(
     let receiver = view.states.subscribe();
     tokio::spawn(async move {
         tokio::select! {
+            biased;
             () = view.states.closed() => {}
             never = view.follow(&locks, interval) => match never {},
         }

@@ -246,8 +246,9 @@ impl<T> Call<T> {
                 return Ok(Reply::Rejected(Rejection::InProgress));
             }
             tokio::select! {
-                () = clock.sleep_until(clock.now().after(pause).min(end)) => {}
+                biased;
                 () = caller.closed() => return Ok(Reply::Rejected(Rejection::InProgress)),
+                () = clock.sleep_until(clock.now().after(pause).min(end)) => {}
             }
             pause = MAX_PAUSE.min(2 * pause);
         }
