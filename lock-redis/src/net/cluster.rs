@@ -243,8 +243,8 @@ impl Nodes {
 
     /// Waits until another request has found that the driver of `generation` cannot serve the slot.
     ///
-    /// A driver with an outdated password fails its requests one by one, after several logins for
-    /// each, so those at the end of a burst would time out.
+    /// A driver that cannot log in to refresh its slot map fails its requests one by one, after
+    /// several logins for each, so the last requests of a burst would time out.
     async fn until_stranded(&self, slot: u16, generation: u64, tried: Notified<'_>) -> RedisError {
         tried.await;
         loop {
@@ -264,11 +264,14 @@ impl Nodes {
     async fn log_in(&self, slot: u16, generation: u64) -> Result<()> {
         let _one_at_a_time = self.0.opening.lock().await;
         if locked(&self.0.current).generation != generation {
+            // The driver may have been replaced in the background, which wakes no request.
+            self.0.tried_login.notify_waiters();
             return Ok(());
         }
         let replaced = self.0.replace(true).await;
         let mut current = locked(&self.0.current);
-        self.0.tried_login.notify_waiters(); // they read `current` once it is unlocked
+        // The woken requests cannot read `current` before it has been updated and unlocked.
+        self.0.tried_login.notify_waiters();
         let shard = current.shards.id(slot);
         match replaced {
             Err(error) if error.is_login_pending() || !error.is_unavailable() => {

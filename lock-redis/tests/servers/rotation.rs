@@ -48,7 +48,8 @@ async fn cluster_waiter_resubscribes_with_the_new_password() {
     waiter_resubscribes(cluster.config(), &cluster.servers, "PUBSUB SHARDCHANNELS").await;
 }
 
-/// The driver tries the old password on every node, six times for each request that it has queued.
+/// A driver that cannot refresh its slot map keeps trying, and fails one queued request after every
+/// six rounds of logins.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn burst_does_not_wait_for_a_cluster_driver_with_the_old_password() {
     const LOCKS: usize = 200;
@@ -62,19 +63,28 @@ async fn burst_does_not_wait_for_a_cluster_driver_with_the_old_password() {
         let lock = locks.lock(format!("k{n}")).ttl(Duration::from_secs(600));
         guards.push(lock.acquire().await.unwrap());
     }
-    *known.lock().unwrap() = "new".into();
-    for server in &cluster.servers {
-        server.command("ACL SETUSER locks resetpass >new");
-        server.command("CLIENT KILL USER locks");
-    }
+    let on_all = |command| cluster.servers.iter().for_each(|server| drop(server.command(command)));
+    let rejected = || {
+        let count = |server: &Server| server.field("INFO errorstats", "errorstat_WRONGPASS");
+        let parse = |count: String| count.trim_start_matches("count=").parse::<usize>().unwrap();
+        cluster.servers.iter().filter_map(count).map(parse).sum::<usize>()
+    };
 
+    // Another node redirects the renewal, which starts a refresh. In production, the refresh fails
+    // if the other connections close at that moment.
+    on_all("ACL SETUSER locks resetpass >new -cluster|slots");
+    cluster.servers[cluster.home("app:k0")].command("CLIENT KILL USER locks");
+    guards[0].renew().await.unwrap_err();
+    on_all("CLIENT KILL USER locks");
+    on_all("ACL SETUSER locks +cluster|slots");
+
+    // The client logs in at most four times a second, and the driver keeps trying in between.
+    tokio::time::sleep(Duration::from_millis(250)).await;
+    let before = rejected();
+    *known.lock().unwrap() = "new".into();
     let releases: JoinSet<_> = guards.into_iter().map(|guard| guard.release()).collect();
     let failures: Vec<_> = releases.join_all().await.into_iter().filter_map(Result::err).collect();
-    let rejected = |server: &Server| {
-        let count = server.field("INFO errorstats", "errorstat_WRONGPASS").unwrap();
-        count.trim_start_matches("count=").parse::<usize>().unwrap()
-    };
-    let rejected: usize = cluster.servers.iter().map(rejected).sum();
+    let rejected = rejected() - before;
     assert!(failures.is_empty(), "{failures:?}");
     assert!(rejected < 3 * LOCKS, "{rejected} logins were rejected");
 }
