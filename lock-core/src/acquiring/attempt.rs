@@ -81,9 +81,16 @@ impl Acquisition {
         let delay = self.delay;
         let (is_retry, since) = (self.observed.failing_since.is_some(), delay.map(|one| one.since));
         let demand = Demand { is_retry, since, ..Demand::new(Priority::Other, self.bound.key()) };
+        let mut left = Duration::MAX;
         let entered = match engine.try_enter(demand) {
             Ok(slot) => Ok(Entered::Admitted(slot)),
-            Err(ticket) => Box::pin(self.wait_for_slot(engine, ticket)).await,
+            Err(ticket) => {
+                // The wait for a slot and the request share one grace period.
+                let (began, limit) = (self.now(), self.time_left(self.now()));
+                let entered = Box::pin(self.wait_for_slot(engine, ticket, limit)).await;
+                left = limit.saturating_sub(self.now().since(began));
+                entered
+            }
         };
         let mut slot = match entered {
             Ok(Entered::Admitted(slot)) => slot.after(delay, engine.request_timeout),
@@ -96,7 +103,7 @@ impl Acquisition {
         let sent = self.now();
         let ttl = self.bound.claim.ttl().as_duration();
         let whole = slot.timeout().min(ttl);
-        let limit = whole.min(self.time_left(sent));
+        let limit = whole.min(left).min(self.time_left(sent));
         self.update_queue_state(|state| {
             (state.next_request, state.in_flight) = (sent.after(limit), true);
         });
@@ -137,9 +144,9 @@ impl Acquisition {
         &mut self,
         engine: &Engine,
         ticket: Box<Ticket<'a>>,
+        limit: Duration,
     ) -> Result<Entered<'a>> {
         let began = self.now();
-        let limit = self.time_left(began);
         self.update_queue_state(|state| state.next_request = began.after(engine.request_timeout));
         let mut entering = pin!(ticket.wait());
         loop {

@@ -115,3 +115,19 @@ async fn the_request_timeout_is_a_default_that_the_application_can_override() {
         assert_eq!(began.elapsed(), expected);
     }
 }
+
+/// The second caller gets the only request slot after its deadline, when the first one gives up.
+///
+/// Covers W1.
+#[tokio::test(start_paused = true)]
+async fn wait_for_a_request_slot_counts_towards_the_grace_period() {
+    let mut store = Slow::new(|_| None);
+    store.info = store.info.with_max_requests(1);
+    let (locks, began) = (LockClient::new(store.clone()), Instant::now());
+    let wait = |key, time| locks.lock(key).wait_at_most(ms(time)).acquire();
+    let (first, second) = tokio::join!(wait("a", 300), wait("b", 400));
+    assert!(first.is_err() && second.is_err());
+    assert_eq!(store.attempts.lock().unwrap().len(), 2);
+    // The grace period is 500 ms until the store has responded.
+    assert_eq!(began.elapsed(), ms(400 + 500));
+}
