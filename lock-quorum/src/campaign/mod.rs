@@ -51,7 +51,7 @@ pub(crate) struct Campaign<E> {
 }
 
 impl<E: Clone> Campaign<E> {
-    /// Creates the campaign for a claim. The flags are described at the fields of the same name.
+    /// Creates the campaign for a claim. See the fields for `fences` and `has_new_owner`.
     pub(crate) fn new(nodes: usize, fences: bool, has_new_owner: bool) -> Self {
         Self {
             peers: vec![Peer::new(); nodes].into(),
