@@ -24,25 +24,25 @@ pub(super) fn lacks_coalescing(subject: &Subject) -> bool {
     lacks
 }
 
-fn owner(subject: &Subject, name: impl std::fmt::Display) -> Handle {
+pub(super) fn owner(subject: &Subject, name: impl std::fmt::Display) -> Handle {
     lock(subject, Mode::Exclusive, &key(subject, name), subject.long())
 }
 
 /// Returns a fresh owner for the same key.
-fn rival(subject: &Subject, of: &Handle) -> Handle {
+pub(super) fn rival(subject: &Subject, of: &Handle) -> Handle {
     subject.lock(of.claim().key(), subject.long())
 }
 
-fn acquiring(lock: &Handle) -> BatchOperation {
+pub(super) fn acquiring(lock: &Handle) -> BatchOperation {
     BatchOperation::Acquire(lock.claim().clone())
 }
 
-fn releasing(lock: &Handle) -> BatchOperation {
+pub(super) fn releasing(lock: &Handle) -> BatchOperation {
     BatchOperation::Release(lock.claim().clone())
 }
 
 /// Sends one batch per group, and returns the responses in the order of the operations.
-async fn send<const N: usize>(
+pub(super) async fn send<const N: usize>(
     subject: &Subject,
     all: &[BatchOperation; N],
 ) -> [Option<BatchResponse>; N] {
@@ -81,14 +81,14 @@ fn expect_released(lock: &Handle, response: Option<BatchResponse>) {
 }
 
 #[track_caller]
-fn expect_skipped(lock: &Handle, response: Option<BatchResponse>, why: &str) {
+pub(super) fn expect_skipped(lock: &Handle, response: Option<BatchResponse>, why: &str) {
     if response.is_some() {
         lock.failure().of(&format!("the batch to skip the operation, because {why}"), response);
     }
 }
 
 #[track_caller]
-fn expect_not_granted(lock: &Handle, response: Option<BatchResponse>) {
+pub(super) fn expect_not_granted(lock: &Handle, response: Option<BatchResponse>) {
     if !matches!(response, None | Some(BatchResponse::Held(_))) {
         lock.failure().of("`Held` or a skip, because another owner holds the key", response);
     }

@@ -67,6 +67,12 @@ macro_rules! __cases {
             coalescing_client {
                 t4_g5_u1_faults_and_cancellations_leave_no_coalesced_key_locked,
             }
+            coalescing_used_keys {
+                t4_f1_a_batch_grants_above_a_raised_token,
+                t4_t1_a_batch_skips_the_release_of_an_expired_lease,
+                t4_m2_a_batch_sees_a_reader_behind_an_expired_one,
+                t4_m3_a_batch_leaves_an_expired_key_to_the_queue,
+            }
             fencing {
                 f1_bf1_tokens_grow_over_grants_releases_and_expiries,
                 f1_bf3_tokens_grow_over_idle_months,

@@ -8,6 +8,7 @@ pub mod batches;
 mod check;
 pub mod coalescing;
 pub mod coalescing_client;
+pub mod coalescing_used_keys;
 pub mod connections;
 pub mod copies;
 pub mod data_loss;

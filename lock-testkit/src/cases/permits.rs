@@ -277,7 +277,7 @@ pub async fn p4_an_exclusive_claim_waits_for_all_permits(subject: &Subject) {
     grant(&subject.lock(&key, subject.long())).await;
 }
 
-/// Readers wait for permits, and permits for readers.
+/// Readers wait for permits, and permits for readers. Neither can be renewed as the other (M4).
 pub async fn p4_readers_and_permits_wait_for_each_other(subject: &Subject) {
     if subject.lacks(Capability::Semaphores) || subject.lacks(Capability::SharedLocks) {
         return;
@@ -287,8 +287,10 @@ pub async fn p4_readers_and_permits_wait_for_each_other(subject: &Subject) {
         (subject.reader(&key, subject.long()), subject.permit(&key, 3, subject.long()));
     grant(&reader).await;
     expect_held(&permit).await;
+    expect_lost(&subject.bind(reader.claim().clone().with_mode(permit.claim().mode()))).await;
     release(&reader).await;
     grant(&permit).await;
+    expect_lost(&subject.bind(permit.claim().clone().with_mode(Mode::Shared))).await;
     expect_held(&subject.reader(&key, subject.long())).await;
     release(&permit).await;
     grant(&subject.reader(&key, subject.long())).await;

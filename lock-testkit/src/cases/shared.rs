@@ -253,7 +253,7 @@ pub async fn m4_an_owner_gets_a_key_in_one_mode_only(subject: &Subject) {
     }
 }
 
-/// A reader that repeats its attempt gets the same grant and token.
+/// A reader that repeats its attempt gets the same grant and token, and no shorter lease.
 pub async fn e2_f1_a_reader_that_asks_again_has_the_same_grant(subject: &Subject) {
     if subject.lacks(Capability::SharedLocks) {
         return;
@@ -265,6 +265,9 @@ pub async fn e2_f1_a_reader_that_asks_again_has_the_same_grant(subject: &Subject
     grant(&other).await;
     expect_same(&reader, token).await;
     expect_same(&reader.another(), token).await;
+    let brief = subject.claim(&key, subject.units(1)).ttl();
+    expect_same(&subject.bind(reader.claim().clone().with_ttl(brief)), token).await;
+    subject.outlast(brief.as_duration()).await;
     renew_with(&reader, token).await;
     release(&reader).await;
     release(&other).await;
