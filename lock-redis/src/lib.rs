@@ -8,6 +8,8 @@ mod error;
 mod examine;
 mod factory;
 mod keys;
+#[cfg(test)]
+mod mistakes;
 mod net;
 mod ops;
 mod provider;

@@ -7,6 +7,8 @@ use lock_testkit::{Pace, cases, check};
 
 /// Replaces `right` with `wrong` in the SQL, and expects the case to fail.
 fn is_caught(right: &'static str, wrong: &'static str, by: &str) {
+    let sql = schema_sql("cases").unwrap();
+    assert!(sql.contains(right), "the SQL has changed, and lacks `{right}`");
     let case = cases::named(by);
     let outcome = check("mistakes", Pace::default(), case, move || with_mistake(right, wrong));
     assert!(outcome.is_err(), "{by} does not catch `{wrong}`");
@@ -14,9 +16,10 @@ fn is_caught(right: &'static str, wrong: &'static str, by: &str) {
 
 /// Declares tests: the name, the replaced text, its replacement, and the case that must fail.
 macro_rules! caught {
-    ($($test:ident: $right:literal => $wrong:literal by $case:ident;)*) => {
+    ($($(#[$meta:meta])* $test:ident: $right:literal => $wrong:literal by $case:ident;)*) => {
         $(
             #[test]
+            $(#[$meta])*
             fn $test() {
                 is_caught($right, $wrong, stringify!($case));
             }
@@ -29,6 +32,42 @@ caught! {
         by m1_bm3_racing_readers_and_writers_never_get_in_together;
     ignored_tombstone_is_caught: "RETURN EXISTS (" => "RETURN false AND EXISTS ("
         by u1_an_undone_owner_can_never_acquire;
+}
+
+/// Like `caught`, for the tests that only the part `mistakes` runs.
+macro_rules! caught_later {
+    ($($test:ident: $right:literal => $wrong:literal by $case:ident;)*) => {
+        caught! {
+            $(#[ignore = "`cargo xtask test mistakes` runs it"] $test: $right => $wrong by $case;)*
+        }
+    };
+}
+
+caught_later! {
+    token_ignores_the_last: "greatest(k.fencing + 1, present," => "greatest(present,"
+        by f1_q1_a_holder_raises_its_token;
+    raise_is_forgotten: "k.fencing := greatest(k.fencing, fencing);" => "NULL;"
+        by f1_q1_a_holder_raises_its_token;
+    repeat_shortens_a_lease: "greatest(k.holders[place].ends, present + ttl)" => "present + ttl"
+        by e2_granting_again_gives_the_whole_ttl_and_cuts_nothing;
+    one_permit_too_many: "cardinality(holders) < mode AND" => "cardinality(holders) <= mode AND"
+        by p1_no_more_permits_are_granted_than_the_limit;
+    permit_beside_readers: "< mode AND holders[1].mode > 0" => "< mode AND holders[1].mode <> 0"
+        by p4_readers_and_permits_wait_for_each_other;
+    hand_over_to_an_undone_owner: "IF NOT undone THEN" => "IF true THEN"
+        by u1_a_key_is_not_handed_over_to_an_undone_owner;
+    batch_revives_a_lease: "FROM unnest(k.holders) h WHERE h.ends > present\n" => "FROM unnest(k.holders) h\n"
+        by t3_t2_a_repeated_batch_adds_nothing_and_brings_nothing_back;
+    batch_ignores_a_raised_token: "greatest(coalesce(k.fencing, (" => "greatest(coalesce(0, ("
+        by t4_f1_a_batch_grants_above_a_raised_token;
+    batch_releases_an_expired_lease: "(k.holder).mode = 0 AND (k.holder).ends > present" => "(k.holder).mode = 0"
+        by t4_t1_a_batch_skips_the_release_of_an_expired_lease;
+    batch_sees_only_the_first_reader: "WHEN cardinality(k.holders) > 1 AND" => "WHEN false AND"
+        by t4_m2_a_batch_sees_a_reader_behind_an_expired_one;
+    batch_overtakes_the_queue: "WHEN cardinality(k.waiters) > 0 THEN NULL" => "WHEN false THEN NULL"
+        by t4_m3_a_batch_leaves_an_expired_key_to_the_queue;
+    value_never_expires: "IF stored.ends > present THEN" => "IF true THEN"
+        by v3_a_value_expires_after_its_ttl;
 }
 
 /// Acquires a key that another session has locked, as a slow operation would. Returns whether the

@@ -98,11 +98,7 @@ pub(crate) async fn with_every_hook() -> Subject {
 /// Returns the same subject with a bug injected into its schema.
 pub(crate) async fn with_mistake(right: &str, wrong: &str) -> Subject {
     let database = Database::create().await;
-    let change = |sql: String| {
-        assert!(sql.contains(right), "the SQL has changed, and lacks `{right}`");
-        sql.replace(right, wrong)
-    };
-    database.run(&schema(change)).await;
+    database.run(&schema(|sql| sql.replace(right, wrong))).await;
     in_database(database.config(), native).await
 }
 

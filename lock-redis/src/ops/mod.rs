@@ -2,6 +2,8 @@
 
 pub(crate) mod batch;
 mod bound_claim;
+#[cfg(test)]
+pub(crate) mod injection;
 mod joint;
 pub(crate) mod lock;
 mod reply;

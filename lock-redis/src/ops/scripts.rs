@@ -58,6 +58,8 @@ impl Scripts {
             let text = constants.iter().fold(parts.join("\n"), |text, (name, time)| {
                 text.replace(name, &time.as_millis().to_string())
             });
+            #[cfg(test)]
+            let text = super::injection::inject(text);
             Script::new(text)
         };
         Self {

@@ -13,7 +13,7 @@ use crate::{
 type Part = (&'static str, fn(&mut Session) -> Result<String>);
 
 /// The parts other than test targets with `test = false`, which are named `crate/target`.
-const PARTS: [Part; 15] = [
+const PARTS: [Part; 16] = [
     ("lockctl", lockctl),
     ("supervision", supervision),
     ("tls", tls),
@@ -25,6 +25,7 @@ const PARTS: [Part; 15] = [
     ("rusqlite-range", |_| versions::rusqlite_range()),
     ("licenses", |_| licenses()),
     ("api", |_| api::check()),
+    ("mistakes", mistakes),
     ("year", |_| year()),
     ("released-suites", released::run_suites),
     ("model", |_| model()),
@@ -118,6 +119,12 @@ fn model() -> Result<String> {
          --show-output --test-threads 1",
     ))?;
     Ok(String::new())
+}
+
+/// Checks that the conformance suite catches plausible bugs in the Lua and the SQL.
+fn mistakes(session: &mut Session) -> Result<String> {
+    let test = "test --workspace --all-features --no-fail-fast --lib --test all";
+    session.run(cargo(&format!("{test} -- --ignored mistakes::"))).map(|()| String::new())
 }
 
 /// Simulates a year of scheduled jobs, which needs an optimized build.
