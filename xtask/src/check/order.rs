@@ -12,6 +12,7 @@ const ORDERS: [(&str, &[&str]); 3] = [
         &[
             "mutex",
             "error",
+            "__private",
             "text",
             "connection",
             "value",
@@ -45,6 +46,7 @@ const ORDERS: [(&str, &[&str]); 3] = [
             "examine",
             "redlock",
             "factory",
+            "mistakes",
         ],
     ),
     (

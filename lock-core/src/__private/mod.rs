@@ -1,0 +1,7 @@
+//! What this workspace's stores share. It is not public API, and can change in any release.
+
+mod link;
+mod silence;
+
+pub use link::{Link, Linked};
+pub use silence::{Health, Probes, Silence, Waiting};
