@@ -1,6 +1,7 @@
 //! The attempt-and-wait loop of an acquisition, and its cleanup.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tracing::Level;
 
@@ -13,7 +14,6 @@ use crate::engine::wait_queue::{QueueState, Received, Waiter};
 use crate::engine::{Bound, Engine};
 use crate::error::{Effort, Error, ErrorKind, Operation, Result};
 use crate::holding::{Hold, HoldSettings};
-use crate::limiter::Delay;
 use crate::observe::{AcquireOutcome, EventKind};
 
 /// An acquisition in progress.
@@ -28,9 +28,12 @@ pub(crate) struct Acquisition {
     pub(super) waiter: Option<Waiter>,
     pub(super) listener: Listener,
     pub(super) attempts: u32,
-    /// How long the next attempt was held up by a batch, or by its own client's release if there is
-    /// no wait. This counts towards the attempt's timeout, since the key may be stuck.
-    pub(super) delay: Option<Delay>,
+    /// When the next attempt began, if a batch, a failed attempt or its own client's release has
+    /// held it up.
+    pub(super) held_up_since: Option<Moment>,
+    /// How much of that was spent waiting for the release. This counts towards the attempt's
+    /// timeout, since the key may be stuck.
+    pub(super) stalled_for: Duration,
     /// When the acquisition started using its current owner token.
     pub(super) owner_since: Moment,
     pub(super) observed: Observations,
@@ -80,7 +83,8 @@ impl Acquisition {
             waiter: None,
             listener: Listener::default(),
             attempts: 0,
-            delay: None,
+            held_up_since: None,
+            stalled_for: Duration::ZERO,
             owner_since: now,
             observed: Observations::default(),
             undo_state: UndoState::default(),
@@ -177,8 +181,8 @@ impl Acquisition {
         }
         if self.settings.wait == Wait::No {
             let since = self.schedule.started;
-            let took = clock.now().since(since);
-            self.delay = (!took.is_zero()).then_some(Delay { since, took });
+            self.stalled_for = clock.now().since(since);
+            self.held_up_since = (!self.stalled_for.is_zero()).then_some(since);
         }
     }
 

@@ -14,7 +14,7 @@ use crate::engine::wait_queue::{Message, Received, Waiter};
 use crate::error::{Effect, Error, ErrorKind, Result};
 use crate::fairness::Fairness;
 use crate::holding::Hold;
-use crate::limiter::{Demand, Priority, Slot, Ticket};
+use crate::limiter::{Demand, Priority, Slot, Ticket, rest_of};
 
 /// An acquisition switches to a fresh owner token after this long without a response.
 const OWNER_ROTATION_TIMEOUT: Duration = Duration::from_secs(2);
@@ -36,7 +36,7 @@ impl Acquisition {
     ///
     /// Fails if the backend has been failing for too long, or returns a permanent error.
     pub(super) async fn attempt(&mut self) -> Result<Option<Arc<Hold>>> {
-        let may_batch = self.attempts == 0 && self.delay.is_none() && self.is_uncontended();
+        let may_batch = self.attempts == 0 && self.held_up_since.is_none() && self.is_uncontended();
         if may_batch
             && self.bound.has_company()
             && let Some(result) = Box::pin(self.attempt_in_batch()).await
@@ -46,7 +46,10 @@ impl Acquisition {
         let (engine, key) = (Arc::clone(&self.bound.engine), self.bound.key().clone());
         let result =
             engine.unbatched(may_batch.then_some(&key), pin!(self.attempt_alone(&engine))).await;
-        self.delay = None;
+        // An attempt that fails after the deadline has used up part of the grace period.
+        let deadline = self.schedule.deadline;
+        let has_overrun = self.observed.has_failed() && self.now() > deadline;
+        (self.held_up_since, self.stalled_for) = (has_overrun.then_some(deadline), Duration::ZERO);
         result
     }
 
@@ -61,25 +64,24 @@ impl Acquisition {
         let (limit, ttl) = (self.time_left(now), self.bound.claim.ttl().as_duration());
         let deadline = now.after(limit);
         let member = self.bound.acquire_in_batch(&mut self.undo_state.stray)?;
-        let Reply { outcome, delay } = member.reply(ttl, deadline).await;
+        let Reply { outcome, since } = member.reply(ttl, deadline).await;
         let response = match outcome {
             Outcome::Confirmed(BatchResponse::Granted(grant)) => Ok(Attempt::Granted(grant)),
             Outcome::Confirmed(BatchResponse::Held(busy)) => Ok(Attempt::Held(busy)),
             Outcome::Failed(error) => Err(error),
             Outcome::Confirmed(BatchResponse::Released) | Outcome::Unconfirmed => {
-                self.delay = Some(delay);
+                self.held_up_since = Some(since);
                 return None;
             }
         };
         let responded = self.now();
-        (self.attempts, self.schedule.last_attempt) = (1, delay.since);
+        (self.attempts, self.schedule.last_attempt) = (1, since);
         self.observed.cut_short = (responded >= deadline).then_some(limit);
-        Some(self.conclude(response, delay.since, responded))
+        Some(self.conclude(response, since, responded))
     }
 
     async fn attempt_alone(&mut self, engine: &Engine) -> Result<Option<Arc<Hold>>> {
-        let delay = self.delay;
-        let (is_retry, since) = (self.observed.failing_since.is_some(), delay.map(|one| one.since));
+        let (is_retry, since) = (self.observed.failing_since.is_some(), self.held_up_since);
         let demand = Demand { is_retry, since, ..Demand::new(Priority::Other, self.bound.key()) };
         let mut left = Duration::MAX;
         let entered = match engine.try_enter(demand) {
@@ -93,7 +95,7 @@ impl Acquisition {
             }
         };
         let mut slot = match entered {
-            Ok(Entered::Admitted(slot)) => slot.after(delay, engine.request_timeout),
+            Ok(Entered::Admitted(slot)) => slot,
             Ok(Entered::Granted(hold)) => return Ok(Some(hold)),
             Err(error) if error.is_unavailable() => {
                 return self.record_failure(error).map(|()| None);
@@ -102,7 +104,7 @@ impl Acquisition {
         };
         let sent = self.now();
         let ttl = self.bound.claim.ttl().as_duration();
-        let whole = slot.timeout().min(ttl);
+        let whole = slot.timeout().min(rest_of(engine.request_timeout, self.stalled_for)).min(ttl);
         let limit = whole.min(left).min(self.time_left(sent));
         self.update_queue_state(|state| {
             (state.next_request, state.in_flight) = (sent.after(limit), true);
@@ -186,7 +188,7 @@ impl Acquisition {
         match self.settings.wait {
             Wait::No | Wait::Forever => Duration::MAX,
             Wait::AtMost(_) => {
-                let end = self.schedule.deadline.max(self.delay.map_or(now, |delay| delay.since));
+                let end = self.schedule.deadline.max(self.held_up_since.unwrap_or(now));
                 end.after(self.bound.engine.latency.grace()).since(now)
             }
         }
@@ -296,13 +298,17 @@ impl Acquisition {
     /// Records a backend failure, returning it if the backend has been failing for too long.
     fn record_failure(&mut self, failure: Error) -> Result<()> {
         let now = self.now();
-        let Engine { unavailable_after, .. } = *self.bound.engine;
+        let Engine { unavailable_after, request_timeout, .. } = *self.bound.engine;
         // A password rotation is not an outage, and has a grace period of its own. This asks the
         // engine, because requests also time out while they queue behind those that wait for it.
         if now.since(self.observed.record_failure(failure.clone(), now)) >= unavailable_after
             && !self.bound.engine.was_login_pending_within(unavailable_after)
         {
-            self.waiter.iter().for_each(|waiter| waiter.fail_queue(&failure));
+            // An attempt that this waiter's deadline cut short says nothing about the others'.
+            if let Some(waiter) = self.waiter.as_ref().filter(|_| self.observed.cut_short.is_none())
+            {
+                waiter.fail_queue(&failure, request_timeout);
+            }
             return Err(failure);
         }
         // This owner's stray requests may be causing the failures.

@@ -4,7 +4,7 @@ use std::any::Any;
 use std::future::{Future, poll_fn};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::{Pin, pin};
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use crate::clock::{Clock, Moment, Sleep};
@@ -71,17 +71,29 @@ impl<'a> Timeout<'a> {
         &mut self,
         mut request: Pin<&mut impl Future<Output = Result<T>>>,
     ) -> impl Future<Output = Result<T>> {
-        poll_fn(move |context| {
-            // The future is never polled again after a panic, so broken state is never observed.
-            match catch_unwind(AssertUnwindSafe(|| request.as_mut().poll(context))) {
-                Ok(Poll::Ready(response)) => Poll::Ready(response),
-                Ok(Poll::Pending) => {
-                    self.start().1.as_mut().poll(context).map(|()| Err(timed_out(self.limit)))
-                }
-                Err(panic) => Poll::Ready(Err(panicked(&*panic))),
+        poll_fn(move |context| match poll_caught(request.as_mut(), context) {
+            Poll::Pending => {
+                self.start().1.as_mut().poll(context).map(|()| Err(timed_out(self.limit)))
             }
+            response => response,
         })
     }
+}
+
+/// Runs a request like [`limited`], but without a timeout.
+pub(crate) async fn caught<T>(request: impl Future<Output = Result<T>>) -> Result<T> {
+    let mut request = pin!(request);
+    poll_fn(|context| poll_caught(request.as_mut(), context)).await
+}
+
+#[inline]
+fn poll_caught<T>(
+    request: Pin<&mut impl Future<Output = Result<T>>>,
+    context: &mut Context<'_>,
+) -> Poll<Result<T>> {
+    // The future is never polled again after a panic, so broken state is never observed.
+    catch_unwind(AssertUnwindSafe(|| request.poll(context)))
+        .unwrap_or_else(|panic| Poll::Ready(Err(panicked(&*panic))))
 }
 
 /// Builds the error for a request that got no response. Its effect is unknown.

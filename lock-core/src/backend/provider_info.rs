@@ -242,6 +242,9 @@ impl ProviderInfo {
     /// | the renewals of one key; its releases; its other requests | a fifth each, growing while they get responses |
     /// | retries of failed requests | one less than four fifths |
     ///
+    /// A [batch](super::Batch) takes one slot, and also counts by its operations against the limit
+    /// or 128, whichever is larger.
+    ///
     /// With a limit below 5, these shares are too coarse to isolate a key that hangs.
     #[must_use]
     pub fn with_max_requests(mut self, max: usize) -> Self {

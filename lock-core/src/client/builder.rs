@@ -40,7 +40,7 @@ pub struct ClientBuilder {
     observer: Option<Arc<dyn Observer>>,
     name: Option<Arc<str>>,
     needed: Vec<Capability>,
-    request_timeout: Duration,
+    request_timeout: Option<Duration>,
     unavailable_after: Duration,
     stop_margin: Option<Duration>,
     clock_drift: Option<f64>,
@@ -95,6 +95,8 @@ impl LockClient {
             .unwrap_or_else(|| Arc::new(SystemClock));
         let provider_name = Arc::clone(provider.info().name_arc());
         let source = Arc::new(Source::new(provider_name, name));
+        let default_timeout = provider.info().request_timeout();
+        let default_timeout = default_timeout.unwrap_or(Self::DEFAULT_REQUEST_TIMEOUT);
         Self {
             engine: Arc::new(Engine {
                 provider,
@@ -107,7 +109,8 @@ impl LockClient {
                 coalescer: Default::default(),
                 foreign: ForeignLockers::default(),
                 latency: Latency::default(),
-                request_timeout,
+                request_timeout: request_timeout.unwrap_or(default_timeout),
+                is_timeout_chosen: request_timeout.is_some(),
                 unavailable_after,
                 login_pending_at: Default::default(),
                 margins,
@@ -120,14 +123,13 @@ impl LockClient {
 
 impl ClientBuilder {
     pub(crate) fn new(provider: Arc<dyn LockProvider>) -> Self {
-        let request_timeout = provider.info().request_timeout();
         Self {
             clock: None,
             mint: Arc::new(OwnerToken::mint),
             observer: None,
             name: None,
             needed: Vec::new(),
-            request_timeout: request_timeout.unwrap_or(LockClient::DEFAULT_REQUEST_TIMEOUT),
+            request_timeout: None,
             unavailable_after: LockClient::DEFAULT_UNAVAILABLE_AFTER,
             stop_margin: None,
             clock_drift: None,
@@ -238,6 +240,10 @@ impl ClientBuilder {
     /// The default is [two seconds](LockClient::DEFAULT_REQUEST_TIMEOUT), unless the provider has
     /// [its own](crate::backend::ProviderInfo::with_request_timeout).
     ///
+    /// A renewal that outlasts the default counts as failed and is retried, but a late response
+    /// still extends the lease (guarantee G6). **A timeout that you set here drops the request**,
+    /// so choose one that your store's slowest renewal stays within.
+    ///
     /// Some libraries express this as a fraction of the TTL. A factor of 0.1 with a TTL of 8
     /// seconds corresponds to a timeout of 800 ms here.
     ///
@@ -260,7 +266,7 @@ impl ClientBuilder {
     /// # Ok::<(), lock_core::Error>(())
     /// ```
     pub fn request_timeout(mut self, limit: Duration) -> Self {
-        self.request_timeout = limit;
+        self.request_timeout = Some(limit);
         self
     }
 
@@ -392,7 +398,7 @@ impl ClientBuilder {
         }
         let margins = Margins::new(self.clock_drift, self.stop_margin)?;
         check_default_ttl(margins, self.defaults.ttl, info)?;
-        if self.request_timeout.is_zero() {
+        if self.request_timeout == Some(Duration::ZERO) {
             let message = "the request timeout must be greater than zero";
             return Err(Error::new(ErrorKind::Misconfigured, message));
         }

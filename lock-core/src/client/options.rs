@@ -334,9 +334,11 @@ impl Acquire {
 
     /// Sets the timeout for each renewal.
     ///
-    /// A renewal is always limited to the [request timeout](crate::ClientBuilder::request_timeout)
-    /// and to half the time left before the lock would be declared lost. This option can only
-    /// shorten those limits.
+    /// A renewal always counts as failed after the [request
+    /// timeout](crate::ClientBuilder::request_timeout), or after half the time left before the lock
+    /// would be declared lost. By default the client then sends a retry and keeps waiting for both,
+    /// so that a slow store costs no lock (guarantee G6). With this option, it drops the request
+    /// after `limit`.
     pub fn renewal_timeout(mut self, limit: Duration) -> Self {
         self.holding.renewals.timeout = Some(limit);
         self
@@ -345,7 +347,8 @@ impl Acquire {
     /// Declares the lock lost after this many consecutive failed renewals.
     ///
     /// The loss is reported as [`Loss::GaveUp`](crate::loss::Loss::GaveUp). Manual calls to
-    /// [`LockGuard::renew`](crate::LockGuard::renew) count towards the limit.
+    /// [`LockGuard::renew`](crate::LockGuard::renew) count towards the limit. So does a renewal
+    /// that times out, until its late response resets the count.
     ///
     /// By default there is no limit (guarantee G3): renewals are retried until the lease reaches
     /// its [stop margin](crate::ClientBuilder::stop_margin), and only then is the lock lost.

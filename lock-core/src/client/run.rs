@@ -227,13 +227,7 @@ impl Acquire {
 
 /// Releases the lock after the work has finished. Only a loss is an error.
 async fn release(guard: LockGuard) -> Result<()> {
-    guard.release().await.or_else(|error| {
-        if error.is_lost() {
-            return Err(error);
-        }
-        tracing::debug!(%error, "release unconfirmed, retrying in the background");
-        Ok(())
-    })
+    guard.release().await.or_else(|error| if error.is_lost() { Err(error) } else { Ok(()) })
 }
 
 /// Polls the work until it finishes, or until it must stop and its grace period has elapsed.

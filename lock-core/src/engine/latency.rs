@@ -3,17 +3,30 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// The latency of the most recent attempt that got a response.
+/// The latency of the most recent attempt that got a response, and of the most recent renewal.
 #[derive(Debug, Default)]
 pub(crate) struct Latency {
     /// In nanoseconds. Zero only before the first response.
     last: AtomicU64,
+    /// The same for successful renewals.
+    last_renewal: AtomicU64,
 }
 
 impl Latency {
     pub(crate) fn record(&self, took: Duration) {
-        let nanos = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
-        self.last.store(nanos.max(1), Ordering::Relaxed);
+        self.last.store(nanos(took), Ordering::Relaxed);
+    }
+
+    pub(crate) fn record_renewal(&self, took: Duration) {
+        self.last_renewal.store(nanos(took), Ordering::Relaxed);
+    }
+
+    /// Returns how long a renewal is likely to take. Before the first, an attempt is the only hint.
+    pub(crate) fn of_renewals(&self) -> Duration {
+        Duration::from_nanos(match self.last_renewal.load(Ordering::Relaxed) {
+            0 => self.last.load(Ordering::Relaxed),
+            nanos => nanos,
+        })
     }
 
     /// Returns how far past the deadline the final attempt of a bounded wait may run (guarantee
@@ -28,6 +41,10 @@ impl Latency {
                 .clamp(Duration::from_millis(100), Duration::from_secs(1)),
         }
     }
+}
+
+fn nanos(took: Duration) -> u64 {
+    u64::try_from(took.as_nanos()).unwrap_or(u64::MAX).max(1)
 }
 
 #[cfg(test)]

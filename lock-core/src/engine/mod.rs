@@ -51,6 +51,8 @@ pub(crate) struct Engine {
     pub(crate) latency: Latency,
     /// The timeout for a single request. Never zero.
     pub(crate) request_timeout: Duration,
+    /// Whether the application has set that timeout.
+    pub(crate) is_timeout_chosen: bool,
     /// How long an acquisition retries a failing backend before returning the error.
     pub(crate) unavailable_after: Duration,
     /// When a request last found a login pending.
@@ -69,6 +71,11 @@ impl fmt::Debug for Engine {
 }
 
 impl Engine {
+    /// Returns the request timeout, unless it is a default. No request is awaited beyond it.
+    pub(crate) fn chosen_timeout(&self) -> Option<Duration> {
+        self.is_timeout_chosen.then_some(self.request_timeout)
+    }
+
     /// Adds the operation, key and provider to a backend error.
     pub(crate) fn explain(&self, error: Error, operation: Operation, key: &LockKey) -> Error {
         error.in_operation(operation, Some(key.as_arc()), self.provider.info().name_arc())

@@ -124,7 +124,8 @@ impl Engine {
             .iter()
             .map(|one| self.pending(verb, one.key(), || Some(one.identity())))
             .collect();
-        let responses = self.send_batch(verb.name(), batch.len(), limit, send).await;
+        let spans: Vec<_> = batch.iter().map(|one| self.span(verb, one.key())).collect();
+        let responses = self.send_batch(verb.name(), batch.len(), spans.iter(), limit, send).await;
         for (index, mut pending) in pending.into_iter().enumerate() {
             if let Some(pending) = &mut pending {
                 pending.outcome = request_outcome(&responses, index, |_| RequestOutcome::Renewed);
@@ -191,7 +192,7 @@ impl Engine {
 
     /// Creates the tracing span for a request.
     #[inline]
-    fn span(&self, verb: Verb, key: &LockKey) -> Span {
+    pub(super) fn span(&self, verb: Verb, key: &LockKey) -> Span {
         tracing::trace_span!("request", verb = verb.name(), %key, provider = self.provider.info().name())
     }
 

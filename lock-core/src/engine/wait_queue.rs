@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use tokio::sync::Notify;
 
@@ -381,11 +382,18 @@ impl Waiter {
     }
 
     /// Fails every waiter with `error` and removes the queue. The next waiter starts a new one.
-    pub(crate) fn fail_queue(&self, error: &Error) {
-        let key = self.mailbox.claim.key();
+    ///
+    /// An attempt is given no longer than its TTL. If that is less than the `request_timeout`, and
+    /// another waiter's is longer, the error may be this waiter's alone and nobody is failed.
+    pub(crate) fn fail_queue(&self, error: &Error, request_timeout: Duration) {
+        let (key, ttl) = (self.mailbox.claim.key(), self.mailbox.claim.ttl());
+        let is_shared = |queue: &WaitQueue| {
+            ttl.as_duration() >= request_timeout
+                || queue.waiters.values().all(|other| other.claim.ttl() <= ttl)
+        };
         let mut queues = self.queues.lock();
-        let queue =
-            queues.get(key).filter(|queue| self.is_in(queue)).is_some().then(|| queues.remove(key));
+        let fails = queues.get(key).is_some_and(|queue| self.is_in(queue) && is_shared(queue));
+        let queue = fails.then(|| queues.remove(key));
         self.queues.count.store(queues.len(), Ordering::Release);
         drop(queues);
         for mailbox in queue.flatten().into_iter().flat_map(|queue| queue.waiters.into_values()) {

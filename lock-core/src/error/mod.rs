@@ -202,6 +202,13 @@ impl Error {
         Self::new(ErrorKind::Misconfigured, message)
     }
 
+    /// Puts some context in front of the message.
+    pub(crate) fn prefixed(mut self, context: fmt::Arguments<'_>) -> Self {
+        let inner = Arc::make_mut(&mut self.0);
+        inner.message = format!("{context}: {}", inner.message).into();
+        self
+    }
+
     pub(crate) fn with_effort(self, effort: Effort) -> Self {
         self.edit(|inner| inner.effort = Some(effort))
     }

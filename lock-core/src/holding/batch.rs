@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use super::hold::Hold;
+use super::overdue::Unanswered;
 use super::validity::Sent;
-use crate::backend::Grant;
+use crate::backend::{Claim, Grant, LockProvider, Renewal};
 use crate::engine::batch;
 use crate::error::{Effect, Error, Result};
 use crate::limiter::Demand;
@@ -42,9 +43,9 @@ async fn wait_for_ends(holds: &[Arc<Hold>]) {
 async fn request(holds: &[Arc<Hold>], mut report: impl FnMut(&Arc<Hold>, Outcome)) {
     let Some(urgent) = holds.iter().min_by_key(|hold| hold.stop_at()) else { return };
     let engine = &urgent.bound.engine;
-    let Some(batches) = engine.provider.as_renew_batch() else {
+    if engine.provider.as_renew_batch().is_none() {
         return holds.iter().for_each(|hold| report(hold, Outcome::Unconfirmed));
-    };
+    }
     let is_retry = holds.iter().all(|hold| hold.state().at_risk().is_some());
     let demand = Demand { is_batch: true, is_retry, ..urgent.renewal_demand(None) };
     let mut slot = match engine.enter(demand).await {
@@ -65,18 +66,27 @@ async fn request(holds: &[Arc<Hold>], mut report: impl FnMut(&Arc<Hold>, Outcome
     let holds = || members.iter().map(|(hold, _)| *hold);
     let Some(limit) = holds().map(|hold| hold.renewal_timeout()).min() else { return };
     let bounds: Vec<_> = holds().map(|hold| &hold.bound).collect();
-    let claims: Vec<_> =
+    let claims: Arc<[_]> =
         holds().map(|hold| hold.bound.claim.clone().with_ttl(hold.ttl())).collect();
-    let mut sent = Vec::new();
-    let send = |_| {
+    let (mut sent, unanswered) = (Vec::new(), Unanswered::new());
+    let request = |_| {
         sent = holds().map(|hold| hold.record_sent(hold.ttl())).collect();
-        batches.renew_batch(&claims)
+        unanswered.run(send(Arc::clone(&engine.provider), Arc::clone(&claims)))
     };
-    let responses = engine.request_batch(&bounds, limit, send).await;
+    let responses = engine.request_batch(&bounds, limit, request).await;
     slot.record(&responses);
+    unanswered.keep_waiting(holds().zip(sent.iter().copied()), |hold, grants, index| {
+        let grant = grants.get(index).copied().flatten();
+        grant.filter(|grant| grant.fencing == hold.grant.fencing).map(Renewal::Renewed)
+    });
     for (index, ((hold, _change), sent)) in members.into_iter().zip(sent).enumerate() {
         report(hold, apply(hold, sent, &responses, index));
     }
+}
+
+async fn send(provider: Arc<dyn LockProvider>, claims: Arc<[Claim]>) -> Result<Vec<Option<Grant>>> {
+    let Some(batches) = provider.as_renew_batch() else { return Ok(vec![None; claims.len()]) };
+    batch::one_each(batches.renew_batch(&claims).await?, claims.len())
 }
 
 /// Applies the response to one lock. It is ignored if the hold has ended in the meantime.

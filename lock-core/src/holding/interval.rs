@@ -21,10 +21,12 @@ pub(super) enum After {
 impl Hold {
     /// Returns when the next renewal is due.
     ///
-    /// * The interval is the configured one, or a third of the current TTL by default.
+    /// * The interval is the configured one, or a third of the current TTL by default. The default
+    ///   counts from when the last request was sent, as the lease does.
     /// * Each interval has up to 10% jitter, and the first default interval is shortened by up to a
     ///   further half, so that thousands of locks acquired together do not renew together.
-    /// * After a failure, the interval is a twentieth of the TTL.
+    /// * After a failure, the interval is a twentieth of the TTL. It is longer if the renewal is
+    ///   only overdue on a store that is known to be slow, where a retry would add nothing but load.
     /// * The interval never exceeds half the time until the stop time, which leaves room for a
     ///   retry.
     /// * The lock may join a batch during the last tenth of the interval.
@@ -42,13 +44,16 @@ impl Hold {
         let age = u64::try_from(now.since(self.since).as_nanos()).unwrap_or_default();
         let mut rng = fastrand::Rng::with_seed(self.bound.owner().as_u64() ^ age);
         let every = state.cold.as_ref().and_then(|cold| cold.renewals.every);
-        let (interval, early) = match (after, every) {
-            (After::Failure, _) => (ttl / 20, 0.0),
-            (_, Some(every)) => (every, 0.0),
-            (After::Grant, None) => (ttl / 3, 0.5 * rng.f64()),
-            (After::Renewal, None) => (ttl / 3, 0.0),
+        let start = state.validity.start(engine.margins);
+        let expected =
+            if state.has_overdue() { engine.latency.of_renewals() } else { Duration::ZERO };
+        let (from, interval, early) = match (after, every) {
+            (After::Failure, _) => (now, expected.max(ttl / 20), 0.0),
+            (_, Some(every)) => (now, every, 0.0),
+            (After::Grant, None) => (start, ttl / 3, 0.5 * rng.f64()),
+            (After::Renewal, None) => (start, ttl / 3, 0.0),
         };
-        let varied = interval.mul_f64(0.9 + 0.2 * rng.f64() - early);
+        let varied = from.after(interval.mul_f64(0.9 + 0.2 * rng.f64() - early)).since(now);
         let pause = varied.min(stop_at.since(now) / 2).max(MIN_INTERVAL);
         let at = now.after(pause);
         let has_batches = engine.provider.as_renew_batch().is_some();

@@ -86,6 +86,7 @@ async fn renew_alone(hold: Arc<Hold>) -> bool {
 /// retries regroups the locks, so the next probe is a different one.
 async fn renew_together(holds: Vec<Arc<Hold>>) {
     let (mut failed, mut probe) = (Vec::new(), None);
+    let Some(began) = holds.first().map(|hold| hold.now()) else { return };
     let follow_up = |hold: &Arc<Hold>, outcome| match outcome {
         Outcome::Renewed => schedule(hold, After::Renewal),
         Outcome::Unconfirmed => drop(tokio::spawn(renew_alone(Arc::clone(hold)))),
@@ -93,7 +94,7 @@ async fn renew_together(holds: Vec<Arc<Hold>>) {
             probe = Some(Arc::clone(hold));
         }
         Outcome::Failed(error) | Outcome::NotSent(error) => {
-            hold.record_failure(error);
+            hold.record_failure(error, began);
             schedule(hold, After::Failure);
             failed.push(Arc::clone(hold));
         }
@@ -104,7 +105,7 @@ async fn renew_together(holds: Vec<Arc<Hold>>) {
     {
         for hold in failed {
             if let Some(cold) = &mut hold.state().cold {
-                cold.renews_alone = cold.at_risk.is_some();
+                cold.renews_alone = cold.failing.is_some();
             }
         }
     }

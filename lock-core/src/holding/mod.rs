@@ -4,6 +4,7 @@ mod batch;
 mod hold;
 mod interval;
 mod keep_alive;
+mod overdue;
 mod release;
 mod renewal;
 mod renewal_queue;

@@ -25,7 +25,13 @@ impl Hold {
     /// Waits for any in-flight request, then ends the hold. A renewal that landed later would alter
     /// the lease of the process that resumes the lock.
     pub(crate) async fn detach(&self) {
-        let _change = self.begin_change(self.bound.engine.request_timeout).await;
+        let engine = &self.bound.engine;
+        let settled = async {
+            let change = self.begin_change(engine.request_timeout).await?;
+            self.wait_for_overdue().await;
+            Ok(change)
+        };
+        let _change = engine.limited(engine.request_timeout, settled).await;
         self.leave_to_expire(HoldOutcome::Detached);
     }
 
@@ -60,9 +66,9 @@ impl Hold {
         } else {
             None
         };
-        let (slot, delay) = match reply {
+        let (slot, since) = match reply {
             None => (None, None),
-            Some(Reply { outcome: Outcome::Unconfirmed, delay }) => (None, Some(delay)),
+            Some(Reply { outcome: Outcome::Unconfirmed, since }) => (None, Some(since)),
             Some(Reply { outcome: Outcome::Failed(error), .. }) => (Some(Err(error)), None),
             // Nothing is left to send, so no slot is needed.
             Some(_) => (Some(Ok(Slot::unlimited(engine.request_timeout))), None),
@@ -73,14 +79,31 @@ impl Hold {
             let slot = match slot {
                 Some(slot) => slot,
                 None => {
-                    let since = delay.map(|delay| delay.since);
                     let demand = Demand { is_retry, since, ..Demand::new(Priority::Release, key) };
-                    engine.enter(demand).await.map(|slot| slot.after(delay, engine.request_timeout))
+                    engine.enter(demand).await
                 }
             };
             self.complete_release(slot, is_retry).await
         });
-        engine.unbatched(counts_as, rest).await
+        let outcome = engine.unbatched(counts_as, rest).await;
+        if let (Err(error), false) = (&outcome, is_retry) {
+            self.warn_of_unconfirmed_release(error);
+        }
+        outcome
+    }
+
+    /// The release is usually retried, but the process may exit first.
+    #[cold]
+    fn warn_of_unconfirmed_release(&self, error: &Error) {
+        let (validity, is_settled) = {
+            let state = self.state();
+            (state.validity, state.releasing.outcome.is_some())
+        };
+        let start = validity.start(self.bound.engine.margins);
+        let left = start.after(validity.ttl().as_duration()).since(self.now());
+        if !is_settled && !left.is_zero() {
+            tracing::warn!(%error, "the release was not confirmed, so the key may stay locked for about {left:.1?}");
+        }
     }
 
     /// Sends the first release request as part of a batch, unless there is none to join.

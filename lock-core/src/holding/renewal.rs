@@ -1,11 +1,12 @@
-//! Renewing a held lock without overlapping any other request that changes its lease.
+//! Renewing a held lock, and recording what each renewal has achieved.
 
-use std::sync::MutexGuard;
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use super::hold::Hold;
 use super::interval::After;
-use super::state::State;
+use super::overdue::Unanswered;
+use super::state::{Failing, State};
 use super::validity::{Sent, Validity};
 use crate::backend::{Renewal, Verb};
 use crate::clock::Moment;
@@ -54,15 +55,19 @@ impl Hold {
     }
 
     /// Renews once for a caller, with either a new TTL or the current one.
-    pub(crate) async fn renew(&self, ttl: Option<Ttl>) -> Result<()> {
+    pub(crate) async fn renew(self: &Arc<Self>, ttl: Option<Ttl>) -> Result<()> {
         self.renew_since(ttl, Some(self.now())).await
     }
 
     /// Renews once. If a caller has been waiting `since` some time, any wait for an unresponsive
     /// store counts towards the timeout.
     ///
-    /// Lease changes never overlap, so no renewal is sent after a release (guarantee G4, bug B-W5).
-    pub(super) async fn renew_since(&self, ttl: Option<Ttl>, since: Option<Moment>) -> Result<()> {
+    /// A release ends the hold first, so no renewal begins after it (guarantee G4, bug B-W5).
+    pub(super) async fn renew_since(
+        self: &Arc<Self>,
+        ttl: Option<Ttl>,
+        since: Option<Moment>,
+    ) -> Result<()> {
         let engine = &self.bound.engine;
         let nothing_sent = |error: Error| error.with_effect(Effect::NotApplied);
         let _change = self.begin_change(engine.request_timeout).await.map_err(nothing_sent)?;
@@ -71,20 +76,22 @@ impl Hold {
         if self.over().is_some() {
             return Err(self.lost_error());
         }
+        let began = self.now();
         let mut slot = tokio::select! {
             biased;
             slot = engine.enter(self.renewal_demand(since)) => {
-                slot.map_err(|error| self.record_failure(error))?
+                slot.map_err(|error| self.record_failure(error, began))?
             }
             _ = self.wait_for_end() => return Err(self.lost_error()),
         };
         let limit =
             self.renewal_timeout().min(rest.map_or(Duration::MAX, |rest| rest.min(slot.timeout())));
         let ttl = ttl.unwrap_or_else(|| self.ttl());
-        let mut sent = None;
+        let (mut sent, unanswered) = (None, Unanswered::new());
         let send = |_| {
             sent = Some(self.record_sent(ttl));
-            (*self.bound.lock).renew(ttl)
+            let lock = Arc::clone(&self.bound.lock);
+            unanswered.run(async move { (*lock).renew(ttl).await })
         };
         let over = async {
             loop {
@@ -115,7 +122,9 @@ impl Hold {
                 {
                     self.refute(sent)?;
                 }
-                Err(self.record_failure(error))
+                let error = self.record_failure(error, began);
+                unanswered.keep_waiting(sent.map(|sent| (self, sent)), |_, one, _| Some(*one));
+                Err(error)
             }
         }
     }
@@ -130,7 +139,7 @@ impl Hold {
         }
     }
 
-    /// Returns the timeout for a renewal sent now, chosen to leave time for a retry if it hangs.
+    /// Returns the timeout for a renewal sent now, after which it counts as failed and is retried.
     pub(super) fn renewal_timeout(&self) -> Duration {
         let half = self.stop_at().since(self.now()) / 2;
         let timeout = self.renewals().timeout.unwrap_or(Duration::MAX);
@@ -146,11 +155,30 @@ impl Hold {
     /// Records and reports that a renewal took effect.
     pub(super) fn confirm(&self, sent: Sent) -> Result<()> {
         self.apply_response(|validity| validity.confirm(sent, self.bound.engine.margins))?;
+        self.record_success(sent);
+        Ok(())
+    }
+
+    /// Likewise for an overdue renewal. It is ignored if a later one has succeeded.
+    pub(super) fn confirm_late(&self, sent: Sent) {
+        let (now, margins) = (self.now(), self.bound.engine.margins);
+        let mut is_extended = false;
+        let _ = self.apply_response(|validity| {
+            let before = validity.deadline();
+            validity.confirm_late(sent, now, margins);
+            is_extended = validity.deadline() > before;
+        });
+        if is_extended {
+            self.record_success(sent);
+        }
+    }
+
+    fn record_success(&self, sent: Sent) {
+        self.bound.engine.latency.record_renewal(self.now().since(sent.at()));
         if let Some(cold) = &mut self.state().cold {
-            cold.at_risk = None;
+            cold.failing = None;
         }
         self.bound.report(EventKind::Renewed { ttl: self.ttl().as_duration() });
-        Ok(())
     }
 
     /// Records that a renewal had no effect.
@@ -187,10 +215,10 @@ impl Hold {
         changed
     }
 
-    /// Reports a failed renewal. A failure leaves the outcome unknown and does not lose the lock
-    /// (guarantee G3), unless it reaches the caller's failure limit.
-    pub(super) fn record_failure(&self, error: Error) -> Error {
-        let cause = self.bound.explain(error, Operation::Renew);
+    /// Reports the failure of the renewal that `began` at this time. A failure leaves the outcome
+    /// unknown and does not lose the lock (guarantee G3), unless it reaches the caller's limit.
+    pub(super) fn record_failure(&self, error: Error, began: Moment) -> Error {
+        let (cause, now) = (self.bound.explain(error, Operation::Renew), self.now());
         let mut state = self.state();
         if state.over.is_some() {
             drop(state);
@@ -198,12 +226,18 @@ impl Hold {
         }
         let cold = state.cold.get_or_insert_default();
         cold.failures = cold.failures.saturating_add(1);
-        let before = cold.at_risk.as_ref().map_or(0, |risk| risk.failures);
-        let failures = before.saturating_add(1);
-        cold.at_risk = Some(AtRisk { failures, cause: cause.clone() });
-        let max = cold.renewals.max_failures;
+        let failing = cold.failing.get_or_insert_with(|| Failing {
+            risk: AtRisk { failures: 0, cause: cause.clone() },
+            since: began,
+            longest_wait: Duration::ZERO,
+        });
+        let failures = failing.risk.failures.saturating_add(1);
+        failing.risk = AtRisk { failures, cause: cause.clone() };
+        failing.longest_wait = failing.longest_wait.max(now.since(began));
+        let is_last = cold.renewals.max_failures.is_some_and(|max| failures >= max.get());
+        let last = is_last.then(|| failing.cause(now));
         drop(state);
-        if max.is_some_and(|max| failures >= max.get()) {
+        if let Some(cause) = last {
             self.end(HoldOutcome::Lost(Loss::GaveUp { failures, cause }));
             return self.lost_error();
         }

@@ -11,6 +11,7 @@ use super::validity::Validity;
 use crate::backend::Release;
 use crate::clock::Moment;
 use crate::engine::wait_queue::HandOverChain;
+use crate::error::Error;
 use crate::loss::{AtRisk, Loss};
 use crate::observe::HoldOutcome;
 
@@ -45,7 +46,7 @@ pub(super) struct State {
     pub(super) stray: bool,
     /// See [`HandOverChain`].
     pub(super) bypasses: u8,
-    /// A request that changes the lease is in flight. Such requests never overlap.
+    /// A request that changes the lease is within its timeout. Only one at a time can be.
     pub(super) busy: bool,
     /// The lease is renewed in the background.
     pub(super) auto_renewing: bool,
@@ -74,19 +75,46 @@ pub(super) struct ColdState {
     pub(super) unbroken_since: Option<Moment>,
     /// The total number of failed renewals, never reset.
     pub(super) failures: u64,
-    /// The last failure, cleared when a renewal succeeds.
-    pub(super) at_risk: Option<AtRisk>,
+    /// The renewals that have failed since the last one succeeded.
+    pub(super) failing: Option<Failing>,
+    /// How many renewals have timed out, but are still [waited for](super::overdue).
+    pub(super) overdue: u32,
     /// The next renewal skips batching, because batches are failing while single renewals succeed.
     pub(super) renews_alone: bool,
     /// Cancelled when the lock is lost. Created on first use.
     pub(super) cancellation: Option<CancellationToken>,
 }
 
+/// A series of failed renewals.
+#[derive(Debug)]
+pub(super) struct Failing {
+    pub(super) risk: AtRisk,
+    /// When the first of them began.
+    pub(super) since: Moment,
+    pub(super) longest_wait: Duration,
+}
+
+impl Failing {
+    /// Returns the last error, with a summary of the series. The last retries are the shortest, so
+    /// their timeouts alone would be misleading.
+    pub(super) fn cause(&self, now: Moment) -> Error {
+        let Self { risk: AtRisk { failures, cause }, since, longest_wait } = self;
+        if *failures == 1 {
+            return cause.clone();
+        }
+        let time = now.since(*since);
+        cause.clone().prefixed(format_args!(
+            "{failures} renewals failed in {time:.1?}, and the longest wait was \
+             {longest_wait:.1?}; the last error"
+        ))
+    }
+}
+
 impl ColdState {
     /// Returns whether the next renewal skips batching. The last one before the holder gives up
     /// always does, because a batch can fail on account of another key.
     pub(super) fn avoids_batches(&self) -> bool {
-        let failures = self.at_risk.as_ref().map_or(0, |risk| risk.failures);
+        let failures = self.failing.as_ref().map_or(0, |failing| failing.risk.failures);
         self.renews_alone || self.renewals.max_failures.is_some_and(|max| failures >= max.get() - 1)
     }
 
@@ -126,7 +154,7 @@ impl State {
         if self.hold_until() <= now {
             return Loss::MaxHold;
         }
-        let cause = self.at_risk().map(|risk| risk.cause.clone());
+        let cause = self.failing().map(|failing| failing.cause(now));
         let was_attempted = self.renewal_started || cause.is_some();
         // A renewal that keeps being polled notices the loss by the deadline.
         let is_overdue = now > self.deadline().after(TIMER_SLACK);
@@ -134,7 +162,15 @@ impl State {
     }
 
     pub(super) fn at_risk(&self) -> Option<&AtRisk> {
-        self.cold.as_ref()?.at_risk.as_ref()
+        self.failing().map(|failing| &failing.risk)
+    }
+
+    fn failing(&self) -> Option<&Failing> {
+        self.cold.as_ref()?.failing.as_ref()
+    }
+
+    pub(super) fn has_overdue(&self) -> bool {
+        self.cold.as_ref().is_some_and(|cold| cold.overdue > 0)
     }
 }
 

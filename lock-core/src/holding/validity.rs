@@ -11,11 +11,17 @@ use crate::value::Ttl;
 /// tombstones for the same time.
 const STRAY_LIFETIME: Duration = Release::TOMBSTONE;
 
+/// How long after a renewal was sent its response is accepted at most.
+pub(super) const LONGEST_WAIT: Duration = STRAY_LIFETIME;
+
 /// Tracks the time until which a lease is guaranteed.
 ///
 /// A renewal whose response was lost may take effect late and reset the remaining time to *its*
 /// TTL. While that is possible, the deadline assumes no more than that TTL, even if a later renewal
 /// was granted a longer one (guarantee G1).
+///
+/// Only one renewal at a time is within its timeout. Any number of earlier ones may be overdue, and
+/// each of those remains a stray request even if [its response arrives](Self::confirm_late).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Validity {
     /// The TTL of the last confirmed request.
@@ -45,6 +51,12 @@ pub(crate) struct Sent {
     before: Validity,
 }
 
+impl Sent {
+    pub(crate) fn at(self) -> Moment {
+        self.at
+    }
+}
+
 impl Validity {
     /// Starts from a grant whose request was sent at `sent`. A late copy of that request never
     /// shortens the lease (guarantee E2).
@@ -68,6 +80,11 @@ impl Validity {
         self.deadline
     }
 
+    /// Returns when the request was sent from which the deadline counts.
+    pub(crate) fn start(&self, margins: Margins) -> Moment {
+        self.deadline.before(margins.validity(self.span))
+    }
+
     /// Returns the time at which the lock is declared lost, one stop margin before the deadline.
     pub(crate) fn stop_at(&self, margins: Margins) -> Moment {
         self.deadline.before(margins.stop(self.span))
@@ -79,7 +96,7 @@ impl Validity {
         let earlier = self.stray.filter(|stray| at < stray.until);
         self.stray = Some(Stray {
             ttl: earlier.map_or(ttl, |stray| stray.ttl.min(ttl)),
-            until: at.after(STRAY_LIFETIME),
+            until: at.after(STRAY_LIFETIME).max(earlier.map_or(at, |stray| stray.until)),
         });
         let deadline = at.after(margins.validity(ttl));
         if deadline < self.deadline {
@@ -98,7 +115,40 @@ impl Validity {
 
     /// Records that the renewal had no effect.
     pub(crate) fn refute(&mut self, sent: Sent) {
+        let later = *self;
         *self = sent.before;
+        // An overdue renewal has been confirmed in the meantime.
+        if later.deadline > self.deadline {
+            (self.deadline, self.span) = (later.deadline, later.span);
+        }
+    }
+
+    /// Records that the latest renewal is not dropped at its timeout, so the backend may still send
+    /// parts of it.
+    pub(crate) fn keep_waiting(&mut self, sent: Sent) {
+        if let Some(stray) = &mut self.stray {
+            stray.until = stray.until.max(sent.at.after(LONGEST_WAIT + STRAY_LIFETIME));
+        }
+    }
+
+    /// Returns whether confirming an overdue renewal would move the deadline. One that changes the
+    /// TTL never does.
+    pub(crate) fn is_extended_by(&self, sent: Sent, margins: Margins) -> bool {
+        sent.ttl == self.ttl && sent.at.after(margins.validity(self.safe_ttl())) > self.deadline
+    }
+
+    /// Records that an overdue renewal took effect, although others may have been sent since.
+    pub(crate) fn confirm_late(&mut self, sent: Sent, now: Moment, margins: Margins) {
+        // Any later, and the strays that were sent after it could have been forgotten.
+        if now < sent.at.after(LONGEST_WAIT) && self.is_extended_by(sent, margins) {
+            self.span = self.safe_ttl();
+            self.deadline = sent.at.after(margins.validity(self.span));
+        }
+    }
+
+    /// Returns the shortest TTL that the lease has, or may yet be given.
+    fn safe_ttl(&self) -> Ttl {
+        self.stray.map_or(self.ttl, |stray| stray.ttl.min(self.ttl))
     }
 }
 
@@ -153,6 +203,33 @@ mod tests {
         assert_eq!(validity, before);
     }
 
+    /// Covers G6.
+    #[test]
+    fn late_response_extends_the_lease_even_if_the_retry_is_refuted() {
+        let margins = Margins::default();
+        let mut validity = Validity::granted(at(0), ttl(30_000), margins);
+        let overdue = validity.send(at(10_000), ttl(30_000), margins);
+        let retry = validity.send(at(13_500), ttl(30_000), margins);
+        validity.confirm_late(overdue, at(14_000), margins);
+        validity.refute(retry);
+        assert_eq!(validity.deadline(), at(10_000).after(ttl(30_000).validity()));
+    }
+
+    /// Covers G1.
+    #[test]
+    fn late_response_allows_for_a_shorter_ttl_that_was_sent_since() {
+        let (margins, hour) = (Margins::default(), ttl(3_600_000));
+        let mut validity = Validity::granted(at(0), hour, margins);
+        let overdue = validity.send(at(1_000), hour, margins);
+        let _unanswered = validity.send(at(2_000), ttl(100_000), margins);
+        let deadline = validity.deadline();
+        validity.confirm_late(overdue, at(3_000), margins);
+        assert_eq!(validity.deadline(), deadline);
+        let _forgets_the_strays = validity.send(at(70_000), hour, margins);
+        validity.confirm_late(overdue, at(71_000), margins);
+        assert_eq!(validity.deadline(), deadline);
+    }
+
     proptest! {
         /// Covers G1.
         #[test]
@@ -165,27 +242,35 @@ mod tests {
             prop_assert!(true_time <= ms(millis).as_nanos() + u128::from(travel));
         }
 
-        /// For any mix of confirmed, rejected, lost and late renewals with any TTLs, the holder
-        /// stops relying on the lease before it expires in the store.
+        /// For any mix of confirmed, rejected, lost, late and overlapping renewals with any TTLs,
+        /// the holder stops relying on the lease before it expires in the store.
         ///
         /// Covers G1.
         #[test]
         fn validity_never_outlives_the_lease(
             first in 4u64..20_000,
             stray_grant in proptest::option::of(0u64..50_000),
-            steps in proptest::collection::vec((1u64..8_000, 4u64..40_000, 0u8..5, 0u64..50_000), 1..20),
+            steps in proptest::collection::vec(
+                (1u64..8_000, proptest::option::of(4u64..40_000), 0u8..9, 0u64..50_000),
+                1..20,
+            ),
         ) {
             let mut validity = Validity::granted(at(0), ttl(first), Margins::default());
             let mut landings: Vec<(u64, u64)> = vec![(0, first)];
             let mut deadlines = vec![(0, validity.deadline())];
-            let mut now = 0;
+            let (mut now, mut overdue) = (0, Vec::new());
             for (pause, millis, outcome, late) in steps {
+                let millis = millis.unwrap_or(validity.ttl().as_millis());
                 now += pause;
                 if at(now) >= validity.deadline() {
                     break; // the holder sends nothing after its deadline
                 }
                 let sent = validity.send(at(now), ttl(millis), Margins::default());
                 deadlines.push((now, validity.deadline()));
+                // These responses arrive while the new renewal is in flight.
+                for (_, sent) in overdue.extract_if(.., |(answered, _)| *answered <= now) {
+                    validity.confirm_late(sent, at(now), Margins::default());
+                }
                 match outcome {
                     0 | 1 => {
                         landings.push((now, millis));
@@ -193,7 +278,16 @@ mod tests {
                     }
                     2 => validity.refute(sent),
                     3 => landings.push((now, millis)), // applied, but the response was lost
-                    _ => landings.push((now + late, millis)),
+                    4 => landings.push((now + late, millis)),
+                    // A renewal that lands after the deadline might find the lease gone.
+                    _ => {
+                        let landed = now + late / 8;
+                        landings.push((landed, millis));
+                        validity.keep_waiting(sent);
+                        if at(landed) < validity.deadline() {
+                            overdue.push((landed + late % 5_000, sent));
+                        }
+                    }
                 }
                 deadlines.push((now, validity.deadline()));
             }

@@ -14,6 +14,7 @@ use std::time::Duration;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::oneshot;
 
+pub(crate) use self::shard::FULL_BATCH;
 use self::shard::{Admission, Entry, Lane, Position, Request, Shard};
 use crate::clock::{Clock, Moment};
 use crate::error::{Effect, Error, ErrorKind, Result};
@@ -37,6 +38,8 @@ pub(crate) struct Demand<'a> {
     /// The request's key, or any of them for a batch.
     pub(crate) key: Option<&'a LockKey>,
     pub(crate) is_batch: bool,
+    /// How many acquisitions and releases share the request.
+    pub(crate) operations: usize,
     /// A release uses the lane of releases even if it has the priority of a renewal.
     pub(crate) is_release: bool,
     /// The previous try failed.
@@ -52,19 +55,12 @@ impl<'a> Demand<'a> {
             priority,
             key: key.into(),
             is_batch: false,
+            operations: 1,
             is_release,
             is_retry: false,
             since: None,
         }
     }
-}
-
-/// Time that an operation has already spent on an earlier request, which counts towards the timeout
-/// of its next one.
-#[derive(Clone, Copy)]
-pub(crate) struct Delay {
-    pub(crate) since: Moment,
-    pub(crate) took: Duration,
 }
 
 /// Lets other workers run the task that was just woken or spawned.
@@ -79,8 +75,8 @@ pub(crate) fn share_woken_task() {
     }
 }
 
-/// Returns what is left of a timeout after some waiting. At least a tenth remains, so that the
-/// request can still succeed.
+/// Returns a request's time budget: its timeout, less the time that it has already waited for a
+/// store that was not responding. At least a tenth remains, so that the request can still succeed.
 pub(crate) fn rest_of(timeout: Duration, waited: Duration) -> Duration {
     timeout.saturating_sub(waited).max(timeout / 10)
 }
@@ -110,7 +106,10 @@ impl RequestLimiter {
         clock: &'a dyn Clock,
     ) -> Result<Slot<'a>, Box<Ticket<'a>>> {
         let Demand { priority, is_batch, is_retry, since, .. } = demand;
-        let request = Request { priority, is_batch, lanes: self.lanes(demand), timeout, since };
+        let operations =
+            if matches!(priority, Priority::Renewal(_)) { 0 } else { demand.operations };
+        let lanes = self.lanes(demand);
+        let request = Request { priority, is_batch, operations, lanes, timeout, since };
         let now = clock.now();
         let caller = Caller { limiter: self, clock, shard, since: since.unwrap_or(now), is_retry };
         let entered = caller.with_shard(|shard| {
@@ -250,13 +249,11 @@ impl<'a> Slot<'a> {
         self.last_response
     }
 
-    /// Deducts an earlier request's share of the `whole` request timeout.
-    #[inline]
-    pub(crate) fn after(mut self, delay: Option<Delay>, whole: Duration) -> Self {
-        if let Some(delay) = delay {
-            self.timeout = self.timeout.min(rest_of(whole, delay.took));
+    /// Records how many operations the request turns out to have.
+    pub(crate) fn carry(&self, operations: usize) {
+        if let Some((caller, entry)) = self.taken {
+            caller.with_shard(|shard| shard.carry(entry, operations));
         }
-        self
     }
 
     /// Returns when the caller started waiting, if the provider limits its requests.
@@ -355,6 +352,21 @@ mod tests {
             slots.push(limiter.slot(Priority::Release, LIMIT, &clock).await.unwrap());
         }
         assert_eq!(clock.now().since(began), LIMIT, "they did not wait");
+    }
+
+    /// Holders could otherwise never finish their work, and would renew for ever.
+    #[tokio::test(start_paused = true)]
+    async fn renewals_do_not_starve_other_requests() {
+        let (limiter, clock) = (RequestLimiter::new(10), TokioClock::new());
+        let mut slots = Vec::new();
+        for priority in [Priority::Renewal(Moment::NEVER); 8].into_iter().chain([Priority::Other]) {
+            slots.push(limiter.slot(priority, LIMIT, &clock).await.unwrap());
+        }
+        assert!(limiter.slot(Priority::Other, LIMIT, &clock).await.is_err());
+
+        let mut requests = [Priority::Renewal(Moment::NEVER); 100];
+        requests[1] = Priority::Other;
+        assert_eq!(order(1, &requests).await[9], Priority::Other);
     }
 
     /// A burst of a thousand requests is delayed for as long as necessary, but none fails.

@@ -12,6 +12,14 @@ use crate::clock::Moment;
 /// so its slot is given to another request.
 pub(super) const ABANDON_AFTER_TIMEOUTS: u32 = 3;
 
+/// How often renewals may fill all slots before one other request gets its turn.
+/// Holders that cannot finish their work would otherwise keep the renewals coming for ever.
+const MAX_OVERTAKING_ROUNDS: usize = 8;
+
+/// The size of a full batch of acquisitions and releases. With larger ones, the client and the
+/// store would take turns instead of working in parallel.
+pub(crate) const FULL_BATCH: usize = 32;
+
 /// A set of requests that tend to hang together, and so may use only part of the slots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Lane {
@@ -30,6 +38,8 @@ pub(super) enum Lane {
 pub(super) struct Request {
     pub(super) priority: Priority,
     pub(super) is_batch: bool,
+    /// Zero for renewals, which no backlog of other operations may hold up.
+    pub(super) operations: usize,
     pub(super) lanes: [Option<Lane>; 2],
     pub(super) timeout: Duration,
     /// When the caller started waiting for an earlier request for the same key, if it did.
@@ -63,7 +73,13 @@ struct Usage {
 
 pub(super) struct Shard {
     max: usize,
-    in_flight: BTreeMap<Entry, [Option<Lane>; 2]>,
+    in_flight: BTreeMap<Entry, Request>,
+    /// How many operations those requests have.
+    operations: usize,
+    /// How many of the requests are neither renewals nor releases.
+    others: usize,
+    /// How many renewals in a row have been admitted while one of those was waiting.
+    overtaken: usize,
     usage: BTreeMap<Lane, Usage>,
     /// The requests that wait for a slot.
     queue: Queue,
@@ -76,13 +92,23 @@ pub(super) struct Shard {
 impl Shard {
     pub(super) fn new(max: usize) -> Self {
         let (in_flight, usage, queue, blocked) = Default::default();
-        Self { max, in_flight, usage, queue, blocked, last: 0 }
+        Self {
+            max,
+            in_flight,
+            operations: 0,
+            others: 0,
+            overtaken: 0,
+            usage,
+            queue,
+            blocked,
+            last: 0,
+        }
     }
 
     /// Takes a slot if the request does not have to wait.
     pub(super) fn try_enter(&mut self, request: Request, now: Moment) -> Option<Admission> {
         let is_free = self.queue.waiting.is_empty()
-            && self.has_free_slot(request.priority)
+            && self.has_room(request)
             && self.full_lane(request).is_none();
         is_free.then(|| (self.begin(request, now), self.queue.last_response))
     }
@@ -148,7 +174,7 @@ impl Shard {
         }
         while let Some((from, position, request)) = self.next() {
             let full = self.full_lane(request);
-            if full.is_none() && !self.has_free_slot(request.priority) {
+            if full.is_none() && !self.has_room(request) {
                 break;
             }
             let Some((admitted, last_response)) = self.take(from, position) else { break };
@@ -175,6 +201,12 @@ impl Shard {
 
     /// Finds the first waiting request, ignoring the queues of full lanes.
     fn next(&self) -> Option<(Option<Lane>, Position, Request)> {
+        if self.others == 0
+            && self.overtaken >= MAX_OVERTAKING_ROUNDS.saturating_mul(self.max)
+            && let Some((position, request)) = self.first_other()
+        {
+            return Some((None, position, request));
+        }
         let queues =
             self.open_lanes().map(|(lane, queue)| (Some(lane), queue)).chain([(None, &self.queue)]);
         let heads = queues.filter_map(|(lane, queue)| {
@@ -182,6 +214,11 @@ impl Shard {
             Some((lane, *position, *request))
         });
         heads.min_by_key(|(_, position, _)| *position)
+    }
+
+    fn first_other(&self) -> Option<(Position, Request)> {
+        let mut others = self.queue.waiting.range((Priority::Other, 0)..);
+        others.next().map(|(position, (request, _))| (*position, *request))
     }
 
     /// Removes a request from a lane's queue, or from the main queue if `from` is `None`.
@@ -200,9 +237,26 @@ impl Shard {
     }
 
     /// A fifth of the slots is reserved for renewals and releases.
-    fn has_free_slot(&self, priority: Priority) -> bool {
-        let is_excluded = priority == Priority::Other && self.max > 1;
-        self.in_flight.len() + if is_excluded { self.max.div_ceil(5) } else { 0 } < self.max
+    ///
+    /// The same limits apply to the operations in batches, or a burst would queue in the network
+    /// and time out there. However small they are, four full batches fit, and a fifth for releases.
+    fn has_room(&self, request: Request) -> bool {
+        let (slots, batches) = match request.priority {
+            Priority::Other => ((self.max - self.max.div_ceil(5)).max(1), 4),
+            Priority::Release => (self.max, 5),
+            Priority::Renewal(_) => return self.in_flight.len() < self.max,
+        };
+        // A holder's other requests must get through even if renewals never leave it their slots.
+        (self.in_flight.len() < slots || self.others == 0 && self.in_flight.len() < self.max)
+            && self.operations + request.operations <= slots.max(batches * FULL_BATCH)
+    }
+
+    /// Corrects the number of operations of an in-flight request.
+    pub(super) fn carry(&mut self, entry: Entry, operations: usize) {
+        if let Some(request) = self.in_flight.get_mut(&entry) {
+            self.operations += operations;
+            self.operations -= std::mem::replace(&mut request.operations, operations);
+        }
     }
 
     fn full_lane(&self, request: Request) -> Option<Lane> {
@@ -223,7 +277,14 @@ impl Shard {
     fn begin(&mut self, request: Request, now: Moment) -> Entry {
         self.last += 1;
         let entry = (now.after(request.timeout.saturating_mul(ABANDON_AFTER_TIMEOUTS)), self.last);
-        self.in_flight.insert(entry, request.lanes);
+        self.in_flight.insert(entry, request);
+        self.others += usize::from(request.priority == Priority::Other);
+        self.overtaken = match request.priority {
+            Priority::Renewal(_) if self.first_other().is_some() => self.overtaken + 1,
+            Priority::Release => self.overtaken,
+            _ => 0,
+        };
+        self.operations += request.operations;
         for lane in request.lanes.into_iter().flatten() {
             let unused = Usage { in_flight: 0, last_response: request.since.unwrap_or(now) };
             self.usage.entry(lane).or_insert(unused).in_flight += 1;
@@ -233,7 +294,12 @@ impl Shard {
 
     /// Forgets an in-flight request and returns its lanes, or none if it was already abandoned.
     fn end(&mut self, entry: Entry) -> [Option<Lane>; 2] {
-        let lanes = self.in_flight.remove(&entry).unwrap_or_default();
+        let Some(Request { priority, lanes, operations, .. }) = self.in_flight.remove(&entry)
+        else {
+            return [None; 2];
+        };
+        self.operations -= operations;
+        self.others -= usize::from(priority == Priority::Other);
         for lane in lanes.into_iter().flatten() {
             match self.usage.get_mut(&lane) {
                 Some(usage) if usage.in_flight > 1 => usage.in_flight -= 1,

@@ -191,6 +191,8 @@ pub struct ProviderConfig {
     pub(super) ttl: Option<Duration>,
     #[cfg_attr(feature = "serde", serde(default, deserialize_with = "read::time"))]
     pub(super) wait: Option<Duration>,
+    #[cfg_attr(feature = "serde", serde(default, deserialize_with = "read::time"))]
+    pub(super) request_timeout: Option<Duration>,
     /// The file that `url` was read from.
     #[cfg_attr(feature = "serde", serde(skip))]
     pub(super) url_file: Option<PathBuf>,
@@ -203,7 +205,8 @@ impl ProviderConfig {
     ///
     /// The URL is not parsed until the [registry](crate::registry::ProviderRegistry) connects.
     pub fn new(url: impl Into<String>) -> Self {
-        Self { url: url.into(), ttl: None, wait: None, url_file: None, credentials: None }
+        let (ttl, wait, request_timeout, url_file, credentials) = Default::default();
+        Self { url: url.into(), ttl, wait, request_timeout, url_file, credentials }
     }
 
     /// Replaces the URL, keeping all other settings and the source of credentials.
@@ -235,6 +238,13 @@ impl ProviderConfig {
         self
     }
 
+    /// Sets the client's [request timeout](ClientBuilder::request_timeout).
+    #[must_use]
+    pub fn with_request_timeout(mut self, limit: Duration) -> Self {
+        self.request_timeout = Some(limit);
+        self
+    }
+
     /// Sets a source of credentials, which replace those in the URL or its file.
     #[must_use]
     pub fn with_credentials(mut self, source: CredentialSource) -> Self {
@@ -257,6 +267,11 @@ impl ProviderConfig {
         self.wait
     }
 
+    /// Returns the request timeout, if set.
+    pub fn request_timeout(&self) -> Option<Duration> {
+        self.request_timeout
+    }
+
     /// Parses the URL, and attaches the source of its credentials.
     pub(super) fn provider_url(&self) -> Result<ProviderUrl> {
         let url = ProviderUrl::parse(&self.url)?;
@@ -276,6 +291,9 @@ impl ProviderConfig {
         if let Some(wait) = self.wait {
             builder = builder.wait_at_most(wait);
         }
+        if let Some(limit) = self.request_timeout {
+            builder = builder.request_timeout(limit);
+        }
         builder
     }
 }
@@ -284,7 +302,8 @@ impl fmt::Debug for ProviderConfig {
     /// Omits the URL, which may contain a password.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut shown = f.debug_struct("ProviderConfig");
-        shown.field("ttl", &self.ttl).field("wait", &self.wait).finish_non_exhaustive()
+        shown.field("ttl", &self.ttl).field("wait", &self.wait);
+        shown.field("request_timeout", &self.request_timeout).finish_non_exhaustive()
     }
 }
 

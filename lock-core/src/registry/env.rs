@@ -8,7 +8,7 @@ use crate::error::{Error, Result};
 use crate::text::{self, tidy};
 
 /// The per-provider settings, as variable name suffixes.
-const SETTINGS: [&str; 4] = ["url", "url_file", "ttl", "wait"];
+const SETTINGS: [&str; 5] = ["url", "url_file", "ttl", "wait", "request_timeout"];
 
 impl LocksConfig {
     /// Creates a configuration from the environment. See [`with_env`](LocksConfig::with_env) for
@@ -66,6 +66,7 @@ impl LocksConfig {
     /// | `LOCK_<NAME>_URL_FILE` | the same, reading the URL from a file such as a mounted secret; its user and password are reread after a rejected login |
     /// | `LOCK_<NAME>_TTL`, such as `30s` | sets the provider's default TTL |
     /// | `LOCK_<NAME>_WAIT`, such as `5s` | sets how long its acquisitions wait |
+    /// | `LOCK_<NAME>_REQUEST_TIMEOUT`, such as `5s` | sets its [request timeout](crate::ClientBuilder::request_timeout) |
     /// | `LOCK_DEFAULT` | sets the default provider |
     /// | any other `LOCK_<NAME>_…` for a configured provider | is rejected |
     /// | any other variable, even if it starts with `LOCK_` | is ignored |
@@ -117,7 +118,7 @@ impl LocksConfig {
     /// | a provider has an unknown variable | the known variables |
     /// | a URL is empty, or its file cannot be read | the variable's name |
     /// | a variable is set twice with different capitalization | its name |
-    /// | a TTL or wait is not a duration | its name |
+    /// | a TTL, wait or timeout is not a duration | its name |
     /// | the result does not pass [`check`](LocksConfig::check) | what is wrong |
     ///
     /// # Examples
@@ -188,6 +189,9 @@ impl LocksConfig {
             "url" | "url_file" => {}
             "ttl" => provider.ttl = time(variable, values)?.or(provider.ttl),
             "wait" => provider.wait = time(variable, values)?.or(provider.wait),
+            "request_timeout" => {
+                provider.request_timeout = time(variable, values)?.or(provider.request_timeout);
+            }
             _ if is_from_kubernetes(setting, values) => {}
             _ => {
                 let known =

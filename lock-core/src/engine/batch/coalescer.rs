@@ -19,13 +19,9 @@ use super::member::Entry;
 use crate::backend::BatchOperation;
 use crate::clock::Moment;
 use crate::engine::Engine;
-use crate::limiter::share_woken_task;
+use crate::limiter::{FULL_BATCH, share_woken_task};
 use crate::mutex;
 use crate::value::LockKey;
-
-/// The size at which a gathering is sent. With larger batches, the client and the store would take
-/// turns instead of working in parallel.
-const FULL: usize = 32;
 
 /// How many outstanding operations make the next one gather, and how many recent requests hold a
 /// gathering back. Two keep the store busy while the client handles a response.
@@ -101,7 +97,7 @@ impl Traffic {
         self.operations += 1;
         let Gathering { entries, sender } = &mut self.gatherings[entry.kind() as usize];
         entries.push(entry);
-        if entries.len() == FULL {
+        if entries.len() == FULL_BATCH {
             Added::Filled(std::mem::take(entries))
         } else if sender.is_none() {
             Added::Opened(Arc::clone(sender.insert(Arc::default())))
@@ -131,7 +127,7 @@ impl Traffic {
     /// Adds the entries of the other gathering, if they fit.
     pub(super) fn top_up(&mut self, entries: &mut Vec<Entry>) {
         for other in &mut self.gatherings {
-            if entries.len() + other.entries.len() <= FULL {
+            if entries.len() + other.entries.len() <= FULL_BATCH {
                 entries.append(&mut other.entries);
             }
         }

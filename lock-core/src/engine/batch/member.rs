@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::oneshot;
+use tracing::Span;
 
 use super::coalescer::{Kind, TrafficId};
 use super::{Outcome, sender};
@@ -11,7 +12,7 @@ use crate::backend::{BatchOperation, BatchResponse, Claim, Verb, timed_out};
 use crate::clock::Moment;
 use crate::engine::Bound;
 use crate::error::{Effect, Error, ErrorKind};
-use crate::limiter::{Delay, rest_of};
+use crate::limiter::rest_of;
 use crate::mutex;
 use crate::observe::RequestOutcome;
 use crate::value::LockKey;
@@ -45,6 +46,20 @@ pub(super) struct Entry {
     pub(super) joined: Moment,
     progress: Arc<Mutex<Progress>>,
     report: oneshot::Sender<Report>,
+    /// The operation's own `request` span, in its caller's trace.
+    span: Span,
+}
+
+/// Tells a batch that has been sent whether a member is still waiting.
+pub(super) struct Presence {
+    progress: Arc<Mutex<Progress>>,
+    pub(super) span: Span,
+}
+
+impl Presence {
+    pub(super) fn has_left(&self) -> bool {
+        matches!(*mutex::lock(&self.progress), Progress::Withdrawn)
+    }
 }
 
 impl Entry {
@@ -65,23 +80,23 @@ impl Entry {
         at: Moment,
         last_response: Moment,
         whole: Duration,
-    ) -> Option<(BatchOperation, oneshot::Sender<Report>)> {
+    ) -> Option<(BatchOperation, (oneshot::Sender<Report>, Presence))> {
         let mut progress = mutex::lock(&self.progress);
         if matches!(*progress, Progress::Withdrawn) || self.prepare.is_some_and(|ready| !ready()) {
             return None;
         }
         let timeout = rest_of(whole, at.since(self.joined.max(last_response)));
         *progress = Progress::Sent { at, timeout };
-        Some((self.operation, self.report))
+        drop(progress);
+        Some((self.operation, (self.report, Presence { progress: self.progress, span: self.span })))
     }
 }
 
 /// The result of a coalesced operation.
 pub(crate) struct Reply {
     pub(crate) outcome: Outcome<BatchResponse>,
-    /// The time just before the batch was sent, or else when the operation joined it, and how long
-    /// the batch took.
-    pub(crate) delay: Delay,
+    /// The time just before the batch was sent, or else when the operation joined it.
+    pub(crate) since: Moment,
 }
 
 /// An operation that has joined a batch. Dropping it affects no other member.
@@ -100,7 +115,7 @@ pub(crate) struct Member<'a> {
 impl Bound {
     /// Adds an acquire request to a batch, or returns `None` if it should be sent individually.
     pub(crate) fn acquire_in_batch<'a>(&'a self, stray: &'a mut bool) -> Option<Member<'a>> {
-        self.join_batch(BatchOperation::Acquire, || None, stray)
+        self.join_batch(Verb::TryAcquire, BatchOperation::Acquire, || None, stray)
     }
 
     /// Likewise for a release. The closure from `prepare` runs just before the batch is sent, and
@@ -110,7 +125,7 @@ impl Bound {
         prepare: impl FnOnce() -> Prepare,
         stray: &'a mut bool,
     ) -> Option<Member<'a>> {
-        self.join_batch(BatchOperation::Release, || Some(prepare()), stray)
+        self.join_batch(Verb::Release, BatchOperation::Release, || Some(prepare()), stray)
     }
 
     /// Returns whether an operation might join a batch. This is cheap.
@@ -120,13 +135,14 @@ impl Bound {
 
     fn join_batch<'a>(
         &'a self,
+        verb: Verb,
         operation: fn(Claim) -> BatchOperation,
         prepare: impl FnOnce() -> Option<Prepare>,
         stray: &'a mut bool,
     ) -> Option<Member<'a>> {
         let engine = &self.engine;
         let id = engine.traffic_id(self.key())?;
-        let joined = engine.clock.now();
+        let (joined, span) = (engine.clock.now(), engine.span(verb, self.key()));
         let (kind, added, progress, report) = engine.coalescer.with(id, |traffic| {
             traffic.admits(self.key()).then(|| {
                 let (sender, report) = oneshot::channel();
@@ -137,14 +153,11 @@ impl Bound {
                     joined,
                     progress: Arc::clone(&progress),
                     report: sender,
+                    span: span.clone(),
                 };
                 (entry.kind(), traffic.add(entry), progress, report)
             })
         })?;
-        let verb = match kind {
-            Kind::Acquire => Verb::TryAcquire,
-            Kind::Release => Verb::Release,
-        };
         let member =
             Member { bound: self, id, verb, joined, progress, report, stray, has_left: false };
         sender::spawn(engine, id, kind, added);
@@ -179,20 +192,19 @@ impl Member<'_> {
             }
         };
         let (sent, now) = (self.leave(), engine.clock.now());
-        let took = sent.map_or(Duration::ZERO, |sent| now.since(sent));
         let (outcome, event, stray) = match received {
             Some(Some(Report { outcome, event, stray })) => (outcome, event, stray),
             Some(None) => (Outcome::Unconfirmed, RequestOutcome::Dropped, true),
             None => {
                 let error = match sent {
-                    Some(_) => timed_out(took),
+                    Some(sent) => timed_out(now.since(sent)),
                     None => not_sent(now.since(self.joined)),
                 };
                 (Outcome::Failed(error), RequestOutcome::Failed(ErrorKind::Unavailable), true)
             }
         };
         self.record(sent, event, stray);
-        Reply { outcome, delay: Delay { since: sent.unwrap_or(self.joined), took } }
+        Reply { outcome, since: sent.unwrap_or(self.joined) }
     }
 
     /// Leaves the batch, and returns when the operation was sent, if it was.

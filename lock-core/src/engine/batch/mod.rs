@@ -12,7 +12,7 @@ mod sender;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
-use tracing::Instrument as _;
+use tracing::{Instrument as _, Span};
 
 pub(crate) use self::coalescer::Coalescer;
 pub(crate) use self::member::Reply;
@@ -67,6 +67,11 @@ fn mismatch() -> Error {
         .with_effect(Effect::Unknown)
 }
 
+/// Checks that a batch of `claims` operations has returned exactly one result for each.
+pub(crate) fn one_each<T>(responses: Vec<T>, claims: usize) -> Result<Vec<T>> {
+    if responses.len() == claims { Ok(responses) } else { Err(mismatch()) }
+}
+
 impl Engine {
     /// Returns a key's route, or `None` if the backend has no batches.
     pub(crate) fn route(&self, key: &LockKey) -> Option<Route> {
@@ -79,18 +84,21 @@ impl Engine {
         catch_unwind(AssertUnwindSafe(|| self.provider.as_renew_batch().map(ask))).ok()?
     }
 
-    /// Sends a batch of `claims` operations like any other request, and returns exactly one result
-    /// for each.
+    /// Sends a batch of `claims` operations like any other request. Its span follows from those of
+    /// its `members`.
     pub(super) async fn send_batch<T, F: Future<Output = Result<Vec<Option<T>>>>>(
         &self,
         verb: &'static str,
         claims: usize,
+        members: impl Iterator<Item = &Span>,
         limit: Duration,
         send: impl FnMut(bool) -> F,
     ) -> Result<Vec<Option<T>>> {
         let provider = self.provider.info().name();
         let span = tracing::trace_span!("request", verb, claims, provider);
-        let responses = self.send(limit, send).instrument(span).await?;
-        if responses.len() == claims { Ok(responses) } else { Err(mismatch()) }
+        for member in members {
+            span.follows_from(member);
+        }
+        self.send(limit, send).instrument(span).await
     }
 }

@@ -9,8 +9,8 @@ use std::task::Poll;
 use tokio::sync::Notify;
 
 use super::coalescer::{Added, Kind, TrafficId};
-use super::member::{Entry, Report};
-use super::{Outcome, mismatch, request_outcome};
+use super::member::{Entry, Presence, Report};
+use super::{Outcome, mismatch, one_each, request_outcome};
 use crate::backend::{BatchOperation, BatchResponse};
 use crate::engine::Engine;
 use crate::error::{Effect, Error, ErrorKind, Result};
@@ -31,7 +31,8 @@ pub(super) fn spawn(engine: &Arc<Engine>, id: TrafficId, kind: Kind, added: Adde
             tokio::spawn(async move {
                 let Some(oldest) = entries.first() else { return };
                 let (key, since) = (oldest.key().clone(), Some(oldest.joined));
-                if let Ok(slot) = engine.enter(Demand { since, ..demand(kind, &key) }).await {
+                let demand = Demand { since, operations: entries.len(), ..demand(kind, &key) };
+                if let Ok(slot) = engine.enter(demand).await {
                     send(&engine, id, slot, entries).await;
                 }
             });
@@ -119,17 +120,28 @@ async fn let_ready_tasks_run() {
 async fn send(engine: &Engine, id: TrafficId, mut slot: Slot<'_>, entries: Vec<Entry>) {
     let (now, timeout) = (engine.clock.now(), engine.request_timeout);
     let depart = |entry: Entry| entry.depart(now, slot.last_response(), timeout);
-    let (operations, mut members): (Vec<_>, Vec<_>) =
+    let (operations, (mut members, presences)): (Vec<_>, (Vec<_>, Vec<_>)) =
         entries.into_iter().filter_map(depart).unzip();
     if operations.is_empty() {
         return;
     }
     let _in_flight = engine.coalescer.begin(id, 0, now);
-    let mut is_repeated = false;
+    slot.carry(operations.len());
+    let (mut is_repeated, mut is_first, operations) = (false, true, &*operations);
     let request = |stray| {
         is_repeated |= stray;
-        apply(engine, &operations)
+        // The undo of a member that has left blocks its request only for a limited time (guarantee
+        // U1), so the others continue individually.
+        let is_stale = !std::mem::take(&mut is_first) && presences.iter().any(Presence::has_left);
+        async move {
+            if is_stale {
+                Ok(vec![None; operations.len()])
+            } else {
+                apply(engine, operations).await
+            }
+        }
     };
+    let spans = presences.iter().map(|presence| &presence.span).collect::<Vec<_>>().into_iter();
     let all_left = async {
         for member in &mut members {
             member.closed().await;
@@ -137,7 +149,7 @@ async fn send(engine: &Engine, id: TrafficId, mut slot: Slot<'_>, entries: Vec<E
     };
     let responses = tokio::select! {
         biased;
-        responses = engine.send_batch("batch", operations.len(), timeout, request) => responses,
+        responses = engine.send_batch("batch", operations.len(), spans, timeout, request) => responses,
         () = all_left => return,
     };
     slot.record(&responses);
@@ -160,7 +172,7 @@ async fn apply(engine: &Engine, batch: &[BatchOperation]) -> Result<Vec<Option<B
         let error = Error::new(ErrorKind::Unsupported, "the store no longer supports batches");
         return Err(error.with_effect(Effect::NotApplied));
     };
-    let responses = store.apply_batch(batch).await?;
+    let responses = one_each(store.apply_batch(batch).await?, batch.len())?;
     let fits = |(operation, response): (&BatchOperation, &Option<BatchResponse>)| {
         let is_release = matches!(operation, BatchOperation::Release(_));
         response.is_none_or(|response| (response == BatchResponse::Released) == is_release)

@@ -107,7 +107,11 @@ async fn hung_key_shard_or_batch_delays_no_other() {
         assert!(time_to_acquire(&locks).await <= ROUND_TRIP + HELD_BACK, "{prefix}");
         let unharmed = if prefix == "late" { 2 } else { 0 };
         assert_eq!(failed(&finish(hung).await).len(), count - unharmed);
-        assert!(began.elapsed() <= SECOND * 22 / 10 + HELD_BACK, "{prefix}: {:?}", began.elapsed());
+        // Only the stuck keys get a response to their batch, after which their timeout starts
+        // again.
+        let answered = if prefix == "stuck" { SECOND } else { Duration::ZERO };
+        let limit = answered + SECOND * 22 / 10 + HELD_BACK;
+        assert!(began.elapsed() <= limit, "{prefix}: {:?}", began.elapsed());
     }
 }
 

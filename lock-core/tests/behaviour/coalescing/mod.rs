@@ -231,3 +231,37 @@ async fn each_member_reports_its_own_request() {
     assert_eq!(next(), (Verb::TryAcquire, RequestOutcome::Granted, ROUND_TRIP));
     assert_eq!(next(), (Verb::Release, RequestOutcome::Released, ROUND_TRIP));
 }
+
+/// Covers T4.
+#[tokio::test(start_paused = true)]
+async fn batches_count_by_their_operations() {
+    let (store, locks) = client(256);
+    store.state().trouble = Some(Trouble::ArrivesAfter(SECOND));
+    let acquiring = start(&locks, "k", 2_000);
+    sleep(SECOND / 2).await;
+    let in_flight: usize = store.state().batches.iter().map(Vec::len).sum();
+    assert!((128..=256).contains(&in_flight), "{in_flight}");
+    assert_eq!(failed(&finish(acquiring).await), []);
+}
+
+/// Covers T4.
+#[tokio::test(start_paused = true)]
+async fn answered_batch_does_not_use_up_the_timeout_of_a_skipped_member() {
+    let (store, locks) = client(256);
+    store.state().trouble = Some(Trouble::ArrivesAfter(SECOND));
+    let (began, _first) = (Instant::now(), start(&locks, "k", 5));
+    assert_eq!(failed(&finish(start(&locks, "stuck", 1)).await), [(0, ErrorKind::Unavailable)]);
+    assert!(began.elapsed() >= 3 * SECOND, "{:?}", began.elapsed());
+}
+
+/// Covers T4, U1.
+#[tokio::test(start_paused = true)]
+async fn batch_is_not_resent_after_a_member_has_left() {
+    let (store, locks) = client(256);
+    store.state().trouble = Some(Trouble::DisconnectsAfterCommit);
+    let mut acquiring = start(&locks, "k", 10);
+    sleep(ONE_WAY).await;
+    acquiring.pop().unwrap().abort();
+    assert_eq!(failed(&finish(acquiring).await), []);
+    assert_eq!(store.state().batches.len(), 1);
+}
