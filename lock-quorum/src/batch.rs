@@ -12,10 +12,10 @@ use lock_core::{Error, LockKey, Result};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
 use crate::campaign::{Campaign, Participation};
-use crate::coordinator::LATE_RESPONSE_TIMEOUT;
 use crate::divergent::Divergent;
 use crate::members::Members;
 use crate::orphans::release_orphans;
+use crate::strays::Sent;
 
 /// One node's results, in the same order as the claims.
 type Grants = Vec<Option<Grant>>;
@@ -52,7 +52,11 @@ pub(crate) async fn renew(
         let first = token(&responses.first()?.1)?;
         responses.iter().all(|(_, grants)| token(grants) == Some(first)).then(|| Grant::new(first))
     };
-    Ok((0..claims.len()).map(agreed).collect())
+    let grants: Grants = (0..claims.len()).map(agreed).collect();
+    for (claim, _) in claims.iter().zip(&grants).filter(|(_, grant)| grant.is_some()) {
+        members.strays.confirm(claim, claim.ttl());
+    }
+    Ok(grants)
 }
 
 /// Returns the results of the first majority to respond, each with its node index.
@@ -69,10 +73,14 @@ async fn send_to_all(
         >= majority;
     let (reply, mut replies) = unbounded_channel();
     // Spawn tasks, so that slow nodes still renew their leases after a majority has responded.
+    let mut asked = 0;
     for node in (0..participation.len())
         .filter(|node| participation[*node] != Participation::Skipped || !enough)
     {
-        tokio::spawn(send(Arc::clone(members), node, Arc::clone(&claims), reply.clone()));
+        let record = |claim: &Claim| members.strays.send(claim, claim.ttl(), node, &members.clock);
+        let sent = claims.iter().map(record).collect();
+        tokio::spawn(send(Arc::clone(members), node, Arc::clone(&claims), sent, reply.clone()));
+        asked += 1;
     }
     drop(reply);
     let (mut responses, mut errors) = (Vec::new(), Vec::new());
@@ -82,46 +90,60 @@ async fn send_to_all(
             Some((node, Err(error))) => errors.push((node, error)),
             None => return Err(members.failure(errors)),
         }
+        if asked - errors.len() < majority {
+            return Err(members.failure(errors));
+        }
     }
     Ok(responses)
 }
 
-/// Sends the batch to one node and reports back within the node timeout. A later response is still
-/// used to learn which claims the node has lost.
+/// Sends the batch to one node. After the node timeout the node counts as unhealthy, but its
+/// response may still complete a majority (guarantee G6).
 async fn send(
     members: Arc<Members>,
     node: usize,
     claims: Arc<[Claim]>,
+    sent: Vec<Sent>,
     reply: UnboundedSender<(usize, Result<Grants>)>,
 ) {
-    let (mut request, mut is_over) = (pin!(request(&members, node, &claims)), false);
+    let (mut request, mut is_over) = (pin!(request(&members, node, &claims, sent)), false);
     let in_time = async {
         let response = request.as_mut().await;
         is_over = true;
         response
     };
-    let response = limited(&*members.clock, members.node_timeout, in_time).await;
+    let mut response = limited(&*members.clock, members.node_timeout, in_time).await;
     members.record_health(node, &response);
-    let _ = reply.send((node, response));
-    drop(reply);
     if !is_over {
-        members.record_health(node, &request.await);
+        response = request.await;
+        members.record_health(node, &response);
     }
+    let _ = reply.send((node, response));
 }
 
-async fn request(members: &Members, node: usize, claims: &[Claim]) -> Result<Grants> {
+async fn request(
+    members: &Members,
+    node: usize,
+    claims: &[Claim],
+    mut sent: Vec<Sent>,
+) -> Result<Grants> {
     let response = async {
         match members.nodes[node].provider.as_renew_batch() {
             Some(batches) => batches.renew_batch(claims).await,
             None => Ok(Vec::new()),
         }
     };
-    let limit = members.node_timeout.saturating_add(LATE_RESPONSE_TIMEOUT);
-    let grants = match limited(&*members.clock, limit, response).await {
+    let limit = claims.iter().map(|claim| members.renewal_limit(claim.ttl())).min();
+    let response = limited(&*members.clock, limit.unwrap_or_default(), response).await;
+    sent.iter_mut().for_each(|sent| sent.record(&response));
+    let mut grants = match response {
         Ok(grants) if grants.len() == claims.len() => grants,
         Err(error) if error.is_unavailable() => return Err(error),
         _ => vec![None; claims.len()], // the node may still accept individual renewals
     };
+    for (grant, sent) in grants.iter_mut().zip(sent) {
+        grant.take_if(|_| sent.is_undercut);
+    }
     for (claim, _) in claims.iter().zip(&grants).filter(|(_, grant)| grant.is_none()) {
         members.unconfirmed.add(claim, members.clock.now());
     }

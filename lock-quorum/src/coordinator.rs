@@ -13,15 +13,26 @@ use tokio::sync::futures::Notified;
 use crate::campaign::{Campaign, Command, Request, Response};
 use crate::members::{Members, Orphan};
 use crate::node::{Pending, Replies, Reply};
-use lock_core::backend::{Attempt, Busy, Claim, Effect, Release, Renewal, limited};
+use crate::strays::{self, Sent};
+use lock_core::__private::Silence;
+use lock_core::backend::{Attempt, Busy, Claim, Effect, Release, Renewal, Ttl, limited};
 use lock_core::{Error, ErrorKind, Result};
 
 /// How long to keep waiting for a response after the node timeout.
 ///
 /// A request with no response could take effect at any time. Without this extra wait, one slow
 /// release would stop the claim from ever acquiring on that node again. If a second node out of
-/// three were unreachable, the claim could then never be granted.
+/// three were unreachable, the claim could then never be granted. An operation that lacks a
+/// majority waits for these responses too.
+///
+/// It ends before the client's default timeout, so that the error can say which nodes are missing.
 pub(crate) const LATE_RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Returns the same for a renewal, which may take a third of the TTL (guarantee G6). The request is
+/// dropped soon after that, which is how some backends notice a dead connection.
+pub(crate) fn late_renewal_timeout(ttl: Ttl) -> Duration {
+    (ttl.as_duration() / 5 * 2).clamp(LATE_RESPONSE_TIMEOUT, Release::TOMBSTONE)
+}
 
 /// A claim and its campaign, shared by the current operation and the listeners of earlier ones.
 pub(crate) struct Coordinator {
@@ -178,13 +189,16 @@ impl Coordinator {
             pause = pause.saturating_mul(2);
             let listener = Listener::new(Arc::clone(self));
             let requests = self.campaign().release_again();
-            responses.extend(requests.into_iter().map(|request| self.send(request)));
+            // Nobody is waiting, and a slow node would otherwise be asked for the whole TTL.
+            let send = |request| self.send_within(request, Silence::LONGEST_RESPONSE);
+            responses.extend(requests.into_iter().map(send));
             listener.process_all(&mut responses).await;
         }
     }
 
-    /// Waits, for at most the node timeout, until a majority is ready for an attempt. Releases from
-    /// earlier attempts may still be in flight.
+    /// Waits until a majority is ready for an attempt, since releases from earlier attempts may
+    /// still be in flight. After the node timeout, it waits only while the attempt would have no
+    /// chance.
     pub(crate) async fn wait_until_ready(&self) {
         let Members { nodes, clock, node_timeout, .. } = &*self.members;
         let is_healthy = |node: usize| nodes[node].is_healthy();
@@ -192,28 +206,48 @@ impl Coordinator {
         if !must_wait() {
             return;
         }
-        let mut time_is_up = pin!(clock.sleep(*node_timeout));
+        let (mut time_is_up, mut is_late) = (pin!(clock.sleep(*node_timeout)), false);
         loop {
             let mut progress = pin!(self.progress.notified());
             progress.as_mut().enable();
-            if !must_wait() {
+            if !must_wait() || is_late && !self.campaign().is_barred_for_now() {
                 return;
             }
             tokio::select! {
                 biased;
                 () = progress => {}
-                () = &mut time_is_up => return,
+                () = &mut time_is_up, if !is_late => is_late = true,
             }
         }
     }
 
     /// Sends a request to one node.
     pub(crate) fn send(self: &Arc<Self>, request: Request) -> Pending<(Request, Reply)> {
-        let this = Arc::clone(self);
+        let late = match request.command {
+            Command::Renew(ttl) => late_renewal_timeout(ttl),
+            _ => LATE_RESPONSE_TIMEOUT,
+        };
+        self.send_within(request, late)
+    }
+
+    /// Sends a request, and waits for `late` beyond the node timeout.
+    fn send_within(
+        self: &Arc<Self>,
+        request: Request,
+        late: Duration,
+    ) -> Pending<(Request, Reply)> {
+        let (this, Members { strays, clock, .. }) = (Arc::clone(self), &*self.members);
+        let sent = match request.command {
+            Command::Renew(ttl) => Some(strays.send(&self.claim, ttl, request.node, clock)),
+            _ => None,
+        };
         Box::pin(async move {
             let Members { clock, node_timeout, .. } = &*this.members;
             let asking = Arc::clone(&this);
-            let mut call = Box::pin(async move { asking.execute(request).await });
+            let mut call = Box::pin(async move {
+                let limit = asking.members.node_timeout.saturating_add(late);
+                limited(&*asking.members.clock, limit, asking.execute(request, sent)).await
+            });
             let mut is_over = false;
             let in_time = async {
                 let response = call.as_mut().await;
@@ -225,9 +259,7 @@ impl Coordinator {
             match response {
                 Response::Failed { error, .. } if !is_over => {
                     let rest = Box::pin(async move {
-                        let clock = &*this.members.clock;
-                        let response = limited(clock, LATE_RESPONSE_TIMEOUT, call).await;
-                        (request, Reply::Response(this.record(request, response)))
+                        (request, Reply::Response(this.record(request, call.await)))
                     });
                     (request, Reply::Late(error, rest))
                 }
@@ -245,12 +277,12 @@ impl Coordinator {
         })
     }
 
-    async fn execute(&self, request: Request) -> Result<Response<Error>> {
+    async fn execute(&self, request: Request, sent: Option<Sent>) -> Result<Response<Error>> {
         let node = &self.members.nodes[request.node];
-        let lock = node.provider.lock(self.claim.clone());
+        let lock = || node.provider.lock(self.claim.clone());
         Ok(match request.command {
             Command::Acquire { floor } => {
-                let sent = self.members.clock.now();
+                let (sent, lock) = (self.members.clock.now(), lock());
                 let attempt = match (floor, lock.as_fencing_floor()) {
                     (Some(floor), Some(node)) => node.try_acquire_above(floor).await?,
                     _ => (*lock).try_acquire().await?,
@@ -276,7 +308,7 @@ impl Coordinator {
                     Attempt::Undone => Response::Undone,
                 }
             }
-            Command::Raise(to) => match lock.as_fencing_floor() {
+            Command::Raise(to) => match lock().as_fencing_floor() {
                 Some(node) => match node.raise(to).await? {
                     Some(token) => Response::Yes(Some(token)),
                     None => Response::No(None),
@@ -286,11 +318,14 @@ impl Coordinator {
                     return Err(Error::new(ErrorKind::Unsupported, message));
                 }
             },
-            Command::Renew(ttl) => match (*lock).renew(ttl).await? {
-                Renewal::Renewed(grant) => Response::Yes(grant.fencing),
-                Renewal::Lost => Response::No(None),
-            },
-            Command::Release => match (*lock).release().await? {
+            Command::Renew(ttl) => {
+                match self.members.renew_on(request.node, &self.claim, ttl, sent).await? {
+                    Some(Renewal::Renewed(grant)) => Response::Yes(grant.fencing),
+                    Some(Renewal::Lost) => Response::No(None),
+                    None => Response::Failed { error: strays::undercut(), applied: true },
+                }
+            }
+            Command::Release => match lock().release().await? {
                 Release::Released | Release::Contested => Response::Yes(None),
                 Release::NotHeld => Response::No(None),
             },

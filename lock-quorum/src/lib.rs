@@ -13,6 +13,8 @@ mod model;
 mod node;
 mod orphans;
 mod quorum;
+mod renewal;
+mod strays;
 mod unconfirmed;
 
 pub use quorum::Quorum;

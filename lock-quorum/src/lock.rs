@@ -17,6 +17,7 @@ use crate::coordinator::{Coordinator, Outstanding};
 use crate::divergent::Divergent;
 use crate::members::Members;
 use crate::orphans::release_orphans;
+use crate::renewal;
 
 /// The maximum backoff after each consecutive split vote. The last split is reported as contention.
 ///
@@ -32,6 +33,9 @@ const SPLIT_BACKOFF: [Duration; 8] = [
     Duration::from_millis(32),
     Duration::ZERO,
 ];
+
+/// After this many node timeouts, a split vote is no longer repeated.
+const SPLIT_TIMEOUTS: u32 = 4;
 
 /// A claim on a majority of the nodes.
 pub(crate) struct QuorumLock {
@@ -51,8 +55,13 @@ impl QuorumLock {
     }
 
     async fn start(&self, operation: Operation) -> Result<Outcome<Error>> {
-        release_orphans(&self.coordinator.members);
         let _serial = self.serial.lock().await;
+        self.run(operation).await
+    }
+
+    /// Runs an operation. The caller holds `serial`.
+    async fn run(&self, operation: Operation) -> Result<Outcome<Error>> {
+        release_orphans(&self.coordinator.members);
         let coordinator = &self.coordinator;
         if matches!(operation, Operation::Acquire { .. }) {
             coordinator.members.remove_orphan(&coordinator.user);
@@ -91,12 +100,14 @@ impl QuorumLock {
                 enforce a limit: with 3 nodes and 2 permits, 3 owners could each win 2 nodes";
             return Err(Error::new(ErrorKind::Unsupported, message));
         }
-        let Members { clock, .. } = &*self.coordinator.members;
+        let Members { clock, node_timeout, .. } = &*self.coordinator.members;
+        // On a slow link, more rounds would only turn contention into the caller's timeout.
+        let last_round = clock.now().after(node_timeout.saturating_mul(SPLIT_TIMEOUTS));
         for longest in SPLIT_BACKOFF {
             let floor = min_token.max(self.coordinator.members.proposal());
             match self.start(Operation::Acquire { floor }).await? {
                 Outcome::Accepted(fencing) => return Ok(Attempt::granted(fencing)),
-                Outcome::Split(remaining) if longest.is_zero() => {
+                Outcome::Split(remaining) if longest.is_zero() || clock.now() > last_round => {
                     return Ok(Attempt::Held(self.coordinator.busy(remaining)));
                 }
                 Outcome::Split(_) => {
@@ -141,8 +152,21 @@ impl Lock for QuorumLock {
     }
 
     async fn renew(&self, ttl: Ttl) -> Result<Renewal> {
-        match self.start(Operation::Renew(ttl)).await? {
+        let Coordinator { members, claim, .. } = &*self.coordinator;
+        // An overdue renewal may be waiting on dead connections, so its retry must not wait for it.
+        let _serial = match self.serial.try_lock() {
+            Ok(serial) => serial,
+            Err(_) => match Box::pin(renewal::beside(&self.coordinator, ttl)).await {
+                Some(grant) => {
+                    members.strays.confirm(claim, ttl);
+                    return Ok(Renewal::Renewed(grant));
+                }
+                None => self.serial.lock().await,
+            },
+        };
+        match self.run(Operation::Renew(ttl)).await? {
             Outcome::Accepted(fencing) => {
+                members.strays.confirm(claim, ttl);
                 self.divergent.record_renewal(&self.coordinator);
                 Ok(Renewal::renewed(fencing))
             }

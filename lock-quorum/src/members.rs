@@ -10,6 +10,7 @@ use lock_core::{Capabilities, Capability, Error, ErrorKind, FencingToken, Result
 
 use crate::campaign::{Campaign, Participation};
 use crate::node::Node;
+use crate::strays::Strays;
 use crate::unconfirmed::Unconfirmed;
 
 /// How far ahead of the nodes' clocks to propose a token.
@@ -43,6 +44,7 @@ pub(crate) struct Members {
     /// Claims that some nodes may still hold, but that no task is cleaning up.
     orphans: Mutex<Vec<Orphan>>,
     pub(crate) unconfirmed: Unconfirmed,
+    pub(crate) strays: Strays,
 }
 
 /// A claim that no task is cleaning up. It can be released only once `user` has been dropped,
@@ -124,7 +126,7 @@ impl Members {
         let ours = i64::try_from(ours.as_micros()).unwrap_or_default();
         let lead = ours.saturating_sub(micros(clock.now()));
         let lead = AtomicI64::new(lead);
-        let (orphans, unconfirmed) = Default::default();
+        let (orphans, unconfirmed, strays) = Default::default();
         Ok(Self {
             info,
             clock,
@@ -137,6 +139,7 @@ impl Members {
             lead,
             orphans,
             unconfirmed,
+            strays,
         })
     }
 
@@ -179,6 +182,7 @@ impl Members {
 
     pub(crate) fn campaign(&self, claim: &Claim) -> Campaign<Error> {
         Campaign::new(self.nodes.len(), self.fences(), claim.has_new_owner())
+            .with_resending(self.info.may_resend())
     }
 
     pub(crate) fn decide_participation(&self) -> Vec<Participation> {

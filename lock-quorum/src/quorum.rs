@@ -91,7 +91,9 @@ impl Quorum {
 
     /// Sets how long to wait for one node before deciding without it.
     ///
-    /// After a node times out, operations stop waiting for it until it responds again.
+    /// After a node times out, operations stop waiting for it until it responds again. If the other
+    /// nodes are too few to decide, a renewal keeps waiting for as long as it may take (guarantee
+    /// G6), and an acquisition or release for another second.
     ///
     /// # Errors
     ///

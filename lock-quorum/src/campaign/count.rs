@@ -27,7 +27,17 @@ impl<E: Clone> Campaign<E> {
         let losing_outcome = self.losing_outcome();
         // Prefer waiting to reporting a failure, since outstanding votes may give a more useful
         // outcome.
-        (pending == 0 || !matches!(losing_outcome, Outcome::Failed(_))).then_some(losing_outcome)
+        let may_improve = pending > 0 || self.may_be_only_slow();
+        (!may_improve || !matches!(losing_outcome, Outcome::Failed(_))).then_some(losing_outcome)
+    }
+
+    /// Whether a majority will have voted if the nodes that are no longer awaited respond after all
+    /// (guarantee G6).
+    fn may_be_only_slow(&self) -> bool {
+        let is_slow = |peer: &&Peer<E>| peer.is_late || matches!(peer.vote, Vote::None);
+        let slow = self.peers.iter().filter(is_slow).count();
+        let voted = self.peers.iter().filter(|peer| peer.has_voted()).count();
+        slow > 0 && voted + slow >= self.majority()
     }
 
     /// Given a majority in favour, returns the token it agrees on, or `None` if it does not agree

@@ -48,6 +48,8 @@ pub(crate) struct Campaign<E> {
     fences: bool,
     /// Whether the owner is known not to hold the key through another campaign.
     has_new_owner: bool,
+    /// Whether a node's driver may send a request twice before it reports the response.
+    may_resend: bool,
 }
 
 impl<E: Clone> Campaign<E> {
@@ -64,7 +66,12 @@ impl<E: Clone> Campaign<E> {
             fencing: None,
             fences,
             has_new_owner,
+            may_resend: false,
         }
+    }
+
+    pub(crate) fn with_resending(self, may_resend: bool) -> Self {
+        Self { may_resend, ..self }
     }
 
     pub(crate) const fn majority_of(nodes: usize) -> usize {
@@ -98,7 +105,7 @@ impl<E: Clone> Campaign<E> {
         let enough = healthy >= self.majority();
         for (node, participation) in participation.iter().enumerate() {
             let peer = &mut self.peers[node];
-            peer.vote = Vote::Failed(None);
+            (peer.vote, peer.is_late) = (Vote::Failed(None), false);
             peer.rolled_back &= matches!(operation, Operation::Acquire { .. });
             let (command, barred) = match operation {
                 Operation::Acquire { floor } => {
@@ -133,11 +140,14 @@ impl<E: Clone> Campaign<E> {
     pub(crate) fn on_response(&mut self, request: Request, response: Response<E>) -> Vec<Request> {
         let mut requests = Vec::new();
         let peer = &mut self.peers[request.node];
-        let Some(new_grant) = peer.record_response(request, &response) else { return requests };
+        let Some(new_grant) = peer.record_response(request, &response, self.may_resend) else {
+            return requests;
+        };
         if request.number == self.number
             && request.command.is_for(self.operation)
             && peer.counts_as_vote(request)
         {
+            peer.is_late = false;
             peer.vote = match response {
                 Response::Yes(token) => Vote::For(token),
                 Response::No(left) => Vote::Against(left),
@@ -160,8 +170,8 @@ impl<E: Clone> Campaign<E> {
         requests
     }
 
-    /// Records that a request timed out. The node's vote counts as failed and is no longer awaited,
-    /// but the request stays in flight and its response is processed if it arrives.
+    /// Records that a request timed out. The others may now decide without this node, but the
+    /// request stays in flight and its response is processed if it arrives.
     pub(crate) fn on_timeout(&mut self, request: Request, error: E) -> Vec<Request> {
         let mut requests = Vec::new();
         let peer = &mut self.peers[request.node];
@@ -172,7 +182,7 @@ impl<E: Clone> Campaign<E> {
             && request.command.is_for(self.operation)
             && peer.counts_as_vote(request)
         {
-            peer.vote = Vote::Failed(Some(error));
+            (peer.vote, peer.is_late) = (Vote::Failed(Some(error)), true);
             self.advance(&mut requests);
         }
         requests
@@ -200,6 +210,12 @@ impl<E: Clone> Campaign<E> {
         let peers = self.peers.iter().enumerate();
         let ready = peers.filter(|(node, peer)| peer.is_ready() && is_healthy(*node)).count();
         ready < self.majority() && self.peers.iter().any(Peer::may_be_ready)
+    }
+
+    /// Whether releases that are in flight keep an attempt from a majority of the nodes.
+    pub(crate) fn is_barred_for_now(&self) -> bool {
+        let open = self.peers.iter().filter(|peer| peer.releases.may_land == 0).count();
+        open < self.majority() && !self.is_exhausted()
     }
 
     /// Whether this claim can never acquire again, because too many nodes have an unconfirmed

@@ -15,6 +15,8 @@ pub(super) struct Peer<E> {
     pub(super) vote: Vote<E>,
     /// How long to wait for that vote.
     pub(super) wait: Wait,
+    /// Whether the vote has failed only by a timeout, and may still arrive.
+    pub(super) is_late: bool,
     pub(super) acquisitions: Sent,
     /// A delayed release would free any grant made before it lands, so no acquisition is sent while
     /// one is outstanding.
@@ -97,6 +99,7 @@ impl<E> Peer<E> {
         Self {
             vote: Vote::None,
             wait: Wait::Always,
+            is_late: false,
             acquisitions: Sent::default(),
             releases: Sent::default(),
             releasing: None,
@@ -137,6 +140,7 @@ impl<E> Peer<E> {
         &mut self,
         request: Request,
         response: &Response<E>,
+        may_resend: bool,
     ) -> Option<bool> {
         let in_doubt = matches!(response, Response::Failed { applied: true, .. });
         let mut missed = false;
@@ -147,7 +151,8 @@ impl<E> Peer<E> {
             }
             Command::Acquire { .. } => {
                 self.acquisitions.on_response(in_doubt);
-                if !in_doubt && request.number < self.freed_by {
+                // The release may have freed only the first copy's grant.
+                if !in_doubt && !may_resend && request.number < self.freed_by {
                     return None;
                 }
             }

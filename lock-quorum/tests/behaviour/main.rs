@@ -10,6 +10,7 @@
 mod batches;
 mod duplicates;
 mod quorum;
+mod slow_nodes;
 #[path = "../support/mod.rs"]
 mod support;
 mod tokens;

@@ -276,7 +276,8 @@ async fn node_that_was_slow_to_undo_can_grant_again() {
 /// Covers W3, Q1.
 #[tokio::test(start_paused = true)]
 async fn a_node_that_was_slow_to_grant_is_not_freed_twice() {
-    let ([_, second, _], [first, _, third], quorum) = three();
+    let ([_, second, _], [first, failing, third], quorum) = three();
+    failing.next(Verb::TryAcquire, 1, Fault::unavailable()); // or the slow node would be awaited
     third.always(Verb::TryAcquire, Fault::unavailable());
     let other = second.lock(claim(Duration::from_secs(60)));
     let lock = quorum.lock(claim(Duration::from_secs(60)));
@@ -346,10 +347,9 @@ async fn attempt_waits_for_the_release_of_an_earlier_attempt() {
 #[tokio::test(start_paused = true)]
 async fn attempt_waits_for_a_resent_release() {
     let milliseconds = Duration::from_millis;
-    let ([_, second, _], [slow, _, third], quorum) = three();
+    let (_, [slow, second, third], quorum) = three();
     third.always(Verb::TryAcquire, Fault::unavailable());
-    let other = second.lock(claim(Duration::from_secs(60)));
-    assert!(granted(&other.try_acquire().await));
+    second.next(Verb::TryAcquire, 1, Fault::unavailable()); // or the slow node would be awaited
     let denied = lock_core::Error::new(lock_core::ErrorKind::Denied, "no");
     slow.next(Verb::TryAcquire, 1, Fault::DelayAnswer(milliseconds(300)));
     slow.next(Verb::Release, 1, Fault::Fail(denied.with_effect(Effect::NotApplied)));
@@ -358,7 +358,6 @@ async fn attempt_waits_for_a_resent_release() {
     let lock = quorum.lock(claim(Duration::from_secs(60)));
     let result = lock.try_acquire().await;
     assert!(result.as_ref().is_err_and(lock_core::Error::is_unavailable), "{result:?}");
-    let _ = other.release().await.unwrap();
     while slow.count(Verb::Release) < 2 {
         tokio::time::sleep(milliseconds(1)).await;
     }

@@ -1,0 +1,117 @@
+//! Renewals that a node has not answered, although a majority has confirmed them (guarantee G1).
+//!
+//! The client considers such a renewal settled. If it reaches the node after one with a longer TTL,
+//! it shortens the lease there, so that node cannot vouch for the longer TTL meanwhile.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use lock_core::backend::{Claim, Effect, Release, Ttl};
+use lock_core::clock::{Clock, Moment};
+use lock_core::{Error, ErrorKind, Result};
+
+/// Smaller maps are not pruned.
+const PRUNE_THRESHOLD: usize = 1024;
+
+/// An owner, a TTL in milliseconds, and a node.
+type Id = (u64, u64, usize);
+
+#[derive(Clone, Default)]
+pub(crate) struct Strays(Arc<Mutex<State>>);
+
+#[derive(Default)]
+struct State {
+    entries: BTreeMap<Id, Entry>,
+    prune_at: usize,
+}
+
+#[derive(Default)]
+struct Entry {
+    in_flight: u32,
+    /// Until when a request that never got its response may still take effect.
+    lost_until: Moment,
+    is_confirmed: bool,
+}
+
+impl Entry {
+    fn may_land(&self, now: Moment) -> bool {
+        self.in_flight > 0 || now < self.lost_until
+    }
+}
+
+/// One renewal on its way to one node. Dropping it leaves its outcome unknown.
+pub(crate) struct Sent {
+    strays: Strays,
+    clock: Arc<dyn Clock>,
+    id: Id,
+    /// Whether a renewal with a shorter TTL may yet overtake this one.
+    pub(crate) is_undercut: bool,
+    is_settled: bool,
+}
+
+impl Strays {
+    /// Records a renewal. This cannot wait until its request is first polled, because the other
+    /// nodes may have confirmed it by then.
+    pub(crate) fn send(
+        &self,
+        claim: &Claim,
+        ttl: Ttl,
+        node: usize,
+        clock: &Arc<dyn Clock>,
+    ) -> Sent {
+        let (id @ (owner, millis, _), now) = ((owner(claim), ttl.as_millis(), node), clock.now());
+        let State { entries, prune_at } = &mut *self.state();
+        if entries.len() >= (*prune_at).max(PRUNE_THRESHOLD) {
+            entries.retain(|_, entry| entry.may_land(now));
+            *prune_at = entries.len() * 2;
+        }
+        let mut shorter = entries.range((owner, 0, 0)..(owner, millis, 0));
+        let is_undercut =
+            shorter.any(|(other, one)| other.2 == node && one.is_confirmed && one.may_land(now));
+        entries.entry(id).or_default().in_flight += 1;
+        Sent { strays: self.clone(), clock: Arc::clone(clock), id, is_undercut, is_settled: false }
+    }
+
+    /// Records that the quorum reports a renewal as successful. The client itself allows for those
+    /// that it reports as failed.
+    pub(crate) fn confirm(&self, claim: &Claim, ttl: Ttl) {
+        let (owner, millis, entries) = (owner(claim), ttl.as_millis(), &mut self.state().entries);
+        for (_, entry) in entries.range_mut((owner, millis, 0)..=(owner, millis, usize::MAX)) {
+            entry.is_confirmed = true;
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Sent {
+    pub(crate) fn record<T>(&mut self, response: &Result<T>) {
+        self.is_settled = !response.as_ref().is_err_and(|one| one.effect() != Effect::NotApplied);
+    }
+}
+
+impl Drop for Sent {
+    fn drop(&mut self) {
+        let (now, entries) = (self.clock.now(), &mut self.strays.state().entries);
+        let Some(entry) = entries.get_mut(&self.id) else { return };
+        entry.in_flight -= 1;
+        if !self.is_settled {
+            entry.lost_until = now.after(Release::TOMBSTONE);
+        }
+        if !entry.may_land(now) {
+            entries.remove(&self.id);
+        }
+    }
+}
+
+/// Builds the error for a node whose confirmation does not count.
+pub(crate) fn undercut() -> Error {
+    let message = "an earlier renewal with a shorter TTL may still arrive, for up to a minute";
+    Error::new(ErrorKind::Unavailable, message).with_effect(Effect::Unknown)
+}
+
+fn owner(claim: &Claim) -> u64 {
+    claim.owner_token().fingerprint().as_u64()
+}

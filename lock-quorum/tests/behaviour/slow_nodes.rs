@@ -1,0 +1,62 @@
+//! Nodes that respond only after the node timeout, in virtual time.
+
+use std::time::Duration;
+
+use lock_core::backend::{Claim, Renewal, Ttl};
+use lock_core::{LockClient, LockProvider};
+use lock_memory::{Fault, Faults, MemoryProvider, Verb};
+use lock_quorum::Quorum;
+use tokio::time::{Instant, sleep};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn quorum() -> (Quorum, [Faults; 3]) {
+    let faults = [(); 3].map(|()| Faults::new());
+    let nodes = faults.iter().map(|faults| faults.around(MemoryProvider::new()));
+    (Quorum::new(nodes).unwrap(), faults)
+}
+
+/// Covers G6, Q1.
+#[tokio::test(start_paused = true)]
+async fn quorum_without_a_majority_keeps_listening() {
+    let (quorum, faults) = quorum();
+    for (faults, verb) in
+        faults.iter().flat_map(|one| [(one, Verb::TryAcquire), (one, Verb::Release)])
+    {
+        faults.always(verb, Fault::DelayAnswer(SECOND));
+        faults.always(Verb::Renew, Fault::DelayAnswer(4 * SECOND));
+    }
+    let guard = LockClient::new(quorum).lock("k").auto_renew().try_acquire().await.unwrap();
+    sleep(300 * SECOND).await;
+    guard.release().await.unwrap();
+}
+
+/// Covers G3.
+#[tokio::test(start_paused = true)]
+async fn retry_does_not_wait_for_an_overdue_renewal() {
+    let (quorum, faults) = quorum();
+    let guard = LockClient::new(quorum).lock("k").acquire().await.unwrap();
+    sleep(SECOND).await;
+    faults.iter().for_each(|node| node.next(Verb::Renew, 1, Fault::DelayAnswer(100 * SECOND)));
+    guard.renew().await.unwrap_err();
+    let began = Instant::now();
+    guard.renew().await.unwrap();
+    assert_eq!(began.elapsed(), Duration::ZERO);
+}
+
+/// The short renewal reaches the third node after the long one, which the first node has missed.
+/// Only one node would then keep the long lease.
+///
+/// Covers G1, Q1.
+#[tokio::test(start_paused = true)]
+async fn node_does_not_vouch_for_a_ttl_that_a_late_renewal_may_shorten() {
+    let (quorum, [first, _, third]) = quorum();
+    let lock = quorum.lock(Claim::mint("k", 10 * SECOND).unwrap());
+    let renew = async |seconds| lock.renew(Ttl::new(seconds * SECOND).unwrap()).await;
+    let _ = lock.try_acquire().await.unwrap();
+    third.next(Verb::Renew, 1, Fault::Late(SECOND / 10));
+    assert!(matches!(renew(10).await, Ok(Renewal::Renewed(_))));
+    sleep(SECOND / 100).await;
+    first.always(Verb::Renew, Fault::unavailable());
+    assert!(renew(100).await.unwrap_err().is_unavailable());
+}
