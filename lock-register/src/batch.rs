@@ -8,7 +8,7 @@ use lock_core::Result;
 use lock_core::backend::{Claim, Effect, Grant, Renewal};
 
 use crate::name;
-use crate::queues::QueueMap;
+use crate::queues::{QueueMap, Renewing};
 use crate::record::Record;
 use crate::register::{Batches, Register, Replacement};
 
@@ -17,6 +17,7 @@ struct Sent {
     name: String,
     old_nonce: u64,
     new_nonce: u64,
+    renewing: Option<Renewing>,
     /// The index and grant of each claim that the write renews.
     renewed: Vec<(usize, Grant)>,
 }
@@ -38,12 +39,14 @@ pub(crate) async fn renew<R: Register>(
         return Ok(grants);
     };
     let names: Vec<_> = indexes.keys().map(String::as_str).collect();
+    let renewing: Vec<_> =
+        names.iter().map(|name| keys.get(name).as_ref().map(Renewing::begin)).collect();
     let found = batches.read_all(&names).await;
     let found = found.map_err(|error| error.with_effect(Effect::NotApplied))?;
 
     // The store accepts a request with one maximum-size record, so cap the total at that size.
     let (mut replacements, mut sent, mut room) = (Vec::new(), Vec::new(), limits.record());
-    for ((name, indexes), found) in indexes.into_iter().zip(found) {
+    for (((name, indexes), found), renewing) in indexes.into_iter().zip(found).zip(renewing) {
         let first = &claims[indexes[0]];
         let decoded = Record::found(register, first.key(), found.record.as_ref(), &found.time);
         let (Some((version, _)), Ok(mut record)) = (found.record, decoded) else { continue };
@@ -62,7 +65,7 @@ pub(crate) async fn renew<R: Register>(
             room = room.saturating_sub(new.as_write().record.len());
             let new_nonce = new.as_write().nonce;
             replacements.push(Replacement::new(name.clone(), version, new));
-            sent.push(Sent { name, old_nonce, new_nonce, renewed });
+            sent.push(Sent { name, old_nonce, new_nonce, renewing, renewed });
         }
     }
     let unknown = |error: lock_core::Error| error.with_effect(Effect::Unknown);
@@ -87,6 +90,7 @@ async fn confirm<V>(batches: &dyn Batches<V>, keys: &QueueMap, sent: Vec<Sent>) 
         if record.nonce == one.new_nonce {
             confirmed.push(one);
         } else if record.nonce != one.old_nonce
+            && one.renewing.as_ref().is_some_and(Renewing::is_alone)
             && let Some(key) = keys.get(&one.name)
         {
             key.mark_contended();

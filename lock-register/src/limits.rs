@@ -17,13 +17,19 @@ pub struct Limits {
     record: usize,
     holders: Limit,
     name: usize,
+    has_record_locks: bool,
 }
 
 impl Default for Limits {
     /// Allows records of 1 MiB, names of 250 bytes and 200 holders per key. Holders are limited
     /// because every operation rewrites the entries of all of them.
     fn default() -> Self {
-        Self { record: 1 << 20, holders: Limit::new(200).unwrap_or(Limit::MAX), name: 250 }
+        Self {
+            record: 1 << 20,
+            holders: Limit::new(200).unwrap_or(Limit::MAX),
+            name: 250,
+            has_record_locks: false,
+        }
     }
 }
 
@@ -54,6 +60,20 @@ impl Limits {
     pub fn with_name(mut self, bytes: usize) -> Self {
         self.name = bytes.max(Self::SHORTEST_NAME);
         self
+    }
+
+    /// Declares that the store implements [`update_exclusive`](crate::Register::update_exclusive).
+    ///
+    /// Without that, the waiters' writes could keep a holder from renewing. Waiters therefore stay
+    /// out of a key's queue for a while after several have given up, at the cost of their order.
+    #[must_use]
+    pub fn with_record_locks(mut self, has_them: bool) -> Self {
+        self.has_record_locks = has_them;
+        self
+    }
+
+    pub(crate) fn has_record_locks(&self) -> bool {
+        self.has_record_locks
     }
 
     /// Returns the maximum size of a record, in bytes.

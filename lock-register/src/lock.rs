@@ -16,11 +16,12 @@ use tokio::time::{Instant, sleep};
 use crate::follower::Following;
 use crate::name;
 use crate::pending::{Next, PendingWrite, Swap};
-use crate::queues::{KeyQueues, QueueMap, STALL_TIMEOUT};
+use crate::queues::{KeyQueues, QueueMap, Renewing, STALL_TIMEOUT};
 use crate::record::Record;
 use crate::register::{Change, Found, NewRecord, Register};
 use crate::sweeper::Sweeper;
 use crate::time::Time;
+use crate::traces::Traces;
 use crate::transition::{Request, Step};
 use crate::watch::State;
 
@@ -28,6 +29,8 @@ use crate::watch::State;
 /// acquisitions back off for longer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Priority {
+    Renewal,
+    /// A release, a raise or a revocation.
     Holder,
     Acquire,
 }
@@ -80,6 +83,7 @@ pub(crate) struct RegisterLock<R> {
     pub(crate) queues: Arc<KeyQueues>,
     /// Whether the claim may join the queue in the record.
     pub(crate) has_queue: bool,
+    traces: Traces,
 }
 
 impl<R: Register> RegisterLock<R> {
@@ -92,7 +96,7 @@ impl<R: Register> RegisterLock<R> {
         let name = name::of_lock(register, claim.key().as_str());
         let (register, shared, queues) =
             (Arc::clone(register), Arc::clone(shared), shared.keys.of(&name));
-        Self { register, shared, claim, name, queues, has_queue }
+        Self { register, shared, claim, name, queues, has_queue, traces: Traces::default() }
     }
 
     /// Reads the key's record, or returns an empty one if there is none.
@@ -114,6 +118,7 @@ impl<R: Register> RegisterLock<R> {
         step: impl Fn(&Claim, &mut Record, &Time) -> Result<Step<T>> + Clone + Send + 'static,
     ) -> Result<T> {
         let queue = match priority {
+            Priority::Renewal => &self.queues.renewals,
             Priority::Holder => &self.queues.releases,
             Priority::Acquire => &self.queues.acquisitions,
         };
@@ -132,10 +137,13 @@ impl<R: Register> RegisterLock<R> {
         let mut races = 0;
         loop {
             let started = Instant::now();
-            let (sender, mut receiver) = oneshot::channel();
+            let renewing = (priority == Priority::Renewal).then(|| Renewing::begin(&self.queues));
+            let (sender, receiver) = oneshot::channel();
+            let mut planned = Planned { receiver, traces: &self.traces };
             let (claim, step, earlier) = (self.claim.clone(), step.clone(), pending.clone());
-            let register = Arc::clone(&self.register);
+            let (register, queues) = (Arc::clone(&self.register), Arc::clone(&self.queues));
             let change = Change::new(move |found| {
+                queues.record_read(started.elapsed());
                 // Skip the write if the caller was cancelled during the read.
                 if sender.is_closed() {
                     return None;
@@ -149,10 +157,9 @@ impl<R: Register> RegisterLock<R> {
             } else {
                 self.register.update(&self.name, change).await
             };
-            receiver.close(); // stops a store that applies the change after it has returned
-            match (receiver.try_recv(), updated) {
-                (Ok(Plan::Return(result)), _) => return result,
-                (Ok(Plan::Write { nonce, result, creates }), updated) => {
+            match (planned.take(), updated) {
+                (Some(Plan::Return(result)), _) => return result,
+                (Some(Plan::Write { nonce, result, creates }), updated) => {
                     let swap = match updated {
                         Ok(true) => Swap::Written,
                         Ok(false) => Swap::Changed,
@@ -174,9 +181,9 @@ impl<R: Register> RegisterLock<R> {
                     }
                 }
                 // The store hit a conflict while locking the record, before it could read it.
-                (Err(_), Ok(false)) if exclusive => {}
+                (None, Ok(false)) if exclusive => {}
                 // The record could not be read.
-                (Err(_), updated) => {
+                (None, updated) => {
                     let effect =
                         if pending.has_sent() { Effect::Unknown } else { Effect::NotApplied };
                     let error = updated.err().unwrap_or_else(|| {
@@ -188,12 +195,14 @@ impl<R: Register> RegisterLock<R> {
                     return Err(error.with_effect(effect));
                 }
             }
-            if priority != Priority::Acquire {
+            let has_rival =
+                priority != Priority::Acquire && renewing.is_none_or(|one| one.is_alone());
+            if has_rival {
                 self.queues.mark_contended();
             }
             sleep(priority.backoff(races, started.elapsed())).await;
             races += 1;
-            exclusive = priority != Priority::Acquire || races >= ACQUIRE_RACES;
+            exclusive = has_rival || races >= ACQUIRE_RACES;
         }
     }
 
@@ -208,6 +217,7 @@ impl<R: Register> RegisterLock<R> {
 
     pub(crate) async fn attempt(&self, request: Request) -> Result<Attempt> {
         let max_holders = self.register.limits().holders();
+        let _attempting = self.traces.begin_attempt();
         let attempt = self.step(Priority::Acquire, move |claim, record, time| {
             record.attempt(claim, request, max_holders, time)
         });
@@ -228,6 +238,29 @@ enum Plan<T> {
         result: T,
         creates: bool,
     },
+}
+
+/// Receives an operation's plan, and records a write even if the operation is dropped.
+struct Planned<'a, T> {
+    receiver: oneshot::Receiver<Plan<T>>,
+    traces: &'a Traces,
+}
+
+impl<T> Planned<'_, T> {
+    fn take(&mut self) -> Option<Plan<T>> {
+        self.receiver.close(); // stops a store that applies the change later
+        let plan = self.receiver.try_recv().ok();
+        if matches!(plan, Some(Plan::Write { .. })) {
+            self.traces.record_write();
+        }
+        plan
+    }
+}
+
+impl<T> Drop for Planned<'_, T> {
+    fn drop(&mut self) {
+        self.take();
+    }
 }
 
 /// Applies a transition to the record that was read, unless that record settles an earlier write.
@@ -257,8 +290,8 @@ fn plan<R: Register, T: Clone>(
     // New holders leave room for tombstones, and both leave room for renewals and releases.
     let reserved = match priority {
         Priority::Acquire => max_size / 8,
-        Priority::Holder if record.entries() > before => max_size / 16,
-        Priority::Holder => 0,
+        _ if record.entries() > before => max_size / 16,
+        _ => 0,
     };
     let new = record.seal(Some(claim.owner_token()), max_size - reserved, &time)?;
     Ok((Plan::Write { nonce: new.as_write().nonce, result, creates: found.is_none() }, Some(new)))
@@ -279,7 +312,7 @@ impl<R: Register> Lock for RegisterLock<R> {
                 let _turn = self.queues.renewals.wait(stall_timeout).await;
                 let group = member.close();
                 let renew = move |_: &_, record: &mut _, time: &_| Ok(group.renew(record, time));
-                member.deliver(&self.apply(Priority::Holder, renew).await);
+                member.deliver(&self.apply(Priority::Renewal, renew).await);
             }
             // The leader needs time both to get its turn and to write.
             match member.result(2 * stall_timeout).await {
@@ -293,6 +326,10 @@ impl<R: Register> Lock for RegisterLock<R> {
 
     async fn release(&self) -> Result<Release> {
         self.stop_waiting();
+        // The client makes all attempts of an owner that it has generated through one object.
+        if self.claim.has_new_owner() && self.traces.has_only_read() {
+            return Ok(Release::NotHeld);
+        }
         let max_holders = self.register.limits().holders();
         self.step(Priority::Holder, move |claim, record, time| {
             Ok(record.release(claim, max_holders, time))

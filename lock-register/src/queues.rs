@@ -51,6 +51,39 @@ pub(crate) struct KeyQueues {
     exclusive_writes: AtomicUsize,
     /// How long the last successful read and write took together, in microseconds.
     latency: AtomicU64,
+    /// How many renewals of this provider are reading or writing the record, and how many ever
+    /// have.
+    renewing: AtomicUsize,
+    renewals_begun: AtomicUsize,
+}
+
+/// One try of a renewal.
+///
+/// On a slow store, a renewal can lose a race to its own retry. That is not contention, and locking
+/// the record because of it would only make the next renewals slower.
+pub(crate) struct Renewing {
+    queues: Arc<KeyQueues>,
+    /// Its number, unless another renewal was under way when it began.
+    number: Option<usize>,
+}
+
+impl Renewing {
+    pub(crate) fn begin(queues: &Arc<KeyQueues>) -> Self {
+        let others = queues.renewing.fetch_add(1, Ordering::Relaxed);
+        let number = queues.renewals_begun.fetch_add(1, Ordering::Relaxed).wrapping_add(1);
+        Self { queues: Arc::clone(queues), number: (others == 0).then_some(number) }
+    }
+
+    /// Returns whether no other renewal of this provider has overlapped this one.
+    pub(crate) fn is_alone(&self) -> bool {
+        self.number == Some(self.queues.renewals_begun.load(Ordering::Relaxed))
+    }
+}
+
+impl Drop for Renewing {
+    fn drop(&mut self) {
+        self.queues.renewing.fetch_sub(1, Ordering::Relaxed);
+    }
 }
 
 impl KeyQueues {
@@ -58,11 +91,16 @@ impl KeyQueues {
         self.latency.store(micros(latency), Ordering::Relaxed);
     }
 
+    /// Raises the latency after a slow read, so that a retry leaves the write the time it needs.
+    pub(crate) fn record_read(&self, took: Duration) {
+        self.latency.fetch_max(micros(took).saturating_mul(2), Ordering::Relaxed);
+    }
+
     /// Returns the stall timeout for renewals. It leaves time for one that loses a race, so that a
     /// slow store is not mistaken for a hanging request.
     pub(crate) fn renewal_stall_timeout(&self) -> Duration {
         let latency = Duration::from_micros(self.latency.load(Ordering::Relaxed));
-        (latency * 4).clamp(RENEWAL_STALL_TIMEOUT, STALL_TIMEOUT)
+        (latency * 4).clamp(RENEWAL_STALL_TIMEOUT, STALL_TIMEOUT).max(latency * 3 / 2)
     }
 
     pub(crate) fn is_contended(&self) -> bool {

@@ -97,7 +97,8 @@ pub trait Register: Debug + Send + Sync + 'static {
     /// releases then only get a head start: they retry immediately, and afterwards back off a
     /// quarter as long as acquisitions. A holder can still lose its lease if others write the record
     /// more often than once per round trip, so such a store should document that it does not suit
-    /// busy shared locks and semaphores.
+    /// busy shared locks and semaphores. If you override this method, also say so with
+    /// [`Limits::with_record_locks`].
     ///
     /// # For implementors
     ///

@@ -160,7 +160,11 @@ impl Record {
         }
         let is_next = self.queue.places().first().is_none_or(|head| head.owner == owner);
         if !(is_next && self.fits(claim.mode(), time)) {
-            if let Some(joiner) = request.queues_as {
+            if let Some(joiner) =
+                request.queues_as
+                // Other owners write a tombstone when they leave, whether they have joined or not.
+                && (!claim.has_new_owner() || self.takes_waiters(joiner.limits, time))
+            {
                 writes |= self.queue.join(claim, joiner, time)?;
             }
             return Ok(Step { result: Attempt::held(self.remaining(claim.mode(), time)), writes });

@@ -36,7 +36,7 @@ pub(crate) fn max_places(limits: Limits) -> usize {
 pub(crate) struct Joiner {
     /// The waiter's provider.
     pub(crate) client: u32,
-    pub(crate) max_places: usize,
+    pub(crate) limits: Limits,
 }
 
 /// The waiters of a key, in arrival order.
@@ -104,7 +104,7 @@ impl WaitQueue {
 
     /// Adds a claim at the back, unless it has a place or the queue is full. Returns whether it did.
     pub(crate) fn join(&mut self, claim: &Claim, joiner: Joiner, time: &Time) -> Result<bool> {
-        let Joiner { client, max_places } = joiner;
+        let (client, max_places) = (joiner.client, max_places(joiner.limits));
         let owner = claim.owner_token().expose();
         if self.places.len() >= max_places || self.places.iter().any(|place| place.owner == owner) {
             return Ok(false);

@@ -36,6 +36,8 @@ struct State {
 struct Waiter {
     owner: OwnerToken,
     mode: Mode,
+    /// Whether the waiter stays out of a queue that [takes no waiters](Record::takes_waiters).
+    holds_back: bool,
     sender: SignalSender,
     /// `None` until the waiter has found the key held.
     attempt: Option<LastAttempt>,
@@ -73,7 +75,8 @@ impl Waiters {
         let (owner, mode) = (*claim.owner_token(), claim.mode());
         let waiters = &mut self.state().waiters;
         waiters.retain(|waiter| waiter.owner != owner && !waiter.sender.is_closed());
-        waiters.push(Waiter { owner, mode, sender, attempt: None, signalled: None });
+        let holds_back = claim.has_new_owner();
+        waiters.push(Waiter { owner, mode, holds_back, sender, attempt: None, signalled: None });
         subscription
     }
 
@@ -145,6 +148,7 @@ impl Waiters {
         };
         // After an expiry, or a release by an older version, any attempt serves the queue.
         let is_unserved = record.next_waiter(limits.holders(), time).is_some();
+        let is_open = record.takes_waiters(limits, time);
         let mut room = if is_ours { max_places(limits).saturating_sub(places.len()) } else { 0 };
         for waiter in waiters {
             let (owner, Some(attempt)) = (waiter.owner.expose(), waiter.attempt) else { continue };
@@ -152,6 +156,7 @@ impl Waiters {
             let is_due = match (held, positions.get(owner)) {
                 (Some(lease), _) => lease.offered.is_some(),
                 (None, Some(at)) => is_unserved && outlook.position == Some(*at),
+                (None, None) if waiter.holds_back && !is_open => false,
                 (None, None) if attempt.queues => {
                     room.checked_sub(1).map(|left| room = left).is_some()
                 }

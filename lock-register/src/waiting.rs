@@ -9,7 +9,7 @@ use crate::follower::Follower;
 use crate::lock::RegisterLock;
 use crate::register::Register;
 use crate::transition::Request;
-use crate::wait_queue::{Joiner, max_places};
+use crate::wait_queue::Joiner;
 
 impl<R: Register> RegisterLock<R> {
     /// Has the record followed for this claim, unless its attempt has ended the wait.
@@ -50,8 +50,8 @@ impl<R: Register> Hints for RegisterLock<R> {
 impl<R: Register> Queue for RegisterLock<R> {
     async fn try_acquire_or_enqueue(&self) -> Result<Attempt> {
         let is_subscribed = self.queues.waiters.is_subscribed(self.claim.owner_token());
-        let max_places = max_places(self.register.limits());
-        let queues_as = is_subscribed.then_some(Joiner { client: self.shared.client, max_places });
+        let limits = self.register.limits();
+        let queues_as = is_subscribed.then_some(Joiner { client: self.shared.client, limits });
         let attempt = match self.attempt(Request { floor: 0, queues_as }).await {
             // The record may have no room for another place.
             Err(error) if error.is_unsupported() => self.attempt(Request::default()).await,

@@ -8,7 +8,8 @@ use async_trait::async_trait;
 use lock_core::Result;
 use lock_core::backend::{Effect, Examine, Finding};
 use lock_register::{
-    Change, Found, Listed, NewRecord, Records, Register, Scanned, Sweep, VALUE_SUFFIX, Write,
+    Change, Found, Limits, Listed, NewRecord, Records, Register, Scanned, Sweep, VALUE_SUFFIX,
+    Write,
 };
 use rusqlite::TransactionBehavior::Immediate;
 use rusqlite::{OptionalExtension, params};
@@ -170,6 +171,10 @@ impl Register for File {
             transaction.commit().map(|()| outcome)
         })
         .await
+    }
+
+    fn limits(&self) -> Limits {
+        Limits::default().with_record_locks(true)
     }
 
     fn as_records(&self) -> Option<&dyn Records> {

@@ -172,7 +172,10 @@ impl World {
 }
 
 fn joiner(client: usize) -> Joiner {
-    Joiner { client: u32::try_from(client).unwrap(), max_places: usize::MAX }
+    Joiner {
+        client: u32::try_from(client).unwrap(),
+        limits: crate::Limits::default().with_record_locks(true),
+    }
 }
 
 /// Returns whether a write grants the key to an owner while an earlier waiter stays in the queue.

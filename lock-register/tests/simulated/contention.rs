@@ -84,3 +84,16 @@ async fn a_lost_race_is_remembered_for_a_few_renewals() {
     renew(&held).await;
     assert_eq!(far.take_calls(), ["read", "swap"]);
 }
+
+/// Covers U1.
+#[tokio::test(start_paused = true)]
+async fn waiter_that_has_only_read_leaves_without_a_write() {
+    let server = Server::start();
+    let _held = server.connect(0).hold("k", Mode::Exclusive).await;
+    let versions = || server.state().rows.values().map(|row| row.version).collect::<Vec<_>>();
+    let (before, locks) = (versions(), lock_core::LockClient::new(server.connect(20).provider));
+    // The attempt is dropped during its read, so the client undoes it.
+    timeout(Duration::from_millis(5), locks.lock("k").try_acquire()).await.unwrap_err();
+    locks.drain().await;
+    assert_eq!(versions(), before);
+}
