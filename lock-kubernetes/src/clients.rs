@@ -6,19 +6,17 @@ use std::time::Duration;
 use http::{Request, Response, StatusCode};
 use kube::Client;
 use kube::client::Body;
+use lock_core::__private::{Health, Probes, Silence};
 use lock_core::backend::Effect;
 use lock_core::{Error, ErrorKind, Result};
 use tokio::runtime::{self, Handle};
 use tokio::sync::OnceCell;
 use tokio::task::{JoinError, spawn_blocking};
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use crate::config::KubernetesConfig;
 use crate::credentials::Cluster;
 use crate::error;
-
-/// A request that is abandoned after this long may have been on a connection that went silent.
-const SUSPICIOUS_WAIT: Duration = Duration::from_millis(500);
 
 /// How long a request waits for a replacement client before it uses the old one. Building one takes
 /// seconds if it runs a credential plugin.
@@ -30,7 +28,7 @@ const MAX_RUNTIMES: usize = 256;
 pub(crate) enum Clients {
     Application(Client),
     /// A client runs on the runtime that built it, so each runtime gets its own.
-    PerRuntime(Arc<Cluster>, Slots),
+    PerRuntime(Arc<Cluster>, Arc<Slots>),
 }
 
 #[derive(Default)]
@@ -41,6 +39,8 @@ struct Slot {
     client: OnceCell<Client>,
     /// The client that this one replaces, until it has been built.
     previous: Mutex<Option<Client>>,
+    silence: Silence,
+    probes: Probes,
 }
 
 impl Clients {
@@ -59,22 +59,31 @@ impl Clients {
         let kube::Config { cluster_url: url, default_namespace, .. } = cluster.config();
         let (host, port) = (url.host().unwrap_or_default(), url.port_u16().unwrap_or(443));
         let address = Some(format!("{host}:{port}{}", url.path()));
-        Ok((Self::PerRuntime(Arc::new(cluster), Slots::default()), default_namespace, address))
+        Ok((Self::PerRuntime(Arc::new(cluster), Arc::default()), default_namespace, address))
     }
 
-    /// Sends a request. If it fails or hangs, a later one gets a new client, and with it new
-    /// connections and credentials.
+    /// Sends a request. If it fails or goes unanswered, a later one gets a new client, and with it
+    /// new connections and credentials.
     pub(crate) async fn send(&self, request: Request<Body>) -> Result<Response<Body>> {
         let (cluster, slots) = match self {
             Self::Application(client) => return send(client, request).await,
             Self::PerRuntime(cluster, slots) => (cluster, slots),
         };
-        let slot = slots.current();
+        let mut slot = slots.current();
+        if slot.silence.health() != Health::Responsive {
+            let probe = || Arc::clone(slots).probe(Arc::clone(&slot), Arc::clone(cluster));
+            Box::pin(slot.probes.run(|| slot.silence.health(), probe)).await;
+            slot = slots.current();
+        }
         let client =
             slot.client(cluster).await.map_err(|error| error.with_effect(Effect::NotApplied))?;
-        let mut sending = Sending { slots, slot, began: Instant::now(), is_sound: None };
+        let waiting = slot.silence.begin();
         let response = send(&client, request).await;
-        sending.is_sound = Some(response.is_ok());
+        match &response {
+            Ok(_) => waiting.answered(),
+            Err(_) if slot.client.initialized() => slots.replace(&slot, None),
+            Err(_) => {}
+        }
         response
     }
 }
@@ -104,7 +113,8 @@ impl Slots {
 
 impl Slot {
     fn new(runtime: runtime::Id, previous: Option<Client>) -> Arc<Self> {
-        Arc::new(Self { runtime, client: OnceCell::new(), previous: Mutex::new(previous) })
+        let (client, silence, probes) = Default::default();
+        Arc::new(Self { runtime, client, previous: Mutex::new(previous), silence, probes })
     }
 
     async fn client(self: &Arc<Self>, cluster: &Arc<Cluster>) -> Result<Client> {
@@ -129,23 +139,29 @@ impl Slot {
     }
 }
 
-/// A request in flight, which has its client replaced unless it ends well.
-struct Sending<'a> {
-    slots: &'a Slots,
-    slot: Arc<Slot>,
-    began: Instant,
-    is_sound: Option<bool>,
-}
-
-impl Drop for Sending<'_> {
-    fn drop(&mut self) {
-        if !self.is_sound.unwrap_or_else(|| self.began.elapsed() < SUSPICIOUS_WAIT)
-            && let Some(client) = self.slot.client.get()
-            && let Some(slot) =
-                lock(&self.slots.0).iter_mut().find(|one| Arc::ptr_eq(one, &self.slot))
-        {
-            *slot = Slot::new(slot.runtime, Some(client.clone()));
+impl Slots {
+    /// Makes the next request use this client, or else build one.
+    fn replace(&self, old: &Arc<Slot>, client: Option<Client>) {
+        if let Some(slot) = lock(&self.0).iter_mut().find(|slot| Arc::ptr_eq(slot, old)) {
+            *slot = Slot::new(old.runtime, old.client.get().cloned().filter(|_| client.is_none()));
+            if let Some(client) = client {
+                let _ = slot.client.set(client);
+            }
         }
+    }
+
+    /// Replaces a suspect client if a new one gets a response first.
+    async fn probe(self: Arc<Self>, slot: Arc<Slot>, cluster: Arc<Cluster>) -> bool {
+        let Ok(Ok(client)) = spawn_blocking(move || cluster.client()).await else { return false };
+        // Any response will do, even a denial.
+        let Ok(request) = Request::get("/version").body(Body::empty()) else { return false };
+        let response = timeout(Silence::LONGEST_RESPONSE, client.send(request)).await;
+        let is_better =
+            matches!(response, Ok(Ok(_))) && slot.silence.health() != Health::Responsive;
+        if is_better {
+            self.replace(&slot, Some(client));
+        }
+        is_better
     }
 }
 

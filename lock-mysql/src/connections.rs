@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use lock_core::__private::{Health, Probes, Silence};
 use lock_core::backend::Effect;
 use lock_core::{Error, ErrorKind, Result};
 use mysql_async::{Opts, Pool};
@@ -14,7 +15,7 @@ use crate::config::{MysqlConfig, Source};
 use crate::dial::Dialer;
 use crate::error::{is_broken, is_read_only, translate};
 use crate::session::Session;
-use crate::slots::{SERVER_TIMEOUT, Slot, Slots};
+use crate::slots::{Slot, Slots};
 use crate::statement::{Response, Statement};
 
 /// How long to wait for the application's pool before using a dedicated connection.
@@ -24,9 +25,8 @@ const POOL_TIMEOUT: Duration = Duration::from_millis(500);
 /// problem, and cannot be closed from here.
 const POOL_BYPASS: Duration = Duration::from_secs(30);
 
-/// A request that is dropped after this long may have timed out on a silent connection. One that is
-/// dropped sooner was merely cancelled.
-const SUSPECT_AFTER: Duration = Duration::from_millis(25);
+/// How long an abandoned request may take to finish. It can need two round trips.
+const MAX_ABANDONED: Duration = Silence::LONGEST_RESPONSE.saturating_mul(2);
 
 /// A client's connections to one server.
 pub(crate) struct Connections {
@@ -37,6 +37,8 @@ pub(crate) struct Connections {
     pool_prefers_socket: OnceLock<bool>,
     slots: Arc<Slots>,
     state: Mutex<State>,
+    silence: Silence,
+    probes: Probes,
 }
 
 #[derive(Default)]
@@ -67,6 +69,8 @@ impl Connections {
             pool_prefers_socket: OnceLock::new(),
             slots: Slots::new(config.connections),
             state: Mutex::default(),
+            silence: Silence::default(),
+            probes: Probes::default(),
         }))
     }
 
@@ -79,6 +83,11 @@ impl Connections {
         self.pool_prefers_socket.get() == Some(&true)
     }
 
+    /// Returns how long the last request took.
+    pub(crate) fn latency(&self) -> Duration {
+        self.silence.latency()
+    }
+
     /// Runs one statement in autocommit mode.
     pub(crate) async fn execute(self: &Arc<Self>, statement: Statement) -> Result<Response> {
         self.run(None, |session| Box::pin(session.execute(statement))).await
@@ -88,7 +97,7 @@ impl Connections {
     ///
     /// # Cancel safety
     ///
-    /// If the future is dropped, `work` continues in the background for up to [`SERVER_TIMEOUT`].
+    /// If the future is dropped, `work` continues in the background for up to [`MAX_ABANDONED`].
     /// Closing the connection would not stop the server, but would lose track of the session.
     pub(crate) async fn run<T: Send + 'static>(
         self: &Arc<Self>,
@@ -96,14 +105,51 @@ impl Connections {
         work: impl FnOnce(&mut Session) -> BoxFuture<'_, mysql_async::Result<T>> + Send + 'static,
     ) -> Result<T> {
         let slot = self.slots.take(row).await;
+        if self.silence.health() != Health::Responsive {
+            Box::pin(self.probes.run(|| self.silence.health(), || Arc::clone(self).probe())).await;
+        }
         let checkout = match self.take_idle() {
             Some(session) => self.check_out(session, slot, true),
             None => {
                 let opening = Box::pin(Arc::clone(self).open(slot));
-                self.finish_even_if_dropped(self.config.connect_timeout, opening).await?
+                tokio::select! {
+                    biased;
+                    opened = self.finish_even_if_dropped(self.config.connect_timeout, opening) => opened?,
+                    returned = self.next_idle(row) => returned,
+                }
             }
         };
-        self.finish_even_if_dropped(SERVER_TIMEOUT, Box::pin(checkout.run(work))).await
+        self.finish_even_if_dropped(MAX_ABANDONED, Box::pin(checkout.run(work))).await
+    }
+
+    /// Waits for another request to return its connection, which may be sooner than a new one
+    /// opens.
+    async fn next_idle(self: &Arc<Self>, row: Option<&str>) -> Checkout {
+        loop {
+            self.slots.freed.notified().await;
+            if let Ok(slot) = self.slots.try_take(row)
+                && let Some(session) = self.take_idle()
+            {
+                return self.check_out(session, slot, true);
+            }
+        }
+    }
+
+    /// Replaces the idle connections if a new one opens before any of the others responds.
+    async fn probe(self: Arc<Self>) -> bool {
+        let (Some(dialer), Ok(slot)) = (self.dialer.get(), self.slots.try_take(None)) else {
+            return false;
+        };
+        let Ok(session) = self.dial(dialer).await else { return false };
+        let is_better = self.silence.health() != Health::Responsive;
+        if is_better {
+            self.distrust_idle();
+        }
+        drop(self.check_out(session, slot, false));
+        if is_better {
+            self.silence.reset();
+        }
+        is_better
     }
 
     async fn finish_even_if_dropped<T: Send + 'static>(
@@ -182,7 +228,10 @@ impl Connections {
     }
 
     async fn dial(&self, dialer: &Dialer) -> Result<Session> {
-        let outcome = dialer.open().await;
+        let (began, outcome) = (Instant::now(), dialer.open().await);
+        if outcome.is_ok() {
+            self.probes.record_opening(began.elapsed());
+        }
         if outcome.as_ref().is_err_and(is_rejected_login) {
             // The pool's open connections may be the only ones that still work.
             self.state().bypass_pool_until = None;
@@ -248,7 +297,12 @@ impl Checkout {
         work: impl FnOnce(&mut Session) -> BoxFuture<'_, mysql_async::Result<T>>,
     ) -> Result<T> {
         let Some(session) = &mut self.session else { unreachable!("taken only when discarded") };
-        match work(session).await {
+        let connections = Arc::clone(&self.connections);
+        let (waiting, outcome) = (connections.silence.begin(), work(session).await);
+        if !outcome.as_ref().is_err_and(is_broken) {
+            waiting.answered();
+        }
+        match outcome {
             Ok(_) if session.is_clean() && session.autocommits() == Some(false) => {
                 let message = "a connection has an open transaction or `autocommit` off, so \
                                nothing would be committed; check the driver's `init` and `setup`";
@@ -309,9 +363,6 @@ struct InFlight<'a, T: Send + 'static> {
 impl<T: Send + 'static> Drop for InFlight<'_, T> {
     fn drop(&mut self) {
         let Some(future) = self.future.take() else { return };
-        if self.started.elapsed() >= SUSPECT_AFTER {
-            self.connections.distrust_idle();
-        }
         if !std::thread::panicking()
             && let Ok(runtime) = Handle::try_current()
         {

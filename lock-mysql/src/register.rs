@@ -9,12 +9,13 @@ use async_trait::async_trait;
 use lock_core::backend::{Effect, Examine};
 use lock_core::{Error, Result};
 use lock_register::{
-    Batches, Change, Found, Listed, Records, Register, Replacement, Scanned, Sweep, Time,
+    Batches, Change, Found, Limits, Listed, Records, Register, Replacement, Scanned, Sweep, Time,
     VALUE_SUFFIX, Write,
 };
 
 use crate::connections::Connections;
 use crate::error::{UNEXPECTED_COLUMNS, is_conflict, is_duplicate};
+use crate::session::TIMEOUT_SECONDS;
 use crate::statement::{Parameter, Response, Statement, select_if_writable};
 
 /// The time at which the statement began, in microseconds and independent of the time zone. Being
@@ -154,6 +155,10 @@ impl Register for Table {
 
     /// Takes two requests, like `update`, and holds the row lock for one round trip between them.
     async fn update_exclusive(&self, name: &str, change: Change<u64>) -> Result<bool> {
+        // The server would end the session before the second request arrived.
+        if self.connections.latency() >= Duration::from_secs(TIMEOUT_SECONDS.into()) {
+            return self.update(name, change).await;
+        }
         let (row, name) = (Some(name), name.to_owned());
         let updating = self.connections.run(row, move |session| {
             Box::pin(async move {
@@ -185,6 +190,10 @@ impl Register for Table {
             })
         });
         updating.await?
+    }
+
+    fn limits(&self) -> Limits {
+        Limits::default().with_record_locks(true)
     }
 
     fn as_records(&self) -> Option<&dyn Records> {

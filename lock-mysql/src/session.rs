@@ -22,7 +22,7 @@ const LOCK_TIMEOUTS: [&str; 2] = ["innodb_lock_wait_timeout", "lock_wait_timeout
 const STALL_TIMEOUTS: [&str; 3] = ["wait_timeout", "net_read_timeout", "net_write_timeout"];
 
 /// The value of all these timeouts, which is the smallest that both servers accept.
-const TIMEOUT_SECONDS: u32 = 1;
+pub(crate) const TIMEOUT_SECONDS: u32 = 1;
 
 /// An open connection.
 pub(crate) struct Session {

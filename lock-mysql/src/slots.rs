@@ -14,12 +14,12 @@ use tokio::time::{Instant, timeout_at};
 ///
 /// A slot expires after this time, so that neither a silent connection nor a task that is no longer
 /// polled can keep it.
-pub(crate) const SERVER_TIMEOUT: Duration = Duration::from_secs(3);
+const SERVER_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(crate) struct Slots {
     max: usize,
     state: Mutex<State>,
-    freed: Notify,
+    pub(crate) freed: Notify,
 }
 
 #[derive(Default)]
@@ -60,7 +60,8 @@ impl Slots {
         }
     }
 
-    fn try_take(self: &Arc<Self>, row: Option<&str>) -> Result<Slot, Instant> {
+    /// Takes a slot, or returns when the next one expires.
+    pub(crate) fn try_take(self: &Arc<Self>, row: Option<&str>) -> Result<Slot, Instant> {
         // Only one write to a row can win. A second slot lets a retry overtake a silent request.
         let max_per_row = (self.max / 2).clamp(1, 2);
         let (mut state, now) = (self.state(), Instant::now());

@@ -7,7 +7,7 @@ use lock_core::backend::{
 use lock_core::{Error, ErrorKind, FencingToken, Result};
 use tokio_postgres::types::Type;
 
-use crate::driver::{Row, column, is_lock_timeout};
+use crate::driver::{Row, column, is_late, is_lock_timeout};
 use crate::lock::{Parts, duration};
 use crate::provider::PostgresProvider;
 
@@ -63,7 +63,9 @@ impl Batch for PostgresProvider {
         ];
         let has_release = ttls.contains(&None);
         let row = match self.store.call_for("apply_batch", None, has_release, &arguments).await {
-            Err(error) if is_lock_timeout(&error) => return Ok(vec![None; operations.len()]),
+            Err(error) if is_lock_timeout(&error) || is_late(&error) => {
+                return Ok(vec![None; operations.len()]);
+            }
             row => row?,
         };
         if has_release {

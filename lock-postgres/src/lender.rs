@@ -1,17 +1,19 @@
 //! Lends one connection per request, and recovers the connections of abandoned requests.
 
-use std::future::Future;
+use std::collections::VecDeque;
+use std::future::{Future, pending};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
+use lock_core::__private::{Health, Probes, Silence, Waiting};
 use lock_core::backend::Effect;
 use lock_core::{Error, ErrorKind, Result};
 use tokio::runtime::Handle;
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
-use tokio::time::timeout;
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::time::{sleep, timeout};
 
 use crate::driver::{Connection, Driver};
 
@@ -37,9 +39,6 @@ const RESPONSE_GRACE: Duration = Duration::from_secs(1);
 /// timeout twice: for the key's advisory lock, and then for its row.
 const BLOCKED_AT_MOST: Duration = Duration::from_millis(2500);
 
-/// A request abandoned after this long has probably timed out, rather than been cancelled.
-const TIMED_OUT_AFTER: Duration = Duration::from_millis(250);
-
 /// How many abandoned statements a key may have before its acquisitions wait for them to end.
 const MAX_ABANDONED_PER_KEY: usize = 2;
 
@@ -62,7 +61,12 @@ pub(crate) struct Lender {
     is_shared: bool,
     reserve_permits: Arc<Semaphore>,
     idle_reserve: Mutex<Vec<Checkout>>,
-    reserve_returned: Notify,
+    /// The requests that would take a returned connection.
+    waiters: Mutex<VecDeque<oneshot::Sender<Checkout>>>,
+    silence: Silence,
+    probes: Probes,
+    /// When a probe last showed that the older connections are silent.
+    found_silent: Mutex<Option<Instant>>,
     /// How many pooled connections may have been closed without the pool noticing.
     suspects: AtomicUsize,
     /// The key and deadline of each abandoned statement that still occupies a connection.
@@ -84,7 +88,10 @@ impl Lender {
             is_shared,
             reserve_permits: Arc::new(Semaphore::new(MAX_RESERVE)),
             idle_reserve: Mutex::default(),
-            reserve_returned: Notify::new(),
+            waiters: Mutex::default(),
+            silence: Silence::default(),
+            probes: Probes::default(),
+            found_silent: Mutex::default(),
             suspects: AtomicUsize::new(0),
             abandoned: Mutex::default(),
             abandoned_ended: Notify::new(),
@@ -96,44 +103,77 @@ impl Lender {
         if let Some(key) = purpose.key.filter(|_| !purpose.is_for_holder) {
             self.wait_for_abandoned(key).await;
         }
-        let lent = |reserve| Lent::new(self, reserve, purpose);
+        if self.silence.health() != Health::Responsive {
+            Box::pin(self.probes.run(|| self.silence.health(), || Arc::clone(self).probe())).await;
+        }
         if let Some(reserve) = self.take_reserve() {
-            return Ok(lent(reserve));
-        }
-        let wait = match (purpose.is_for_holder, self.is_shared) {
-            (true, _) => RESERVE_AFTER,
-            (false, true) => SHARED_POOL_TIMEOUT,
-            (false, false) => return self.lend_pooled(purpose).await,
-        };
-        tokio::select! {
-            biased;
-            pooled = self.lend_pooled(purpose) => return pooled,
-            reserve = self.next_reserve() => return Ok(lent(reserve)),
-            () = tokio::time::sleep(wait) => {}
-        }
-        // If the pool has idle connections, it was stuck validating a silent one.
-        self.close_unused_for(wait);
-        if !purpose.is_for_holder {
-            let message = "timed out waiting for a connection; the pool is exhausted or cannot \
-                           reach the server";
-            let error = Error::new(ErrorKind::Unavailable, message);
-            return Err(error.with_effect(Effect::NotApplied));
+            return Ok(Lent::new(self, reserve, purpose));
         }
         tokio::select! {
             biased;
             pooled = self.lend_pooled(purpose) => pooled,
-            reserve = self.next_reserve() => Ok(lent(reserve)),
-            Ok(permit) = Arc::clone(&self.reserve_permits).acquire_owned() => {
-                let connection = self.pool.open_reserve().await?;
-                Ok(lent(Checkout { connection, reserve: Some(permit) }))
+            returned = self.next_returned() => Ok(Lent::new(self, returned, purpose)),
+            reserve = self.bypass_pool(purpose) => Ok(Lent::new(self, reserve?, purpose)),
+        }
+    }
+
+    /// Gives up on the pool after a while, and opens a reserve connection if a holder needs it.
+    async fn bypass_pool(&self, purpose: Purpose<'_>) -> Result<Checkout> {
+        match (purpose.is_for_holder, self.is_shared) {
+            (true, _) => sleep(RESERVE_AFTER).await,
+            (false, false) => return pending().await,
+            (false, true) => {
+                sleep(SHARED_POOL_TIMEOUT).await;
+                let message = "timed out waiting for a connection; the pool is exhausted or cannot \
+                               reach the server";
+                let error = Error::new(ErrorKind::Unavailable, message);
+                return Err(error.with_effect(Effect::NotApplied));
             }
         }
+        let Ok(permit) = Arc::clone(&self.reserve_permits).acquire_owned().await else {
+            return pending().await;
+        };
+        let (began, opened) = (Instant::now(), Box::pin(self.open_reserve(permit)).await);
+        // On a slow link, connecting times out long before a pooled connection would fail.
+        if opened.is_err() && began.elapsed() >= RESPONSE_GRACE {
+            sleep(Silence::LONGEST_RESPONSE).await;
+        }
+        opened
+    }
+
+    async fn open_reserve(&self, permit: OwnedSemaphorePermit) -> Result<Checkout> {
+        let (began, connection) = (Instant::now(), self.pool.open_reserve().await?);
+        self.probes.record_opening(began.elapsed());
+        Ok(Checkout { connection, reserve: Some(permit) })
+    }
+
+    /// Closes the idle connections if a new one opens before any of the others responds. They may
+    /// be silent too, and finding out would cost a timeout each.
+    async fn probe(self: Arc<Self>) -> bool {
+        lock(&self.idle_reserve).clear();
+        let Ok(permit) = Arc::clone(&self.reserve_permits).try_acquire_owned() else {
+            return false;
+        };
+        let Ok(reserve) = self.open_reserve(permit).await else { return false };
+        let is_better = self.silence.health() != Health::Responsive;
+        if is_better {
+            self.pool.evict_silent(self.silence.duration());
+            *lock(&self.found_silent) = Some(Instant::now());
+            self.offer(reserve)
+                .into_iter()
+                .for_each(|reserve| lock(&self.idle_reserve).push(reserve));
+            self.silence.reset();
+        }
+        is_better
     }
 
     async fn lend_pooled<'a>(self: &'a Arc<Self>, purpose: Purpose<'a>) -> Result<Lent<'a>> {
         loop {
             let pool = Arc::clone(&self.pool);
+            // A pool may validate an idle connection, and hang if that is silent.
+            let validating = (self.is_shared && pool.idle() > 0).then(|| self.silence.begin());
             let connection = Lasting::new(async move { pool.checkout().await }).await?;
+            drop(validating);
             let mut lent = Lent::new(self, Checkout { connection, reserve: None }, purpose);
             let one_less = |suspects: usize| suspects.checked_sub(1);
             let (order, suspects) = (Ordering::Relaxed, &self.suspects);
@@ -168,33 +208,46 @@ impl Lender {
         self.suspects.store(self.pool.idle(), Ordering::Relaxed);
     }
 
-    /// Closes the idle connections that have not been used since a request began to hang.
-    ///
-    /// They may be silent too, and finding out would cost a timeout each.
-    fn close_unused_for(&self, time: Duration) {
-        lock(&self.idle_reserve).clear();
-        self.pool.evict_silent(time);
-    }
-
     fn take_reserve(&self) -> Option<Checkout> {
         let mut idle = lock(&self.idle_reserve);
         std::iter::from_fn(|| idle.pop()).find(|reserve| !reserve.connection.is_closed())
     }
 
-    async fn next_reserve(&self) -> Checkout {
-        loop {
-            if let Some(reserve) = self.take_reserve() {
-                return reserve;
-            }
-            self.reserve_returned.notified().await;
+    /// Waits for another request to return its connection, which may be sooner than a new one
+    /// opens.
+    async fn next_returned(&self) -> Checkout {
+        let (sender, returned) = oneshot::channel();
+        {
+            let mut waiters = lock(&self.waiters);
+            waiters.retain(|waiter| !waiter.is_closed());
+            waiters.push_back(sender);
+        }
+        if let Some(reserve) = self.take_reserve() {
+            return reserve;
+        }
+        match returned.await {
+            Ok(checkout) => checkout,
+            Err(_) => pending().await,
         }
     }
 
-    /// Makes a connection available again. The reserve is kept only while the pool is exhausted.
+    /// Passes a connection to the first waiting request, or returns it if there is none.
+    fn offer(&self, mut checkout: Checkout) -> Option<Checkout> {
+        loop {
+            let Some(waiter) = lock(&self.waiters).pop_front() else { return Some(checkout) };
+            checkout = waiter.send(checkout).err()?;
+        }
+    }
+
+    /// Makes a connection available again. The application's own waiters keep their turn, and the
+    /// reserve is kept only while the pool is exhausted.
     fn put_back(&self, checkout: Checkout) {
-        if checkout.reserve.is_some() && self.pool.idle() == 0 {
+        if (checkout.reserve.is_some() || !self.is_shared)
+            && let Some(checkout) = self.offer(checkout)
+            && checkout.reserve.is_some()
+            && self.pool.idle() == 0
+        {
             lock(&self.idle_reserve).push(checkout);
-            self.reserve_returned.notify_one();
         }
     }
 }
@@ -206,11 +259,13 @@ pub(crate) struct Lent<'a> {
     lender: &'a Arc<Lender>,
     purpose: Purpose<'a>,
     since: Instant,
+    waiting: Option<Waiting<'a>>,
 }
 
 impl<'a> Lent<'a> {
     fn new(lender: &'a Arc<Lender>, checkout: Checkout, purpose: Purpose<'a>) -> Self {
-        Self { checkout: Some(checkout), lender, purpose, since: Instant::now() }
+        let waiting = (!purpose.is_blocked).then(|| lender.silence.begin());
+        Self { checkout: Some(checkout), lender, purpose, since: Instant::now(), waiting }
     }
 
     pub(crate) fn connection(&mut self) -> Result<&mut Box<dyn Connection>> {
@@ -220,6 +275,7 @@ impl<'a> Lent<'a> {
 
     /// Returns the connection after a response.
     pub(crate) fn put_back(mut self) {
+        self.waiting.take().into_iter().for_each(Waiting::answered);
         if let Some(checkout) = self.checkout.take() {
             self.lender.put_back(checkout);
         }
@@ -236,9 +292,6 @@ impl Drop for Lent<'_> {
     fn drop(&mut self) {
         let Some(checkout) = self.checkout.take() else { return };
         let waited = self.since.elapsed();
-        if waited >= TIMED_OUT_AFTER && !self.purpose.is_blocked {
-            self.lender.close_unused_for(waited);
-        }
         let limit = BLOCKED_AT_MOST.saturating_sub(waited).max(RESPONSE_GRACE);
         let entry = self.purpose.key.map(|key| (key.to_owned(), Instant::now() + limit));
         let lender = Arc::clone(self.lender);
@@ -261,10 +314,28 @@ struct Abandoned {
 impl Abandoned {
     async fn recover(mut self, sent: Instant, limit: Duration) {
         let Some(checkout) = &mut self.checkout else { return };
-        match timeout(limit, checkout.connection.ping()).await {
-            Ok(true) => self.checkout.take().into_iter().for_each(|it| self.lender.put_back(it)),
-            Ok(false) => self.lender.suspect_idle(),
-            Err(_) => self.lender.close_unused_for(sent.elapsed()),
+        let lender = Arc::clone(&self.lender);
+        // After `limit`, the link is either slow or silent.
+        let give_up = async {
+            let began = Instant::now();
+            sleep(limit).await;
+            while began.elapsed() < Silence::LONGEST_RESPONSE
+                && lock(&lender.found_silent).is_none_or(|found| found < sent)
+            {
+                sleep(RESPONSE_GRACE / 4).await;
+            }
+        };
+        let waiting = lender.silence.begin();
+        let works = tokio::select! {
+            biased;
+            works = checkout.connection.ping() => works,
+            () = give_up => return,
+        };
+        if works {
+            waiting.answered();
+            self.checkout.take().into_iter().for_each(|it| lender.put_back(it));
+        } else {
+            lender.suspect_idle();
         }
     }
 }

@@ -105,7 +105,13 @@ impl Store {
             };
             match rows {
                 // Either the server's clock has jumped or the request was delayed.
-                Err(error) if is_late(&error) && !is_retry => self.set_clock().await?,
+                Err(error) if is_late(&error) && !is_retry => {
+                    self.set_clock().await?;
+                    // A member of the batch may have left, and its tombstone may have expired.
+                    if function == "apply_batch" {
+                        return Err(error);
+                    }
+                }
                 rows => {
                     let row = only_row(rows?)?;
                     self.clock.set(column(&row, "present")?);

@@ -7,11 +7,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
+use lock_core::__private::Link;
 use lock_core::backend::{Effect, require_runtime};
 use lock_core::{Error, Result};
-use tokio::runtime::{self, Handle};
-use tokio::sync::{oneshot, watch};
-use tokio::task::AbortHandle;
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::dial::Dialer;
@@ -25,8 +26,9 @@ use super::txn::Span;
 use crate::config::EtcdConfig;
 use crate::mutex::lock;
 
-/// A member is replaced if a request is abandoned after it has been silent for this long.
-const MAX_SILENCE: Duration = Duration::from_millis(500);
+/// How many keep-alives share a stream. etcd handles those one after another, and a follower
+/// forwards each of them to the leader.
+const KEEP_ALIVES_PER_STREAM: usize = 4;
 
 /// The timeout for requests that nobody waits for.
 const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(5);
@@ -56,42 +58,17 @@ pub(crate) struct Lease {
 
 pub(crate) struct Client {
     pub(crate) dialer: Arc<Dialer>,
-    /// A connection is driven by the runtime that opened it, so each runtime gets its own.
-    slots: Mutex<Vec<Slot>>,
+    link: Link<Connection>,
     /// The term of the latest response. It is not a maximum, since a rebuilt cluster starts over.
     term: Arc<AtomicU64>,
     next_group: Mutex<Instant>,
-}
-
-/// A connection that is open or being opened.
-///
-/// Opening runs in a task, so that it can take longer than the request that needed it.
-struct Slot {
-    runtime: runtime::Id,
-    dialed: watch::Receiver<Option<Result<Arc<Connection>>>>,
-    task: AbortHandle,
-}
-
-impl Slot {
-    fn is_usable(&self) -> bool {
-        match &*self.dialed.borrow() {
-            Some(dialed) => dialed.as_ref().is_ok_and(|open| !open.retired.is_cancelled()),
-            None => !self.task.is_finished(),
-        }
-    }
-}
-
-impl Drop for Slot {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
 }
 
 impl Client {
     pub(crate) fn new(config: &EtcdConfig, probe: Span) -> Result<Self> {
         let dialer = Arc::new(Dialer::new(config, probe)?);
         let next_group = Mutex::new(Instant::now());
-        Ok(Self { dialer, slots: Mutex::default(), term: Arc::default(), next_group })
+        Ok(Self { dialer, link: Link::default(), term: Arc::default(), next_group })
     }
 
     pub(crate) fn term(&self) -> u64 {
@@ -116,7 +93,12 @@ impl Client {
     /// Restarts the TTLs of leases, and returns the ids of those that the leader still has.
     pub(crate) async fn keep_alive(&self, leases: &[i64]) -> Result<Vec<i64>> {
         let requests: Vec<_> = leases.iter().map(|&id| LeaseKeepAlive { id }).collect();
-        let responses = self.call_each(&requests).await?.into_iter();
+        let streams = requests.chunks(KEEP_ALIVES_PER_STREAM).map(|some| self.call_each(some));
+        // One stream may have been applied although another failed before it was sent.
+        let is_split = requests.len() > KEEP_ALIVES_PER_STREAM;
+        let unknown =
+            |error: Error| if is_split { error.with_effect(Effect::Unknown) } else { error };
+        let responses = try_join_all(streams).await.map_err(unknown)?.into_iter().flatten();
         Ok(responses.filter(|response| response.ttl > 0).map(|response| response.id).collect())
     }
 
@@ -186,9 +168,8 @@ impl Client {
     pub(crate) async fn watch(&self, span: &Span) -> Result<Option<Watcher<'_>>> {
         let create = WatchCreate { key: span.start.clone(), range_end: span.end.clone() };
         let Some(connection) = Watching::new(self.connection().await?) else { return Ok(None) };
-        let responses = self
-            .attend(&connection.0, Watch::METHOD, connection.0.open(&[Watch { create }], false))
-            .await?;
+        let responses = connection.0.open(&[Watch { create }], false).await;
+        let responses = responses.map_err(|error| self.react(&connection.0, error))?;
         let mut watcher = Watcher { client: self, connection, responses };
         watcher.next().await?; // the confirmation
         Ok(Some(watcher))
@@ -202,32 +183,16 @@ impl Client {
         let (mut logins, mut waits) = (0, 0);
         loop {
             let connection = self.connection().await?;
-            match self.attend(&connection, R::METHOD, connection.call_each(requests)).await {
+            match connection
+                .call_each(requests)
+                .await
+                .map_err(|error| self.react(&connection, error))
+            {
                 Err(error) if needs_login(&error) && logins < MAX_LOGINS => logins += 1,
                 Err(error) if is_backlog(&error) && waits < MAX_BACKLOG_WAITS => waits += 1,
                 result => return result,
             }
         }
-    }
-
-    /// Awaits a request, and retires the connection if it fails or is abandoned in silence.
-    async fn attend<T>(
-        &self,
-        connection: &Connection,
-        method: &str,
-        request: impl Future<Output = Result<T>>,
-    ) -> Result<T> {
-        /// Callers enforce their timeouts by dropping the future.
-        struct Pending<'a>(&'a Client, &'a Connection, &'a str);
-        impl Drop for Pending<'_> {
-            fn drop(&mut self) {
-                if self.1.silence(self.2) >= MAX_SILENCE {
-                    self.0.fail_over(self.1);
-                }
-            }
-        }
-        let _pending = Pending(self, connection, method);
-        request.await.map_err(|error| self.react(connection, error))
     }
 
     fn react(&self, connection: &Connection, error: Error) -> Error {
@@ -252,31 +217,16 @@ impl Client {
     /// Returns this runtime's connection, opening one if necessary.
     pub(crate) async fn connection(&self) -> Result<Arc<Connection>> {
         require_runtime()?;
-        let runtime = Handle::current().id();
-        let mut dialed = {
-            let mut slots = lock(&self.slots);
-            slots.retain(Slot::is_usable);
-            let index =
-                slots.iter().position(|slot| slot.runtime == runtime).unwrap_or_else(|| {
-                    slots.push(self.dial(runtime));
-                    slots.len() - 1
-                });
-            slots[index].dialed.clone()
-        };
-        let dialed = dialed.wait_for(Option::is_some).await.ok().and_then(|dialed| dialed.clone());
-        dialed.unwrap_or_else(|| Err(harmless(broken("the runtime is shutting down"))))
-    }
-
-    fn dial(&self, runtime: runtime::Id) -> Slot {
-        let (sender, dialed) = watch::channel(None);
-        let (dialer, term) = (Arc::clone(&self.dialer), Arc::clone(&self.term));
-        let task = tokio::spawn(async move {
-            sender.send_replace(Some(dialer.dial().await.map(|(connection, header)| {
+        let open = |suspect: Option<&Connection>| {
+            suspect.inspect(|suspect| self.dialer.avoid(suspect));
+            let (dialer, term) = (Arc::clone(&self.dialer), Arc::clone(&self.term));
+            async move {
+                let (connection, header) = dialer.dial().await?;
                 term.store(header.raft_term, Ordering::Relaxed);
-                Arc::new(connection)
-            })));
-        });
-        Slot { runtime, dialed, task: task.abort_handle() }
+                Ok(connection)
+            }
+        };
+        self.link.get(open).await
     }
 }
 

@@ -1,22 +1,21 @@
 //! gRPC calls on one HTTP/2 connection. Nothing here reconnects or resends.
 
 use std::collections::HashMap;
-use std::sync::Mutex;
 use std::sync::atomic::AtomicUsize;
-use std::time::Duration;
+use std::sync::{Arc, Mutex};
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use h2::client::SendRequest;
 use h2::{RecvStream, SendStream};
 use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{HeaderMap, HeaderValue, Uri};
+use lock_core::__private::{Health, Linked, Silence};
 use lock_core::backend::Effect;
 use lock_core::connection::wrong_protocol;
 use lock_core::{CancellationToken, Error, ErrorKind, Result};
 use prost::Message;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::AbortHandle;
-use tokio::time::Instant;
 
 use super::error::{Status, broken};
 use super::proto::Request;
@@ -34,9 +33,9 @@ pub(crate) struct Connection {
     pub(super) token: Option<HeaderValue>,
     /// Cancelled once the connection must not be used for new requests.
     pub(super) retired: CancellationToken,
-    /// For each method, when the oldest request since its last response was sent. A member whose
-    /// disk hangs still answers keep-alives, so one method says nothing about another.
-    waiting_since: Mutex<HashMap<&'static str, Instant>>,
+    /// The silence of each method. A member whose disk hangs still answers keep-alives, so one
+    /// method says nothing about another.
+    silences: Mutex<HashMap<&'static str, Arc<Silence>>>,
     /// The number of watches that are open.
     pub(super) watches: AtomicUsize,
     driver: AbortHandle,
@@ -61,8 +60,8 @@ impl Connection {
                 tracing::debug!(%error, "a connection to etcd ended");
             }
         });
-        let ((waiting_since, watches), driver) = (Default::default(), driver.abort_handle());
-        Ok(Self { requests, origin, token: None, retired, waiting_since, watches, driver })
+        let ((silences, watches), driver) = (Default::default(), driver.abort_handle());
+        Ok(Self { requests, origin, token: None, retired, silences, watches, driver })
     }
 
     pub(super) fn authority(&self) -> &Authority {
@@ -72,11 +71,6 @@ impl Connection {
     /// Returns how many concurrent calls the server allows.
     pub(super) fn max_calls(&self) -> usize {
         self.requests.current_max_send_streams()
-    }
-
-    /// Returns for how long the requests of a method have gone without any response.
-    pub(super) fn silence(&self, method: &str) -> Duration {
-        lock(&self.waiting_since).get(method).map(Instant::elapsed).unwrap_or_default()
     }
 
     pub(crate) async fn call<R: Request>(&self, request: &R) -> Result<R::Response> {
@@ -101,13 +95,14 @@ impl Connection {
     ) -> Result<Responses> {
         let unsent = |cause| broken(cause).with_effect(Effect::NotApplied);
         let (head, body) = (self.head(R::METHOD)?, frames(requests)?);
-        lock(&self.waiting_since).entry(R::METHOD).or_insert_with(Instant::now);
+        let silence = Arc::clone(lock(&self.silences).entry(R::METHOD).or_default());
+        let waiting = silence.begin();
         let mut ready = self.requests.clone().ready().await.map_err(unsent)?;
         let (response, mut sender) = ready.send_request(head, false).map_err(unsent)?;
         // If the server has already ended the stream, the response says why.
         let _ = sender.send_data(body, is_complete);
         let (head, body) = response.await.map_err(broken)?.into_parts();
-        lock(&self.waiting_since).remove(R::METHOD);
+        waiting.answered();
         check_status(&head.headers)?;
         if head.status.is_server_error() {
             return Err(broken(format!("a proxy responded with {}", head.status)));
@@ -136,6 +131,20 @@ impl Connection {
             headers.insert("token", token.clone());
         }
         Ok(head)
+    }
+}
+
+impl Linked for Connection {
+    fn health(&self) -> Health {
+        lock(&self.silences).values().map(|one| one.health()).max().unwrap_or(Health::Responsive)
+    }
+
+    fn is_retired(&self) -> bool {
+        self.retired.is_cancelled()
+    }
+
+    fn retire(&self) {
+        self.retired.cancel();
     }
 }
 

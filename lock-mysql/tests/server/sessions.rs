@@ -163,7 +163,8 @@ async fn request_after_a_timeout_uses_a_new_connection() {
         futures_util::future::join_all(keys.iter().map(|key| cycle(&store, key))).await;
         proxy.blackhole();
         let silent = store.lock(claim(&keys[0]));
-        timeout(Duration::from_millis(200), silent.try_acquire()).await.unwrap_err();
+        // Any sooner, and the request counts as cancelled rather than as timed out.
+        timeout(Duration::from_millis(300), silent.try_acquire()).await.unwrap_err();
         timeout(Duration::from_secs(60), cycle(&store, &keys[1])).await.unwrap();
     }
 }

@@ -16,8 +16,9 @@ impl Default for Timeouts {
 }
 
 impl Timeouts {
-    /// A server that has not responded for this long is treated as frozen or partitioned. Waiting
-    /// for an error is not enough, because packet loss does not produce one.
+    /// A cluster node that has not responded for this long is treated as frozen or partitioned,
+    /// because the driver has given up on the request by then.
+    #[cfg(feature = "cluster")]
     pub(crate) const UNRESPONSIVE_AFTER: Duration = Duration::from_secs(1);
 
     /// How long to wait before retrying a subscription or client tracking that the server denied.

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use lock_core::backend::{Effect, explain_tls};
-use lock_core::{Error, ErrorKind, Result};
+use lock_core::{Error, ErrorKind, LockClient, Result};
 use redis::cluster::{ClusterClient, ClusterConfig};
 use redis::cluster_async::ClusterConnection;
 use redis::cluster_routing::{MultipleNodeRoutingInfo, RoutingInfo, SingleNodeRoutingInfo};
@@ -224,6 +224,7 @@ impl Nodes {
             biased;
             reply = request(&mut connection) => reply,
             error = self.until_stranded(slot, generation, tried_login) => Err(error),
+            never = in_flight.watch() => match never {},
         };
         in_flight.has_response = !reply.as_ref().is_err_and(RedisError::is_timeout);
         drop(in_flight);
@@ -350,8 +351,16 @@ struct InFlight<'a> {
     has_response: bool,
 }
 
-impl Drop for InFlight<'_> {
-    fn drop(&mut self) {
+impl InFlight<'_> {
+    /// Looks for a new master while the request is still waiting, since an overdue renewal is not
+    /// dropped at its timeout.
+    async fn watch(&self) -> Infallible {
+        sleep(LockClient::DEFAULT_REQUEST_TIMEOUT).await;
+        self.record();
+        std::future::pending().await
+    }
+
+    fn record(&self) {
         let mut current = locked(&self.nodes.0.current);
         if current.generation != self.generation {
             return;
@@ -362,6 +371,12 @@ impl Drop for InFlight<'_> {
             drop(current);
             self.nodes.reconnect(false);
         }
+    }
+}
+
+impl Drop for InFlight<'_> {
+    fn drop(&mut self) {
+        self.record();
     }
 }
 

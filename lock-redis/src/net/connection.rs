@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::{Duration, Instant};
 
+use lock_core::__private::{Health, Probes, Silence};
 use lock_core::backend::Effect;
 use lock_core::{Error, Result};
 use redis::aio::{ConnectionLike as _, MultiplexedConnection};
@@ -68,6 +69,7 @@ pub(crate) struct Connection {
     slot: Arc<Slot>,
     /// Held while connecting, so that concurrent requests share one new connection.
     one_at_a_time: Arc<tokio::sync::Mutex<()>>,
+    probes: Arc<Probes>,
 }
 
 /// An open connection, with the server's run ID if the server was checked.
@@ -75,6 +77,7 @@ pub(crate) struct Connection {
 struct Opened {
     connection: MultiplexedConnection,
     process: Option<Arc<str>>,
+    silence: Arc<Silence>,
 }
 
 /// The current connection and its state.
@@ -83,8 +86,10 @@ struct Slot(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    /// Counts connection attempts. Events carry their connection's generation, so a stale event
-    /// cannot close a newer connection.
+    /// Counts connection attempts.
+    attempts: u64,
+    /// The number of the attempt that is in use. Events carry their connection's generation, so a
+    /// stale event cannot close a newer connection.
     generation: u64,
     /// The current generation's connection, or `None` while connecting and after it has broken.
     opened: Option<Opened>,
@@ -98,8 +103,6 @@ struct State {
     watched: Option<oneshot::Sender<Infallible>>,
     /// The number of requests that have neither completed nor been abandoned.
     in_flight: usize,
-    /// When the connection started waiting for a response. Every response resets this to `None`.
-    waiting_since: Option<Instant>,
     /// When the previous connection was discarded for not responding.
     found_silent: Option<Instant>,
 }
@@ -114,10 +117,25 @@ impl Slot {
         state.opened.clone().map(|opened| (state.generation, opened))
     }
 
-    fn begin(&self) -> u64 {
+    /// Returns the generation of a new connection. It is current at once unless it is a probe.
+    fn begin(&self, is_probe: bool) -> u64 {
         let mut state = self.lock();
-        state.generation += 1;
-        state.generation
+        state.attempts += 1;
+        if !is_probe {
+            state.generation = state.attempts;
+        }
+        state.attempts
+    }
+
+    /// Makes a probe's generation current, if the suspect one still is and has not responded.
+    fn prefer(&self, probe: u64, suspect: u64) -> bool {
+        let mut state = self.lock();
+        let is_better = state.generation == suspect && state.health() != Health::Responsive;
+        if is_better {
+            state.generation = probe;
+            state.found_silent.get_or_insert_with(Instant::now);
+        }
+        is_better
     }
 
     /// Updates the state, unless a newer connection has replaced this generation.
@@ -138,8 +156,8 @@ impl State {
         (self.opened, self.watched) = (None, None);
     }
 
-    fn is_overdue(&self) -> bool {
-        self.waiting_since.is_some_and(|since| since.elapsed() >= Timeouts::UNRESPONSIVE_AFTER)
+    fn health(&self) -> Health {
+        self.opened.as_ref().map_or(Health::Silent, |opened| opened.silence.health())
     }
 
     fn discard_as_silent(&mut self) {
@@ -154,7 +172,7 @@ impl State {
         let number = opened.connection.get_db();
         self.database = process.as_deref().and_then(|run_id| Database::new(run_id, number));
         (self.opened, self.process, self.since) = (Some(opened), process, Some(Instant::now()));
-        (self.in_flight, self.waiting_since) = (0, None);
+        self.in_flight = 0;
         !same
     }
 }
@@ -162,9 +180,9 @@ impl State {
 impl Connection {
     /// Creates a connection that the first request will open.
     pub(crate) fn new(settings: Settings) -> Self {
-        let (slot, one_at_a_time) = Default::default();
+        let (slot, one_at_a_time, probes) = Default::default();
         locked(&settings.peers.0).push(Arc::downgrade(&slot));
-        Self { settings: Arc::new(settings), slot, one_at_a_time }
+        Self { settings: Arc::new(settings), slot, one_at_a_time, probes }
     }
 
     /// Opens the connection unless it is already open.
@@ -180,18 +198,8 @@ impl Connection {
     /// Whether a request sent now is likely to get a quick response.
     pub(crate) fn is_responsive(&self) -> bool {
         let state = self.slot.lock();
-        state.opened.is_some()
-            && state.in_flight < BUSY_REQUESTS
-            && state.waiting_since.is_none_or(|since| since.elapsed() < BUSY_AFTER)
-    }
-
-    /// Discards the connection if a request that is still in flight has found it silent. A quorum
-    /// keeps waiting for a node's response after its caller has timed out.
-    pub(crate) fn discard_if_silent(&self) {
-        let mut state = self.slot.lock();
-        if state.opened.is_some() && state.in_flight > 0 && state.is_overdue() {
-            state.discard_as_silent();
-        }
+        state.in_flight < BUSY_REQUESTS
+            && state.opened.as_ref().is_some_and(|opened| opened.silence.duration() < BUSY_AFTER)
     }
 
     /// Returns a callback that closes whichever connection is current.
@@ -205,16 +213,37 @@ impl Connection {
         &self,
         request: impl AsyncFnOnce(&mut MultiplexedConnection, Option<&str>) -> RedisResult<T>,
     ) -> Result<T> {
-        let (generation, mut opened) = self.open_if_closed().await?;
-        let mut in_flight = InFlight::begin(&self.slot, generation);
+        let (mut generation, mut opened) = self.open_if_closed().await?;
+        if opened.silence.health() != Health::Responsive {
+            Box::pin(self.check_suspect(generation, &opened.silence)).await;
+            (generation, opened) = self.open_if_closed().await?;
+        }
+        let _in_flight = InFlight::begin(self, generation);
+        let waiting = opened.silence.begin();
         let reply = request(&mut opened.connection, opened.process.as_deref()).await;
-        in_flight.end();
         if reply.as_ref().is_err_and(RedisError::is_timeout) {
             self.slot.change(generation, State::discard_as_silent);
         } else if reply.as_ref().is_err_and(needs_reconnect) {
             self.slot.discard(generation);
+        } else {
+            waiting.answered();
         }
         reply.map_err(translate_request_error)
+    }
+
+    /// Replaces a suspect connection if a new one opens before it responds.
+    async fn check_suspect(&self, suspect: u64, silence: &Silence) {
+        if self.settings.listener.is_some() {
+            return;
+        }
+        let (settings, slot) = (Arc::clone(&self.settings), Arc::clone(&self.slot));
+        let probe = || async move {
+            let generation = slot.begin(true);
+            let opened = settings.open(&slot, generation).await.ok();
+            let opened = opened.filter(|_| slot.prefer(generation, suspect));
+            opened.map(|opened| settings.install(&slot, generation, opened)).is_some()
+        };
+        self.probes.run(|| silence.health(), probe).await;
     }
 
     /// Returns the current connection, or opens one. An error means that nothing was sent.
@@ -230,28 +259,13 @@ impl Connection {
             return Ok(state);
         }
         let (settings, slot) = (Arc::clone(&self.settings), Arc::clone(&self.slot));
+        let probes = Arc::clone(&self.probes);
         let task = tokio::spawn(async move {
             let _until_done = one_at_a_time;
-            let generation = slot.begin();
+            let (generation, began) = (slot.begin(false), Instant::now());
             let opened = settings.open(&slot, generation).await?;
-            let (mut is_other, mut found_silent) = (false, None);
-            slot.change(generation, |state| {
-                (is_other, found_silent) = (state.open(opened.clone()), state.found_silent.take());
-                state.watched = settings.listener.as_ref().map(|listener| {
-                    RuntimeWatch::begin(Arc::downgrade(&slot), generation, Arc::clone(listener))
-                });
-            });
-            // The peers are closed only now that the server has responded. While it is frozen, they
-            // are the only way to get an undo into its buffers.
-            if let Some(moment) = found_silent {
-                settings.peers.close_if_older(moment);
-            }
-            if let Some(replaced) = &settings.replaced
-                && generation > 1
-                && (is_other || found_silent.is_some())
-            {
-                replaced();
-            }
+            probes.record_opening(began.elapsed());
+            settings.install(&slot, generation, opened.clone());
             Ok((generation, opened))
         });
         // The task is cancelled if its runtime shuts down while it is connecting. It panics if an
@@ -322,6 +336,28 @@ fn needs_reconnect(error: &RedisError) -> bool {
 }
 
 impl Settings {
+    /// Puts a new connection to use, unless its generation is no longer current.
+    fn install(&self, slot: &Arc<Slot>, generation: u64, opened: Opened) {
+        let (mut is_other, mut found_silent) = (false, None);
+        slot.change(generation, |state| {
+            (is_other, found_silent) = (state.open(opened), state.found_silent.take());
+            state.watched = self.listener.as_ref().map(|listener| {
+                RuntimeWatch::begin(Arc::downgrade(slot), generation, Arc::clone(listener))
+            });
+        });
+        // The peers are closed only now that the server has responded. While it is frozen, they are
+        // the only way to get an undo into its buffers.
+        if let Some(moment) = found_silent {
+            self.peers.close_if_older(moment);
+        }
+        if let Some(replaced) = &self.replaced
+            && generation > 1
+            && (is_other || found_silent.is_some())
+        {
+            replaced();
+        }
+    }
+
     /// Opens a connection that clears its slot when it closes.
     async fn open(&self, slot: &Arc<Slot>, generation: u64) -> Result<Opened> {
         if let Some(listener) = &self.listener {
@@ -348,44 +384,33 @@ impl Settings {
             let info = redis::cmd("INFO").query_async(&mut connection).await;
             process = Some(checks.check(&info.map_err(translate_info_error)?)?);
         }
-        Ok(Opened { connection, process })
+        Ok(Opened { connection, process, silence: Arc::default() })
     }
 }
 
-/// Tracks an in-flight request. If the request is dropped when the connection has been silent for
-/// too long, the connection is discarded.
+/// Counts an in-flight request.
 struct InFlight<'a> {
-    slot: &'a Slot,
+    connection: &'a Connection,
     generation: u64,
-    ended: bool,
 }
 
 impl<'a> InFlight<'a> {
-    fn begin(slot: &'a Slot, generation: u64) -> Self {
-        slot.change(generation, |state| {
-            state.in_flight += 1;
-            state.waiting_since.get_or_insert_with(Instant::now);
-        });
-        Self { slot, generation, ended: false }
-    }
-
-    fn end(&mut self) {
-        self.ended = true;
-        self.slot.change(self.generation, |state| {
-            state.in_flight = state.in_flight.saturating_sub(1);
-            state.waiting_since = None;
-        });
+    fn begin(connection: &'a Connection, generation: u64) -> Self {
+        connection.slot.change(generation, |state| state.in_flight += 1);
+        Self { connection, generation }
     }
 }
 
 impl Drop for InFlight<'_> {
     fn drop(&mut self) {
-        if self.ended {
-            return;
-        }
-        self.slot.change(self.generation, |state| {
+        let Connection { slot, settings, .. } = self.connection;
+        slot.change(self.generation, |state| {
             state.in_flight = state.in_flight.saturating_sub(1);
-            if state.is_overdue() {
+            // A subscription cannot be probed, because a listener follows one connection at a time.
+            if settings.listener.is_some()
+                && state.opened.is_some()
+                && state.health() != Health::Responsive
+            {
                 state.discard_as_silent();
             }
         });

@@ -271,9 +271,6 @@ impl Links {
             Purpose::Release if self.acquire.is_responsive() => &self.acquire,
             Purpose::Hold | Purpose::Release => &self.hold,
         };
-        if let (Purpose::Hold, Transport::Connection(connection)) = (purpose, transport) {
-            connection.discard_if_silent();
-        }
         let sent = Instant::now();
         let reply = transport.invoke(call).await;
         self.close_after(sent, &reply);
