@@ -36,7 +36,7 @@ mod wait;
 pub use certificates::{Tls, ca, certificate};
 pub use directory::directory;
 pub use load::{allow_for_load, is_soak};
-pub use port::Port;
+pub use port::{Port, loopback};
 pub use process::{Process, Signal, signal};
 pub use proxy::Proxy;
 pub use shared::Shared;

@@ -44,3 +44,8 @@ impl Port {
         self.0.local_addr().unwrap().port()
     }
 }
+
+/// Returns the address of a port on this host.
+pub fn loopback(port: u16) -> std::net::SocketAddr {
+    (std::net::Ipv4Addr::LOCALHOST, port).into()
+}

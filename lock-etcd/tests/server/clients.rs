@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use lock_harness::Proxy;
 use lock_harness::etcd::{Cluster, PREFIX};
-use lock_testkit::{ClientSubject, client_conformance};
+use lock_testkit::{ClientSubject, client_conformance, slow_link_conformance};
 
 use crate::support::provider;
 
@@ -37,4 +37,19 @@ client_conformance!(
     .reduce_load(5)
     // Nothing in etcd can block the writes to a single key.
     .pin_skips("a_blocked_key_delays_no_other_key")
+);
+
+slow_link_conformance!(
+    etcd_links,
+    ClientSubject::new(
+        async || Cluster::common(),
+        async |cluster| Ok(provider(&[cluster.members[0].port], PREFIX).await)
+    )
+    .relayed_with(
+        |cluster| vec![lock_harness::loopback(cluster.members[0].port)],
+        async |_, relays| Ok(provider(&[relays[0].port()], PREFIX).await),
+    )
+    .renewal_round_trips(4)
+    .reduce_load(5)
+    .pin_skips("")
 );

@@ -1,4 +1,4 @@
-//! The lock suite and the client suite.
+//! The lock, client and slow-link suites.
 
 use std::time::SystemTime;
 
@@ -6,7 +6,9 @@ use http::Method;
 use lock_core::{Capability, LockKey};
 use lock_harness::{Proxy, allow_for_load};
 use lock_kubernetes::KubernetesProvider;
-use lock_testkit::{ClientSubject, Foreign, Subject, client_conformance, conformance};
+use lock_testkit::{
+    ClientSubject, Foreign, Subject, client_conformance, conformance, slow_link_conformance,
+};
 use serde_json::{Value, json};
 
 use crate::support::Namespace;
@@ -100,4 +102,16 @@ client_conformance!(
         // A Lease cannot be locked, so one key never blocks, and a distant reader can lose every
         // race on a busy key. The manual says so.
         .pin_skips("a_blocked_key_delays_no_other_key distant_readers_keep_their_locks")
+);
+
+slow_link_conformance!(
+    kubernetes_links,
+    ClientSubject::new(Namespace::create, async |it| connect(it, it.server.port).await)
+        .relayed_with(
+            |it| vec![lock_harness::loopback(it.server.port)],
+            async |it, relays| connect(it, relays[0].port()).await,
+        )
+        .renewal_round_trips(2)
+        .reduce_load(5)
+        .pin_skips("")
 );

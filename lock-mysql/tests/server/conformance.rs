@@ -1,9 +1,11 @@
-//! The conformance suite and the client suite, on MariaDB.
+//! The lock, client and slow-link suites, on MariaDB.
 
-use lock_testkit::{client_conformance, conformance};
+use lock_testkit::{client_conformance, conformance, slow_link_conformance};
 
 conformance!(mariadb, || async {
     crate::subjects::subject(false).await.pin_skips(include_str!("../skips/mariadb.txt"))
 });
 
 client_conformance!(mariadb_clients, crate::subjects::client_subject(false));
+
+slow_link_conformance!(mariadb_links, crate::subjects::client_subject(false));

@@ -200,6 +200,11 @@ pub(crate) fn client_subject(queue: bool) -> ClientSubject<Proxied> {
         async |it| it.db.connect(it.near.port).await,
     )
     .distant_with(async |it| it.db.connect(it.distant.port).await)
+    .relayed_with(
+        |it| vec![lock_harness::loopback(it.db.server.port)],
+        async |it, relays| it.db.connect(relays[0].port()).await,
+    )
+    .renewal_round_trips(4)
     .cut_with(async |it| it.db.cut().await)
     .blackhole_with(async |it| it.near.blackhole())
     .mute_with(async |it, on| it.near.mute(on))

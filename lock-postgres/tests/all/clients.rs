@@ -5,7 +5,7 @@ use lock_postgres::deadpool_postgres::{Manager, ManagerConfig, Pool, RecyclingMe
 use lock_postgres::tokio_postgres::Config;
 use lock_postgres::{PostgresConfig, PostgresProvider};
 use lock_testkit::client::check;
-use lock_testkit::{Outcome, Pace, client_conformance};
+use lock_testkit::{Outcome, Pace, client_conformance, slow_link_conformance};
 
 use crate::support::NO_TLS;
 use crate::support::clients::{Case, subject};
@@ -22,6 +22,8 @@ client_conformance!(
         })
         .pin_skips("")
 );
+
+slow_link_conformance!(postgres_links, subject(with_own_pool).renewal_round_trips(2).pin_skips(""));
 
 /// Runs one case on an application's pool, whose sessions lack the provider's own settings.
 #[allow(clippy::print_stderr, reason = "a skip must not be silent")]

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use lock_harness::Shared;
 use lock_harness::postgres::{Pooler, Server};
-use lock_testkit::{client_conformance, conformance};
+use lock_testkit::{client_conformance, conformance, slow_link_conformance};
 
 use super::driver::SqlxConfig;
 use super::pools::{options, pool};
@@ -44,3 +44,12 @@ conformance!(sqlx_behind_a_pooler, || async {
     let subject = in_one_schema(server, connect).await;
     subject.guarded_by(pooled).pin_skips(include_str!("../skips/pooler.txt"))
 });
+
+slow_link_conformance!(
+    sqlx_links,
+    crate::support::clients::subject(async |server| {
+        SqlxConfig::new(pool(&server, 10)).migrate(true).connect().await
+    })
+    .renewal_round_trips(5)
+    .pin_skips("")
+);

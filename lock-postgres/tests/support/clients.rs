@@ -1,7 +1,7 @@
 //! The subject of the client suite, with a database for each case.
 
 use lock_core::Result;
-use lock_harness::Proxy;
+use lock_harness::{Proxy, loopback};
 use lock_postgres::PostgresProvider;
 use lock_postgres::tokio_postgres::{Client, Config};
 use lock_testkit::ClientSubject;
@@ -53,6 +53,12 @@ pub(crate) fn subject(
 ) -> ClientSubject<Case> {
     ClientSubject::new(Case::start, async move |case| connect(case.through(&case.near)).await)
         .distant_with(async move |case| connect(case.through(&case.distant)).await)
+        .relayed_with(
+            |case| vec![loopback(case.database.server.port)],
+            async move |case, relays| {
+                connect(elsewhere(&case.database.config(), relays[0].port())).await
+            },
+        )
         .cut_with(async |case| {
             case.run(&format!("SELECT pg_terminate_backend(pid, 60000) {SESSIONS}")).await;
         })

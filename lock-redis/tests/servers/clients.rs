@@ -6,12 +6,12 @@ use std::time::Duration;
 use lock_core::registry::ProviderRegistry;
 use lock_core::{LockClient, LockProvider, Result};
 use lock_harness::redis::Server;
-use lock_harness::{Proxy, allow_for_load};
+use lock_harness::{Proxy, allow_for_load, loopback};
 use lock_recipes::{Job, Once};
 use lock_redis::deadpool_redis::{Manager, Pool};
 use lock_redis::redis::AsyncConnectionConfig;
 use lock_redis::{RedisOptions, RedisProvider};
-use lock_testkit::{ClientSubject, client_conformance};
+use lock_testkit::{ClientSubject, client_conformance, slow_link_conformance};
 
 async fn connect(url: &str) -> Result<Arc<dyn LockProvider>> {
     ProviderRegistry::new().register(lock_redis::factory())?.provider(url).await
@@ -47,6 +47,11 @@ fn subject<const N: usize, P: LockProvider>(
         async move |all| connect(all.each_ref().map(|one| one.near.port)).await,
     )
     .distant_with(async move |all| connect(all.each_ref().map(|one| one.distant.port)).await)
+    .relayed_with(
+        |all| all.iter().map(|one| loopback(one.server.port)).collect(),
+        async move |_, relays| connect(std::array::from_fn(|index| relays[index].port())).await,
+    )
+    .renewal_round_trips(2)
     .cut_with(async |all| all.iter().for_each(Proxied::cut))
     .blackhole_with(async |all| all.iter().for_each(|one| one.near.blackhole()))
     .mute_with(async |all, on| all.iter().for_each(|one| one.near.mute(on)))
@@ -98,6 +103,18 @@ client_conformance!(
             all.each_ref().map(|one| one.server.port)
         ))
         .pin_skips("a_blocked_key_delays_no_other_key")
+);
+
+slow_link_conformance!(
+    redis_links,
+    subject(async |[port]| connect(&url(port)).await).pin_skips("")
+);
+
+// The node timeout stays at its default, because the suite is about nodes that exceed it.
+slow_link_conformance!(
+    redlock_links,
+    subject(async |ports| connect(&redlock_url(ports).replace("node_timeout=10s&", "")).await)
+        .pin_skips("")
 );
 
 /// Covers J4.

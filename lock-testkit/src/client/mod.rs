@@ -9,6 +9,7 @@ mod processes;
 mod recipes;
 mod runner;
 mod runtimes;
+mod slow_link;
 mod stalls;
 mod store;
 mod subject;

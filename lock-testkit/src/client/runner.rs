@@ -5,7 +5,8 @@ use std::time::Instant;
 
 use tokio::runtime::Builder;
 
-use super::cases;
+use super::cases::{self, Body};
+use super::slow_link;
 use super::stalls::Stalls;
 use super::store::{Store, Verdict, time_limit};
 use super::subject::ClientSubject;
@@ -28,7 +29,7 @@ pub fn run<S: 'static>(
     let test = suite.split("::").skip(1).chain([case]).collect::<Vec<_>>().join("::");
     let started = Instant::now();
     let report = play(test, pace, case, subject);
-    report::record(suite, case, report, started.elapsed(), cases::ALL.len());
+    report::record(suite, case, report, started.elapsed(), table(case).len());
 }
 
 /// Runs the named case and returns its outcome. Meant for tests of the suite itself.
@@ -48,6 +49,11 @@ pub fn check<S: 'static>(
     play(test.to_owned(), pace, case, subject).into_outcome()
 }
 
+/// Returns the cases of the suite that this one belongs to.
+fn table(case: &str) -> &'static [(&'static str, Body)] {
+    if slow_link::ALL.iter().any(|(name, _)| *name == case) { slow_link::ALL } else { cases::ALL }
+}
+
 fn play<S: 'static>(
     test: String,
     pace: Pace,
@@ -58,7 +64,7 @@ fn play<S: 'static>(
     super::processes::take_over_if_child(&subject.registry);
 
     let pins = subject.pins.clone().in_virtual_time(pace == Pace::Paused);
-    let all: Vec<_> = cases::ALL.iter().map(|(name, _)| *name).collect();
+    let all: Vec<_> = cases::ALL.iter().chain(slow_link::ALL).map(|(name, _)| *name).collect();
     let result = supervised(test, pace, case, subject).map(Result::err);
     CaseReport::new(result).pinned(&pins, case, &all)
 }
@@ -71,7 +77,7 @@ fn supervised<S: 'static>(
     case: &'static str,
     subject: ClientSubject<S>,
 ) -> std::thread::Result<Verdict> {
-    let found = cases::ALL.iter().find(|(name, _)| *name == case);
+    let found = table(case).iter().find(|(name, _)| *name == case);
     let (_, body) = found.unwrap_or_else(|| panic!("the client suite has no case `{case}`"));
     let (running, ended) = channel::<()>();
     let thread = std::thread::Builder::new().name(case.into()).spawn(move || {

@@ -46,7 +46,7 @@ impl Store {
         Ok(self.prefixed(connect.ok_or_else(|| needs("`ClientSubject::distant_with`"))?.await))
     }
 
-    fn prefixed(&self, provider: Connected) -> Prefixed<Arc<dyn LockProvider>> {
+    pub(super) fn prefixed(&self, provider: Connected) -> Prefixed<Arc<dyn LockProvider>> {
         let provider = provider.unwrap_or_else(|error| panic!("cannot connect: {error:#}"));
         assert!(
             !self.is_virtual() || provider.info().clock().is_some(),

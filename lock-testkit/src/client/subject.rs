@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::future::Future;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -41,7 +42,10 @@ fn connector<S: 'static, P: LockProvider>(
 
 type UrlHook<S> = Box<dyn Fn(&S) -> String + Send>;
 
-/// Describes a store to [`client_conformance!`](crate::client_conformance).
+type AddressHook<S> = Box<dyn Fn(&S) -> Vec<SocketAddr> + Send>;
+
+/// Describes a store to [`client_conformance!`](crate::client_conformance) and
+/// [`slow_link_conformance!`](crate::slow_link_conformance).
 ///
 /// `S` is whatever keeps the store alive during a case: a server process, a database, a temporary
 /// directory. Each case starts its own, lends it to the hooks, and drops it at the end. Building
@@ -71,6 +75,9 @@ pub struct ClientSubject<S> {
     stall: Option<BoxHook<S, (String, bool)>>,
     sessions: Option<(usize, BoxHook<S, (), usize>)>,
     url: Option<UrlHook<S>>,
+    addresses: Option<AddressHook<S>>,
+    connect_through: Option<BoxHook<S, Vec<SocketAddr>, Connected>>,
+    renewal_round_trips: u32,
     pub(super) registry: ProviderRegistry,
     pub(super) pins: Pins,
     pub(super) load_divisor: u32,
@@ -96,6 +103,9 @@ impl<S: 'static> ClientSubject<S> {
             stall: None,
             sessions: None,
             url: None,
+            addresses: None,
+            connect_through: None,
+            renewal_round_trips: 1,
             registry: ProviderRegistry::new(),
             pins: Pins::default(),
             load_divisor: 1,
@@ -163,6 +173,30 @@ impl<S: 'static> ClientSubject<S> {
         self
     }
 
+    /// Sets the TCP addresses of the store's servers, and how to connect a provider through relays.
+    ///
+    /// The slow-link suite needs this hook. It starts a relay on a loopback port for each address,
+    /// and passes theirs to `connect` in the same order.
+    pub fn relayed_with<P: LockProvider>(
+        mut self,
+        addresses: impl Fn(&S) -> Vec<SocketAddr> + Send + 'static,
+        connect: impl AsyncFn(&S, &[SocketAddr]) -> Result<P> + Send + 'static,
+    ) -> Self {
+        let connect = async move |server: &S, relays: Vec<SocketAddr>| {
+            Ok(Arc::new(connect(server, &relays).await?) as Arc<dyn LockProvider>)
+        };
+        self.addresses = Some(Box::new(addresses));
+        self.connect_through = Some(Box::new(connect));
+        self
+    }
+
+    /// Sets how many round trips a renewal takes at most on an open connection, including any that
+    /// prepare a statement. The default is one.
+    pub fn renewal_round_trips(mut self, round_trips: u32) -> Self {
+        self.renewal_round_trips = round_trips;
+        self
+    }
+
     /// Sets the URL at which child processes reach the store, and the factory that connects to it.
     ///
     /// The process cases need this hook. The URL reaches the children in an environment variable.
@@ -211,6 +245,10 @@ impl<S> fmt::Debug for ClientSubject<S> {
 pub(super) trait Server {
     fn connect(&self) -> BoxFuture<'_, Connected>;
     fn connect_distant(&self) -> Option<BoxFuture<'_, Connected>>;
+    fn addresses(&self) -> Option<Vec<SocketAddr>>;
+    /// Must be called only if there are [`addresses`](Self::addresses).
+    fn connect_through(&self, relays: &[SocketAddr]) -> BoxFuture<'_, Connected>;
+    fn renewal_round_trips(&self) -> u32;
     fn cut(&self) -> Option<BoxFuture<'_, ()>>;
     fn blackhole(&self) -> Option<BoxFuture<'_, ()>>;
     fn mute(&self, on: bool) -> Option<BoxFuture<'_, ()>>;
@@ -233,6 +271,19 @@ impl<S> Server for Started<S> {
 
     fn connect_distant(&self) -> Option<BoxFuture<'_, Connected>> {
         Some(self.subject.connect_distant.as_ref()?.call(&self.server, ()))
+    }
+
+    fn addresses(&self) -> Option<Vec<SocketAddr>> {
+        self.subject.addresses.as_ref().map(|addresses| addresses(&self.server))
+    }
+
+    fn connect_through(&self, relays: &[SocketAddr]) -> BoxFuture<'_, Connected> {
+        let connect = self.subject.connect_through.as_ref().expect("set with the addresses");
+        connect.call(&self.server, relays.to_vec())
+    }
+
+    fn renewal_round_trips(&self) -> u32 {
+        self.subject.renewal_round_trips
     }
 
     fn cut(&self) -> Option<BoxFuture<'_, ()>> {

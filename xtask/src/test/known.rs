@@ -10,11 +10,7 @@ pub(super) struct Known {
     symptoms: &'static [&'static str],
 }
 
-const KNOWN: &[Known] = &[Known {
-    fault: "a quorum gives up on nodes that are only slower than the node timeout",
-    tests: &["redlock_of_3::", "clients::redlock::", "factories::redlock"],
-    symptoms: &["the backend did not respond within 200.0ms"],
-}];
+const KNOWN: &[Known] = &[];
 
 /// Output that no entry excuses.
 const NEVER_KNOWN: [&str; 2] = ["safety violation", "overlap"];

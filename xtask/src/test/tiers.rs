@@ -1,8 +1,12 @@
 //! Which tests wait for `cargo xtask soak`. Every name is a filter for libtest.
 
-/// The lock cases, and the client cases, grouped by family.
+/// The lock, client and slow-link cases, grouped by family.
 const LOCK_CASES: &str = include_str!("../../../lock-testkit/src/cases/list.rs");
 const CLIENT_CASES: &str = include_str!("../../../lock-testkit/src/client/cases.rs");
+const LINK_CASES: &str = include_str!("../../../lock-testkit/src/client/slow_link/mod.rs");
+
+/// The slow-link suites, by the end of their names.
+pub(super) const LINK_SUITES: &str = "_links";
 
 /// The lock suites on real stores, other than the one on a single Redis server.
 const LOCK_SUITES: [&str; 7] = [
@@ -60,7 +64,8 @@ pub(super) const LATENCY_BOUNDS: [&str; 5] = [
 pub(super) fn soak_only() -> Vec<String> {
     let recipes = tests(&CLIENT_SUITES, CLIENT_CASES, &RECIPES);
     let bounds = LATENCY_BOUNDS.map(str::to_owned).to_vec();
-    [client_only(), volume(), load(), recipes, bounds].concat()
+    let links = tests(&[LINK_SUITES], LINK_CASES, &["link variations"]);
+    [client_only(), volume(), load(), recipes, bounds, links].concat()
 }
 
 /// Lists the lock cases that test the client, on the stores where the first tier omits them.
@@ -117,6 +122,7 @@ mod tests {
         for family in CLIENT_ONLY.iter().chain(&["many"]) {
             assert!(cases(LOCK_CASES, family).count() > 0, "{family}");
         }
+        assert!(cases(LINK_CASES, "link variations").count() > 0);
         for family in RECIPES.iter().chain(&FAULTS) {
             assert!(cases(CLIENT_CASES, family).count() > 0, "{family}");
         }
