@@ -69,6 +69,11 @@ pub(crate) struct StoreArgs {
     /// Use this user's local file, even if other stores are configured.
     #[arg(long, global = true, help_heading = GLOBAL)]
     pub(crate) local: bool,
+    /// Drop a request to the store after this long. [default: 2s, or 5s on Kubernetes]
+    ///
+    /// With the default, a renewal that takes longer is retried, but its response still counts.
+    #[arg(long, global = true, help_heading = GLOBAL, value_name = "TIME", value_parser = positive_time)]
+    pub(crate) request_timeout: Option<Duration>,
 }
 
 #[derive(Debug, Subcommand)]

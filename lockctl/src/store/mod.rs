@@ -7,6 +7,7 @@ mod url;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Once};
+use std::time::Duration;
 
 use leasehold::memory::MemoryProvider;
 use leasehold::registry::{LocksConfig, ProviderConfig, ProviderRegistry};
@@ -25,6 +26,7 @@ const LOCAL_LABEL: &str = "the file of this user";
 pub(crate) struct Store {
     source: Source,
     label: String,
+    request_timeout: Option<Duration>,
 }
 
 #[derive(Clone)]
@@ -49,8 +51,7 @@ impl Store {
                 }
             },
         };
-        tracing::debug!("using {store}");
-        Ok(store)
+        Ok(store.with_args(args))
     }
 
     /// Selects the store that a token file was written for, given its label and location.
@@ -72,7 +73,12 @@ impl Store {
             let name = label.strip_prefix("provider ");
             name.map(|name| Self::provider(name, "the token file")).transpose()?
         };
-        Ok(store.inspect(|store| tracing::debug!("using {store}")))
+        Ok(store.map(|store| store.with_args(args)))
+    }
+
+    fn with_args(self, args: &StoreArgs) -> Self {
+        tracing::debug!("using {self}");
+        Self { request_timeout: args.request_timeout, ..self }
     }
 
     /// Selects the provider that `LOCK_DEFAULT` names, if it is set.
@@ -87,6 +93,7 @@ impl Store {
             (Some(url), None, false) => Self {
                 source: Source::Url(Url::parse(url, "`--url`")?),
                 label: format!("url {}", OwnerToken::from_text(url).fingerprint()),
+                request_timeout: None,
             },
             (None, Some(name), false) => Self::provider(name, "`--provider`")?,
             (None, None, true) => Self::local(local::path()?, false),
@@ -98,11 +105,15 @@ impl Store {
         let (name, config) = env::provider(given, origin)?;
         let url = Url::parse(config.url(), &format!("the provider `{name}`"))?;
         let label = format!("provider {}", given.to_lowercase());
-        Ok(Self { source: Source::Provider { name, url, config }, label })
+        Ok(Self { source: Source::Provider { name, url, config }, label, request_timeout: None })
     }
 
     fn local(path: PathBuf, is_fallback: bool) -> Self {
-        Self { source: Source::Local { path, is_fallback }, label: LOCAL_LABEL.to_owned() }
+        Self {
+            source: Source::Local { path, is_fallback },
+            label: LOCAL_LABEL.to_owned(),
+            request_timeout: None,
+        }
     }
 
     /// Returns how the store was selected, in the form that token files record.
@@ -175,6 +186,9 @@ impl Store {
         &self,
         customize: fn(ClientBuilder) -> ClientBuilder,
     ) -> Result<LockClient> {
+        let customize = |client| {
+            self.request_timeout.into_iter().fold(customize(client), ClientBuilder::request_timeout)
+        };
         let locks = match &self.source {
             Source::Provider { name, url, config } => {
                 let own = config.clone().with_url(url.expose());
