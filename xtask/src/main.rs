@@ -12,6 +12,7 @@ mod matrix;
 mod package;
 mod report;
 mod run;
+mod simulate;
 mod test;
 mod tools;
 mod versions;
@@ -29,6 +30,7 @@ usage: cargo xtask <command>
   test all         runs every test and every part, with a fresh random seed
   test <part>…     runs only these parts; an unknown name lists them
   soak [step…]     runs what needs a quiet machine: volume, latency bounds, and default timeouts
+  simulate [time]  simulates the client under faults with fresh seeds; `--help` shows how to replay
   test -- args     runs `cargo test` with these arguments, after installing missing servers
   conformance <directory> [-- args]
                    tests the crate in that directory and prints its conformance results by guarantee
@@ -54,6 +56,7 @@ fn main() -> ExitCode {
         ["test", "--", ref extra @ ..] => enter_root().and_then(|()| test::cargo_test(extra)),
         ["test", ref parts @ ..] => enter_root().and_then(|()| test::parts(parts)),
         ["soak", ref steps @ ..] => enter_root().and_then(|()| test::soak(steps)),
+        ["simulate", ref args @ ..] => enter_root().and_then(|()| simulate::simulate(args)),
         ["conformance", directory] => {
             enter_root().and_then(|()| report::conformance(directory.as_ref(), &[]))
         }

@@ -11,7 +11,6 @@
 
 mod batches;
 mod blocking;
-mod chaos;
 mod coalescing;
 mod configuration;
 mod containment;
@@ -28,7 +27,8 @@ mod recipes;
 mod registry;
 mod regressions;
 mod run;
+mod slow_stores;
 mod values;
 
-/// The number of random schedules. `tests/chaos.rs` runs more.
+/// The number of random schedules. `tests/gauges.rs` runs more.
 const SCHEDULES: u64 = 40;

@@ -6,7 +6,10 @@ use std::{
 };
 
 use super::{known, libtest::Output, parts, servers, session::Session, tiers};
-use crate::run::{Result, cargo, show, stream};
+use crate::{
+    run::{Result, cargo, show, stream},
+    simulate,
+};
 
 /// How long one step may take, including its build.
 const TIMEOUT: Duration = Duration::from_secs(2 * 60 * 60);
@@ -18,18 +21,20 @@ const TARGETS: &str = "--test servers --test distributed --test topologies --tes
 /// A step's name, and a function that runs it and returns a remark for the summary.
 type Step = (&'static str, fn(&mut Session) -> Result<String>);
 
-const STEPS: [Step; 9] = [
+const STEPS: [Step; 11] = [
     ("latency", |session| select(session, 2, &tiers::LATENCY_BOUNDS)),
     ("client-only", |session| select(session, 8, &tiers::client_only())),
     ("volume", |session| select(session, 4, &tiers::volume())),
     ("load", |session| select(session, 1, &tiers::load())),
     ("clients", |session| select(session, 6, &tiers::faults_and_recipes())),
+    ("links", |session| select(session, 8, &[format!("{}::", tiers::LINK_SUITES)])),
     ("redlock", |session| {
         select(session, 8, &["redlock_of_3::", "factories::redlock::", "factories::redlocks::"])
     }),
     ("sentinel", |session| select(session, 8, &["sentinel_with_replicas::"])),
     ("valkey", valkey),
     ("lockctl", lockctl),
+    ("simulation", |_| crate::run::run(simulate::command(&["3m"])).map(|()| String::new())),
 ];
 
 /// Runs the named steps, or all of them.

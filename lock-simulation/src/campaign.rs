@@ -1,0 +1,138 @@
+//! Runs many seeds, adds up what they exercised, and explains a failure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::{self, Write as _};
+use std::sync::Mutex;
+use std::time::Duration;
+
+use crate::check::Violation;
+use crate::run::{Outcome, run, trace};
+use crate::scenario::Scenario;
+use crate::shrink::shrink;
+
+/// How many lines of the timeline an explanation shows before the violation.
+const CONTEXT: usize = 80;
+
+/// The faults and rare paths that a campaign of any size should reach.
+const EXPECTED: [&str; 26] = [
+    "attempt stopped by a tombstone",
+    "backend panic",
+    "batch of renewals",
+    "cancellation",
+    "closed connection",
+    "coalesced batch",
+    "crash",
+    "data loss",
+    "duplicated request",
+    "hand-over",
+    "lapsed grant",
+    "late request",
+    "lost request",
+    "lost response",
+    "partition",
+    "pause",
+    "raised token",
+    "rejected login",
+    "replayed response",
+    "return to a snapshot",
+    "revocation",
+    "skipped batch member",
+    "slow response",
+    "store down",
+    "throttled request",
+    "undo",
+];
+
+/// The results of many seeds. Its `Display` output is the summary.
+#[derive(Debug, Default)]
+pub struct Campaign {
+    /// The seeds that failed, each with its first violation.
+    pub failures: BTreeMap<u64, Violation>,
+    /// How often each kind of fault and each rare path occurred.
+    tally: BTreeMap<&'static str, u64>,
+    /// The seeds that met each known failure.
+    known: BTreeMap<&'static str, BTreeSet<u64>>,
+    seeds: u64,
+    simulated: Duration,
+}
+
+impl Campaign {
+    /// Runs the seeds on all cores, until they run out or `max_failures` of them have failed.
+    pub fn run(seeds: impl Iterator<Item = u64> + Send, max_failures: usize) -> Self {
+        let state = Mutex::new((seeds, Self::default()));
+        let next = || {
+            let (seeds, campaign) = &mut *state.lock().unwrap();
+            seeds.next().filter(|_| campaign.failures.len() < max_failures)
+        };
+        std::thread::scope(|scope| {
+            for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
+                scope.spawn(|| {
+                    while let Some(seed) = next() {
+                        let outcome = run(&Scenario::from_seed(seed));
+                        state.lock().unwrap().1.add(seed, outcome);
+                    }
+                });
+            }
+        });
+        state.into_inner().unwrap().1
+    }
+
+    /// Lists the faults and rare paths that never occurred.
+    pub fn missing(&self) -> Vec<&'static str> {
+        EXPECTED.into_iter().filter(|what| !self.tally.contains_key(what)).collect()
+    }
+
+    fn add(&mut self, seed: u64, outcome: Outcome) {
+        self.seeds += 1;
+        self.simulated += outcome.took;
+        for (what, count) in outcome.tally {
+            *self.tally.entry(what).or_default() += count;
+        }
+        for violation in outcome.violations {
+            match violation.known {
+                Some(fault) => drop(self.known.entry(fault).or_default().insert(seed)),
+                None => drop(self.failures.entry(seed).or_insert(violation)),
+            }
+        }
+    }
+}
+
+impl fmt::Display for Campaign {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let hours = self.simulated.as_secs() / 3_600;
+        writeln!(f, "{} seeds, {hours} simulated hours", self.seeds)?;
+        for (what, count) in &self.tally {
+            writeln!(f, "{count:>12}  {what}")?;
+        }
+        for what in self.missing() {
+            writeln!(f, "{:>12}  {what}", 0)?;
+        }
+        for (fault, seeds) in &self.known {
+            let (count, first) = (seeds.len(), seeds.first().unwrap());
+            writeln!(f, "KNOWN   {count} seeds, such as {first}: {fault}")?;
+        }
+        for (seed, violation) in &self.failures {
+            writeln!(f, "FAILED  seed {seed}: {violation}")?;
+            writeln!(f, "        replay it with `cargo xtask simulate --seed {seed}`")?;
+        }
+        Ok(())
+    }
+}
+
+/// Shrinks a failing scenario, and describes the result with the end of its timeline.
+pub fn explain(scenario: Scenario, violation: &Violation) -> String {
+    let scenario = shrink(scenario, violation);
+    let Outcome { violations, timeline, .. } = trace(&scenario);
+    let shrunk =
+        violations.iter().find(|one| (one.rule, one.known) == (violation.rule, violation.known));
+    let violation = shrunk.unwrap_or(violation);
+    let end = timeline.partition_point(|(at, _)| *at <= violation.at);
+    let mut text = format!("The smallest scenario that still fails:\n\n{scenario}\n");
+    if end > CONTEXT {
+        writeln!(text, "({} earlier lines; `--trace` shows them all)", end - CONTEXT).unwrap();
+    }
+    for (at, line) in &timeline[end.saturating_sub(CONTEXT)..end] {
+        writeln!(text, "{:>9.3} {line}", at.as_secs_f64()).unwrap();
+    }
+    format!("{text}\n{violation}")
+}

@@ -1,0 +1,222 @@
+//! A compare-and-swap server, and a register that reaches it over a link.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::{Arc, Mutex};
+
+use lock_core::backend::{Inspect as _, ProviderInfo, async_trait};
+use lock_core::{Error, ErrorKind, LockKey, Occupancy, Result};
+use lock_register::{
+    Batches, Change, Changes, Found, HttpClock, Limits, Register, RegisterProvider, Replacement,
+    Time, Watch, Write,
+};
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use super::{Quiet, at_once};
+use crate::network::Link;
+use crate::scenario::RegisterSetup;
+use crate::world::{START, date};
+
+/// Each record's version and content, by name.
+pub(super) type Records = BTreeMap<String, (u64, Vec<u8>)>;
+
+#[derive(Debug)]
+pub(super) struct Server {
+    setup: RegisterSetup,
+    start: Instant,
+    records: Mutex<Records>,
+    changed: Notify,
+}
+
+impl Server {
+    pub(super) fn new(setup: RegisterSetup) -> Arc<Self> {
+        let (records, changed) = Default::default();
+        Arc::new(Self { setup, start: Instant::now(), records, changed })
+    }
+
+    pub(super) fn snapshot(&self) -> Records {
+        self.records.lock().unwrap().clone()
+    }
+
+    pub(super) fn restore(&self, records: Records) {
+        *self.records.lock().unwrap() = records;
+        self.changed.notify_waiters();
+    }
+
+    pub(super) fn inspect(self: &Arc<Self>, key: &LockKey) -> Occupancy {
+        at_once(RegisterProvider::new(Arc::clone(self), ProviderInfo::new("audit")).inspect(key))
+    }
+
+    fn record(&self, name: &str) -> Option<(u64, Vec<u8>)> {
+        self.records.lock().unwrap().get(name).cloned()
+    }
+
+    /// Reads the clock as a client would that gets the response at the true time `received`.
+    fn time(&self, read: Instant, received: Instant) -> Time {
+        if !self.setup.whole_seconds {
+            return Time::of_day(START + (read - self.start));
+        }
+        let header = httpdate::fmt_http_date(date(read - self.start));
+        HttpClock::new().read_at(Some(&header), None, date(received - self.start)).unwrap()
+    }
+
+    fn write(&self, name: &str, expected: Option<u64>, record: &[u8], version: u64) -> Swapped {
+        let mut records = self.records.lock().unwrap();
+        if records.get(name).map(|(version, _)| *version) != expected {
+            return Swapped(None);
+        }
+        records.insert(name.to_owned(), (version, record.to_vec()));
+        self.changed.notify_waiters();
+        Swapped(Some(record.to_vec()))
+    }
+}
+
+/// Direct access, for audits.
+#[async_trait]
+impl Register for Server {
+    type Version = u64;
+
+    async fn read(&self, name: &str) -> Result<Found<u64>> {
+        Ok(Found { record: self.record(name), time: self.time(Instant::now(), Instant::now()) })
+    }
+
+    async fn swap(&self, _: &str, _: Option<&u64>, _: Write<'_>) -> Result<bool> {
+        panic!("an audit only reads")
+    }
+}
+
+/// The record that was written, if the version matched.
+struct Swapped(Option<Vec<u8>>);
+
+impl fmt::Debug for Swapped {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Some(record) = &self.0 else { return f.write_str("conflict") };
+        let record: serde_json::Value = serde_json::from_slice(record).unwrap();
+        let owners = |list: &serde_json::Value| {
+            let owner = |one: &serde_json::Value| one["owner"].as_str()?.parse().ok();
+            let short =
+                |owner: lock_core::OwnerToken| format!("{:.6}", owner.fingerprint().to_string());
+            list.as_array().into_iter().flatten().filter_map(owner).map(short).collect::<Vec<_>>()
+        };
+        let (holders, queue) = (owners(&record["holders"]), owners(&record["queue"]["places"]));
+        write!(f, "holders [{}], queue [{}]", holders.join(" "), queue.join(" "))
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Remote {
+    link: Arc<Link>,
+    setup: RegisterSetup,
+}
+
+pub(super) fn provider(
+    link: Arc<Link>,
+    setup: RegisterSetup,
+    info: ProviderInfo,
+) -> RegisterProvider<Remote> {
+    let provider = RegisterProvider::new(Remote { link, setup }, info).with_values();
+    if setup.queue { provider.with_queue() } else { provider }
+}
+
+#[async_trait]
+impl Register for Remote {
+    type Version = u64;
+
+    async fn read(&self, name: &str) -> Result<Found<u64>> {
+        Ok(self.read_all(&[name]).await?.remove(0))
+    }
+
+    async fn swap(&self, name: &str, expected: Option<&u64>, new: Write<'_>) -> Result<bool> {
+        let (owned, expected) = (name.to_owned(), expected.copied());
+        let (record, version) = (new.record.to_vec(), new.nonce);
+        let apply =
+            move |link: &Link| link.node().register().write(&owned, expected, &record, version);
+        let is_written = self.link.call(|| format!("write {name}"), apply).await?.0.is_some();
+        if !is_written {
+            self.link.world().count("write conflict");
+        }
+        Ok(is_written)
+    }
+
+    /// Takes the two round trips of a transaction, but locks the record only for an instant.
+    async fn update_exclusive(&self, name: &str, change: Change<u64>) -> Result<bool> {
+        if !self.setup.exclusive {
+            return self.update(name, change).await;
+        }
+        self.link.call(|| format!("begin on {name}"), |_| Quiet(())).await?;
+        let (owned, mut change) = (name.to_owned(), Some(change));
+        let apply = move |link: &Link| {
+            let server = link.node().register();
+            if let (version, Some(new)) = change.take()?.apply(at_once(server.read(&owned))) {
+                let Write { record, nonce, .. } = new.as_write();
+                return Some(server.write(&owned, version, record, nonce));
+            }
+            None
+        };
+        self.link.call(|| format!("update {name}"), apply).await.map(|_| true)
+    }
+
+    fn limits(&self) -> Limits {
+        Limits::default().with_record_locks(self.setup.exclusive)
+    }
+
+    fn as_batches(&self) -> Option<&dyn Batches<u64>> {
+        self.setup.batches.then_some(self)
+    }
+
+    fn as_watch(&self) -> Option<&dyn Watch<u64>> {
+        self.setup.watch.then_some(self)
+    }
+}
+
+#[async_trait]
+impl Batches<u64> for Remote {
+    async fn read_all(&self, names: &[&str]) -> Result<Vec<Found<u64>>> {
+        let owned: Vec<_> = names.iter().map(|name| (*name).to_owned()).collect();
+        let apply = move |link: &Link| {
+            let records = owned.iter().map(|name| link.node().register().record(name));
+            Quiet((records.collect::<Vec<_>>(), Instant::now()))
+        };
+        let (records, read) =
+            self.link.call(|| format!("read {}", names.join(" ")), apply).await?.0;
+        let time = self.link.node().register().time(read, Instant::now());
+        Ok(records.into_iter().map(|record| Found { record, time: time.clone() }).collect())
+    }
+
+    async fn swap_all(&self, replacements: Vec<Replacement<u64>>) -> Result<bool> {
+        self.link.world().count("batch of renewals");
+        let names: Vec<_> = replacements.iter().map(|one| one.name.clone()).collect();
+        let apply = move |link: &Link| {
+            let write = |Replacement { name, expected, new, .. }: &Replacement<u64>| {
+                let Write { record, nonce, .. } = new.as_write();
+                link.node().register().write(name, Some(*expected), record, nonce)
+            };
+            replacements.iter().map(write).collect::<Vec<_>>()
+        };
+        let written = self.link.call(|| format!("write {}", names.join(" ")), apply).await?;
+        Ok(written.iter().all(|one| one.0.is_some()))
+    }
+}
+
+#[async_trait]
+impl Watch<u64> for Remote {
+    async fn watch(&self, name: &str, changes: &Changes<u64>) -> Result<()> {
+        self.link.call(|| format!("watch {name}"), |_| Quiet(())).await?;
+        let (server, generation) = (self.link.node().register(), self.link.generation());
+        let mut sent = None;
+        // A stream loses nothing in silence: it breaks.
+        while self.link.generation() == generation {
+            let (changed, record) = (server.changed.notified(), server.record(name));
+            let version = Some(record.as_ref().map(|(version, _)| *version));
+            if std::mem::replace(&mut sent, version) != version {
+                if !self.link.push().await {
+                    break;
+                }
+                changes.send(record);
+            }
+            changed.await;
+        }
+        Err(Error::new(ErrorKind::Unavailable, "the watch was closed"))
+    }
+}

@@ -1,0 +1,89 @@
+//! The fixed seeds and the saved scenarios, which every change must pass.
+
+#![allow(
+    clippy::unwrap_used,
+    clippy::panic,
+    clippy::print_stdout,
+    reason = "a test fails by panicking, and reports what it covered"
+)]
+
+use std::fs;
+
+use lock_simulation::{Campaign, Rule, Scenario, explain, run, trace};
+
+/// About a minute without optimization.
+const SEEDS: u64 = 200;
+
+/// Covers E1, F1, G1, G3, G5, G6, J1, J5, J6, J7, L1, L2, M1, P1, S2, U1, V2, W1.
+#[test]
+fn fixed_seeds_keep_the_guarantees() {
+    let campaign = Campaign::run(0..SEEDS, 1);
+    if let Some((seed, violation)) = campaign.failures.first_key_value() {
+        panic!("{campaign}\n{}", explain(Scenario::from_seed(*seed), violation));
+    }
+    println!("{campaign}");
+    assert_eq!(campaign.missing(), [""; 0], "the seeds no longer reach these");
+}
+
+#[test]
+fn the_same_seed_gives_the_same_timeline() {
+    for seed in 0..20 {
+        let scenario = Scenario::from_seed(seed);
+        let saved = scenario.to_string().parse().unwrap();
+        let first = trace(&scenario).timeline;
+        // Another thread has other random generators and hash keys.
+        let second = std::thread::spawn(move || trace(&saved).timeline).join().unwrap();
+        assert!(!first.is_empty(), "seed {seed}");
+        assert_eq!(
+            first.iter().zip(&second).find(|(one, other)| one != other),
+            None,
+            "seed {seed}"
+        );
+        assert_eq!(first.len(), second.len(), "seed {seed}");
+    }
+}
+
+/// Loads the scenarios in a directory, with their file names.
+fn saved(directory: &str) -> Vec<(String, Scenario)> {
+    let directory = format!("{}/scenarios/{directory}", env!("CARGO_MANIFEST_DIR"));
+    let load = |entry: std::io::Result<fs::DirEntry>| {
+        let path = entry.unwrap().path();
+        (path.display().to_string(), fs::read_to_string(&path).unwrap().parse().unwrap())
+    };
+    let all: Vec<_> = fs::read_dir(&directory).unwrap().map(load).collect();
+    assert!(!all.is_empty(), "{directory} is empty");
+    all
+}
+
+#[test]
+fn fixed_bugs_stay_fixed() {
+    for (file, scenario) in saved("fixed") {
+        if let Some(violation) = run(&scenario).violations.first() {
+            panic!("{violation}\nreplay it with `cargo xtask simulate --scenario {file}`");
+        }
+    }
+}
+
+/// Once a fault is fixed, move its scenario to `fixed` and delete its entry in `check/known.rs`.
+#[test]
+fn known_failures_still_fail_and_are_recognized() {
+    for (file, scenario) in saved("known") {
+        let violations = run(&scenario).violations;
+        assert!(!violations.is_empty(), "{file} no longer fails");
+        assert!(violations.iter().all(|one| one.known.is_some()), "{file}: {violations:?}");
+    }
+}
+
+/// Each of these scenarios leaves what the guarantees assume, so that the checker must object.
+///
+/// Covers G1.
+#[test]
+fn checker_detects_a_clock_that_is_too_slow() {
+    for (file, scenario) in saved("unsound") {
+        let violations = run(&scenario).violations;
+        for rule in [Rule::Validity, Rule::Exclusion] {
+            let is_reported = violations.iter().any(|one| one.rule == rule && one.known.is_none());
+            assert!(is_reported, "{file} breaks {rule:?}, but the checker found {violations:?}");
+        }
+    }
+}

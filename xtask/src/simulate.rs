@@ -1,0 +1,22 @@
+//! Runs the simulation of the client with an optimized build.
+
+use std::process::{Command, ExitCode};
+
+use crate::run::{Result, cargo};
+
+/// Prepares the simulation's command, which parses its own arguments.
+pub(crate) fn command(arguments: &[&str]) -> Command {
+    let mut simulate = cargo("run --package lock-simulation --profile simulation --");
+    simulate.args(arguments);
+    simulate
+}
+
+/// Runs the simulation without a time limit, since the caller chooses how long it takes.
+pub(crate) fn simulate(arguments: &[&str]) -> Result<ExitCode> {
+    let status =
+        command(arguments).status().map_err(|error| format!("failed to run cargo: {error}"))?;
+    Ok(status
+        .code()
+        .and_then(|code| u8::try_from(code).ok())
+        .map_or(ExitCode::FAILURE, ExitCode::from))
+}
