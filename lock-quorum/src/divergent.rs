@@ -1,7 +1,8 @@
 //! Claims whose fencing token differs between nodes.
 //!
 //! A node that grants late or is repaired may issue a larger token than the agreed one, and keeps
-//! it for as long as the lock is held. Only the claim's campaign knows about that token.
+//! it for as long as the lock is held. Only the claim's campaign knows about that token, and about
+//! nodes on which the rollback of an earlier attempt may still arrive.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -22,9 +23,8 @@ impl Divergent {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Updates the entry after an individual renewal, replacing any left by an earlier lock for the
-    /// same claim.
-    pub(crate) fn record_renewal(&self, coordinator: &Arc<Coordinator>) {
+    /// Updates a claim's entry, replacing any left by an earlier lock for the same claim.
+    pub(crate) fn record(&self, coordinator: &Arc<Coordinator>) {
         if coordinator.campaign().is_divergent() {
             self.all().insert(name(&coordinator.claim), Arc::clone(coordinator));
         } else {

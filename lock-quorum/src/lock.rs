@@ -106,7 +106,13 @@ impl QuorumLock {
         for longest in SPLIT_BACKOFF {
             let floor = min_token.max(self.coordinator.members.proposal());
             match self.start(Operation::Acquire { floor }).await? {
-                Outcome::Accepted(fencing) => return Ok(Attempt::granted(fencing)),
+                Outcome::Accepted(fencing) => {
+                    // Even the first renewal may be part of a batch, which must not count them.
+                    if self.coordinator.campaign().has_barred_nodes() {
+                        self.divergent.record(&self.coordinator);
+                    }
+                    return Ok(Attempt::granted(fencing));
+                }
                 Outcome::Split(remaining) if longest.is_zero() || clock.now() > last_round => {
                     return Ok(Attempt::Held(self.coordinator.busy(remaining)));
                 }
@@ -167,7 +173,7 @@ impl Lock for QuorumLock {
         match self.run(Operation::Renew(ttl)).await? {
             Outcome::Accepted(fencing) => {
                 members.strays.confirm(claim, ttl);
-                self.divergent.record_renewal(&self.coordinator);
+                self.divergent.record(&self.coordinator);
                 Ok(Renewal::renewed(fencing))
             }
             Outcome::Rejected(_) | Outcome::Split(_) | Outcome::Undone => Ok(Renewal::Lost),

@@ -45,7 +45,8 @@ pub(crate) async fn beside(coordinator: &Arc<Coordinator>, ttl: Ttl) -> Option<G
         let renewal = members.renew_on(node, claim, ttl, None);
         (node, limited(&*members.clock, members.renewal_limit(ttl), renewal).await)
     };
-    let mut responses: FuturesUnordered<_> = (0..members.nodes.len()).map(renew).collect();
+    let nodes = (0..members.nodes.len()).filter(|node| !coordinator.campaign().is_barred(*node));
+    let mut responses: FuturesUnordered<_> = nodes.map(renew).collect();
     let mut renewed: Vec<(usize, Option<FencingToken>)> = Vec::new();
     while let Some((node, response)) = responses.next().await {
         let Ok(Some(Renewal::Renewed(grant))) = response else { continue };

@@ -81,13 +81,15 @@ impl<E: Clone> Campaign<E> {
         renewals: impl Iterator<Item = (usize, Option<FencingToken>)>,
     ) -> Option<FencingToken> {
         let known = renewals
+            .filter(|(node, _)| !self.is_barred(*node))
             .filter(|(node, token)| *token <= self.fencing || *token == self.peers[*node].token);
         self.fencing.filter(|_| known.count() >= self.majority())
     }
 
-    /// Whether any node's token may differ from the agreed one.
+    /// Whether any node's token may differ from the agreed one, or its renewals must not count.
     pub(crate) fn is_divergent(&self) -> bool {
-        self.fencing.is_some() && self.peers.iter().any(|peer| peer.token != self.fencing)
+        self.has_barred_nodes()
+            || self.fencing.is_some() && self.peers.iter().any(|peer| peer.token != self.fencing)
     }
 
     fn has_majority(&self, token: Option<FencingToken>) -> bool {

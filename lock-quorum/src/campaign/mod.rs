@@ -110,14 +110,14 @@ impl<E: Clone> Campaign<E> {
             let (command, barred) = match operation {
                 Operation::Acquire { floor } => {
                     let floor = floor.max(self.fencing);
-                    (Command::Acquire { floor }, peer.releases.may_land > 0)
+                    (Command::Acquire { floor }, peer.is_barred())
                 }
-                Operation::Renew(ttl) => (Command::Renew(ttl), false),
+                Operation::Renew(ttl) => (Command::Renew(ttl), peer.is_barred()),
                 Operation::Raise(to) => (Command::Raise(to), false),
                 Operation::Release => (Command::Release, false),
             };
             if barred {
-                continue; // a delayed release would free the new grant
+                continue;
             }
             peer.wait = match participation {
                 Participation::Awaited => Wait::Always,
@@ -212,9 +212,19 @@ impl<E: Clone> Campaign<E> {
         ready < self.majority() && self.peers.iter().any(Peer::may_be_ready)
     }
 
+    /// Whether a delayed release may still free whatever this node grants or renews.
+    pub(crate) fn is_barred(&self, node: usize) -> bool {
+        self.peers[node].is_barred()
+    }
+
+    /// Whether that applies to any node.
+    pub(crate) fn has_barred_nodes(&self) -> bool {
+        self.peers.iter().any(Peer::is_barred)
+    }
+
     /// Whether releases that are in flight keep an attempt from a majority of the nodes.
     pub(crate) fn is_barred_for_now(&self) -> bool {
-        let open = self.peers.iter().filter(|peer| peer.releases.may_land == 0).count();
+        let open = self.peers.iter().filter(|peer| !peer.is_barred()).count();
         open < self.majority() && !self.is_exhausted()
     }
 

@@ -18,8 +18,8 @@ pub(super) struct Peer<E> {
     /// Whether the vote has failed only by a timeout, and may still arrive.
     pub(super) is_late: bool,
     pub(super) acquisitions: Sent,
-    /// A delayed release would free any grant made before it lands, so no acquisition is sent while
-    /// one is outstanding.
+    /// A delayed release would free any grant made before it lands, so no acquisition or renewal
+    /// is sent while one is outstanding.
     pub(super) releases: Sent,
     /// The sequence number of the operation that is waiting for a release to complete.
     pub(super) releasing: Option<u32>,
@@ -211,6 +211,11 @@ impl<E> Peer<E> {
     /// Whether the node may hold the key for this claim.
     pub(super) fn may_hold(&self) -> bool {
         self.granted || self.acquisitions.may_land > 0
+    }
+
+    /// Whether a release may still arrive, and free whatever the node has granted by then.
+    pub(super) fn is_barred(&self) -> bool {
+        self.releases.may_land > 0
     }
 
     /// Whether a release is awaiting its response.

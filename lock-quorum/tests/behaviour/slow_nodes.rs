@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use lock_core::backend::{Claim, Renewal, Ttl};
+use lock_core::backend::{Attempt, Claim, Renewal, Ttl};
 use lock_core::{LockClient, LockProvider};
 use lock_memory::{Fault, Faults, MemoryProvider, Verb};
 use lock_quorum::Quorum;
@@ -59,4 +59,23 @@ async fn node_does_not_vouch_for_a_ttl_that_a_late_renewal_may_shorten() {
     sleep(SECOND / 100).await;
     first.always(Verb::Renew, Fault::unavailable());
     assert!(renew(100).await.unwrap_err().is_unavailable());
+}
+
+/// The first node still has the grant of a failed attempt, whose rollback is on its way. It would
+/// confirm a renewal, and then free the key.
+///
+/// Covers G1, Q1.
+#[tokio::test(start_paused = true)]
+async fn node_with_a_delayed_rollback_does_not_confirm_a_renewal() {
+    let (quorum, [first, second, third]) = quorum();
+    let claim = Claim::mint("k", 30 * SECOND).unwrap();
+    let lock = quorum.lock(claim.clone());
+    second.next(Verb::TryAcquire, 1, Fault::unavailable());
+    third.next(Verb::TryAcquire, 1, Fault::unavailable());
+    first.always(Verb::Release, Fault::Late(20 * SECOND));
+    lock.try_acquire().await.unwrap_err();
+    assert!(matches!(lock.try_acquire().await, Ok(Attempt::Granted(_))));
+    sleep(2 * SECOND).await; // until the first node is asked again, despite its timeout
+    third.always(Verb::Renew, Fault::unavailable());
+    assert!(lock.renew(claim.ttl()).await.unwrap_err().is_unavailable());
 }

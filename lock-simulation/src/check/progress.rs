@@ -106,7 +106,8 @@ fn answered(facts: Facts<'_>, call: &Call) -> Option<Violation> {
         return Some(violation);
     }
     let limit = match call.kind {
-        CallKind::Release { .. } if !error.is_lost() => REQUEST_TIMEOUT,
+        // A key that has changed hands may be too busy for its former holder to write to it.
+        CallKind::Release { nodes, .. } if !error.is_lost() && nodes != Some(0) => REQUEST_TIMEOUT,
         // The last attempt of a bounded wait has less time.
         CallKind::Acquire { wait: Wait::No | Wait::Forever, ttl } => REQUEST_TIMEOUT.min(ttl / 3),
         _ => return None,
