@@ -46,7 +46,6 @@ const ORDERS: [(&str, &[&str]); 3] = [
             "examine",
             "redlock",
             "factory",
-            "mistakes",
         ],
     ),
     (
