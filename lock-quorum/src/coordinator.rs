@@ -221,6 +221,17 @@ impl Coordinator {
         }
     }
 
+    /// Waits while releases that are in flight bar a majority, since a renewal skips those nodes.
+    pub(crate) async fn wait_for_releases(&self) {
+        let must_wait = || self.has_listeners() && self.campaign().is_barred_for_now();
+        while must_wait() {
+            let progress = self.progress.notified();
+            if must_wait() {
+                progress.await;
+            }
+        }
+    }
+
     /// Sends a request to one node.
     pub(crate) fn send(self: &Arc<Self>, request: Request) -> Pending<(Request, Reply)> {
         let late = match request.command {

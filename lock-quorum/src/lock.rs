@@ -66,6 +66,8 @@ impl QuorumLock {
         if matches!(operation, Operation::Acquire { .. }) {
             coordinator.members.remove_orphan(&coordinator.user);
             coordinator.wait_until_ready().await;
+        } else if matches!(operation, Operation::Renew(_)) {
+            coordinator.wait_for_releases().await;
         }
         let requests =
             coordinator.campaign().start(operation, &coordinator.members.decide_participation());

@@ -6,7 +6,7 @@ use lock_core::backend::{Attempt, Claim, Renewal, Ttl};
 use lock_core::{LockClient, LockProvider};
 use lock_memory::{Fault, Faults, MemoryProvider, Verb};
 use lock_quorum::Quorum;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -78,4 +78,18 @@ async fn node_with_a_delayed_rollback_does_not_confirm_a_renewal() {
     sleep(2 * SECOND).await; // until the first node is asked again, despite its timeout
     third.always(Verb::Renew, Fault::unavailable());
     assert!(lock.renew(claim.ttl()).await.unwrap_err().is_unavailable());
+}
+
+/// Covers E3.
+#[tokio::test(start_paused = true)]
+async fn renewal_waits_for_a_cancelled_release_and_reports_the_loss() {
+    let (quorum, nodes) = quorum();
+    let claim = Claim::mint("k", 30 * SECOND).unwrap();
+    let lock = quorum.lock(claim.clone());
+    assert!(matches!(lock.try_acquire().await, Ok(Attempt::Granted(_))));
+    for node in &nodes {
+        node.always(Verb::Release, Fault::DelayAnswer(SECOND / 100));
+    }
+    timeout(SECOND / 200, lock.release()).await.unwrap_err();
+    assert_eq!(lock.renew(claim.ttl()).await.unwrap(), Renewal::Lost);
 }
