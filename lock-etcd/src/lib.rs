@@ -6,7 +6,6 @@ mod examine;
 mod factory;
 mod keys;
 mod line;
-mod mutex;
 mod net;
 mod ops;
 mod provider;

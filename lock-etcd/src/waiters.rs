@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use lock_core::__private::locked;
 use lock_core::Result;
 use lock_core::backend::{Mode, Signal, SignalSender, Subscription, limited};
 use lock_core::clock::SystemClock;
@@ -17,7 +18,6 @@ use tokio::runtime::{self, Handle};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::line::{Entry, Line};
-use crate::mutex::lock;
 use crate::net::proto::Txn;
 use crate::net::txn::Span;
 use crate::net::{Client, Watcher};
@@ -70,7 +70,7 @@ impl Waiters {
     ) -> Subscription {
         let (signals, subscription) = Subscription::channel();
         let task = self.tasks.fetch_add(1, Ordering::Relaxed);
-        let mut lines = lock(&self.lines);
+        let mut lines = locked(&self.lines);
         let all = lines.entry(span.clone()).or_default();
         let (runtime, waiter) =
             (Handle::current().id(), Waiter { signals, mode, has_entry: false });
@@ -90,19 +90,19 @@ impl Waiters {
     }
 
     pub(crate) fn unsubscribe(&self, span: &Span, claim: &Span) {
-        for followed in lock(&self.lines).get_mut(span).into_iter().flatten() {
+        for followed in locked(&self.lines).get_mut(span).into_iter().flatten() {
             followed.waiters.remove(&claim.start);
         }
     }
 
     pub(crate) fn is_subscribed(&self, span: &Span, claim: &Span) -> bool {
-        let lines = lock(&self.lines);
+        let lines = locked(&self.lines);
         lines.get(span).into_iter().flatten().any(|followed| followed.serves(claim))
     }
 
     /// Returns the line as last seen, if the claim was due in it.
     pub(crate) fn line_if_due(&self, span: &Span, claim: &Span) -> Option<Line> {
-        let lines = lock(&self.lines);
+        let lines = locked(&self.lines);
         let line = &lines.get(span)?.iter().find(|followed| followed.serves(claim))?.line;
         let index = line.position(claim)?;
         (line.entries[index].is_waiting() && index < line.admitted()).then(|| line.clone())
@@ -210,7 +210,7 @@ impl Follower {
     }
 
     fn update(&self, change: impl FnOnce(&mut Line)) -> (Vec<Entry>, bool) {
-        let mut lines = lock(&self.waiters.lines);
+        let mut lines = locked(&self.waiters.lines);
         let Some(followed) = self.find(&mut lines) else { return Default::default() };
         change(&mut followed.line);
         followed.notify()
@@ -238,7 +238,7 @@ impl Follower {
     async fn tend_places(&self) {
         for tick in 1_u64.. {
             sleep(TICK).await;
-            let mut lines = lock(&self.waiters.lines);
+            let mut lines = locked(&self.waiters.lines);
             let Some(Followed { waiters, line, .. }) = self.find(&mut lines) else { return };
             let (mut kept, mut abandoned) = (Vec::new(), Vec::new());
             let admitted = line.admitted();
@@ -270,6 +270,6 @@ impl Follower {
 
 impl Drop for Follower {
     fn drop(&mut self) {
-        self.remove(&mut lock(&self.waiters.lines));
+        self.remove(&mut locked(&self.waiters.lines));
     }
 }

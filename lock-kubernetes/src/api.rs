@@ -1,10 +1,11 @@
 //! Sends requests to the API server, and reads its responses.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use http::{Method, Request, Response, StatusCode, header};
 use kube::client::Body;
+use lock_core::__private::locked;
 use lock_core::backend::Effect;
 use lock_core::connection::{Credentials, Login, wrong_protocol};
 use lock_core::{Error, ErrorKind, Result};
@@ -93,7 +94,7 @@ impl Api {
     }
 
     fn last_outage(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.last_outage.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.last_outage)
     }
 
     /// Decodes a reply, which must be successful.

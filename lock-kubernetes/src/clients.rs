@@ -1,12 +1,12 @@
 //! The clients that carry the requests: the application's, or one of ours for each runtime.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use http::{Request, Response, StatusCode};
 use kube::Client;
 use kube::client::Body;
-use lock_core::__private::{Health, Probes, Silence};
+use lock_core::__private::{Health, Probes, Silence, locked};
 use lock_core::backend::Effect;
 use lock_core::{Error, ErrorKind, Result};
 use tokio::runtime::{self, Handle};
@@ -98,7 +98,7 @@ async fn send(client: &Client, request: Request<Body>) -> Result<Response<Body>>
 
 impl Slots {
     fn current(&self) -> Arc<Slot> {
-        let (mut slots, runtime) = (lock(&self.0), Handle::current().id());
+        let (mut slots, runtime) = (locked(&self.0), Handle::current().id());
         if let Some(slot) = slots.iter().find(|slot| slot.runtime == runtime) {
             return Arc::clone(slot);
         }
@@ -122,13 +122,13 @@ impl Slot {
             return Ok(client.clone());
         }
         let (slot, cluster, previous) =
-            (Arc::clone(self), Arc::clone(cluster), lock(&self.previous).clone());
+            (Arc::clone(self), Arc::clone(cluster), locked(&self.previous).clone());
         // In a task, so that a request's timeout does not discard the work.
         let building = tokio::spawn(async move {
             let build =
                 async || spawn_blocking(move || cluster.client()).await.map_err(interrupted)?;
             let client = slot.client.get_or_try_init(build).await?.clone();
-            *lock(&slot.previous) = None;
+            *locked(&slot.previous) = None;
             Ok(client)
         });
         match previous {
@@ -142,7 +142,7 @@ impl Slot {
 impl Slots {
     /// Makes the next request use this client, or else build one.
     fn replace(&self, old: &Arc<Slot>, client: Option<Client>) {
-        if let Some(slot) = lock(&self.0).iter_mut().find(|slot| Arc::ptr_eq(slot, old)) {
+        if let Some(slot) = locked(&self.0).iter_mut().find(|slot| Arc::ptr_eq(slot, old)) {
             *slot = Slot::new(old.runtime, old.client.get().cloned().filter(|_| client.is_none()));
             if let Some(client) = client {
                 let _ = slot.client.set(client);
@@ -167,8 +167,4 @@ impl Slots {
 
 fn interrupted(cause: JoinError) -> Error {
     Error::new(ErrorKind::Unavailable, "failed to set up the Kubernetes client").with_source(cause)
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

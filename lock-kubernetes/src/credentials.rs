@@ -2,10 +2,11 @@
 
 use std::io::ErrorKind::NotFound;
 use std::net::IpAddr;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use kube::config::{Kubeconfig, KubeconfigError};
 use kube::{Client, Config};
+use lock_core::__private::locked;
 use lock_core::{Error, Result};
 use rustls::crypto::CryptoProvider;
 
@@ -24,14 +25,14 @@ impl Cluster {
     }
 
     pub(crate) fn config(&self) -> Config {
-        self.latest.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        locked(&self.latest).clone()
     }
 
     /// Builds a client with the current credentials.
     pub(crate) fn client(&self) -> Result<Client> {
         // An edit must not move a running provider to another cluster.
         if let Ok(fresh) = load(&mut self.source.clone())
-            && let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner)
+            && let mut latest = locked(&self.latest)
             && fresh.cluster_url == latest.cluster_url
         {
             *latest = fresh;

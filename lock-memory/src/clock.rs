@@ -8,9 +8,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, SystemTime};
 
+use lock_core::__private::locked;
 use lock_core::clock::{Clock, Moment, Sleep};
-
-use crate::mutex;
 
 /// How many times `advance` yields after each step. One yield drains a current-thread runtime's run
 /// queue, and the rest allow for tasks that wake one another.
@@ -65,7 +64,7 @@ impl ManualClock {
     }
 
     fn timeline(&self) -> MutexGuard<'_, Timeline> {
-        mutex::lock(&self.timeline)
+        locked(&self.timeline)
     }
 
     /// Advances time, stopping at each pending sleep's deadline to let tasks run.

@@ -4,10 +4,11 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
+use lock_core::__private::locked;
 use lock_core::backend::{ProviderFactory, ProviderUrl};
 use lock_core::{Error, ErrorKind, LockProvider, Result};
 
-use crate::{MemoryProvider, mutex};
+use crate::MemoryProvider;
 
 /// Creates the factory for `memory://` URLs, for use with a
 /// [`ProviderRegistry`](lock_core::registry::ProviderRegistry).
@@ -67,7 +68,7 @@ impl ProviderFactory for MemoryFactory {
         Ok(match url.hosts() {
             [] => Arc::new(MemoryProvider::new()),
             [(name, None)] => {
-                let mut named = mutex::lock(&self.named);
+                let mut named = locked(&self.named);
                 Arc::new(named.entry(name.clone()).or_default().clone())
             }
             _ => {

@@ -4,7 +4,6 @@ mod clock;
 mod factory;
 mod faults;
 mod holders;
-mod mutex;
 mod provider;
 mod store;
 mod values;

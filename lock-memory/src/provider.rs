@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use async_trait::async_trait;
+use lock_core::__private::locked;
 use lock_core::backend::{
     Attempt, Batch, BatchOperation, BatchResponse, Claim, FencingFloor, Grant, HandOver, Hints,
     Inspect, List, Page, ProviderInfo, Queue, Release, RenewBatch, Renewal, Revoke, Subscription,
@@ -16,7 +17,6 @@ use lock_core::{
     ValueSnapshot, ValueVersion,
 };
 
-use crate::mutex;
 use crate::store::Store;
 use crate::waiters::Waiting;
 
@@ -265,7 +265,7 @@ impl Inspect for MemoryProvider {
 
 impl Inner {
     fn store(&self) -> MutexGuard<'_, Store> {
-        mutex::lock(&self.store)
+        locked(&self.store)
     }
 
     /// Runs one operation. The clock is read under the mutex, so time never goes backwards between

@@ -1,9 +1,10 @@
 //! The gauge of the oldest lock that is still held.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::SystemTime;
 
+use lock_core::__private::locked;
 use lock_core::observe::{AcquireOutcome, Event, EventKind};
 use metrics::{Label, gauge};
 
@@ -99,7 +100,7 @@ impl Client {
 }
 
 fn all_series() -> MutexGuard<'static, Vec<Series>> {
-    SERIES.lock().unwrap_or_else(PoisonError::into_inner)
+    locked(&SERIES)
 }
 
 fn find_or_add(all: &mut Vec<Series>, event: &Event) -> usize {

@@ -2,9 +2,10 @@
 
 use std::collections::{HashMap, HashSet};
 use std::fmt;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
+use lock_core::__private::locked;
 use lock_core::LockKey;
 use lock_core::observe::{Counts, Event, EventKind, HoldOutcome, Observer};
 use metrics::{Counter, Histogram, Key, Label, Level, Metadata, counter, gauge};
@@ -122,7 +123,7 @@ impl MetricsObserver {
         let class = self.classify.map(|classify| classify(event.key()));
         values[2] = class.unwrap_or_default();
         let cache_key = (event.client_id(), name, values);
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = locked(&self.state);
         let make = || {
             let mut labels = common_labels(event);
             let own = own.into_iter().chain(class.map(|class| ("class", class)));
@@ -179,7 +180,7 @@ impl MetricsObserver {
     /// as the start of a series rather than an increase.
     fn init_counters(&self, event: &Event) {
         let class = self.classify.map_or("", |classify| classify(event.key()));
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = locked(&self.state);
         let is_new = state.initialized.insert((event.client_id(), class));
         drop(state);
         if !is_new {
@@ -197,7 +198,7 @@ impl MetricsObserver {
     fn publish_counts(&self, event: &Event) {
         let (id, now) = (event.client_id(), event.counts());
         let before = {
-            let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut state = locked(&self.state);
             if std::mem::replace(&mut state.last, (id, now)) == (id, now) {
                 return;
             }
@@ -239,7 +240,7 @@ impl Observer for MetricsObserver {
     fn on_event(&self, event: &Event) {
         self.publish_counts(event);
         self.init_counters(event);
-        self.holds.lock().unwrap_or_else(PoisonError::into_inner).record(event);
+        locked(&self.holds).record(event);
         match event.kind() {
             EventKind::AcquireEnded { outcome, effort, standby, .. } => {
                 let labels = [("mode", mode(event)), ("outcome", outcome.name())];
@@ -266,7 +267,7 @@ impl Observer for MetricsObserver {
                 self.record(event, REQUEST, labels, *took);
             }
             EventKind::Recipe(recipe) => {
-                self.recipes.lock().unwrap_or_else(PoisonError::into_inner).record(event, recipe);
+                locked(&self.recipes).record(event, recipe);
             }
             _ => {}
         }

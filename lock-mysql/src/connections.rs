@@ -1,10 +1,10 @@
 //! Provides a connection for each request, and replaces connections that can no longer be trusted.
 
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use lock_core::__private::{Health, Probes, Silence};
+use lock_core::__private::{Health, Probes, Silence, locked};
 use lock_core::backend::Effect;
 use lock_core::{Error, ErrorKind, Result};
 use mysql_async::{Opts, Pool};
@@ -268,7 +268,7 @@ impl Connections {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.state)
     }
 }
 

@@ -3,9 +3,10 @@
 //! The request limiter in `lock-core` stops counting a request when it times out, but the server
 //! keeps working on it. A slot stays taken until the server responds.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use lock_core::__private::locked;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
@@ -78,7 +79,7 @@ impl Slots {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.state)
     }
 }
 

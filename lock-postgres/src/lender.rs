@@ -4,11 +4,11 @@ use std::collections::VecDeque;
 use std::future::{Future, pending};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-use lock_core::__private::{Health, Probes, Silence, Waiting};
+use lock_core::__private::{Health, Probes, Silence, Waiting, locked};
 use lock_core::backend::Effect;
 use lock_core::{Error, ErrorKind, Result};
 use tokio::runtime::Handle;
@@ -150,7 +150,7 @@ impl Lender {
     /// Closes the idle connections if a new one opens before any of the others responds. They may
     /// be silent too, and finding out would cost a timeout each.
     async fn probe(self: Arc<Self>) -> bool {
-        lock(&self.idle_reserve).clear();
+        locked(&self.idle_reserve).clear();
         let Ok(permit) = Arc::clone(&self.reserve_permits).try_acquire_owned() else {
             return false;
         };
@@ -158,10 +158,10 @@ impl Lender {
         let is_better = self.silence.health() != Health::Responsive;
         if is_better {
             self.pool.evict_silent(self.silence.duration());
-            *lock(&self.found_silent) = Some(Instant::now());
+            *locked(&self.found_silent) = Some(Instant::now());
             self.offer(reserve)
                 .into_iter()
-                .for_each(|reserve| lock(&self.idle_reserve).push(reserve));
+                .for_each(|reserve| locked(&self.idle_reserve).push(reserve));
             self.silence.reset();
         }
         is_better
@@ -194,7 +194,7 @@ impl Lender {
             // An entry outlives its deadline if the runtime of its task is suspended.
             let is_running =
                 |(other, deadline): &&(String, _)| other == key && Instant::now() < *deadline;
-            if lock(&self.abandoned).iter().filter(is_running).count() < MAX_ABANDONED_PER_KEY {
+            if locked(&self.abandoned).iter().filter(is_running).count() < MAX_ABANDONED_PER_KEY {
                 return;
             }
             let _ = timeout(RESPONSE_GRACE, ended).await;
@@ -204,12 +204,12 @@ impl Lender {
     /// Records that a connection turned out to be closed. The server may have closed the idle ones
     /// too, so each is checked before its next request.
     pub(crate) fn suspect_idle(&self) {
-        lock(&self.idle_reserve).clear();
+        locked(&self.idle_reserve).clear();
         self.suspects.store(self.pool.idle(), Ordering::Relaxed);
     }
 
     fn take_reserve(&self) -> Option<Checkout> {
-        let mut idle = lock(&self.idle_reserve);
+        let mut idle = locked(&self.idle_reserve);
         std::iter::from_fn(|| idle.pop()).find(|reserve| !reserve.connection.is_closed())
     }
 
@@ -218,7 +218,7 @@ impl Lender {
     async fn next_returned(&self) -> Checkout {
         let (sender, returned) = oneshot::channel();
         {
-            let mut waiters = lock(&self.waiters);
+            let mut waiters = locked(&self.waiters);
             waiters.retain(|waiter| !waiter.is_closed());
             waiters.push_back(sender);
         }
@@ -234,7 +234,7 @@ impl Lender {
     /// Passes a connection to the first waiting request, or returns it if there is none.
     fn offer(&self, mut checkout: Checkout) -> Option<Checkout> {
         loop {
-            let Some(waiter) = lock(&self.waiters).pop_front() else { return Some(checkout) };
+            let Some(waiter) = locked(&self.waiters).pop_front() else { return Some(checkout) };
             checkout = waiter.send(checkout).err()?;
         }
     }
@@ -247,7 +247,7 @@ impl Lender {
             && checkout.reserve.is_some()
             && self.pool.idle() == 0
         {
-            lock(&self.idle_reserve).push(checkout);
+            locked(&self.idle_reserve).push(checkout);
         }
     }
 }
@@ -295,7 +295,7 @@ impl Drop for Lent<'_> {
         let limit = BLOCKED_AT_MOST.saturating_sub(waited).max(RESPONSE_GRACE);
         let entry = self.purpose.key.map(|key| (key.to_owned(), Instant::now() + limit));
         let lender = Arc::clone(self.lender);
-        lock(&lender.abandoned).extend(entry.clone());
+        locked(&lender.abandoned).extend(entry.clone());
         let abandoned = Abandoned { checkout: Some(checkout), lender, entry };
         if let Ok(runtime) = Handle::try_current() {
             runtime.spawn(abandoned.recover(self.since, limit));
@@ -320,7 +320,7 @@ impl Abandoned {
             let began = Instant::now();
             sleep(limit).await;
             while began.elapsed() < Silence::LONGEST_RESPONSE
-                && lock(&lender.found_silent).is_none_or(|found| found < sent)
+                && locked(&lender.found_silent).is_none_or(|found| found < sent)
             {
                 sleep(RESPONSE_GRACE / 4).await;
             }
@@ -345,7 +345,7 @@ impl Drop for Abandoned {
         if let Some(checkout) = self.checkout.take() {
             checkout.connection.close();
         }
-        let mut abandoned = lock(&self.lender.abandoned);
+        let mut abandoned = locked(&self.lender.abandoned);
         if let Some(index) = abandoned.iter().position(|entry| Some(entry) == self.entry.as_ref()) {
             abandoned.swap_remove(index);
             drop(abandoned);
@@ -382,8 +382,4 @@ impl<T: Send + 'static> Drop for Lasting<T> {
             runtime.spawn(async move { drop(timeout(OPEN_GRACE, work).await) });
         }
     }
-}
-
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -5,10 +5,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use lock_core::__private::locked;
 use lock_core::Result;
 use lock_core::backend::{Signal, SignalSender, Subscription};
-
-use crate::lender::lock;
 
 /// How often the connection is checked while there are waiters, and how long the server may take to
 /// respond. TCP keepalives are not enough, because a proxy acknowledges them itself.
@@ -71,7 +70,7 @@ impl Listener {
             let waiters = Arc::new(Mutex::new(Some(HashMap::new())));
             let (number, opened) = self.driver.listen(Inbox(Arc::clone(&waiters))).await?;
             *connection = Some(opened);
-            *lock(&self.session) = Session { number, waiters };
+            *locked(&self.session) = Session { number, waiters };
         }
         Ok(subscription)
     }
@@ -79,27 +78,27 @@ impl Listener {
     /// Returns the number of the session that listens for a waiter, if there is one.
     pub(crate) fn number(&self, id: i64) -> Option<i64> {
         let session = self.session();
-        let waiters = lock(&session.waiters);
+        let waiters = locked(&session.waiters);
         let waiter = waiters.as_ref()?.get(&id)?;
         (!waiter.is_closed()).then_some(session.number)
     }
 
     /// Ends a waiter's subscription, if it has one.
     pub(crate) fn end(&self, id: i64) {
-        if let Some(waiters) = lock(&self.session().waiters).as_mut() {
+        if let Some(waiters) = locked(&self.session().waiters).as_mut() {
             waiters.remove(&id);
         }
     }
 
     fn session(&self) -> Session {
-        lock(&self.session).clone()
+        locked(&self.session).clone()
     }
 }
 
 impl Session {
     /// Adds a waiter. Returns `false` if the session has ended.
     fn add(&self, id: i64, sender: &SignalSender) -> bool {
-        let mut waiters = lock(&self.waiters);
+        let mut waiters = locked(&self.waiters);
         let Some(waiters) = waiters.as_mut() else { return false };
         waiters.retain(|_, waiter| !waiter.is_closed());
         waiters.insert(id, sender.clone());
@@ -116,7 +115,7 @@ impl Inbox {
     pub(crate) fn notify(&self, payload: &str) {
         let Some((what, id)) = payload.split_once(' ') else { return };
         let signal = if what == "granted" { Signal::Granted } else { Signal::Hint };
-        let waiters = lock(&self.0);
+        let waiters = locked(&self.0);
         if let Some(waiter) = id.parse().ok().and_then(|id: i64| waiters.as_ref()?.get(&id)) {
             waiter.send(signal);
         }
@@ -124,12 +123,12 @@ impl Inbox {
 
     /// Returns whether any waiter relies on the connection.
     pub(crate) fn has_waiters(&self) -> bool {
-        lock(&self.0).iter().flatten().any(|(_, waiter)| !waiter.is_closed())
+        locked(&self.0).iter().flatten().any(|(_, waiter)| !waiter.is_closed())
     }
 }
 
 impl Drop for Inbox {
     fn drop(&mut self) {
-        *lock(&self.0) = None;
+        *locked(&self.0) = None;
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
@@ -14,7 +14,7 @@ use crate::campaign::{Campaign, Command, Request, Response};
 use crate::members::{Members, Orphan};
 use crate::node::{Pending, Replies, Reply};
 use crate::strays::{self, Sent};
-use lock_core::__private::Silence;
+use lock_core::__private::{Silence, locked};
 use lock_core::backend::{Attempt, Busy, Claim, Effect, Release, Renewal, Ttl, limited};
 use lock_core::{Error, ErrorKind, Result};
 
@@ -342,9 +342,4 @@ impl Coordinator {
             },
         })
     }
-}
-
-/// Locks a mutex even if it is poisoned, so that one panic does not fail every later request.
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

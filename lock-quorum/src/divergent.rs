@@ -5,8 +5,9 @@
 //! nodes on which the rollback of an earlier attempt may still arrive.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
+use lock_core::__private::locked;
 use lock_core::backend::Claim;
 use lock_core::{LockKey, OwnerToken};
 
@@ -20,7 +21,7 @@ pub(crate) struct Divergent(Mutex<HashMap<Name, Arc<Coordinator>>>);
 
 impl Divergent {
     fn all(&self) -> MutexGuard<'_, HashMap<Name, Arc<Coordinator>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.0)
     }
 
     /// Updates a claim's entry, replacing any left by an earlier lock for the same claim.

@@ -1,9 +1,10 @@
 //! A quorum's nodes, and the state shared by all of its locks.
 
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::{Duration, SystemTime};
 
+use lock_core::__private::locked;
 use lock_core::backend::{Claim, Effect, ProviderInfo};
 use lock_core::clock::{Clock, Moment, SystemClock};
 use lock_core::{Capabilities, Capability, Error, ErrorKind, FencingToken, Result};
@@ -144,7 +145,7 @@ impl Members {
     }
 
     fn orphans(&self) -> MutexGuard<'_, Vec<Orphan>> {
-        self.orphans.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.orphans)
     }
 
     pub(crate) fn add_orphan(&self, claim: Orphan) {

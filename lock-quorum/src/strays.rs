@@ -4,8 +4,9 @@
 //! it shortens the lease there, so that node cannot vouch for the longer TTL meanwhile.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
+use lock_core::__private::locked;
 use lock_core::backend::{Claim, Effect, Release, Ttl};
 use lock_core::clock::{Clock, Moment};
 use lock_core::{Error, ErrorKind, Result};
@@ -82,7 +83,7 @@ impl Strays {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.0)
     }
 }
 

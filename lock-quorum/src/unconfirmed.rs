@@ -1,8 +1,9 @@
 //! Claims that a node failed to confirm in a batch renewal, possibly after a majority already had.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
+use lock_core::__private::locked;
 use lock_core::backend::Claim;
 use lock_core::clock::Moment;
 use lock_core::{LockKey, OwnerToken};
@@ -14,7 +15,7 @@ pub(crate) struct Unconfirmed(Mutex<HashMap<(LockKey, OwnerToken), Moment>>);
 
 impl Unconfirmed {
     pub(crate) fn add(&self, claim: &Claim, now: Moment) {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = locked(&self.0);
         // A released claim has no next batch to remove it, so purge expired entries before growing
         // the map.
         if all.len() == all.capacity() {
@@ -28,7 +29,7 @@ impl Unconfirmed {
 
     /// Removes a claim and returns whether it was present.
     pub(crate) fn take(&self, claim: &Claim) -> bool {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = locked(&self.0);
         !all.is_empty() && all.remove(&(claim.key().clone(), *claim.owner_token())).is_some()
     }
 }

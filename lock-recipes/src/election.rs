@@ -2,9 +2,10 @@
 
 use std::future::Future;
 use std::ops::Deref;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use lock_core::__private::locked;
 use lock_core::observe::{RecipeEvent, Role};
 use lock_core::{
     Acquire, CancellationToken, Capability, Error, FencingToken, Lease, LockClient, LockKey,
@@ -287,7 +288,7 @@ impl<'a> Reported<'a> {
     }
 
     fn set(&self, role: Role) {
-        let mut last = self.1.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = locked(&self.1);
         if std::mem::replace(&mut *last, role) != role {
             self.0.locks.report(&self.0.view.key, RecipeEvent::Election(role));
         }

@@ -4,9 +4,10 @@
 //! and every write can cost another process a race. Instead, the first renewal to arrive leads a
 //! group that others join while it waits for its turn.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use lock_core::__private::locked;
 use lock_core::Result;
 use lock_core::backend::{Claim, Renewal, Ttl};
 use tokio::sync::oneshot;
@@ -43,10 +44,10 @@ impl Combiner {
     /// Joins the open group, or starts one as its leader.
     pub(crate) fn join(&self, claim: Claim, ttl: Ttl) -> Membership<'_> {
         let (sender, reply) = oneshot::channel();
-        let mut open = lock(&self.0);
+        let mut open = locked(&self.0);
         let is_leader = open.is_none();
         let group = open.get_or_insert_default().clone();
-        lock(&group.0).push(Member { claim, ttl, reply: sender });
+        locked(&group.0).push(Member { claim, ttl, reply: sender });
         Membership { combiner: self, group, is_leader, reply }
     }
 }
@@ -58,13 +59,13 @@ impl Membership<'_> {
 
     /// Stops others from joining. This must precede the read, since a renewal counts from its call.
     pub(crate) fn close(&self) -> Group {
-        lock(&self.combiner.0).take_if(|open| Arc::ptr_eq(&open.0, &self.group.0));
+        locked(&self.combiner.0).take_if(|open| Arc::ptr_eq(&open.0, &self.group.0));
         self.group.clone()
     }
 
     /// Hands each member its result from [`Group::renew`].
     pub(crate) fn deliver(&self, results: &Result<Vec<Option<Renewal>>>) {
-        for (index, member) in lock(&self.group.0).drain(..).enumerate() {
+        for (index, member) in locked(&self.group.0).drain(..).enumerate() {
             let result = results.as_ref().map(|all| all.get(index).cloned().flatten());
             if let Some(result) = result.map_err(Clone::clone).transpose() {
                 let _ = member.reply.send(result); // fails only if the member has left
@@ -86,7 +87,7 @@ impl Membership<'_> {
 impl Drop for Membership<'_> {
     fn drop(&mut self) {
         if self.is_leader {
-            lock(&self.close().0).clear();
+            locked(&self.close().0).clear();
         }
     }
 }
@@ -104,11 +105,7 @@ impl Group {
                 step.result
             })
         };
-        let result = lock(&self.0).iter().map(renew).collect();
+        let result = locked(&self.0).iter().map(renew).collect();
         Step { result, writes }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -3,9 +3,10 @@
 //! It signals the waiters, and extends their places in the queue. It never grants the key.
 
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use lock_core::__private::locked;
 use lock_core::LockClient;
 use lock_core::backend::{ProviderInfo, Signal};
 use tokio::runtime::{self, Handle};
@@ -65,7 +66,7 @@ impl Following {
     }
 
     fn watch_denied_until(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.watch_denied_until.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.watch_denied_until)
     }
 }
 

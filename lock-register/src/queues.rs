@@ -3,9 +3,10 @@
 use std::collections::HashMap;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
+use lock_core::__private::locked;
 use tokio::sync::{Mutex as Turn, MutexGuard};
 use tokio::time::timeout;
 
@@ -130,12 +131,12 @@ pub(crate) struct Queue {
 impl QueueMap {
     /// Returns a key's queues, if it has a lock object.
     pub(crate) fn get(&self, name: &str) -> Option<Arc<KeyQueues>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).queues.get(name)?.upgrade()
+        locked(&self.0).queues.get(name)?.upgrade()
     }
 
     /// Returns the queues that all locks on a key share.
     pub(crate) fn of(&self, name: &str) -> Arc<KeyQueues> {
-        let mut keys = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut keys = locked(&self.0);
         if let Some(queues) = keys.queues.get(name).and_then(Weak::upgrade) {
             return queues;
         }

@@ -1,9 +1,10 @@
 //! A provider's subscribed waiters for one key, and which of them a record concerns.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
+use lock_core::__private::locked;
 use lock_core::OwnerToken;
 use lock_core::backend::{Claim, Mode, Signal, SignalSender, Subscription};
 use tokio::runtime;
@@ -66,7 +67,7 @@ pub(crate) struct Outlook {
 
 impl Waiters {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.state)
     }
 
     /// Opens a subscription, which replaces any earlier one of the same owner.

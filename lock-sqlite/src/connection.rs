@@ -4,9 +4,10 @@
 //! no other process can see.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
+use lock_core::__private::locked;
 use lock_core::backend::Effect;
 use lock_core::{Error, ErrorKind, Result};
 
@@ -40,12 +41,12 @@ impl Connection {
             database: Mutex::default(),
             turn: Arc::default(),
         });
-        let mut all = lock(&CONNECTIONS);
+        let mut all = locked(&CONNECTIONS);
         all.retain(|other| other.strong_count() > 0);
         all.push(Arc::downgrade(&connection));
         drop(all);
         match connection.reopen(timeout) {
-            Ok(database) => *lock(&connection.database) = Some(database),
+            Ok(database) => *locked(&connection.database) = Some(database),
             Err(error) if is_busy(&error) => {}
             Err(error) => return Err(error),
         }
@@ -83,14 +84,14 @@ impl Connection {
         &self,
         work: impl FnOnce(&mut rusqlite::Connection) -> rusqlite::Result<T>,
     ) -> Result<T> {
-        let mut slot = lock(&self.database);
+        let mut slot = locked(&self.database);
         slot.take_if(|database| !database.is_still_current());
         let database = match &mut *slot {
             Some(database) => database,
             None => {
                 drop(slot);
                 let database = self.reopen(BUSY_TIMEOUT);
-                slot = lock(&self.database);
+                slot = locked(&self.database);
                 slot.insert(database.map_err(|error| error.with_effect(Effect::NotApplied))?)
             }
         };
@@ -103,9 +104,9 @@ impl Connection {
     /// its `-shm` file, and closing any descriptor of that later would drop all of the process's
     /// POSIX locks on it, including the new connection's.
     fn reopen(&self, timeout: Duration) -> Result<Database> {
-        let all: Vec<_> = lock(&CONNECTIONS).iter().filter_map(Weak::upgrade).collect();
+        let all: Vec<_> = locked(&CONNECTIONS).iter().filter_map(Weak::upgrade).collect();
         for other in all.into_iter().filter(|other| other.resolved == self.resolved) {
-            lock(&other.database).take_if(|database| !database.is_current());
+            locked(&other.database).take_if(|database| !database.is_current());
         }
         file::open(&self.path, timeout)
     }
@@ -122,8 +123,4 @@ pub(crate) async fn blocking<T: Send + 'static>(
         )
         .with_source(error)
     })?
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

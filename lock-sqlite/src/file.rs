@@ -3,10 +3,11 @@
 use std::fs::{self, OpenOptions};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use lock_core::__private::locked;
 use lock_core::{Error, ErrorKind, Result};
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, ErrorCode, OpenFlags};
@@ -167,7 +168,7 @@ fn create(file: &Path) -> io::Result<()> {
     // Closing a descriptor drops all of the process's POSIX locks on that file, so no other thread
     // may connect until this one is closed.
     static CREATING: Mutex<()> = Mutex::new(());
-    let _creating = CREATING.lock().unwrap_or_else(PoisonError::into_inner);
+    let _creating = locked(&CREATING);
     if !file.try_exists()? {
         OpenOptions::new().append(true).create(true).open(file)?;
     }

@@ -3,5 +3,6 @@
 mod link;
 mod silence;
 
+pub use crate::mutex::lock as locked;
 pub use link::{Link, Linked};
 pub use silence::{Health, Probes, Silence, Waiting};

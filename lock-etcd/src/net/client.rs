@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use lock_core::__private::Link;
+use lock_core::__private::{Link, locked};
 use lock_core::backend::{Effect, require_runtime};
 use lock_core::{Error, Result};
 use tokio::runtime::Handle;
@@ -24,7 +24,6 @@ use super::proto::{
 };
 use super::txn::Span;
 use crate::config::EtcdConfig;
-use crate::mutex::lock;
 
 /// How many keep-alives share a stream. etcd handles those one after another, and a follower
 /// forwards each of them to the leader.
@@ -142,7 +141,7 @@ impl Client {
 
     /// Returns when the current group of short leases is revoked, starting one if necessary.
     fn next_group(&self) -> Instant {
-        let (now, mut next) = (Instant::now(), lock(&self.next_group));
+        let (now, mut next) = (Instant::now(), locked(&self.next_group));
         if *next <= now {
             *next = now + GROUP_DELAY;
         }

@@ -9,7 +9,7 @@ use h2::client::SendRequest;
 use h2::{RecvStream, SendStream};
 use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{HeaderMap, HeaderValue, Uri};
-use lock_core::__private::{Health, Linked, Silence};
+use lock_core::__private::{Health, Linked, Silence, locked};
 use lock_core::backend::Effect;
 use lock_core::connection::wrong_protocol;
 use lock_core::{CancellationToken, Error, ErrorKind, Result};
@@ -19,7 +19,6 @@ use tokio::task::AbortHandle;
 
 use super::error::{Status, broken};
 use super::proto::Request;
-use crate::mutex::lock;
 
 /// A message is preceded by a compression flag and its length.
 const FRAME_HEADER: usize = 5;
@@ -95,7 +94,7 @@ impl Connection {
     ) -> Result<Responses> {
         let unsent = |cause| broken(cause).with_effect(Effect::NotApplied);
         let (head, body) = (self.head(R::METHOD)?, frames(requests)?);
-        let silence = Arc::clone(lock(&self.silences).entry(R::METHOD).or_default());
+        let silence = Arc::clone(locked(&self.silences).entry(R::METHOD).or_default());
         let waiting = silence.begin();
         let mut ready = self.requests.clone().ready().await.map_err(unsent)?;
         let (response, mut sender) = ready.send_request(head, false).map_err(unsent)?;
@@ -136,7 +135,7 @@ impl Connection {
 
 impl Linked for Connection {
     fn health(&self) -> Health {
-        lock(&self.silences).values().map(|one| one.health()).max().unwrap_or(Health::Responsive)
+        locked(&self.silences).values().map(|one| one.health()).max().unwrap_or(Health::Responsive)
     }
 
     fn is_retired(&self) -> bool {

@@ -4,13 +4,13 @@
 //! decision is still right. A failed write returns a fresh view. The first view may therefore be a
 //! guess, and each repetition means that another claim has made progress.
 
+use lock_core::__private::locked;
 use lock_core::backend::{Attempt, Busy, Effect, Grant, Mode};
 use lock_core::{Error, ErrorKind, Result};
 
 use super::lock::EtcdLock;
 use super::store::{new_base, seconds, wall_micros};
 use crate::line::Line;
-use crate::mutex::lock;
 use crate::net::Lease;
 use crate::net::proto::{Compare, Op, Txn, TxnResponse};
 use crate::record::{self, Hold, Record, Token};
@@ -216,11 +216,11 @@ impl EtcdLock {
     /// Runs a transaction that attaches the claim to `lease`, which counts as a stray until there
     /// is a response.
     async fn write(&self, lease: Lease, txn: Txn) -> Result<TxnResponse> {
-        lock(&self.strays).push(lease.id);
+        locked(&self.strays).push(lease.id);
         let response = self.store.client.txn(txn).await;
         let is_unused = response.as_ref().is_err_and(|error| error.effect() == Effect::NotApplied);
         if response.is_ok() || is_unused {
-            lock(&self.strays).retain(|stray| *stray != lease.id);
+            locked(&self.strays).retain(|stray| *stray != lease.id);
         }
         if is_unused {
             self.store.client.discard(lease.id);

@@ -2,13 +2,13 @@
 
 use std::time::{Duration, Instant};
 
+use lock_core::__private::locked;
 use lock_core::backend::{Release, Revoke, async_trait};
 use lock_core::{FencingToken, LockKey, Result};
 
 use super::lock::EtcdLock;
 use super::store::Store;
 use crate::line::{Entry, Line};
-use crate::mutex::lock;
 use crate::net::Reason;
 use crate::net::proto::{Op, Txn, TxnResponse};
 use crate::net::txn::Span;
@@ -39,7 +39,7 @@ impl EtcdLock {
 
     /// Makes sure that no earlier copy of an acquisition can still take effect.
     fn discard_strays(&self) {
-        let strays = std::mem::take(&mut *lock(&self.strays));
+        let strays = std::mem::take(&mut *locked(&self.strays));
         strays.into_iter().for_each(|lease| self.store.client.discard(lease));
     }
 
@@ -73,7 +73,7 @@ impl Store {
         let mut result = write().await;
         // The cluster has lost the lease, or this machine was suspended.
         if result.as_ref().err().and_then(Reason::of) == Some(Reason::NoLease) {
-            *lock(&self.tombstone_lease) = None;
+            *locked(&self.tombstone_lease) = None;
             result = write().await;
         }
         if result.as_ref().err().and_then(Reason::of) == Some(Reason::NoSpace) {
@@ -83,13 +83,13 @@ impl Store {
     }
 
     async fn tombstone_lease(&self) -> Result<i64> {
-        let known = *lock(&self.tombstone_lease);
+        let known = *locked(&self.tombstone_lease);
         if let Some((lease, _)) = known.filter(|(_, since)| since.elapsed() < TOMBSTONE_LEASE_USE) {
             return Ok(lease);
         }
         let since = Instant::now();
         let lease = self.client.grant(TOMBSTONE_TTL).await?.id;
-        *lock(&self.tombstone_lease) = Some((lease, since));
+        *locked(&self.tombstone_lease) = Some((lease, since));
         Ok(lease)
     }
 }

@@ -10,12 +10,12 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
+use lock_core::__private::locked;
 use lock_core::Result;
 use lock_core::backend::{Claim, Effect, Grant, Mode, RenewBatch, Renewal, async_trait};
 
 use super::store::{Store, seconds};
 use crate::line::Entry;
-use crate::mutex::lock;
 use crate::net::proto::{Header, Txn};
 use crate::net::txn::Span;
 use crate::record::{Hold, Record, Token};
@@ -168,7 +168,7 @@ impl Moves {
         const MARGIN: Duration = Duration::from_secs(60 * 60);
         let now = Instant::now();
         let ttl = Duration::from_secs(u32::try_from(ttl).unwrap_or(u32::MAX).into());
-        let mut moves = lock(&self.0);
+        let mut moves = locked(&self.0);
         moves.retain(|_, pending| pending.until > now);
         let pending = moves.entry(revision).or_insert(PendingMoves { count: 0, until: now });
         pending.count = pending.count.saturating_add(1);
@@ -177,17 +177,17 @@ impl Moves {
 
     /// Records that one move failed before its write was sent.
     fn cancel(&self, revision: i64) {
-        if let Some(pending) = lock(&self.0).get_mut(&revision) {
+        if let Some(pending) = locked(&self.0).get_mut(&revision) {
             pending.count = pending.count.saturating_sub(1);
         }
     }
 
     /// Records that the entry has changed, so that no move can replace it any more.
     fn settle(&self, revision: i64) {
-        lock(&self.0).remove(&revision);
+        locked(&self.0).remove(&revision);
     }
 
     fn is_pending(&self, revision: i64) -> bool {
-        lock(&self.0).get(&revision).is_some_and(|pending| pending.count > 0)
+        locked(&self.0).get(&revision).is_some_and(|pending| pending.count > 0)
     }
 }

@@ -5,11 +5,10 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use lock_core::__private::locked;
 use lock_core::backend::{Effect, SignalSender, Subscription, Verb};
 use lock_core::clock::Moment;
 use lock_core::{Error, ErrorKind, LockKey, Result};
-
-use crate::mutex;
 
 /// A fault to inject into a call.
 ///
@@ -228,7 +227,7 @@ impl Faults {
     }
 
     fn script(&self) -> MutexGuard<'_, Script> {
-        mutex::lock(&self.script)
+        locked(&self.script)
     }
 
     /// Records a call and takes the next fault for its operation.

@@ -4,10 +4,10 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
+use lock_core::__private::locked;
 use lock_core::{Error, ErrorKind, Result};
 use redis::{InfoDict, RedisError};
 
-use super::mutex::locked;
 use crate::config::options::EnabledChecks;
 use crate::error::{missing_command, translate};
 

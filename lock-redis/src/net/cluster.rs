@@ -5,6 +5,7 @@ use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use lock_core::__private::locked;
 use lock_core::backend::{Effect, explain_tls};
 use lock_core::{Error, ErrorKind, LockClient, Result};
 use redis::cluster::{ClusterClient, ClusterConfig};
@@ -19,7 +20,6 @@ use tokio::time::sleep;
 use super::call::Call;
 use super::checks::translate_info_error;
 use super::listener::{Hook, Listener};
-use super::mutex::locked;
 use super::scan::{self, Scanned};
 use super::shards::Shards;
 use crate::config::driver::Connector;

@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::{Duration, Instant};
 
-use lock_core::__private::{Health, Probes, Silence};
+use lock_core::__private::{Health, Probes, Silence, locked};
 use lock_core::backend::Effect;
 use lock_core::{Error, Result};
 use redis::aio::{ConnectionLike as _, MultiplexedConnection};
@@ -16,7 +16,6 @@ use super::checks::{ServerChecks, translate_info_error};
 use super::endpoint::Endpoint;
 use super::identity::Database;
 use super::listener::{Hook, Listener};
-use super::mutex::locked;
 use crate::config::timeouts::Timeouts;
 use crate::error::{is_read_only, translate};
 

@@ -9,7 +9,6 @@ pub(crate) mod endpoint;
 pub(crate) mod identity;
 pub(crate) mod links;
 pub(crate) mod listener;
-pub(crate) mod mutex;
 pub(crate) mod scan;
 #[cfg(feature = "cluster")]
 mod shards;

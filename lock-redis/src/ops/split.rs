@@ -8,6 +8,7 @@ use std::collections::HashMap;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use lock_core::__private::locked;
 use lock_core::backend::{Renewal, Ttl};
 use lock_core::{Error, FencingToken, LockKey, Occupancy, OwnerToken, Result};
 use redis::{ErrorKind, FromRedisValue, RedisError, ServerErrorKind, ToRedisArgs, Value};
@@ -18,7 +19,6 @@ use super::store::Store;
 use crate::keys::Keys;
 use crate::net::call::Call;
 use crate::net::links::Purpose;
-use crate::net::mutex::locked;
 use crate::wait::waiters::letter;
 
 /// How long a slot counts as migrating after a `TRYAGAIN`. It is remembered because the driver

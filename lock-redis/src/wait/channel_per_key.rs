@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use async_trait::async_trait;
+use lock_core::__private::locked;
 use lock_core::Result;
 use lock_core::backend::Subscription;
 use redis::Cmd;
@@ -16,7 +17,6 @@ use crate::config::driver::Connector;
 use crate::keys::Keys;
 use crate::net::cluster::Nodes;
 use crate::net::listener::{Hook, Listener};
-use crate::net::mutex::locked;
 
 /// How many idle channels may stay subscribed, in addition to one for each channel in use.
 const MAX_IDLE: usize = 100;

@@ -9,13 +9,13 @@ use std::sync::{Arc, Mutex, Weak};
 use std::task::{Context, Waker};
 use std::time::Instant;
 
+use lock_core::__private::locked;
 use redis::Cmd;
 use redis::aio::MultiplexedConnection;
 
 use super::waiters::{WaiterId, Waiters};
 use crate::config::timeouts::Timeouts;
 use crate::net::connection::Connection;
-use crate::net::mutex::locked;
 
 /// The waiters whose key is held by another library.
 pub(super) struct Followers {

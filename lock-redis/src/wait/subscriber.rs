@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
+use lock_core::__private::locked;
 use lock_core::backend::{Claim, Subscription};
 use lock_core::{Error, ErrorKind, OwnerToken, Result};
 use redis::Cmd;
@@ -19,7 +20,6 @@ use crate::config::timeouts::Timeouts;
 use crate::keys::{Keys, Prefix};
 use crate::net::endpoint::Endpoint;
 use crate::net::listener::Hook;
-use crate::net::mutex::locked;
 
 /// The minimum interval between resubscriptions triggered by a lost queue position. The limit is
 /// needed because a busy client also loses its position when it confirms a grant too late.

@@ -8,11 +8,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
+use lock_core::__private::locked;
 use lock_core::backend::{Claim, Mode, Signal, SignalSender, Subscription};
 use redis::{PushInfo, PushKind, Value};
 
 use crate::net::listener::Listener;
-use crate::net::mutex::locked;
 
 /// How long to remember an owner that has unsubscribed without releasing, since one of its requests
 /// may still be in flight.
