@@ -6,9 +6,8 @@ use std::sync::Mutex;
 
 use kube::config::{Kubeconfig, KubeconfigError};
 use kube::{Client, Config};
-use lock_core::__private::locked;
+use lock_core::__private::{locked, tls};
 use lock_core::{Error, Result};
-use rustls::crypto::CryptoProvider;
 
 use crate::config::KubernetesConfig;
 use crate::error;
@@ -37,11 +36,7 @@ impl Cluster {
         {
             *latest = fresh;
         }
-        // The client library only uses the process's provider, and panics if it finds none.
-        #[cfg(feature = "tls")]
-        #[allow(deprecated, reason = "rustls prefers aws-lc, which `tls-no-provider` allows")]
-        let _ = rustls::crypto::ring::default_provider().install_default();
-        CryptoProvider::get_default().ok_or_else(lock_core::connection::no_crypto_provider)?;
+        tls::install_provider().ok_or_else(lock_core::connection::no_crypto_provider)?;
         Client::try_from(self.config()).map_err(error::building)
     }
 }

@@ -60,7 +60,9 @@ impl Tls {
         let roots = match contents.ca() {
             Some(ca) => vec![self.check_ca(ca)?.to_vec().into()],
             None if is_unverified => Vec::new(),
-            None => system_roots().map(Into::into).collect(),
+            None => {
+                lock_core::__private::tls::system_roots().map(|root| root.to_vec().into()).collect()
+            }
         };
         let identity = contents.client().map(|(certificate, key)| {
             ClientIdentity::new(certificate.to_vec().into(), key.to_vec().into())
@@ -88,25 +90,11 @@ impl Tls {
     }
 }
 
-/// Loads the system's root certificates as DER, skipping those that rustls cannot parse. A single
-/// one of those would make the driver fail every connection.
-#[cfg(feature = "tls-no-provider")]
-fn system_roots() -> impl Iterator<Item = Vec<u8>> {
-    let roots = rustls_native_certs::load_native_certs().certs.into_iter();
-    roots
-        .filter(|root| rustls::RootCertStore::empty().add(root.clone()).is_ok())
-        .map(|root| root.to_vec())
-}
-
 /// Makes sure that the process has a default crypto provider. The driver cannot be given one, and
 /// may panic if there is none.
 #[allow(clippy::unnecessary_wraps, reason = "it can fail only with `tls-no-provider`")]
 pub(crate) fn ensure_crypto_provider() -> Result<()> {
-    // This does nothing if the application has already installed one.
-    #[cfg(feature = "tls")]
-    #[allow(deprecated, reason = "rustls prefers aws-lc, which `tls-no-provider` allows")]
-    let _ = rustls::crypto::ring::default_provider().install_default();
     #[cfg(feature = "tls-no-provider")]
-    rustls::crypto::CryptoProvider::get_default().ok_or_else(connection::no_crypto_provider)?;
+    lock_core::__private::tls::install_provider().ok_or_else(connection::no_crypto_provider)?;
     Ok(())
 }

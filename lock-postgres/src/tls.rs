@@ -57,13 +57,13 @@ pub(crate) fn connector(
 mod enabled {
     use std::sync::{Arc, Once};
 
+    use lock_core::__private::tls as setup;
+    use lock_core::Result;
     use lock_core::connection::{Certificates, TlsMode, no_crypto_provider};
-    use lock_core::{Error, Result};
     use rustls::client::WebPkiServerVerifier;
     use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
     use rustls::crypto::{self, CryptoProvider};
-    use rustls::pki_types::pem::{self, PemObject as _};
-    use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+    use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
     use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
     use tokio_postgres_rustls::MakeRustlsConnect;
 
@@ -81,29 +81,19 @@ mod enabled {
         }
     }
 
-    fn provider() -> Result<Arc<CryptoProvider>> {
-        let installed = CryptoProvider::get_default().cloned();
-        #[cfg(feature = "tls")]
-        #[allow(deprecated, reason = "rustls prefers aws-lc, which `tls-no-provider` allows")]
-        let installed = installed.or_else(|| Some(crypto::ring::default_provider().into()));
-        installed.ok_or_else(no_crypto_provider)
-    }
-
     fn build(tls: &Tls, mode: TlsMode, files: &Certificates) -> Result<ClientConfig> {
-        let provider = provider()?;
-        let pinned = files.ca().map(|pem| certificates("ca", pem)).transpose()?.unwrap_or_default();
+        let provider = setup::provider().ok_or_else(no_crypto_provider)?;
+        let pinned = setup::certificates("ca", files.ca().unwrap_or_default())?;
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(pinned.clone());
         if files.ca().is_none() || tls.keeps_system_roots {
-            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+            roots.add_parsable_certificates(setup::system_roots());
         }
         let webpki = WebPkiServerVerifier::builder_with_provider(roots.into(), provider.clone());
         let (webpki, is_optional) = (webpki.build().ok(), mode == TlsMode::Prefer);
         let is_optional = is_optional && files.ca().is_none();
         if webpki.is_none() && !is_optional {
-            return Err(Error::misconfigured(
-                "found no root certificate to verify the server with; set `ca` to a PEM file",
-            ));
+            return Err(setup::no_roots());
         }
         let verifier = Verifier {
             webpki,
@@ -112,33 +102,11 @@ mod enabled {
             warning: Once::new(),
             provider: provider.clone(),
         };
-        let client = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .map_err(|error| Error::misconfigured("unusable crypto provider").with_source(error))?
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(verifier));
-        let Some((chain, key)) = files.client() else { return Ok(client.with_no_client_auth()) };
-        let key = PrivateKeyDer::from_pem_slice(key).map_err(|error| invalid_pem("key", &error))?;
-        client.with_client_auth_cert(certificates("cert", chain)?, key).map_err(|error| {
-            let message = match error.to_string().contains("UnsupportedCertVersion") {
-                true => "the certificate in `cert` is X.509 version 1; reissue it with extensions",
-                false => "the certificate in `cert` does not match `key`",
-            };
-            Error::misconfigured(message).with_source(error)
-        })
-    }
-
-    fn certificates(option: &str, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>> {
-        let all: Result<_, _> = CertificateDer::pem_slice_iter(pem).collect();
-        all.map_err(|error| invalid_pem(option, &error))
-    }
-
-    /// Omits the parser's error, which can quote a line of a private key.
-    fn invalid_pem(option: &str, error: &pem::Error) -> Error {
-        Error::misconfigured(match error {
-            pem::Error::NoItemsFound => format!("`{option}` contains no unencrypted private key"),
-            _ => format!("`{option}` is not valid PEM"),
-        })
+        let builder = setup::builder(provider)?.dangerous();
+        setup::identify(
+            builder.with_custom_certificate_verifier(Arc::new(verifier)),
+            files.client(),
+        )
     }
 
     /// Verifies certificates as rustls does, with two exceptions.

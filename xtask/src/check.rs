@@ -135,9 +135,10 @@ fn report(problems: &[String]) -> Result<String> {
     }
 }
 
-/// Checks that `lock-core` does not depend on a store driver or TLS library on any platform.
+/// Checks that `lock-core` does not depend on a store driver or TLS library on any platform,
+/// unless a store enables its hidden TLS features.
 fn core_dependencies() -> Result<String> {
-    let args = "tree -p lock-core -e normal --all-features --target all --prefix none";
+    let args = "tree -p lock-core -e normal --features serde --target all --prefix none";
     let tree = cargo(args);
     show(&tree);
     match forbidden(&output(tree)?, &FORBIDDEN_IN_CORE) {

@@ -2,6 +2,8 @@
 
 mod link;
 mod silence;
+#[cfg(feature = "__tls")]
+pub mod tls;
 
 pub use crate::mutex::lock as locked;
 pub use link::{Link, Linked};

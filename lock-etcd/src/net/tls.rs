@@ -5,11 +5,10 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use lock_core::__private::tls;
 use lock_core::connection::{Certificates, no_crypto_provider};
 use lock_core::{Error, Result};
-use rustls::crypto::CryptoProvider;
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, RootCertStore};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
@@ -31,37 +30,16 @@ pub(super) fn server_name(host: &str) -> Result<ServerName<'static>> {
 }
 
 fn config(files: &Certificates) -> Result<ClientConfig> {
-    let provider = CryptoProvider::get_default().cloned();
-    #[cfg(feature = "tls")]
-    #[allow(deprecated, reason = "rustls prefers aws-lc, which `tls-no-provider` allows")]
-    let provider = provider.or_else(|| Some(rustls::crypto::ring::default_provider().into()));
     let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(match files.ca() {
-        Some(pem) => certificates("ca", pem)?,
-        None => rustls_native_certs::load_native_certs().certs,
-    });
+    match files.ca() {
+        Some(pem) => roots.add_parsable_certificates(tls::certificates("ca", pem)?),
+        None => roots.add_parsable_certificates(tls::system_roots()),
+    };
     if roots.is_empty() {
-        let message = "found no root certificate to verify the server with; set `ca` to a PEM file";
-        return Err(Error::misconfigured(message));
+        return Err(tls::no_roots());
     }
-    let builder = ClientConfig::builder_with_provider(provider.ok_or_else(no_crypto_provider)?)
-        .with_safe_default_protocol_versions()
-        .map_err(|error| Error::misconfigured("unusable crypto provider").with_source(error))?
-        .with_root_certificates(roots);
-    let Some((chain, key)) = files.client() else { return Ok(builder.with_no_client_auth()) };
-    // The parser's errors are dropped, because they can quote a line of the private key.
-    let key = PrivateKeyDer::from_pem_slice(key)
-        .map_err(|_| Error::misconfigured("`key` contains no unencrypted private key in PEM"))?;
-    builder.with_client_auth_cert(certificates("cert", chain)?, key).map_err(|error| {
-        let message = "`cert` must be an X.509 version 3 certificate that matches `key`";
-        Error::misconfigured(message).with_source(error)
-    })
-}
-
-fn certificates(option: &str, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>> {
-    let all: Option<Vec<_>> = CertificateDer::pem_slice_iter(pem).map(Result::ok).collect();
-    all.filter(|all| !all.is_empty())
-        .ok_or_else(|| Error::misconfigured(format!("`{option}` contains no certificate in PEM")))
+    let builder = tls::builder(tls::provider().ok_or_else(no_crypto_provider)?)?;
+    tls::identify(builder.with_root_certificates(roots), files.client())
 }
 
 /// A socket that reports its closure only to readers.

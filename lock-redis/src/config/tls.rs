@@ -11,11 +11,7 @@ use lock_core::{Result, connection};
 /// if it finds none.
 #[cfg(feature = "tls-no-provider")]
 pub(crate) fn require_provider() -> Result<()> {
-    // This does nothing if the application has already installed a provider.
-    #[cfg(feature = "tls")]
-    #[allow(deprecated, reason = "rustls prefers aws-lc, which `tls-no-provider` allows")]
-    let _ = rustls::crypto::ring::default_provider().install_default();
-    rustls::crypto::CryptoProvider::get_default()
+    lock_core::__private::tls::install_provider()
         .map(drop)
         .ok_or_else(connection::no_crypto_provider)
 }
