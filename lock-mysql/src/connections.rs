@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use lock_core::__private::{Health, Probes, Silence, locked};
+use lock_core::__private::{Busy, Health, Probes, Sessions, Silence, lasting, locked};
 use lock_core::backend::Effect;
 use lock_core::{Error, ErrorKind, Result};
 use mysql_async::{Opts, Pool};
@@ -15,7 +15,6 @@ use crate::config::{MysqlConfig, Source};
 use crate::dial::Dialer;
 use crate::error::{is_broken, is_read_only, translate};
 use crate::session::Session;
-use crate::slots::{Slot, Slots};
 use crate::statement::{Response, Statement};
 
 /// How long to wait for the application's pool before using a dedicated connection.
@@ -24,6 +23,10 @@ const POOL_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long to avoid the application's pool after a problem. Its idle connections may have the same
 /// problem, and cannot be closed from here.
 const POOL_BYPASS: Duration = Duration::from_secs(30);
+
+/// How long a responsive server can take to finish a statement or time it out. Lock waits last one
+/// second, which MySQL checks only once a second.
+const SERVER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long an abandoned request may take to finish. It can need two round trips.
 const MAX_ABANDONED: Duration = Silence::LONGEST_RESPONSE.saturating_mul(2);
@@ -35,7 +38,7 @@ pub(crate) struct Connections {
     dialer: OnceLock<Dialer>,
     /// Whether the pool may have replaced its TCP connections with a local socket.
     pool_prefers_socket: OnceLock<bool>,
-    slots: Arc<Slots>,
+    sessions: Arc<Sessions>,
     state: Mutex<State>,
     silence: Silence,
     probes: Probes,
@@ -67,7 +70,7 @@ impl Connections {
             config: config.clone(),
             dialer: dialer.map_or_else(OnceLock::new, OnceLock::from),
             pool_prefers_socket: OnceLock::new(),
-            slots: Slots::new(config.connections),
+            sessions: Sessions::new(config.connections),
             state: Mutex::default(),
             silence: Silence::default(),
             probes: Probes::default(),
@@ -104,14 +107,14 @@ impl Connections {
         row: Option<&str>,
         work: impl FnOnce(&mut Session) -> BoxFuture<'_, mysql_async::Result<T>> + Send + 'static,
     ) -> Result<T> {
-        let slot = self.slots.take(row).await;
+        let busy = self.sessions.take(row, SERVER_TIMEOUT).await;
         if self.silence.health() != Health::Responsive {
             Box::pin(self.probes.run(|| self.silence.health(), || Arc::clone(self).probe())).await;
         }
         let checkout = match self.take_idle() {
-            Some(session) => self.check_out(session, slot, true),
+            Some(session) => self.check_out(session, busy, true),
             None => {
-                let opening = Box::pin(Arc::clone(self).open(slot));
+                let opening = Box::pin(Arc::clone(self).open(busy));
                 tokio::select! {
                     biased;
                     opened = self.finish_even_if_dropped(self.config.connect_timeout, opening) => opened?,
@@ -126,18 +129,20 @@ impl Connections {
     /// opens.
     async fn next_idle(self: &Arc<Self>, row: Option<&str>) -> Checkout {
         loop {
-            self.slots.freed.notified().await;
-            if let Ok(slot) = self.slots.try_take(row)
+            self.sessions.freed().await;
+            if let Some(busy) = self.sessions.try_take(row, SERVER_TIMEOUT)
                 && let Some(session) = self.take_idle()
             {
-                return self.check_out(session, slot, true);
+                return self.check_out(session, busy, true);
             }
         }
     }
 
     /// Replaces the idle connections if a new one opens before any of the others responds.
     async fn probe(self: Arc<Self>) -> bool {
-        let (Some(dialer), Ok(slot)) = (self.dialer.get(), self.slots.try_take(None)) else {
+        let (Some(dialer), Some(busy)) =
+            (self.dialer.get(), self.sessions.try_take(None, SERVER_TIMEOUT))
+        else {
             return false;
         };
         let Ok(session) = self.dial(dialer).await else { return false };
@@ -145,7 +150,7 @@ impl Connections {
         if is_better {
             self.distrust_idle();
         }
-        drop(self.check_out(session, slot, false));
+        drop(self.check_out(session, busy, false));
         if is_better {
             self.silence.reset();
         }
@@ -158,10 +163,15 @@ impl Connections {
         future: BoxFuture<'static, T>,
     ) -> T {
         let started = Instant::now();
-        let mut request = InFlight { connections: self, future: None, started, max_duration };
-        let output = request.future.insert(future).await;
-        request.future = None;
-        output
+        let finish = |rest| {
+            let connections = Arc::clone(self);
+            async move {
+                if timeout(max_duration.saturating_sub(started.elapsed()), rest).await.is_err() {
+                    connections.distrust_idle();
+                }
+            }
+        };
+        lasting(future, finish).await
     }
 
     /// Takes the most recently used idle connection, unless it is the pool's turn.
@@ -174,7 +184,7 @@ impl Connections {
             return Some(state.idle.remove(index).1);
         }
         // Make room for a new connection among those that belong to other runtimes.
-        if state.idle.len() > self.slots.available() {
+        if state.idle.len() > self.sessions.available() {
             state.idle.remove(0).1.close();
         }
         None
@@ -186,11 +196,11 @@ impl Connections {
         (!is_bypassed).then_some(pool)
     }
 
-    async fn open(self: Arc<Self>, slot: Slot) -> Result<Checkout> {
+    async fn open(self: Arc<Self>, busy: Busy) -> Result<Checkout> {
         let session = self.borrow_or_connect().await?;
-        slot.restart();
+        busy.restart(SERVER_TIMEOUT);
         let is_reused = session.is_borrowed();
-        Ok(self.check_out(session, slot, is_reused))
+        Ok(self.check_out(session, busy, is_reused))
     }
 
     async fn borrow_or_connect(&self) -> Result<Session> {
@@ -253,8 +263,8 @@ impl Connections {
         Ok(self.dialer.get_or_init(|| dialer))
     }
 
-    fn check_out(self: &Arc<Self>, session: Session, slot: Slot, is_reused: bool) -> Checkout {
-        Checkout { connections: Arc::clone(self), session: Some(session), is_reused, _slot: slot }
+    fn check_out(self: &Arc<Self>, session: Session, busy: Busy, is_reused: bool) -> Checkout {
+        Checkout { connections: Arc::clone(self), session: Some(session), is_reused, _busy: busy }
     }
 
     /// Makes the next request use a new connection, because whatever went wrong with one connection
@@ -288,7 +298,7 @@ struct Checkout {
     session: Option<Session>,
     /// Whether the connection may predate a switchover.
     is_reused: bool,
-    _slot: Slot,
+    _busy: Busy,
 }
 
 impl Checkout {
@@ -343,36 +353,11 @@ impl Drop for Checkout {
             (Some(session), Ok(runtime)) if session.is_clean() => {
                 let mut state = self.connections.state();
                 state.idle.push((runtime.id(), session));
-                if state.idle.len() > self.connections.slots.max() {
+                if state.idle.len() > self.connections.config.connections {
                     state.idle.remove(0).1.close();
                 }
             }
             (Some(session), _) => session.close(),
-        }
-    }
-}
-
-/// Moves a request to a background task if its caller stops waiting.
-struct InFlight<'a, T: Send + 'static> {
-    connections: &'a Arc<Connections>,
-    future: Option<BoxFuture<'static, T>>,
-    started: Instant,
-    max_duration: Duration,
-}
-
-impl<T: Send + 'static> Drop for InFlight<'_, T> {
-    fn drop(&mut self) {
-        let Some(future) = self.future.take() else { return };
-        if !std::thread::panicking()
-            && let Ok(runtime) = Handle::try_current()
-        {
-            let connections = Arc::clone(self.connections);
-            let remaining = self.max_duration.saturating_sub(self.started.elapsed());
-            runtime.spawn(async move {
-                if timeout(remaining, future).await.is_err() {
-                    connections.distrust_idle();
-                }
-            });
         }
     }
 }

@@ -13,7 +13,6 @@ mod provider;
 mod register;
 mod schema;
 mod session;
-mod slots;
 mod statement;
 mod tls;
 mod url;

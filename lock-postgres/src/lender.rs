@@ -1,18 +1,16 @@
 //! Lends one connection per request, and recovers the connections of abandoned requests.
 
 use std::collections::VecDeque;
-use std::future::{Future, pending};
-use std::pin::Pin;
+use std::future::pending;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
-use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-use lock_core::__private::{Health, Probes, Silence, Waiting, locked};
+use lock_core::__private::{Busy, Health, Probes, Sessions, Silence, Waiting, lasting, locked};
 use lock_core::backend::Effect;
 use lock_core::{Error, ErrorKind, Result};
 use tokio::runtime::Handle;
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::{sleep, timeout};
 
 use crate::driver::{Connection, Driver};
@@ -38,9 +36,6 @@ const RESPONSE_GRACE: Duration = Duration::from_secs(1);
 /// How long a responsive server may take to end a blocked statement, which can wait out the lock
 /// timeout twice: for the key's advisory lock, and then for its row.
 const BLOCKED_AT_MOST: Duration = Duration::from_millis(2500);
-
-/// How many abandoned statements a key may have before its acquisitions wait for them to end.
-const MAX_ABANDONED_PER_KEY: usize = 2;
 
 /// What a connection is needed for.
 #[derive(Clone, Copy, Default)]
@@ -69,9 +64,9 @@ pub(crate) struct Lender {
     found_silent: Mutex<Option<Instant>>,
     /// How many pooled connections may have been closed without the pool noticing.
     suspects: AtomicUsize,
-    /// The key and deadline of each abandoned statement that still occupies a connection.
-    abandoned: Mutex<Vec<(String, Instant)>>,
-    abandoned_ended: Notify,
+    /// The abandoned statements that still occupy a connection. Callers that give up quickly would
+    /// otherwise fill the pool with those for a blocked key.
+    abandoned: Arc<Sessions>,
 }
 
 /// A pooled or reserve connection.
@@ -93,15 +88,14 @@ impl Lender {
             probes: Probes::default(),
             found_silent: Mutex::default(),
             suspects: AtomicUsize::new(0),
-            abandoned: Mutex::default(),
-            abandoned_ended: Notify::new(),
+            abandoned: Sessions::new(usize::MAX),
         })
     }
 
     /// Lends a connection. An error means that the request was not sent.
     pub(crate) async fn lend<'a>(self: &'a Arc<Self>, purpose: Purpose<'a>) -> Result<Lent<'a>> {
-        if let Some(key) = purpose.key.filter(|_| !purpose.is_for_holder) {
-            self.wait_for_abandoned(key).await;
+        if !purpose.is_for_holder {
+            self.abandoned.wait_for_room(purpose.key).await;
         }
         if self.silence.health() != Health::Responsive {
             Box::pin(self.probes.run(|| self.silence.health(), || Arc::clone(self).probe())).await;
@@ -172,7 +166,9 @@ impl Lender {
             let pool = Arc::clone(&self.pool);
             // A pool may validate an idle connection, and hang if that is silent.
             let validating = (self.is_shared && pool.idle() > 0).then(|| self.silence.begin());
-            let connection = Lasting::new(async move { pool.checkout().await }).await?;
+            let finish = |rest| async move { drop(timeout(OPEN_GRACE, rest).await) };
+            let connection =
+                lasting(Box::pin(async move { pool.checkout().await }), finish).await?;
             drop(validating);
             let mut lent = Lent::new(self, Checkout { connection, reserve: None }, purpose);
             let one_less = |suspects: usize| suspects.checked_sub(1);
@@ -183,21 +179,6 @@ impl Lender {
                 return Ok(lent);
             }
             lent.close();
-        }
-    }
-
-    /// Holds back requests for a blocked key. Callers that give up quickly would otherwise fill the
-    /// pool with its abandoned statements.
-    async fn wait_for_abandoned(&self, key: &str) {
-        loop {
-            let ended = self.abandoned_ended.notified();
-            // An entry outlives its deadline if the runtime of its task is suspended.
-            let is_running =
-                |(other, deadline): &&(String, _)| other == key && Instant::now() < *deadline;
-            if locked(&self.abandoned).iter().filter(is_running).count() < MAX_ABANDONED_PER_KEY {
-                return;
-            }
-            let _ = timeout(RESPONSE_GRACE, ended).await;
         }
     }
 
@@ -293,10 +274,9 @@ impl Drop for Lent<'_> {
         let Some(checkout) = self.checkout.take() else { return };
         let waited = self.since.elapsed();
         let limit = BLOCKED_AT_MOST.saturating_sub(waited).max(RESPONSE_GRACE);
-        let entry = self.purpose.key.map(|key| (key.to_owned(), Instant::now() + limit));
-        let lender = Arc::clone(self.lender);
-        locked(&lender.abandoned).extend(entry.clone());
-        let abandoned = Abandoned { checkout: Some(checkout), lender, entry };
+        let (lender, busy) =
+            (Arc::clone(self.lender), self.lender.abandoned.count(self.purpose.key, limit));
+        let abandoned = Abandoned { checkout: Some(checkout), lender, _busy: busy };
         if let Ok(runtime) = Handle::try_current() {
             runtime.spawn(abandoned.recover(self.since, limit));
         }
@@ -308,7 +288,7 @@ impl Drop for Lent<'_> {
 struct Abandoned {
     checkout: Option<Checkout>,
     lender: Arc<Lender>,
-    entry: Option<(String, Instant)>,
+    _busy: Busy,
 }
 
 impl Abandoned {
@@ -344,42 +324,6 @@ impl Drop for Abandoned {
     fn drop(&mut self) {
         if let Some(checkout) = self.checkout.take() {
             checkout.connection.close();
-        }
-        let mut abandoned = locked(&self.lender.abandoned);
-        if let Some(index) = abandoned.iter().position(|entry| Some(entry) == self.entry.as_ref()) {
-            abandoned.swap_remove(index);
-            drop(abandoned);
-            self.lender.abandoned_ended.notify_waiters();
-        }
-    }
-}
-
-/// A future that keeps running in the background for a while if it is dropped.
-struct Lasting<T: Send + 'static>(Option<Pin<Box<dyn Future<Output = T> + Send>>>);
-
-impl<T: Send + 'static> Lasting<T> {
-    fn new(work: impl Future<Output = T> + Send + 'static) -> Self {
-        Self(Some(Box::pin(work)))
-    }
-}
-
-impl<T: Send + 'static> Future for Lasting<T> {
-    type Output = T;
-
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
-        let Some(work) = &mut self.0 else { return Poll::Pending };
-        let done = std::task::ready!(work.as_mut().poll(context));
-        self.0 = None;
-        Poll::Ready(done)
-    }
-}
-
-impl<T: Send + 'static> Drop for Lasting<T> {
-    fn drop(&mut self) {
-        if let Some(work) = self.0.take()
-            && let Ok(runtime) = Handle::try_current()
-        {
-            runtime.spawn(async move { drop(timeout(OPEN_GRACE, work).await) });
         }
     }
 }

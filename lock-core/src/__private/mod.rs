@@ -1,10 +1,14 @@
 //! What this workspace's stores share. It is not public API, and can change in any release.
 
+mod lasting;
 mod link;
+mod sessions;
 mod silence;
 #[cfg(feature = "__tls")]
 pub mod tls;
 
 pub use crate::mutex::lock as locked;
+pub use lasting::{Work, lasting};
 pub use link::{Link, Linked};
+pub use sessions::{Busy, Sessions};
 pub use silence::{Health, Probes, Silence, Waiting};
