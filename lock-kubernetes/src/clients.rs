@@ -1,18 +1,18 @@
 //! The clients that carry the requests: the application's, or one of ours for each runtime.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use http::{Request, Response, StatusCode};
 use kube::Client;
 use kube::client::Body;
-use lock_core::__private::{Health, Probes, Silence, locked};
+use lock_core::__private::{Health, Link, Linked, Silence};
 use lock_core::backend::Effect;
+use lock_core::connection::timed_out;
 use lock_core::{Error, ErrorKind, Result};
-use tokio::runtime::{self, Handle};
-use tokio::sync::OnceCell;
 use tokio::task::{JoinError, spawn_blocking};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::config::KubernetesConfig;
 use crate::credentials::Cluster;
@@ -22,25 +22,17 @@ use crate::error;
 /// seconds if it runs a credential plugin.
 const REPLACEMENT_WAIT: Duration = Duration::from_millis(500);
 
-/// Nothing reports the end of a runtime, so the oldest client is dropped beyond this number.
-const MAX_RUNTIMES: usize = 256;
-
 pub(crate) enum Clients {
     Application(Client),
     /// A client runs on the runtime that built it, so each runtime gets its own.
-    PerRuntime(Arc<Cluster>, Arc<Slots>),
+    PerRuntime(Arc<Cluster>, Link<Connection>),
 }
 
-#[derive(Default)]
-pub(crate) struct Slots(Mutex<Vec<Arc<Slot>>>);
-
-struct Slot {
-    runtime: runtime::Id,
-    client: OnceCell<Client>,
-    /// The client that this one replaces, until it has been built.
-    previous: Mutex<Option<Client>>,
+/// One of our clients, with the connections in its pool.
+pub(crate) struct Connection {
+    client: Client,
     silence: Silence,
-    probes: Probes,
+    is_retired: AtomicBool,
 }
 
 impl Clients {
@@ -59,30 +51,31 @@ impl Clients {
         let kube::Config { cluster_url: url, default_namespace, .. } = cluster.config();
         let (host, port) = (url.host().unwrap_or_default(), url.port_u16().unwrap_or(443));
         let address = Some(format!("{host}:{port}{}", url.path()));
-        Ok((Self::PerRuntime(Arc::new(cluster), Arc::default()), default_namespace, address))
+        Ok((Self::PerRuntime(Arc::new(cluster), Link::default()), default_namespace, address))
     }
 
     /// Sends a request. If it fails or goes unanswered, a later one gets a new client, and with it
     /// new connections and credentials.
     pub(crate) async fn send(&self, request: Request<Body>) -> Result<Response<Body>> {
-        let (cluster, slots) = match self {
+        let (cluster, link) = match self {
             Self::Application(client) => return send(client, request).await,
-            Self::PerRuntime(cluster, slots) => (cluster, slots),
+            Self::PerRuntime(cluster, link) => (cluster, link),
         };
-        let mut slot = slots.current();
-        if slot.silence.health() != Health::Responsive {
-            let probe = || Arc::clone(slots).probe(Arc::clone(&slot), Arc::clone(cluster));
-            Box::pin(slot.probes.run(|| slot.silence.health(), probe)).await;
-            slot = slots.current();
-        }
-        let client =
-            slot.client(cluster).await.map_err(|error| error.with_effect(Effect::NotApplied))?;
-        let waiting = slot.silence.begin();
-        let response = send(&client, request).await;
+        let open = |suspect: Option<&_>| Connection::open(Arc::clone(cluster), suspect.is_some());
+        let previous = async {
+            sleep(REPLACEMENT_WAIT).await;
+            link.latest()
+        };
+        let connection = tokio::select! {
+            biased;
+            opened = link.get(open) => opened.map_err(|error| error.with_effect(Effect::NotApplied))?,
+            Some(previous) = previous => previous,
+        };
+        let waiting = connection.silence.begin();
+        let response = send(&connection.client, request).await;
         match &response {
             Ok(_) => waiting.answered(),
-            Err(_) if slot.client.initialized() => slots.replace(&slot, None),
-            Err(_) => {}
+            Err(_) => connection.retire(),
         }
         response
     }
@@ -96,72 +89,30 @@ async fn send(client: &Client, request: Request<Body>) -> Result<Response<Body>>
     }
 }
 
-impl Slots {
-    fn current(&self) -> Arc<Slot> {
-        let (mut slots, runtime) = (locked(&self.0), Handle::current().id());
-        if let Some(slot) = slots.iter().find(|slot| slot.runtime == runtime) {
-            return Arc::clone(slot);
+impl Connection {
+    /// Builds a client. It connects lazily, so a probe also has to get a response.
+    async fn open(cluster: Arc<Cluster>, is_probe: bool) -> Result<Self> {
+        let client = spawn_blocking(move || cluster.client()).await.map_err(interrupted)??;
+        if is_probe && let Ok(request) = Request::get("/version").body(Body::empty()) {
+            // Any response will do, even a denial.
+            let response = timeout(Silence::LONGEST_RESPONSE, client.send(request)).await;
+            response.map_err(|_| timed_out())?.map_err(error::transport)?;
         }
-        if slots.len() >= MAX_RUNTIMES {
-            slots.remove(0);
-        }
-        let slot = Slot::new(runtime, None);
-        slots.push(Arc::clone(&slot));
-        slot
+        Ok(Self { client, silence: Silence::default(), is_retired: AtomicBool::new(false) })
     }
 }
 
-impl Slot {
-    fn new(runtime: runtime::Id, previous: Option<Client>) -> Arc<Self> {
-        let (client, silence, probes) = Default::default();
-        Arc::new(Self { runtime, client, previous: Mutex::new(previous), silence, probes })
+impl Linked for Connection {
+    fn health(&self) -> Health {
+        self.silence.health()
     }
 
-    async fn client(self: &Arc<Self>, cluster: &Arc<Cluster>) -> Result<Client> {
-        if let Some(client) = self.client.get() {
-            return Ok(client.clone());
-        }
-        let (slot, cluster, previous) =
-            (Arc::clone(self), Arc::clone(cluster), locked(&self.previous).clone());
-        // In a task, so that a request's timeout does not discard the work.
-        let building = tokio::spawn(async move {
-            let build =
-                async || spawn_blocking(move || cluster.client()).await.map_err(interrupted)?;
-            let client = slot.client.get_or_try_init(build).await?.clone();
-            *locked(&slot.previous) = None;
-            Ok(client)
-        });
-        match previous {
-            Some(previous) => timeout(REPLACEMENT_WAIT, building).await.unwrap_or(Ok(Ok(previous))),
-            None => building.await,
-        }
-        .map_err(interrupted)?
-    }
-}
-
-impl Slots {
-    /// Makes the next request use this client, or else build one.
-    fn replace(&self, old: &Arc<Slot>, client: Option<Client>) {
-        if let Some(slot) = locked(&self.0).iter_mut().find(|slot| Arc::ptr_eq(slot, old)) {
-            *slot = Slot::new(old.runtime, old.client.get().cloned().filter(|_| client.is_none()));
-            if let Some(client) = client {
-                let _ = slot.client.set(client);
-            }
-        }
+    fn is_retired(&self) -> bool {
+        self.is_retired.load(Ordering::Relaxed)
     }
 
-    /// Replaces a suspect client if a new one gets a response first.
-    async fn probe(self: Arc<Self>, slot: Arc<Slot>, cluster: Arc<Cluster>) -> bool {
-        let Ok(Ok(client)) = spawn_blocking(move || cluster.client()).await else { return false };
-        // Any response will do, even a denial.
-        let Ok(request) = Request::get("/version").body(Body::empty()) else { return false };
-        let response = timeout(Silence::LONGEST_RESPONSE, client.send(request)).await;
-        let is_better =
-            matches!(response, Ok(Ok(_))) && slot.silence.health() != Health::Responsive;
-        if is_better {
-            self.replace(&slot, Some(client));
-        }
-        is_better
+    fn retire(&self) {
+        self.is_retired.store(true, Ordering::Relaxed);
     }
 }
 

@@ -40,6 +40,8 @@ struct Slot<C> {
     opened: watch::Sender<Opened<C>>,
     probes: Probes,
     task: Mutex<Option<AbortHandle>>,
+    /// The retired connection that this one replaces, until it is open.
+    previous: Mutex<Option<Arc<C>>>,
 }
 
 impl<C: Linked> Link<C> {
@@ -69,6 +71,12 @@ impl<C: Linked> Link<C> {
         Ok(current)
     }
 
+    /// Returns this runtime's connection without waiting, even if it has been retired.
+    pub fn latest(&self) -> Option<Arc<C>> {
+        let runtime = Handle::current().id();
+        lock(&self.0).iter().find(|slot| slot.runtime == runtime)?.latest()
+    }
+
     async fn current<F>(&self, open: &impl Fn(Option<&C>) -> F) -> Result<(Arc<Slot<C>>, Arc<C>)>
     where
         F: Future<Output = Result<C>> + Send + 'static,
@@ -84,20 +92,22 @@ impl<C: Linked> Link<C> {
         F: Future<Output = Result<C>> + Send + 'static,
     {
         let (mut slots, runtime) = (lock(&self.0), Handle::current().id());
+        let previous = match slots.iter().find(|slot| slot.runtime == runtime) {
+            Some(slot) if slot.is_usable() => return Arc::clone(slot),
+            slot => Mutex::new(slot.and_then(|slot| slot.latest())),
+        };
         slots.retain(|slot| slot.is_usable());
-        if let Some(slot) = slots.iter().find(|slot| slot.runtime == runtime) {
-            return Arc::clone(slot);
-        }
         if slots.len() >= MAX_RUNTIMES {
             slots.remove(0);
         }
         let (opened, probes, task) = Default::default();
-        let slot = Arc::new(Slot { runtime, opened, probes, task });
+        let slot = Arc::new(Slot { runtime, opened, probes, task, previous });
         let (opening, ending) = (open(None), Ending(Arc::downgrade(&slot)));
         let task = tokio::spawn(async move {
             let (began, opened) = (Instant::now(), opening.await);
             if let Some(slot) = ending.0.upgrade() {
                 slot.probes.record_opening(began.elapsed());
+                lock(&slot.previous).take_if(|_| opened.is_ok());
                 slot.opened.send_replace(Some(opened.map(Arc::new)));
             }
             drop(ending);
@@ -112,6 +122,11 @@ impl<C: Linked> Slot<C> {
     fn is_usable(&self) -> bool {
         let opened = self.opened.borrow();
         opened.as_ref().is_none_or(|opened| opened.as_ref().is_ok_and(|one| !one.is_retired()))
+    }
+
+    fn latest(&self) -> Option<Arc<C>> {
+        let opened = self.opened.borrow().clone().and_then(Result::ok);
+        opened.or_else(|| lock(&self.previous).clone())
     }
 
     fn probe<F: Future<Output = Result<C>>>(
