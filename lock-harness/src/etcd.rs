@@ -3,7 +3,8 @@
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
+use std::time::Duration;
 
 use tempfile::TempDir;
 
@@ -23,6 +24,8 @@ pub struct Options {
     pub fsync: bool,
     /// Whether members talk through proxies, which [`Cluster::isolate`] needs.
     pub partitions: bool,
+    /// How long those proxies delay each request from one member to another.
+    pub peer_delay: Duration,
     /// The certificate for a client port with TLS. etcd 3.4 cannot select protocol versions.
     pub tls: Option<Tls>,
     /// Whether that port requires a client certificate that the test CA has signed.
@@ -33,8 +36,9 @@ pub struct Options {
 
 impl Default for Options {
     fn default() -> Self {
-        let (fsync, partitions, tls, client_certificates, arguments) = Default::default();
-        Self { size: 3, fsync, partitions, tls, client_certificates, arguments }
+        let (fsync, partitions, peer_delay, tls, client_certificates, arguments) =
+            Default::default();
+        Self { size: 3, fsync, partitions, peer_delay, tls, client_certificates, arguments }
     }
 }
 
@@ -46,10 +50,16 @@ impl Default for Options {
 pub struct Cluster {
     /// The members, whose indexes the methods take.
     pub members: Vec<Member>,
-    /// The advertised peer port of the isolated member, or zero.
-    isolated: Arc<AtomicU16>,
+    faults: Arc<PeerFaults>,
     options: Options,
     directory: TempDir,
+}
+
+#[derive(Debug, Default)]
+struct PeerFaults {
+    /// The advertised peer port of the isolated member, or zero.
+    isolated: AtomicU16,
+    drops_keep_alives: AtomicBool,
 }
 
 /// One member of a [`Cluster`].
@@ -66,11 +76,13 @@ pub struct Member {
 }
 
 impl Member {
-    fn new(options: &Options, isolated: &Arc<AtomicU16>) -> Self {
+    fn new(options: &Options, faults: &Arc<PeerFaults>) -> Self {
         let reserved = [(); 3].map(|()| Port::reserve());
         let [plain_port, tls_port, peer_port] = reserved.each_ref().map(Port::number);
         let port = if options.tls.is_some() { tls_port } else { plain_port };
-        let proxy = options.partitions.then(|| peer_proxy(peer_port, Arc::clone(isolated)));
+        let proxy = options
+            .partitions
+            .then(|| peer_proxy(peer_port, options.peer_delay, Arc::clone(faults)));
         Self { process: None, port, plain_port, peer_port, proxy, _reserved: reserved }
     }
 
@@ -104,9 +116,9 @@ impl Cluster {
 
     /// Starts a cluster whose first member is the leader.
     pub fn with(options: Options) -> Self {
-        let isolated = Arc::default();
-        let members = (0..options.size).map(|_| Member::new(&options, &isolated)).collect();
-        let mut cluster = Self { members, isolated, options, directory: directory() };
+        let faults = Arc::default();
+        let members = (0..options.size).map(|_| Member::new(&options, &faults)).collect();
+        let mut cluster = Self { members, faults, options, directory: directory() };
         (0..cluster.members.len()).for_each(|index| cluster.restart(index));
         for member in &mut cluster.members {
             let mut probe = etcdctl(member.plain_port);
@@ -183,7 +195,7 @@ impl Cluster {
     fn status(&self, index: usize) -> Option<(String, bool)> {
         let member = &self.members[index];
         if member.process.is_none()
-            || member.advertised_peer_port() == self.isolated.load(Ordering::SeqCst)
+            || member.advertised_peer_port() == self.faults.isolated.load(Ordering::SeqCst)
         {
             return None;
         }
@@ -198,7 +210,7 @@ impl Cluster {
     /// still reach every member.
     pub fn isolate(&self, index: Option<usize>) {
         let port = index.map_or(0, |index| self.members[index].advertised_peer_port());
-        self.isolated.store(port, Ordering::SeqCst);
+        self.faults.isolated.store(port, Ordering::SeqCst);
         for (other, member) in self.members.iter().enumerate() {
             member
                 .proxy
@@ -206,6 +218,12 @@ impl Cluster {
                 .expect("`Options::partitions` is set")
                 .refuse(index == Some(other));
         }
+    }
+
+    /// Leaves the keep-alives that followers forward without a response, as a leader does while it
+    /// is being defragmented. This needs [`Options::partitions`].
+    pub fn drop_keep_alives(&self) {
+        self.faults.drops_keep_alives.store(true, Ordering::SeqCst);
     }
 
     /// Kills a member.
@@ -256,16 +274,21 @@ impl Cluster {
 }
 
 /// Forwards connections to a member's peer port, except those that the isolated member opens.
-fn peer_proxy(port: u16, isolated: Arc<AtomicU16>) -> Proxy {
-    Proxy::with_filter(Some(port), move |_| {
-        let (isolated, mut sender) = (Arc::clone(&isolated), None);
+fn peer_proxy(port: u16, delay: Duration, faults: Arc<PeerFaults>) -> Proxy {
+    Proxy::with_filter(Some(port), move |connection| {
+        connection.delay(delay);
+        let (faults, mut sender) = (Arc::clone(&faults), None);
         move |direction, bytes: &[u8]| {
             if direction == Direction::Request && sender.is_none() {
                 let text = String::from_utf8_lossy(bytes);
                 let port = text.split("X-Peerurls: http://127.0.0.1:").nth(1);
                 sender = port.and_then(|rest| rest.lines().next()?.parse::<u16>().ok());
             }
-            let is_cut = sender == Some(isolated.load(Ordering::SeqCst));
+            if faults.drops_keep_alives.load(Ordering::SeqCst) && bytes.starts_with(b"POST /leases")
+            {
+                return Action::Discard;
+            }
+            let is_cut = sender == Some(faults.isolated.load(Ordering::SeqCst));
             if is_cut { Action::Truncate(0) } else { Action::Forward }
         }
     })

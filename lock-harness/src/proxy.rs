@@ -57,6 +57,11 @@ impl Connection {
     pub fn cut(&self) {
         self.0.send_modify(|faults| faults.cut = true);
     }
+
+    /// Delays each further request on the connection.
+    pub fn delay(&self, delay: Duration) {
+        self.0.send_modify(|faults| faults.delay = delay);
+    }
 }
 
 #[derive(Debug, Default)]
@@ -83,7 +88,7 @@ impl Proxy {
     /// Starts a proxy that delays every request by 20 ms, on all connections.
     pub fn distant(server: u16) -> Self {
         Self::with_filter(Some(server), |connection| {
-            connection.0.send_modify(|faults| faults.delay = Duration::from_millis(20));
+            connection.delay(Duration::from_millis(20));
             |_, _: &[u8]| Action::Forward
         })
     }

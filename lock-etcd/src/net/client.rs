@@ -77,7 +77,7 @@ impl Client {
     /// Runs a transaction. One that only reads is linearizable, and does not enter the Raft log.
     pub(crate) async fn txn(&self, txn: Txn) -> Result<TxnResponse> {
         let response = self.call(&txn).await;
-        let response = if txn.is_read_only() { response.map_err(harmless) } else { response }?;
+        let response = if txn.is_read() { response.map_err(harmless) } else { response }?;
         self.term.store(response.header.raft_term, Ordering::Relaxed);
         Ok(response)
     }

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use h2::client::SendRequest;
@@ -25,6 +26,11 @@ const FRAME_HEADER: usize = 5;
 const MAX_MESSAGE: usize = 64 << 20;
 const WINDOW: u32 = 4 << 20;
 
+/// A member whose reads take this long is compared with the others, at most every `COMPARE_EVERY`.
+/// Writes are not compared, because a slow disk can delay them on all members.
+const SLOW_READ: Duration = Duration::from_millis(400);
+const COMPARE_EVERY: Duration = Duration::from_secs(10);
+
 /// A connection to one member, which closes when it is dropped.
 pub(crate) struct Connection {
     requests: SendRequest<Bytes>,
@@ -35,6 +41,8 @@ pub(crate) struct Connection {
     /// The silence of each method. A member whose disk hangs still answers keep-alives, so one
     /// method says nothing about another.
     silences: Mutex<HashMap<&'static str, Arc<Silence>>>,
+    /// When the connection last became suspect because a read was slow, and for how long.
+    slow_read: Mutex<Option<(Instant, Duration)>>,
     /// The number of watches that are open.
     pub(super) watches: AtomicUsize,
     driver: AbortHandle,
@@ -59,8 +67,8 @@ impl Connection {
                 tracing::debug!(%error, "a connection to etcd ended");
             }
         });
-        let ((silences, watches), driver) = (Default::default(), driver.abort_handle());
-        Ok(Self { requests, origin, token: None, retired, silences, watches, driver })
+        let ((silences, slow_read, watches), driver) = (Default::default(), driver.abort_handle());
+        Ok(Self { requests, origin, token: None, retired, silences, slow_read, watches, driver })
     }
 
     pub(super) fn authority(&self) -> &Authority {
@@ -78,12 +86,26 @@ impl Connection {
 
     /// Sends requests on one stream, and returns all of its responses.
     pub(super) async fn call_each<R: Request>(&self, requests: &[R]) -> Result<Vec<R::Response>> {
-        let mut stream = self.open(requests, true).await?;
+        let (began, mut stream) = (Instant::now(), self.open(requests, true).await?);
+        if requests.iter().all(Request::is_read) {
+            self.record_read(began.elapsed());
+        }
         let mut responses = Vec::new();
         while let Some(response) = stream.next().await? {
             responses.push(response);
         }
         Ok(responses)
+    }
+
+    /// Makes the connection suspect for half as long as a slow read took. It is then replaced if
+    /// another member, which also has to reach a majority, logs the client in within that time.
+    fn record_read(&self, took: Duration) {
+        if took >= SLOW_READ {
+            let mut last = locked(&self.slow_read);
+            if last.is_none_or(|(at, _)| at.elapsed() >= COMPARE_EVERY) {
+                *last = Some((Instant::now(), (took / 2).min(SLOW_READ)));
+            }
+        }
     }
 
     /// Starts a call. Unless `is_complete`, the request stream stays open as long as the result.
@@ -135,7 +157,9 @@ impl Connection {
 
 impl Linked for Connection {
     fn health(&self) -> Health {
-        locked(&self.silences).values().map(|one| one.health()).max().unwrap_or(Health::Responsive)
+        let is_slow = locked(&self.slow_read).is_some_and(|(at, time)| at.elapsed() < time);
+        let least = if is_slow { Health::Suspect } else { Health::Responsive };
+        locked(&self.silences).values().map(|one| one.health()).fold(least, Health::max)
     }
 
     fn is_retired(&self) -> bool {

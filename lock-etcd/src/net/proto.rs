@@ -10,6 +10,11 @@ use prost::Message;
 pub(crate) trait Request: Message {
     const METHOD: &'static str;
     type Response: Message + Default;
+
+    /// Returns whether this is a linearizable read.
+    fn is_read(&self) -> bool {
+        false
+    }
 }
 
 macro_rules! methods {
@@ -21,8 +26,16 @@ macro_rules! methods {
     )*};
 }
 
+impl Request for Txn {
+    const METHOD: &'static str = "/etcdserverpb.KV/Txn";
+    type Response = TxnResponse;
+
+    fn is_read(&self) -> bool {
+        self.success.iter().chain(&self.failure).all(|op| op.range.is_some())
+    }
+}
+
 methods! {
-    Txn => TxnResponse, "KV/Txn";
     LeaseGrant => LeaseResponse, "Lease/LeaseGrant";
     LeaseRevoke => Empty, "Lease/LeaseRevoke";
     LeaseKeepAlive => LeaseResponse, "Lease/LeaseKeepAlive";

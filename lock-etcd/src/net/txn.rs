@@ -107,10 +107,6 @@ impl Txn {
             failure: Vec::from_iter(failure),
         }
     }
-
-    pub(super) fn is_read_only(&self) -> bool {
-        self.success.iter().chain(&self.failure).all(|op| op.range.is_some())
-    }
 }
 
 impl TxnResponse {

@@ -6,6 +6,7 @@
 //! afterwards as before the lease was granted. Otherwise the claim *moves* to a new lease.
 
 use std::collections::HashMap;
+use std::future::pending;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
@@ -13,12 +14,15 @@ use futures_util::future::join_all;
 use lock_core::__private::locked;
 use lock_core::Result;
 use lock_core::backend::{Claim, Effect, Grant, Mode, RenewBatch, Renewal, async_trait};
+use tokio::time::sleep;
 
 use super::store::{Store, seconds};
 use crate::line::Entry;
 use crate::net::proto::{Header, Txn};
 use crate::net::txn::Span;
 use crate::record::{Hold, Record, Token};
+
+const OVERTAKE_AFTER: Duration = Duration::from_secs(1);
 
 impl Store {
     pub(super) async fn renew(&self, key: &Span, mode: Mode, ttl: i64) -> Result<Renewal> {
@@ -36,7 +40,9 @@ impl Store {
     /// Makes a holder's lease last `ttl` seconds from now. Returns `None` if its entry has changed.
     pub(super) async fn prolong(&self, entry: &Entry, ttl: i64) -> Result<Option<Grant>> {
         let kept = self.keep_alive(&[(entry, ttl)]).await?;
-        self.move_unless_kept(entry, ttl, &kept).await
+        let moved = self.move_unless_kept(entry, ttl, &kept).await;
+        // The keep-alive may take effect, even if the move does not.
+        moved.map_err(|error| error.with_effect(Effect::Unknown))
     }
 
     /// Extends those leases that need no move, and returns their ids.
@@ -51,7 +57,11 @@ impl Store {
             return Ok(Vec::new());
         }
         let leases: Vec<_> = staying.iter().map(|entry| entry.lease).collect();
-        let alive = self.client.keep_alive(&leases).await?;
+        let alive = tokio::select! {
+            biased;
+            alive = self.client.keep_alive(&leases) => alive?,
+            () = self.until_overtaken() => return Ok(Vec::new()),
+        };
         let confirm = async {
             // A member reports the term of the last entry that it applied, which is out of date
             // after it has caught up from a snapshot. Deleting nothing makes it apply an entry of
@@ -74,6 +84,17 @@ impl Store {
             Ok(confirmed.collect())
         };
         confirm.await.map_err(|error: lock_core::Error| error.with_effect(Effect::Unknown))
+    }
+
+    /// Returns if a read succeeds although a keep-alive from a second earlier has no response.
+    ///
+    /// A leader that is being defragmented answers no keep-alive, but Raft goes on, and a move
+    /// needs nothing else. It takes no more round trips than confirming the keep-alive would.
+    async fn until_overtaken(&self) {
+        sleep(OVERTAKE_AFTER).await;
+        if self.client.txn(Txn::of([self.keys.nothing().get()])).await.is_err() {
+            pending::<()>().await;
+        }
     }
 
     /// Attaches a holder's key to a new lease, unless its present one is among those `kept`. The

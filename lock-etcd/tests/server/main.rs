@@ -14,6 +14,7 @@ mod failover;
 mod leases;
 mod logins;
 mod requests;
+mod slow_members;
 mod suites;
 #[path = "../support/mod.rs"]
 mod support;

@@ -82,6 +82,7 @@ pub(super) fn volume() -> Vec<String> {
 pub(super) fn load() -> Vec<String> {
     let mut load = tests(&all_client_suites(), CLIENT_CASES, &["asynchronous load"]);
     load.push("frozen_master_costs_none_of_2000_locks_on_the_others".to_owned());
+    load.push("hundreds_of_locks_survive_a_follower_that_is_far".to_owned());
     load
 }
 
