@@ -9,9 +9,11 @@ use lock_core::backend::{
 };
 use lock_core::connection::timed_out;
 use lock_core::{Lock, LockProvider, Result};
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::config::EtcdConfig;
+use crate::net::error::Reason;
+use crate::net::proto::Header;
 use crate::ops::{EtcdLock, Store};
 
 /// Every attempt reads all claims on its key, so the cost of filling a semaphore is quadratic.
@@ -54,12 +56,32 @@ impl EtcdProvider {
         require_runtime()?;
         config.check()?;
         let store = Store::new(&config)?;
-        store.client.connection().await?;
-        let header = timeout(config.connect_timeout, store.prepare()).await;
-        let cluster = header.map_err(|_| timed_out())??.cluster_id;
+        let cluster = prepare_despite_elections(&store, config.connect_timeout).await?.cluster_id;
         let info = info(&config).with_store_id(format!("etcd cluster {cluster:x}"));
         Ok(Self { store: Arc::new(store), info })
     }
+}
+
+/// Connects, and tries again within `limit` while the members respond but cannot serve requests.
+async fn prepare_despite_elections(store: &Store, limit: Duration) -> Result<Header> {
+    const PAUSE: Duration = Duration::from_millis(250);
+    let prepare = async || {
+        store.client.connection().await?;
+        timeout(limit, store.prepare()).await.map_err(|_| timed_out())?
+    };
+    let is_electing =
+        |error: &_| matches!(Reason::of(error), Some(Reason::NoLeader | Reason::MemberFailed));
+    let (began, mut result) = (Instant::now(), prepare().await);
+    let remaining = limit.saturating_sub(began.elapsed());
+    let repeat = async {
+        while result.as_ref().is_err_and(is_electing) {
+            sleep(PAUSE).await;
+            result = prepare().await;
+        }
+    };
+    // The last error says more than a timeout would.
+    let _ = timeout(remaining, repeat).await;
+    result
 }
 
 /// Describes the provider as far as that is possible without connecting.

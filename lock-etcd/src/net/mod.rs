@@ -2,7 +2,7 @@
 
 mod client;
 mod dial;
-mod error;
+pub(crate) mod error;
 mod grpc;
 pub(crate) mod proto;
 #[cfg(feature = "tls-no-provider")]

@@ -11,7 +11,7 @@ use lock_harness::proxy::Action;
 use lock_harness::{Port, Proxy};
 
 use crate::support::{
-    Admin, TTL, attempt, claim, config, grant, provider, provider_on_first, renew, until,
+    Admin, TIMEOUT, TTL, attempt, claim, config, grant, provider, provider_on_first, renew, until,
     when_available,
 };
 
@@ -110,9 +110,32 @@ async fn lost_majority_is_reported_rather_than_the_last_endpoint_that_is_down() 
     cluster.kill(1);
     cluster.kill(2);
     let config = config(&[cluster.members[0].port, closed.number(), closed.number()], PREFIX);
+    let config = config.connect_timeout(Duration::from_secs(3));
     until("the error names the cause", async || {
         let error = EtcdProvider::connect(config.clone()).await.unwrap_err();
         error.to_string().contains("majority")
     })
     .await;
+}
+
+#[tokio::test]
+async fn connecting_waits_for_an_election() {
+    let mut cluster = Cluster::start();
+    cluster.kill(1);
+    cluster.kill(2);
+    let member = Proxy::to(cluster.members[0].port);
+    let impatient = config(&[member.port], PREFIX).connect_timeout(Duration::from_secs(1));
+    until("the member has no leader", async || {
+        let error = EtcdProvider::connect(impatient.clone()).await.unwrap_err();
+        error.to_string().contains("majority")
+    })
+    .await;
+
+    let (before, patient) = (member.accepted(), impatient.connect_timeout(TIMEOUT));
+    let connecting = tokio::spawn(EtcdProvider::connect(patient));
+    // One round of attempts opens three connections.
+    until("it tries again", async || member.accepted() > before + 3 || connecting.is_finished())
+        .await;
+    cluster.restart(1);
+    connecting.await.unwrap().unwrap();
 }
