@@ -18,8 +18,13 @@ use super::{dynamic, sqlx_core, sqlx_postgres};
 use crate::driver::{Argument, Connection, Row};
 
 /// Starts the transaction that keeps a pooler from switching sessions while sqlx parses and runs an
-/// unnamed statement. The timeout unblocks the key if this process pauses before it commits.
+/// unnamed statement. The timeout ends it if this process pauses before it commits.
 const BEGIN: &str = "BEGIN; SET LOCAL idle_in_transaction_session_timeout = '5s'";
+
+/// sqlx cannot send a statement with arguments and a commit in one request. A cursor takes the
+/// arguments first, and runs only when it is fetched, so no key is locked during a round trip.
+const DECLARE: &str = "DECLARE leasehold BINARY NO SCROLL CURSOR FOR ";
+const FETCH_AND_COMMIT: &str = "FETCH ALL FROM leasehold; COMMIT";
 
 type PoolConnection = sqlx_core::pool::PoolConnection<Postgres>;
 
@@ -91,6 +96,9 @@ impl SqlxConnection {
         arguments: &[Argument<'_>],
         prepare: bool,
     ) -> Result<Vec<PgRow>, SqlxError> {
+        let has_cursor = !prepare && !arguments.is_empty() && sql.starts_with("SELECT");
+        let declaration = has_cursor.then(|| format!("{DECLARE}{sql}"));
+        let sql = declaration.as_deref().unwrap_or(sql);
         let mut query = sqlx_core::query::query::<Postgres>(dynamic(sql)).persistent(prepare);
         for argument in arguments {
             query = query.bind(Binary(argument));
@@ -102,6 +110,9 @@ impl SqlxConnection {
         let connection = self.start()?;
         connection.execute(BEGIN).await?;
         let rows = connection.fetch_all(query).await?;
+        if has_cursor {
+            return connection.fetch_all(FETCH_AND_COMMIT).await;
+        }
         connection.execute("COMMIT").await?;
         Ok(rows)
     }

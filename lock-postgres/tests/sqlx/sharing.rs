@@ -7,10 +7,12 @@ use lock_core::backend::{Attempt, Claim, Release, Renewal, Ttl};
 use lock_core::{Lease, Lock, LockClient, LockProvider as _};
 use lock_harness::Proxy;
 use lock_harness::postgres::Pooler;
+use lock_harness::proxy::{Action, Direction};
 use lock_postgres::{PostgresConfig, PostgresProvider, fence_sql, schema_sql};
 use sqlx_core::executor::Executor as _;
 use sqlx_core::row::Row as _;
 use sqlx_postgres::{PgPool, PgPoolOptions};
+use tokio::runtime::Handle;
 
 use super::driver::{SqlxConfig, fence, fence_reader, fence_resource, sqlx_postgres};
 use super::pools::{options, pool};
@@ -253,4 +255,35 @@ async fn fence_rejects_stale_holders_but_not_concurrent_ones() {
     let (mut tx, token) = (pool.begin().await.unwrap(), old.fencing_token().unwrap());
     fence_resource(&mut tx, "another", token).await.unwrap();
     assert!(fence_resource(&mut tx, "k", token).await.unwrap_err().is_lost());
+}
+
+/// Before each of the client's requests, the proxy looks for locks that its session has kept.
+///
+/// Covers G6.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unprepared_statements_lock_no_key_during_a_round_trip() {
+    const LOCKED: &str = "SELECT FROM pg_locks WHERE locktype = 'advisory'
+        AND database = (SELECT oid FROM pg_database WHERE datname = current_database())";
+    let database = Database::create().await;
+    provider(&pool(&database.config(), 1)).await; // migrating takes an advisory lock too
+    let (admin, runtime) = (Arc::new(connect(&database.config()).await), Handle::current());
+    let (found, locked) = std::sync::mpsc::channel();
+    let proxy = Proxy::with_filter(Some(database.server.port), move |_| {
+        let (admin, runtime, found) = (Arc::clone(&admin), runtime.clone(), found.clone());
+        move |direction, _: &[u8]| {
+            if direction == Direction::Request {
+                let look = || runtime.block_on(admin.query(LOCKED, &[])).map(|rows| rows.len());
+                let rows = std::thread::scope(|scope| scope.spawn(look).join());
+                let _ = found.send(rows.ok().and_then(Result::ok));
+            }
+            Action::Forward
+        }
+    });
+    let options = options(&elsewhere(&database.config(), proxy.port)).statement_cache_capacity(0);
+    let pool = PgPoolOptions::new().max_connections(1).connect_lazy_with(options);
+    let provider = SqlxConfig::new(pool).connect().await.unwrap();
+    let held = acquire(&provider, "k").await;
+    assert!(matches!(soon(held.renew(Ttl::new(TTL).unwrap())).await, Ok(Renewal::Renewed(_))));
+    let locked: Vec<_> = locked.try_iter().collect();
+    assert!(locked.len() > 4 && locked.iter().all(|rows| *rows == Some(0)), "{locked:?}");
 }
