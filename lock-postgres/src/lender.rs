@@ -18,6 +18,9 @@ use crate::driver::{Connection, Driver};
 /// How long a renewal or release waits for the pool before it opens a reserve connection.
 const RESERVE_AFTER: Duration = Duration::from_millis(500);
 
+/// The same if an application's pool has no idle connection, since it may never return one.
+const RESERVE_AFTER_EXHAUSTED: Duration = Duration::from_millis(50);
+
 /// How long other requests wait for an application's pool. It is shorter than the request timeout,
 /// so that the client learns that nothing was sent.
 const SHARED_POOL_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -103,17 +106,19 @@ impl Lender {
         if let Some(reserve) = self.take_reserve() {
             return Ok(Lent::new(self, reserve, purpose));
         }
+        let is_exhausted = self.is_shared && self.pool.idle() == 0;
         tokio::select! {
             biased;
             pooled = self.lend_pooled(purpose) => pooled,
             returned = self.next_returned() => Ok(Lent::new(self, returned, purpose)),
-            reserve = self.bypass_pool(purpose) => Ok(Lent::new(self, reserve?, purpose)),
+            reserve = self.bypass_pool(purpose, is_exhausted) => Ok(Lent::new(self, reserve?, purpose)),
         }
     }
 
     /// Gives up on the pool after a while, and opens a reserve connection if a holder needs it.
-    async fn bypass_pool(&self, purpose: Purpose<'_>) -> Result<Checkout> {
+    async fn bypass_pool(&self, purpose: Purpose<'_>, is_exhausted: bool) -> Result<Checkout> {
         match (purpose.is_for_holder, self.is_shared) {
+            (true, _) if is_exhausted => sleep(RESERVE_AFTER_EXHAUSTED).await,
             (true, _) => sleep(RESERVE_AFTER).await,
             (false, false) => return pending().await,
             (false, true) => {

@@ -63,8 +63,7 @@ async fn both_drivers_share_locks_and_notifications() {
     assert!(matches!(waiter.try_acquire().await.unwrap(), Attempt::Granted(_)));
 }
 
-/// The user has its privileges only through `after_connect`, which the reserve must run too. The
-/// pool gives up sooner than a renewal turns to the reserve.
+/// The user has its privileges only through `after_connect`, which the reserve must run too.
 ///
 ///
 #[tokio::test]
@@ -286,4 +285,16 @@ async fn unprepared_statements_lock_no_key_during_a_round_trip() {
     assert!(matches!(soon(held.renew(Ttl::new(TTL).unwrap())).await, Ok(Renewal::Renewed(_))));
     let locked: Vec<_> = locked.try_iter().collect();
     assert!(locked.len() > 4 && locked.iter().all(|rows| *rows == Some(0)), "{locked:?}");
+}
+
+/// Covers G6, R-25.
+#[tokio::test]
+async fn exhausted_pool_costs_no_short_lease() {
+    let database = Database::create().await;
+    let pool = pool(&database.config(), 1);
+    let (locks, ttl) = (LockClient::new(provider(&pool).await), Duration::from_millis(750));
+    let guard = locks.lock("k").ttl(ttl).auto_renew().acquire().await.unwrap();
+    let _taken = pool.acquire().await.unwrap();
+    tokio::time::sleep(ttl * 4).await;
+    guard.release().await.unwrap();
 }

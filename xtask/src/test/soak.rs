@@ -16,7 +16,8 @@ const TIMEOUT: Duration = Duration::from_secs(2 * 60 * 60);
 
 /// The test targets of the stores. `--workspace` selects every target with one of these names.
 const TARGETS: &str = "--test servers --test distributed --test topologies --test all \
-                       --test server --test behaviour --test cluster";
+                       --test server --test behaviour --test cluster --test sqlx \
+                       --test sqlx_conformance";
 
 /// A step's name, and a function that runs it and returns a remark for the summary.
 type Step = (&'static str, fn(&mut Session) -> Result<String>);

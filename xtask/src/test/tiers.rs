@@ -52,7 +52,8 @@ const RECIPES: [&str; 5] = [
 const FAULTS: [&str; 3] = ["asynchronous faults", "blocking runtimes", "process contention"];
 
 /// The tests that assert a latency of under two seconds.
-pub(super) const LATENCY_BOUNDS: [&str; 5] = [
+pub(super) const LATENCY_BOUNDS: [&str; 6] = [
+    "sharing::exhausted_pool_costs_no_short_lease",
     "outages::wait_on_a_frozen_server_ends_soon_after_its_timeout",
     "waiting::a_foreign_release_is_noticed_soon",
     "waiting::disconnected_waiter_is_skipped_immediately",
