@@ -1,7 +1,7 @@
 //! Calls the database functions over pooled connections.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
 use lock_core::Result;
@@ -31,6 +31,10 @@ const ARGUMENTS: [&str; 10] = [
 /// lead to one at any time, and only writes would fail there by themselves.
 const READ_ONLY: &str = "pg_catalog.current_setting('transaction_read_only')::bool AS read_only";
 
+/// A column that shows whether commits wait for a standby, which a reload can change at any time.
+const HAS_STANDBY: &str =
+    "pg_catalog.current_setting('synchronous_standby_names') <> '' AS has_standby";
+
 /// How long after being sent a request may still take effect. Tombstones outlive it.
 const MAX_REQUEST_AGE: Duration = Duration::from_secs(20);
 
@@ -58,6 +62,8 @@ pub(crate) struct Store {
     pub(crate) version: usize,
     pub(crate) listener: Option<Listener>,
     pub(crate) schema: String,
+    /// Whether the last response named a synchronous standby.
+    pub(crate) has_standby: AtomicBool,
     idle_ttl: Duration,
     clock: ServerClock,
     lender: Arc<Lender>,
@@ -67,7 +73,8 @@ impl Store {
     pub(crate) fn new(setup: Setup) -> Self {
         let Setup { driver, is_shared, prepares, version, listener, schema, idle_ttl } = setup;
         let (lender, clock) = (Lender::new(Arc::clone(&driver), is_shared), ServerClock::new());
-        Self { driver, prepares, version, listener, schema, idle_ttl, clock, lender }
+        let has_standby = AtomicBool::new(false);
+        Self { driver, prepares, version, listener, schema, has_standby, idle_ttl, clock, lender }
     }
 
     /// Calls the function of a lock operation. Passes the request's deadline as the first argument,
@@ -162,7 +169,9 @@ impl Store {
     /// result is in the column `f`.
     fn invocation(&self, function: &str, arguments: usize) -> String {
         let (schema, arguments) = (&self.schema, ARGUMENTS[..arguments].join(", "));
-        format!("SELECT f.*, {READ_ONLY} FROM \"{schema}\".{function}({arguments}) f")
+        format!(
+            "SELECT f.*, {READ_ONLY}, {HAS_STANDBY} FROM \"{schema}\".{function}({arguments}) f"
+        )
     }
 
     /// Runs a statement, repeating it while it is rolled back by the lock timeout. Other requests
@@ -195,6 +204,9 @@ impl Store {
             // The next connection may reach the primary.
             connection.close();
             return Err(read_only());
+        }
+        if let Some(Ok(has_standby)) = first.map(|row| column(row, "has_standby")) {
+            self.has_standby.store(has_standby, Ordering::Relaxed);
         }
         if rows.as_ref().err().is_none_or(|error| !error.is_disconnected()) {
             connection.put_back();

@@ -83,6 +83,13 @@ pub trait Batch: RenewBatch {
         &self,
         operations: &[BatchOperation],
     ) -> Result<Vec<Option<BatchResponse>>>;
+
+    /// Returns whether grants wait for a replica, in which case the client sends releases in
+    /// separate batches. This is not public API.
+    #[doc(hidden)]
+    fn waits_for_replicas(&self) -> bool {
+        false
+    }
 }
 
 /// One operation in a [`Batch`].

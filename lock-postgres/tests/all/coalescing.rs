@@ -2,16 +2,17 @@
 
 use std::time::Duration;
 
-use lock_core::LockProvider as _;
 use lock_core::backend::BatchOperation::{Acquire, Release};
 use lock_core::backend::{BatchOperation, BatchResponse, Claim, MAX_BATCH, Mode};
+use lock_core::{LockGuard, LockProvider as _};
 use lock_harness::Signal;
 use lock_harness::postgres::{Pooler, Server};
 use lock_postgres::tokio_postgres::Config;
 use lock_postgres::{PostgresConfig, PostgresProvider};
+use tokio::task::JoinSet;
 
 use crate::support::subject::elsewhere;
-use crate::support::{Admin as _, Database, connect, soon, until};
+use crate::support::{Admin as _, Database, connect, patient, soon, until};
 
 /// Longer than any test takes.
 const TTL: Duration = Duration::from_secs(3600);
@@ -182,4 +183,39 @@ async fn batch_is_rejected_after_its_deadline() {
     let late = "SELECT locks.apply_batch(locks.now() - 1, '{k}', '{me}', '{1000}', '{note}')";
     let error = connect(&database.config()).await.batch_execute(late).await.unwrap_err();
     assert_eq!(error.code().unwrap().code(), "LK001");
+}
+
+/// Covers T4.
+#[tokio::test]
+async fn releases_do_not_wait_for_the_replication_of_other_grants() {
+    let server = Server::start();
+    let (locks, admin) = (
+        patient(PostgresConfig::new(server.config()).migrate(true)).await,
+        connect(&server.config()).await,
+    );
+    let mut guards = Vec::new();
+    for number in 0..12 {
+        guards.push(locks.lock(format!("held{number}")).ttl(TTL).acquire().await.unwrap());
+    }
+    admin.batch_execute("ALTER SYSTEM SET synchronous_standby_names = 'absent'").await.unwrap();
+    admin.batch_execute("SELECT pg_reload_conf()").await.unwrap();
+    let waiting = "SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
+    let mut grants = JoinSet::new();
+    let mut start_a_grant = || {
+        grants.spawn(locks.lock(format!("new{}", grants.len())).try_acquire());
+    };
+    // The server applies the setting to commits a moment after its sessions show it.
+    until(async || {
+        let is_stuck = !admin.query(waiting, &[]).await.unwrap().is_empty();
+        if !is_stuck {
+            start_a_grant();
+        }
+        is_stuck
+    })
+    .await;
+    soon(locks.inspect("held0")).await.unwrap();
+
+    (0..4).for_each(|_| start_a_grant());
+    let releases: JoinSet<_> = guards.into_iter().map(LockGuard::release).collect();
+    assert!(soon(releases.join_all()).await.iter().all(Result::is_ok));
 }

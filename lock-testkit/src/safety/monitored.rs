@@ -103,6 +103,10 @@ impl RenewBatch for Monitored {
 #[async_trait]
 #[deny(clippy::missing_trait_methods)]
 impl Batch for Monitored {
+    fn waits_for_replicas(&self) -> bool {
+        self.provider.as_batch().is_some_and(Batch::waits_for_replicas)
+    }
+
     async fn apply_batch(&self, batch: &[BatchOperation]) -> Result<Vec<Option<BatchResponse>>> {
         let send = |operation: &BatchOperation| match operation {
             BatchOperation::Acquire(claim) => self.monitor.send(self.namespace, claim, Op::Acquire),

@@ -231,6 +231,10 @@ impl<P: LockProvider> RenewBatch for Prefixed<P> {
 #[async_trait]
 #[deny(clippy::missing_trait_methods)]
 impl<P: LockProvider> Batch for Prefixed<P> {
+    fn waits_for_replicas(&self) -> bool {
+        self.provider.as_batch().is_some_and(Batch::waits_for_replicas)
+    }
+
     async fn apply_batch(
         &self,
         operations: &[BatchOperation],

@@ -80,9 +80,12 @@ impl Sender {
         };
         let Ok(slot) = slot else { return };
         self.is_open = false;
+        let may_mix = engine.provider.as_batch().is_some_and(|store| !store.waits_for_replicas());
         let entries = engine.coalescer.with(id, |traffic| {
             let mut entries = traffic.close(kind);
-            traffic.top_up(&mut entries);
+            if may_mix {
+                traffic.top_up(&mut entries);
+            }
             entries
         });
         // A lone operation is cheaper on the single path, unless it would queue for a slot again.
