@@ -109,6 +109,14 @@ fn detects_a_lease_measured_from_the_response() {
     assert_eq!(fails(timed(1, 3).with(Mutant::DeadlineFromTheResponse)), TWO_HOLDERS);
 }
 
+/// Covers G1, G6.
+#[test]
+fn overlapping_renewals_each_count_from_their_own_request() {
+    let world = World { overlaps: true, ..timed(1, 4) };
+    assert!(holds(world.clone()) > 1_000);
+    assert_eq!(fails(world.with(Mutant::DeadlineFromTheRetry)), TWO_HOLDERS);
+}
+
 /// Covers E1, Q1, B-Q8.
 #[test]
 fn detects_renewal_by_one_node() {
@@ -219,6 +227,13 @@ mod large {
     fn lock_is_mutually_exclusive_on_3_nodes() {
         holds(timed(3, 3));
         assert!(holds(timed(3, 4)) > 1_000_000);
+    }
+
+    /// Covers G1, G6, Q1.
+    #[test]
+    #[ignore = "takes long without optimization: `cargo xtask test model`"]
+    fn overlapping_renewals_are_safe_on_2_nodes() {
+        assert!(holds(World { overlaps: true, ..timed(2, 3) }) > 10_000);
     }
 
     /// Covers M1, F1, Q1.

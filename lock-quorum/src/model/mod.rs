@@ -22,6 +22,9 @@ use lock_core::backend::Ttl;
 const TICK: Duration = Duration::from_millis(2);
 const LEASE: u8 = 3;
 
+/// The operation number of a retry that runs beside the campaign.
+const BESIDE: u32 = u32::MAX;
+
 /// A bug injected into the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mutant {
@@ -31,6 +34,8 @@ enum Mutant {
     RaisesAreNotStrict,
     /// The lease is measured from the response instead of the request.
     DeadlineFromTheResponse,
+    /// The response to an overdue renewal extends the lease from when its retry was sent.
+    DeadlineFromTheRetry,
     /// A renewal by one node is enough.
     RenewedByOneNode,
     /// The lease has no safety margin for clock drift.
@@ -74,6 +79,8 @@ struct World {
     horizon: Option<u8>,
     /// Whether holders renew their leases. Applies only with a `horizon`.
     renews: bool,
+    /// Whether the first client can send a retry beside a renewal that has no majority yet.
+    overlaps: bool,
 }
 
 impl World {
@@ -93,6 +100,7 @@ impl World {
             time_is_a_floor: false,
             horizon: None,
             renews: true,
+            overlaps: false,
         }
     }
 
@@ -244,6 +252,9 @@ impl World {
         if state.clients[client].stage == Stage::Done && !self.has_full_lifecycle() {
             return; // this could only trigger releases
         }
+        if request.number == BESIDE {
+            return self.on_response_beside(state, client, &response);
+        }
         let one = matches!((request.command, &response), (Command::Renew(_), Response::Yes(_)));
         let requests = state.clients[client].campaign.on_response(request, response);
         self.send(state, client, requests);
@@ -252,6 +263,28 @@ impl World {
             && state.clients[client].stage == Stage::Renewing
         {
             self.renewed(state, client);
+        }
+    }
+
+    /// Retries an overdue renewal, as `renewal::beside` does.
+    fn renew_beside(&self, state: &mut State, client: usize) {
+        state.clients[client].retry = Some((state.now, 0));
+        if self.has(Mutant::DeadlineFromTheRetry) {
+            state.clients[client].since = state.now;
+        }
+        for node in 0..self.nodes {
+            let request = Request { node, command: Command::Renew(Ttl::MIN), number: BESIDE };
+            state.network.insert((client, request), Flight::Sent);
+        }
+    }
+
+    fn on_response_beside(&self, state: &mut State, client: usize, response: &Response<()>) {
+        let client = &mut state.clients[client];
+        if let (Some((sent, votes)), Response::Yes(_)) = (&mut client.retry, response) {
+            *votes += 1;
+            if *votes > self.nodes / 2 && state.now < client.until {
+                client.until = client.until.max(*sent + self.lasts());
+            }
         }
     }
 
@@ -266,6 +299,7 @@ impl World {
         let decided = matches!(client.stage, Stage::Holding | Stage::Done);
         match (request.command, response) {
             _ if self.has(Mutant::DeadlineFromTheResponse) || self.has_full_lifecycle() => false,
+            (Command::Renew(_), Response::Yes(_)) if self.overlaps => false,
             _ if self.horizon.is_some() || decided => true,
             // A rejection decides nothing unless a majority is already out of reach.
             (Command::Acquire { .. }, Response::No(_)) => true,

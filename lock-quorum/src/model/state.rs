@@ -38,6 +38,8 @@ pub(super) struct Client {
     pub(super) stage: Stage,
     /// When the current operation started.
     pub(super) since: u8,
+    /// When it retried an overdue renewal, and how many nodes have confirmed that retry.
+    pub(super) retry: Option<(u8, usize)>,
     /// The largest token among conflicting clients when this client started.
     pub(super) before: u64,
     pub(super) token: u64,
@@ -78,6 +80,7 @@ pub(super) enum Step {
     Begin(usize),
     Again(usize),
     Renew(usize),
+    RenewBeside(usize),
     /// A client releases the lock, or is cancelled and rolls back whatever it may hold.
     Release(usize),
     /// A request reaches its node after the leases of these owners have expired.

@@ -18,6 +18,7 @@ impl Model for World {
             campaign: self.campaign(),
             stage: Stage::Idle,
             since: 0,
+            retry: None,
             before: 0,
             token: 0,
             until: 0,
@@ -53,6 +54,9 @@ impl Model for World {
                 // Readers are interchangeable, as are writers, so each kind starts in index order.
                 Stage::Idle if first => steps.push(Step::Begin(number)),
                 Stage::Holding if timed && self.renews => steps.push(Step::Renew(number)),
+                Stage::Renewing if self.overlaps && number == 0 && client.retry.is_none() => {
+                    steps.push(Step::RenewBeside(number));
+                }
                 Stage::Acquiring | Stage::Holding | Stage::Renewed if self.has_full_lifecycle() => {
                     steps.push(Step::Release(number));
                     if client.stage == Stage::Holding {
@@ -134,6 +138,7 @@ impl Model for World {
                 state.clients[client].stage = Stage::Renewing;
                 self.start(state, client, Operation::Renew(Ttl::MIN));
             }
+            Step::RenewBeside(client) => self.renew_beside(state, client),
             Step::Arrive(client, request, ended) => {
                 let response = self.serve(state, client, request, &ended);
                 if self.is_delivered_immediately(&state.clients[client], request, &response) {
