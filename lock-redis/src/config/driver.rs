@@ -9,7 +9,7 @@ use std::time::Instant;
 use lock_core::connection::{Login, Secrets};
 use lock_core::{Error, ErrorKind, Result};
 #[cfg(feature = "cluster")]
-use redis::cluster::{ClusterClient, ClusterClientBuilder};
+use redis::cluster::ClusterClientBuilder;
 use redis::io::tcp::TcpSettings;
 use redis::io::tcp::socket2::TcpKeepalive;
 #[cfg(feature = "sentinel")]
@@ -26,8 +26,7 @@ use super::topology::Topology;
 use crate::connect_error::{Peer, explain};
 use crate::error::{misconfigured, translate};
 
-/// Response timeout for a single cluster node. It is short because all requests stall while the
-/// driver asks an unresponsive node for the new slot map.
+/// Response timeout for the driver's own requests to a cluster node.
 #[cfg(feature = "cluster")]
 const NODE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -105,9 +104,12 @@ impl Connector {
             .await
     }
 
-    /// Calls `connect` with a cluster client that has the current credentials.
+    /// Calls `connect` with a builder for a cluster client that has the current credentials.
     #[cfg(feature = "cluster")]
-    pub(crate) async fn open_cluster<T, F>(&self, connect: impl Fn(ClusterClient) -> F) -> Result<T>
+    pub(crate) async fn open_cluster<T, F>(
+        &self,
+        connect: impl Fn(ClusterClientBuilder) -> F,
+    ) -> Result<T>
     where
         F: Future<Output = Result<T>>,
     {
@@ -237,9 +239,9 @@ impl RedisConfig {
         builder.build().map_err(translate)
     }
 
-    /// Builds the cluster client.
+    /// Configures the cluster client.
     #[cfg(feature = "cluster")]
-    fn cluster_client(&self, secrets: &Secrets) -> Result<ClusterClient> {
+    fn cluster_client(&self, secrets: &Secrets) -> Result<ClusterClientBuilder> {
         let (name, password) = auth(secrets)?;
         let Topology::Cluster { nodes } = &self.topology else {
             return misconfigured("expected a cluster configuration; use `cluster`");
@@ -264,7 +266,7 @@ impl RedisConfig {
         if self.over_tls {
             builder = builder.certs(tls::certificates(&self.files, secrets.certificates())?);
         }
-        builder.build().map_err(translate)
+        Ok(builder)
     }
 }
 

@@ -16,8 +16,7 @@ impl Default for Timeouts {
 }
 
 impl Timeouts {
-    /// A cluster node that has not responded for this long is treated as frozen or partitioned,
-    /// because the driver has given up on the request by then.
+    /// After a cluster slot has had no response for this long, the provider looks for a new master.
     #[cfg(feature = "cluster")]
     pub(crate) const UNRESPONSIVE_AFTER: Duration = Duration::from_secs(1);
 

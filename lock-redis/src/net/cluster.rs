@@ -8,8 +8,7 @@ use std::time::{Duration, Instant};
 use lock_core::__private::locked;
 use lock_core::backend::{Effect, explain_tls};
 use lock_core::{Error, ErrorKind, LockClient, Result};
-use redis::cluster::{ClusterClient, ClusterConfig};
-use redis::cluster_async::ClusterConnection;
+use redis::cluster::ClusterClientBuilder;
 use redis::cluster_routing::{MultipleNodeRoutingInfo, RoutingInfo, SingleNodeRoutingInfo};
 use redis::{InfoDict, RedisError, RedisResult, Value};
 use tokio::runtime::Handle;
@@ -20,6 +19,7 @@ use tokio::time::sleep;
 use super::call::Call;
 use super::checks::translate_info_error;
 use super::listener::{Hook, Listener};
+use super::node::ClusterConnection;
 use super::scan::{self, Scanned};
 use super::shards::Shards;
 use crate::config::driver::Connector;
@@ -116,7 +116,7 @@ impl Nodes {
     pub(crate) async fn subscribe(&self, channel: &str) -> Result<()> {
         let subscribe =
             async |connection: &mut ClusterConnection| connection.ssubscribe(channel).await;
-        self.send(slot(channel), subscribe).await
+        self.send(channel, subscribe).await
     }
 
     /// Unsubscribes from a sharded channel. Errors are ignored, since they only cause unwanted
@@ -130,7 +130,7 @@ impl Nodes {
     /// Runs a script on the node that owns its keys.
     pub(crate) async fn run(&self, call: &Call<'_>) -> Result<Value> {
         let request = async |connection: &mut ClusterConnection| call.run(connection).await;
-        self.send(slot(call.first_key()), request).await
+        self.send(call.first_key(), request).await
     }
 
     /// Returns a page of string keys that match `pattern`, scanning the masters one at a time.
@@ -202,9 +202,10 @@ impl Nodes {
     /// an earlier try may have been applied.
     async fn send<T>(
         &self,
-        slot: u16,
+        key: &str,
         request: impl AsyncFnOnce(&mut ClusterConnection) -> RedisResult<T>,
     ) -> Result<T> {
+        let slot = slot(key);
         let locked_out = {
             let current = locked(&self.0.current);
             current.is_locked_out(slot).then_some(current.generation)
@@ -214,12 +215,12 @@ impl Nodes {
         }
         self.wait_for_master(Some(slot)).await?;
         let tried_login = self.0.tried_login.notified();
-        let (mut connection, generation) = {
+        let (mut connection, generation, silence) = {
             let mut current = locked(&self.0.current);
-            current.shards.record_request(slot);
-            (current.connection.clone(), current.generation)
+            (current.connection.clone(), current.generation, current.shards.record_request(slot))
         };
-        let mut in_flight = InFlight { nodes: self, slot, generation, has_response: false };
+        let mut in_flight = InFlight { nodes: self, key, slot, generation, has_response: false };
+        let waiting = silence.begin();
         let reply = tokio::select! {
             biased;
             reply = request(&mut connection) => reply,
@@ -227,6 +228,9 @@ impl Nodes {
             never = in_flight.watch() => match never {},
         };
         in_flight.has_response = !reply.as_ref().is_err_and(RedisError::is_timeout);
+        if in_flight.has_response {
+            waiting.answered();
+        }
         drop(in_flight);
         let reply = match reply {
             Err(error) if needs_new_driver(&error) => {
@@ -286,6 +290,20 @@ impl Nodes {
         }
     }
 
+    /// Waits for one response from a key's master. If all callers give up early, nothing else would
+    /// show that it is only slow.
+    async fn check(self, key: String, generation: u64) {
+        let (slot, mut connection) = (slot(&key), self.connection());
+        let silence = locked(&self.0.current).shards.record_request(slot);
+        let waiting = silence.begin();
+        let reply = redis::cmd("EXISTS").arg(key).exec_async(&mut connection).await;
+        let mut current = locked(&self.0.current);
+        if current.generation == generation && !reply.is_err_and(|error| error.code().is_none()) {
+            waiting.answered();
+            current.shards.record_response(slot);
+        }
+    }
+
     fn reopen_after(&self, error: &RedisError) {
         if needs_new_driver(error) {
             self.reopen();
@@ -318,7 +336,8 @@ impl Inner {
         let shards = Shards::discover(&mut connection).await;
         {
             let mut current = locked(&self.current);
-            if !is_forced && current.shards.is_same_outage(shards.as_ref()) {
+            if !is_forced && !shards.as_ref().is_some_and(|new| current.shards.is_improved_by(new))
+            {
                 return Ok(false);
             }
             let (shards, generation) = (shards.unwrap_or_default(), current.generation + 1);
@@ -346,6 +365,7 @@ fn needs_new_driver(error: &RedisError) -> bool {
 /// too long.
 struct InFlight<'a> {
     nodes: &'a Nodes,
+    key: &'a str,
     slot: u16,
     generation: u64,
     has_response: bool,
@@ -366,9 +386,15 @@ impl InFlight<'_> {
             return;
         }
         if self.has_response {
-            current.shards.record_response(self.slot);
-        } else if current.shards.record_timeout(self.slot) {
-            drop(current);
+            return current.shards.record_response(self.slot);
+        }
+        let (needs_check, is_stuck) =
+            (current.shards.needs_check(self.slot), current.shards.is_stuck(self.slot));
+        drop(current);
+        if needs_check && let Ok(runtime) = Handle::try_current() {
+            runtime.spawn(self.nodes.clone().check(self.key.to_owned(), self.generation));
+        }
+        if is_stuck {
             self.nodes.reconnect(false);
         }
     }
@@ -388,17 +414,17 @@ async fn open(
 }
 
 async fn connect(
-    client: ClusterClient,
+    mut client: ClusterClientBuilder,
     listener: Option<Arc<dyn Listener>>,
 ) -> Result<ClusterConnection> {
-    let mut config = ClusterConfig::new();
     if let Some(listener) = listener {
-        config = config.set_push_sender(move |push| {
+        client = client.push_sender(move |push| {
             listener.on_push(&push);
             Ok::<_, Infallible>(())
         });
     }
-    client.get_async_connection_with_config(config).await.map_err(explain_cluster)
+    let client = client.build().map_err(translate)?;
+    client.get_async_generic_connection().await.map_err(explain_cluster)
 }
 
 /// Returns the address and `INFO` output of every master.

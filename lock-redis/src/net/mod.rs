@@ -9,6 +9,8 @@ pub(crate) mod endpoint;
 pub(crate) mod identity;
 pub(crate) mod links;
 pub(crate) mod listener;
+#[cfg(feature = "cluster")]
+mod node;
 pub(crate) mod scan;
 #[cfg(feature = "cluster")]
 mod shards;

@@ -2,12 +2,14 @@
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::sync::Arc;
 use std::time::Instant;
 
-use redis::cluster_async::ClusterConnection;
+use lock_core::__private::{Health, Silence};
 use redis::cluster_routing::{MultipleNodeRoutingInfo, RoutingInfo};
 use redis::{FromRedisValue, Value};
 
+use super::node::ClusterConnection;
 use crate::config::timeouts::Timeouts;
 
 /// The masters behind one driver connection, which does not expose its own slot map.
@@ -34,8 +36,17 @@ struct Range {
 
 #[derive(Default)]
 struct Master {
-    is_silent: bool,
-    last_response: Option<Instant>,
+    /// The driver could not connect to it.
+    is_unreachable: bool,
+    silence: Arc<Silence>,
+    /// It has been checked since its last response.
+    is_checked: bool,
+}
+
+impl Master {
+    fn is_silent(&self) -> bool {
+        self.is_unreachable || self.silence.health() == Health::Silent
+    }
 }
 
 impl Shards {
@@ -63,7 +74,7 @@ impl Shards {
                             && (host.is_empty() || its_host.trim_matches(['[', ']']) == host)
                     })
                 };
-                master.is_silent = !reached.iter().any(is_it);
+                master.is_unreachable = !reached.iter().any(is_it);
             }
         }
         Some(Self { ranges, masters, waiting_since: HashMap::new() })
@@ -72,8 +83,8 @@ impl Shards {
     /// Returns whether the slot's master is silent, or any master if there is no slot.
     pub(super) fn is_silent(&mut self, slot: Option<u16>) -> bool {
         match slot {
-            Some(slot) => self.master(slot).is_some_and(|master| master.is_silent),
-            None => self.masters.values().any(|master| master.is_silent),
+            Some(slot) => self.master(slot).is_some_and(|master| master.is_silent()),
+            None => self.masters.values().any(Master::is_silent),
         }
     }
 
@@ -82,40 +93,42 @@ impl Shards {
         BuildHasherDefault::<DefaultHasher>::new().hash_one(owner(&self.ranges, slot))
     }
 
-    pub(super) fn record_request(&mut self, slot: u16) {
+    /// Returns the silence of the slot's master, which the request must count towards.
+    pub(super) fn record_request(&mut self, slot: u16) -> Arc<Silence> {
         self.waiting_since.entry(slot).or_insert_with(Instant::now);
+        self.master(slot).map_or_else(Arc::default, |master| Arc::clone(&master.silence))
     }
 
     pub(super) fn record_response(&mut self, slot: u16) {
         self.waiting_since.remove(&slot);
         if let Some(master) = self.master(slot) {
-            master.last_response = Some(Instant::now());
+            master.is_checked = false;
         }
     }
 
-    /// Records that a request was abandoned or timed out, and returns whether to reconnect.
-    ///
-    /// The master counts as silent only if it has not responded for any slot, since this slot may
-    /// have moved to another master.
-    pub(super) fn record_timeout(&mut self, slot: u16) -> bool {
-        let is_overdue = |since: &Instant| since.elapsed() >= Timeouts::UNRESPONSIVE_AFTER;
-        let is_stuck = self.waiting_since.get(&slot).is_some_and(is_overdue);
-        if is_stuck && let Some(master) = self.master(slot) {
-            master.is_silent |= master.last_response.as_ref().is_none_or(is_overdue);
-        }
-        is_stuck
+    /// Returns whether to look for a new master. This goes by the slot, which may have moved to
+    /// another master than the one that is known here.
+    pub(super) fn is_stuck(&self, slot: u16) -> bool {
+        let since = self.waiting_since.get(&slot);
+        since.is_some_and(|since| since.elapsed() >= Timeouts::UNRESPONSIVE_AFTER)
     }
 
-    /// Returns whether a new connection has found the same outage, so that switching to it would
-    /// only interrupt the waiters of healthy masters.
-    pub(super) fn is_same_outage(&self, new: Option<&Self>) -> bool {
-        let mut silent = self.masters.iter().filter(|(_, master)| master.is_silent).peekable();
-        silent.peek().is_some()
-            && new.is_none_or(|new| {
-                new.ranges == self.ranges
-                    && silent
-                        .all(|(address, _)| new.masters.get(address).is_some_and(|m| m.is_silent))
-            })
+    /// Returns whether the slot's master has become suspect, once until its next response.
+    pub(super) fn needs_check(&mut self, slot: u16) -> bool {
+        self.master(slot).is_some_and(|master| {
+            master.silence.health() != Health::Responsive
+                && !std::mem::replace(&mut master.is_checked, true)
+        })
+    }
+
+    /// Returns whether a new connection has found another slot map, or has reached a master that
+    /// does not respond here. Switching would otherwise only interrupt the waiters.
+    pub(super) fn is_improved_by(&self, new: &Self) -> bool {
+        let is_restored = |(address, master): (&Address, &Master)| {
+            (master.is_unreachable || master.silence.health() != Health::Responsive)
+                && new.masters.get(address).is_some_and(|master| !master.is_unreachable)
+        };
+        new.ranges != self.ranges || self.masters.iter().any(is_restored)
     }
 
     fn master(&mut self, slot: u16) -> Option<&mut Master> {

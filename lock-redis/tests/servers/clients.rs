@@ -1,12 +1,12 @@
 //! The client suite on one server, through a pool, and on Redlock.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use lock_core::registry::ProviderRegistry;
 use lock_core::{LockClient, LockProvider, Result};
-use lock_harness::redis::Server;
-use lock_harness::{Proxy, allow_for_load, loopback};
+use lock_harness::redis::{Cluster, Server};
+use lock_harness::{Proxy, allow_for_load, loopback, wait_until};
 use lock_recipes::{Job, Once};
 use lock_redis::deadpool_redis::{Manager, Pool};
 use lock_redis::redis::AsyncConnectionConfig;
@@ -115,6 +115,47 @@ slow_link_conformance!(
     redlock_links,
     subject(async |ports| connect(&redlock_url(ports).replace("node_timeout=10s&", "")).await)
         .pin_skips("")
+);
+
+slow_link_conformance!(
+    cluster_links,
+    ClientSubject::new(async || Cluster::start(600_000), async |it| connect(&it.url()).await)
+        .relayed_with(
+            |it| it.servers.iter().map(|server| loopback(server.port)).collect(),
+            async |it, relays| {
+                let ports: Vec<_> = relays.iter().map(|relay| relay.port().to_string()).collect();
+                for (server, port) in it.servers.iter().zip(&ports) {
+                    server.ok(&["CONFIG", "SET", "cluster-announce-port", port]);
+                }
+                for server in &it.servers {
+                    let knows =
+                        |port| server.command("CLUSTER NODES").contains(&format!(":{port}@"));
+                    wait_until(|| ports.iter().all(knows));
+                }
+                connect(&format!("redis+cluster://{}", relays[0])).await
+            },
+        )
+        .renewal_round_trips(2)
+        .pin_skips("")
+);
+
+// The sentinel knows the master by the relay's address.
+slow_link_conformance!(
+    sentinel_links,
+    ClientSubject::new(
+        async || (Server::start(), OnceLock::new()),
+        async |(master, _)| connect(&url(master.port)).await
+    )
+    .relayed_with(
+        |(master, _)| vec![loopback(master.port)],
+        async |(_, sentinel), relays| {
+            let config = format!("sentinel monitor main 127.0.0.1 {} 1\n", relays[0].port());
+            let sentinel = sentinel.get_or_init(|| Server::with_file(&config, &["--sentinel"]));
+            connect(&format!("redis+sentinel://127.0.0.1:{}/main", sentinel.port)).await
+        },
+    )
+    .renewal_round_trips(2)
+    .pin_skips("")
 );
 
 /// Covers J4.
