@@ -8,7 +8,7 @@ use lock_testkit::client::check;
 use lock_testkit::{Outcome, Pace, client_conformance, slow_link_conformance};
 
 use crate::support::NO_TLS;
-use crate::support::clients::{Case, subject};
+use crate::support::clients::{Case, pooled_subject, subject};
 
 async fn with_own_pool(server: Config) -> Result<PostgresProvider> {
     PostgresProvider::connect(PostgresConfig::new(server).migrate(true)).await
@@ -24,6 +24,8 @@ client_conformance!(
 );
 
 slow_link_conformance!(postgres_links, subject(with_own_pool).renewal_round_trips(2).pin_skips(""));
+
+slow_link_conformance!(pooler_links, pooled_subject(with_own_pool).pin_skips(""));
 
 /// Runs one case on an application's pool, whose sessions lack the provider's own settings.
 #[allow(clippy::print_stderr, reason = "a skip must not be silent")]

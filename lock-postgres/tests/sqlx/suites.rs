@@ -53,3 +53,12 @@ slow_link_conformance!(
     .renewal_round_trips(5)
     .pin_skips("")
 );
+
+slow_link_conformance!(
+    sqlx_pooler_links,
+    crate::support::clients::pooled_subject(async |server| {
+        SqlxConfig::new(pool(&server, 10)).migrate(true).connect().await
+    })
+    .renewal_round_trips(6)
+    .pin_skips("")
+);

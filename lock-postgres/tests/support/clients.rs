@@ -1,6 +1,7 @@
 //! The subject of the client suite, with a database for each case.
 
 use lock_core::Result;
+use lock_harness::postgres::Pooler;
 use lock_harness::{Proxy, loopback};
 use lock_postgres::PostgresProvider;
 use lock_postgres::tokio_postgres::{Client, Config};
@@ -69,4 +70,23 @@ pub(crate) fn subject(
             false => case.run("ROLLBACK").await,
         })
         .sessions_with(MAX_SESSIONS, Case::sessions)
+}
+
+/// Returns a subject for the slow-link suite whose providers reach the server through PgBouncer.
+pub(crate) fn pooled_subject(
+    connect: impl AsyncFn(Config) -> Result<PostgresProvider> + Copy + Send + 'static,
+) -> ClientSubject<(Pooler, Database)> {
+    let start = async || {
+        let database = Database::create().await;
+        (Pooler::to(&database.server), database)
+    };
+    ClientSubject::new(start, async move |(pooler, database)| {
+        connect(elsewhere(&database.config(), pooler.port)).await
+    })
+    .relayed_with(
+        |(pooler, _)| vec![loopback(pooler.port)],
+        async move |(_, database), relays| {
+            connect(elsewhere(&database.config(), relays[0].port())).await
+        },
+    )
 }
