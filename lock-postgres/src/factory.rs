@@ -7,7 +7,7 @@ use lock_core::backend::{ProviderFactory, ProviderInfo, ProviderUrl};
 use lock_core::{Capabilities, Capability, LockProvider, Result};
 
 use crate::config::PostgresConfig;
-use crate::identity::with_alias;
+use crate::config::identity::with_alias;
 use crate::provider::{PostgresProvider, info};
 
 /// Returns the factory to register with a

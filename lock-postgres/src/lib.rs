@@ -2,24 +2,14 @@
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 // `xtask/src/check/order.rs` lists the order in which these modules may import each other.
-mod addresses;
-mod batch;
 mod checks;
 mod config;
-mod connect;
-mod dial;
 mod driver;
 mod error;
-mod examine;
 mod factory;
 mod fence;
-mod identity;
-mod lender;
-mod listener;
-mod lock;
-mod manage;
-mod native;
-mod pgpass;
+mod net;
+mod ops;
 mod provider;
 mod schema;
 #[cfg(feature = "sqlx08")]
@@ -28,11 +18,6 @@ pub mod sqlx08;
 #[cfg(feature = "sqlx09")]
 #[cfg_attr(docsrs, doc(cfg(feature = "sqlx09")))]
 pub mod sqlx09;
-mod store;
-mod tls;
-mod url;
-mod values;
-mod waiters;
 
 pub use config::PostgresConfig;
 /// The crate of the pool that [`PostgresConfig::pool`] takes, in the matching version.

@@ -16,10 +16,10 @@ use super::listener::{SqlxListener, check_listen, connect_directly};
 use super::pool::SqlxPool;
 use super::{sqlx_core, sqlx_postgres};
 use crate::checks::{check_privileges, check_server, store_id};
+use crate::net::waiters::Listener;
+use crate::ops::store::Setup;
 use crate::provider::{PostgresProvider, info};
 use crate::schema::{check_name, installed, prepare};
-use crate::store::Setup;
-use crate::waiters::Listener;
 
 /// The timeouts for each group of checks, and for creating or upgrading the schema. The latter
 /// takes less than a second, but clients that start together take turns.

@@ -13,7 +13,7 @@ use super::error::{server_report, translate, translate_connecting};
 use super::pool::{CONNECT_TIMEOUT, SqlxPool};
 use super::{dynamic, sqlx_core, sqlx_postgres};
 use crate::driver::{Driver as _, column};
-use crate::waiters::{HEARTBEAT, Inbox, Listen, RANDOM_NUMBER, listen_sql};
+use crate::net::waiters::{HEARTBEAT, Inbox, Listen, RANDOM_NUMBER, listen_sql};
 
 /// Error classes that no startup option causes: a rejected login, an unknown database, and a server
 /// that accepts no connections. Each pooler rejects options with a different code.

@@ -1,5 +1,11 @@
 //! The configuration of a provider.
 
+pub(crate) mod addresses;
+pub(crate) mod identity;
+pub(crate) mod pgpass;
+pub(crate) mod tls;
+pub(crate) mod url;
+
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -10,8 +16,8 @@ use tokio_postgres::Config;
 #[cfg(doc)]
 use tokio_postgres::config::SslMode;
 
+use crate::config::tls::Tls;
 use crate::schema::check_name;
-use crate::tls::Tls;
 
 /// The database that stores the locks, and the provider's settings.
 ///

@@ -8,9 +8,9 @@ use deadpool_postgres::ClientWrapper;
 use lock_core::connection::{Credentials, Login};
 use lock_core::{Error, Result};
 
-use crate::dial::Dialer;
 use crate::driver::{Argument, Connection, Driver, Row};
 use crate::error::{translate, translate_connecting, translate_pool};
+use crate::net::dial::Dialer;
 
 impl Manager for Dialer {
     type Type = ClientWrapper;

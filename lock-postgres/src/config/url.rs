@@ -10,7 +10,7 @@ use tokio_postgres::Config;
 use tokio_postgres::config::{ChannelBinding, SslMode};
 
 use crate::config::PostgresConfig;
-use crate::tls::{Tls, is_socket};
+use crate::config::tls::{Tls, is_socket};
 
 const PORT: u16 = 5432;
 
@@ -349,7 +349,7 @@ mod tests {
 
     #[test]
     fn environment_supplies_secrets_but_never_the_address() {
-        let vars = "PGPASSWORD=env PGSSLROOTCERT=README.md PGSSLCERT=Cargo.toml PGSSLKEY=src/url.rs \
+        let vars = "PGPASSWORD=env PGSSLROOTCERT=README.md PGSSLCERT=Cargo.toml PGSSLKEY=src/lib.rs \
                     PGPASSFILE=/file PGHOST=other PGPORT=1 PGDATABASE=other PGUSER=other";
         let (server, config) = read_with("postgres://h?sslmode=require", vars).unwrap();
         assert_eq!(server.get_password(), Some(&b"env"[..]));
@@ -360,7 +360,7 @@ mod tests {
             (config.tls.files.ca, config.tls.keeps_system_roots),
             (Some("README.md".into()), true)
         );
-        assert_eq!(config.tls.files.client, Some(("Cargo.toml".into(), "src/url.rs".into())));
+        assert_eq!(config.tls.files.client, Some(("Cargo.toml".into(), "src/lib.rs".into())));
 
         let (server, config) = read_with("postgres://a:url@h?ssl=true&ca=/url", vars).unwrap();
         assert_eq!(server.get_password(), Some(&b"url"[..]));

@@ -10,7 +10,7 @@ use lock_core::{Error, ErrorKind, FencingToken, Result};
 use tokio_postgres::types::Type;
 
 use crate::driver::{Row, column, is_late, is_lock_timeout};
-use crate::lock::{Parts, duration};
+use crate::ops::lock::{Parts, duration};
 use crate::provider::PostgresProvider;
 
 #[async_trait]

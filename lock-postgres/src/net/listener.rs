@@ -8,9 +8,9 @@ use lock_core::connection::timed_out;
 use tokio::time::{sleep, timeout};
 use tokio_postgres::{AsyncMessage, Client};
 
-use crate::dial::Dialer;
 use crate::error::translate;
-use crate::waiters::{HEARTBEAT, Inbox, Listen, RANDOM_NUMBER, listen_sql};
+use crate::net::dial::Dialer;
+use crate::net::waiters::{HEARTBEAT, Inbox, Listen, RANDOM_NUMBER, listen_sql};
 
 #[async_trait]
 impl Listen for Dialer {

@@ -16,11 +16,11 @@ use tokio_postgres::config::{Host, SslMode};
 use tokio_postgres::tls::MakeTlsConnect;
 use tokio_postgres::{AsyncMessage, Client, Config, Error, NoTls, Socket};
 
-use crate::addresses;
+use crate::config::addresses;
+use crate::config::pgpass;
+use crate::config::tls::{Tls, connector};
 use crate::config::{PostgresConfig, Source};
 use crate::error::{is_unreachable, lacks_tls, translate_connecting};
-use crate::pgpass;
-use crate::tls::{Tls, connector};
 
 /// How long opening a connection may take, unless configured.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);

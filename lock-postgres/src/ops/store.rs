@@ -9,8 +9,8 @@ use tokio_postgres::types::Type;
 
 use crate::driver::{Argument, Driver, Row, column, is_late, is_lock_timeout, only_row};
 use crate::error::read_only;
-use crate::lender::{Lender, Purpose};
-use crate::waiters::Listener;
+use crate::net::lender::{Lender, Purpose};
+use crate::net::waiters::Listener;
 
 /// The arguments of a function call. The first one also sets the lock timeout, so that the server
 /// ends a blocked statement even if its client has given up on it.

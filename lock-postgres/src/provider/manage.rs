@@ -8,7 +8,7 @@ use lock_core::{
 use tokio_postgres::types::Type;
 
 use crate::driver::{Row, column};
-use crate::lock::{duration, fencing, mode};
+use crate::ops::lock::{duration, fencing, mode};
 use crate::provider::PostgresProvider;
 
 /// Lists one page of keys, with a row per holder. A key without holders gets a row too, so that the

@@ -13,8 +13,8 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{IsNull, ToSql, Type, accepts, to_sql_checked};
 
 use crate::driver::{column, only_row, report};
-use crate::lock::duration;
-use crate::store::{Store, micros};
+use crate::ops::lock::duration;
+use crate::ops::store::{Store, micros};
 
 #[async_trait]
 impl Values for Store {

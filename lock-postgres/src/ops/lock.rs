@@ -14,7 +14,7 @@ use lock_core::{Error, ErrorKind, FencingToken, Lock, Result};
 use tokio_postgres::types::Type;
 
 use crate::driver::{Row, column};
-use crate::store::{Store, micros};
+use crate::ops::store::{Store, micros};
 
 /// The lock for one claim.
 pub(crate) struct PostgresLock {

@@ -1,5 +1,9 @@
 //! The provider and its capabilities.
 
+pub(crate) mod batch;
+pub(crate) mod examine;
+pub(crate) mod manage;
+
 use std::fmt;
 use std::sync::Arc;
 
@@ -8,13 +12,13 @@ use lock_core::backend::{
 };
 use lock_core::{Lock, LockProvider, Result};
 
+use crate::config::identity::with_alias;
 use crate::config::{PostgresConfig, Source};
-use crate::connect::connect;
-use crate::identity::with_alias;
-use crate::lock::PostgresLock;
+use crate::net::connect::connect;
+use crate::net::waiters::Listener;
+use crate::ops::lock::PostgresLock;
+use crate::ops::store::{Setup, Store};
 use crate::schema::{FIRST_WITH_APPLY_BATCH, FIRST_WITH_RENEW_BATCH};
-use crate::store::{Setup, Store};
-use crate::waiters::Listener;
 
 /// The minimum limit on in-flight requests. Even with a pool of one, a renewal can then use a
 /// reserve connection instead of waiting behind an acquisition.

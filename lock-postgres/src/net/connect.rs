@@ -8,9 +8,9 @@ use tokio::time::timeout;
 
 use crate::checks::{check_privileges, check_server, store_id};
 use crate::config::{PostgresConfig, Source};
-use crate::dial::{CONNECT_TIMEOUT, Dialer, connect_timeout};
 use crate::driver::{Connection, Driver, column, report};
-use crate::native::NativePool;
+use crate::net::dial::{CONNECT_TIMEOUT, Dialer, connect_timeout};
+use crate::net::native::NativePool;
 use crate::schema::{installed, prepare};
 
 /// Session settings, and the one whose value proves that no pooler has dropped them.
