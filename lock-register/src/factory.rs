@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use lock_core::backend::{ProviderFactory, ProviderInfo, ProviderUrl};
 use lock_core::{Capabilities, Capability, LockProvider, Result};
 
-use crate::limits::Limits;
+use crate::contract::limits::Limits;
 use crate::provider::describe;
 
 type Connecting = Pin<Box<dyn Future<Output = Result<Arc<dyn LockProvider>>> + Send>>;

@@ -1,45 +1,23 @@
 #![doc = include_str!("../README.md")]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
-mod batch;
-mod combine;
+mod contract;
 mod factory;
-mod follower;
-mod foreign;
-mod http_clock;
-mod lease;
-mod limits;
-mod lock;
 #[cfg(test)]
 mod model;
-mod name;
-mod pending;
+mod ops;
 mod provider;
-mod queues;
-mod quiet;
 mod record;
-mod records;
-mod register;
-mod sweep;
-mod sweeper;
-mod time;
-mod traces;
-mod transition;
-mod value_record;
-mod values;
-mod wait_queue;
-mod waiters;
-mod waiting;
-mod watch;
+mod wait;
 
+pub use contract::foreign::{ForeignHolder, ForeignLocks, HolderSummary};
+pub use contract::http_clock::HttpClock;
+pub use contract::limits::Limits;
+pub use contract::name::{Names, VALUE_SUFFIX};
+pub use contract::records::{Listed, Records};
+pub use contract::register::{Batches, Change, Found, NewRecord, Register, Replacement, Write};
+pub use contract::sweep::{Scanned, Sweep};
+pub use contract::time::Time;
+pub use contract::watch::{Changes, Watch};
 pub use factory::RegisterFactory;
-pub use foreign::{ForeignHolder, ForeignLocks, HolderSummary};
-pub use http_clock::HttpClock;
-pub use limits::Limits;
-pub use name::{Names, VALUE_SUFFIX};
 pub use provider::{RegisterProvider, describe, describe_listing};
-pub use records::{Listed, Records};
-pub use register::{Batches, Change, Found, NewRecord, Register, Replacement, Write};
-pub use sweep::{Scanned, Sweep};
-pub use time::Time;
-pub use watch::{Changes, Watch};

@@ -13,11 +13,11 @@ use lock_core::{
     LockProvider, Occupancy, OwnerToken, Result, ValueSnapshot, ValueVersion,
 };
 
-use crate::limits::Limits;
-use crate::lock::{RegisterLock, Shared};
+use crate::contract::limits::Limits;
+use crate::contract::register::Register;
+use crate::ops::lock::{RegisterLock, Shared};
 use crate::record::Record;
-use crate::register::Register;
-use crate::{batch, name, values};
+use crate::{contract::name, ops::batch, ops::values};
 
 /// A lock provider that keeps one record per key in a [`Register`].
 ///

@@ -15,9 +15,9 @@ use lock_core::backend::{Claim, Mode, Signal, Ttl};
 use lock_core::{LockKey, OwnerToken};
 use stateright::{Model, Property};
 
-use crate::pending::PendingWrite;
+use crate::contract::time::Time;
+use crate::ops::pending::PendingWrite;
 use crate::record::Record;
-use crate::time::Time;
 
 /// A bug injected into the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

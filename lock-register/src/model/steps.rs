@@ -6,10 +6,10 @@ use super::{
     Flight, LEFT_BEHIND, Mutant, OLD_TOKEN, OVERTAKEN, Outcome, Stage, State, TAKEN_AWAY,
     TWO_HOLDERS, World, claim,
 };
-use crate::pending::{Next, PendingWrite, Swap};
+use crate::ops::pending::{Next, PendingWrite, Swap};
 use crate::record::Record;
-use crate::transition::{Request, Step};
-use crate::wait_queue::Joiner;
+use crate::record::transition::{Request, Step};
+use crate::record::wait_queue::Joiner;
 
 impl World {
     pub(super) fn read(&self, state: &mut State, number: usize) {

@@ -7,12 +7,12 @@ use lock_core::backend::{Effect, Ttl, ValueWrite};
 use lock_core::{FencedValue, LockKey, Result, ValueSnapshot, ValueVersion};
 use tokio::time::{Instant, sleep};
 
-use crate::lock::Priority;
-use crate::name;
-use crate::register::Register;
-use crate::sweeper::Sweeper;
-use crate::time::Time;
-use crate::value_record::ValueRecord;
+use crate::contract::name;
+use crate::contract::register::Register;
+use crate::contract::time::Time;
+use crate::ops::lock::Priority;
+use crate::ops::sweeper::Sweeper;
+use crate::record::value_record::ValueRecord;
 
 /// A key's value, with the version of its record and the time of the read. An expired value still
 /// has a record.

@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use lock_core::Result;
 
-use crate::time::Time;
+use crate::contract::time::Time;
 
 /// Lists records by name, which gives a store [`Capability::List`](lock_core::Capability::List).
 #[async_trait]

@@ -5,7 +5,7 @@ use std::fmt;
 use async_trait::async_trait;
 use lock_core::Result;
 
-use crate::time::Time;
+use crate::contract::time::Time;
 
 /// Finds and deletes idle records, a few at a time.
 ///

@@ -7,9 +7,9 @@ use lock_core::backend::{Claim, Mode, Signal};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::lease::{Kind, Lease};
-use crate::limits::Limits;
-use crate::time::{Time, micros};
+use crate::contract::limits::Limits;
+use crate::contract::time::{Time, micros};
+use crate::record::lease::{Kind, Lease};
 
 /// The most places in a queue. Every write carries all of them, so further waiters stay outside
 /// until there is room.

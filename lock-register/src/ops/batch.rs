@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use lock_core::Result;
 use lock_core::backend::{Claim, Effect, Grant, Renewal};
 
-use crate::name;
-use crate::queues::{QueueMap, Renewing};
+use crate::contract::name;
+use crate::contract::register::{Batches, Register, Replacement};
+use crate::ops::queues::{QueueMap, Renewing};
 use crate::record::Record;
-use crate::register::{Batches, Register, Replacement};
 
 /// A record that the batch tries to write.
 struct Sent {

@@ -13,17 +13,17 @@ use lock_core::{Error, ErrorKind, FencingToken, Lock, Result};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
-use crate::follower::Following;
-use crate::name;
-use crate::pending::{Next, PendingWrite, Swap};
-use crate::queues::{KeyQueues, QueueMap, Renewing, STALL_TIMEOUT};
+use crate::contract::name;
+use crate::contract::register::{Change, Found, NewRecord, Register};
+use crate::contract::time::Time;
+use crate::contract::watch::State;
+use crate::ops::pending::{Next, PendingWrite, Swap};
+use crate::ops::queues::{KeyQueues, QueueMap, Renewing, STALL_TIMEOUT};
+use crate::ops::sweeper::Sweeper;
+use crate::ops::traces::Traces;
 use crate::record::Record;
-use crate::register::{Change, Found, NewRecord, Register};
-use crate::sweeper::Sweeper;
-use crate::time::Time;
-use crate::traces::Traces;
-use crate::transition::{Request, Step};
-use crate::watch::State;
+use crate::record::transition::{Request, Step};
+use crate::wait::follower::Following;
 
 /// An operation's priority under contention. Held locks depend on renewals and releases, so
 /// acquisitions back off for longer.

@@ -6,10 +6,10 @@ use std::time::Duration;
 use lock_core::backend::{Attempt, Busy, Claim, Grant, Limit, Mode, Release, Renewal, Ttl};
 use lock_core::{Error, ErrorKind, FencingToken, Holder, Metadata, Occupancy, Result};
 
-use crate::lease::Lease;
+use crate::contract::time::{Time, micros};
 use crate::record::Record;
-use crate::time::{Time, micros};
-use crate::wait_queue::{Joiner, Place};
+use crate::record::lease::Lease;
+use crate::record::wait_queue::{Joiner, Place};
 
 /// How far a fencing floor may be ahead of the wall clock, in microseconds. Larger floors are
 /// ignored.

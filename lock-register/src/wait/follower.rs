@@ -13,13 +13,13 @@ use tokio::runtime::{self, Handle};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::lock::{Priority, RegisterLock};
+use crate::contract::register::Register;
+use crate::contract::time::Time;
+use crate::contract::watch::{Changes, State};
+use crate::ops::lock::{Priority, RegisterLock};
 use crate::record::Record;
-use crate::register::Register;
-use crate::time::Time;
-use crate::wait_queue::PLACE_TTL;
-use crate::waiters::Outlook;
-use crate::watch::{Changes, State};
+use crate::record::wait_queue::PLACE_TTL;
+use crate::wait::waiters::Outlook;
 
 /// The pause between polls for the head of the queue. It is multiplied by the position.
 const MIN_POLL: Duration = Duration::from_millis(5);

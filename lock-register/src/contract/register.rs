@@ -8,13 +8,13 @@ use async_trait::async_trait;
 use lock_core::Result;
 use lock_core::backend::Examine;
 
-use crate::foreign::{ForeignLocks, HolderSummary};
-use crate::limits::Limits;
-use crate::name::Names;
-use crate::records::Records;
-use crate::sweep::Sweep;
-use crate::time::Time;
-use crate::watch::Watch;
+use crate::contract::foreign::{ForeignLocks, HolderSummary};
+use crate::contract::limits::Limits;
+use crate::contract::name::Names;
+use crate::contract::records::Records;
+use crate::contract::sweep::Sweep;
+use crate::contract::time::Time;
+use crate::contract::watch::Watch;
 
 /// How long a record is kept after its last lease and tombstone expire. Until then it protects the
 /// last fencing token against a wall clock that is set back.

@@ -13,9 +13,9 @@ use lock_core::backend::{Claim, Renewal, Ttl};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
+use crate::contract::time::Time;
 use crate::record::Record;
-use crate::time::Time;
-use crate::transition::Step;
+use crate::record::transition::Step;
 
 /// Holds the group that renewals of a key can currently join.
 #[derive(Debug, Default)]

@@ -1,5 +1,10 @@
 //! A key's record and its JSON encoding.
 
+pub(crate) mod lease;
+pub(crate) mod transition;
+pub(crate) mod value_record;
+pub(crate) mod wait_queue;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -8,11 +13,11 @@ use lock_core::{Error, ErrorKind, LockKey, OwnerToken, Result};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::foreign::{ForeignHolder, HolderSummary};
-use crate::lease::Lease;
-use crate::register::{NewRecord, RETENTION, Register};
-use crate::time::{Time, micros};
-use crate::wait_queue::WaitQueue;
+use crate::contract::foreign::{ForeignHolder, HolderSummary};
+use crate::contract::register::{NewRecord, RETENTION, Register};
+use crate::contract::time::{Time, micros};
+use crate::record::lease::Lease;
+use crate::record::wait_queue::WaitQueue;
 
 /// The format that this version writes.
 const FORMAT: u32 = 1;

@@ -5,11 +5,11 @@ use lock_core::Result;
 use lock_core::backend::{Attempt, Hints, Queue, Subscription};
 use tokio::runtime::Handle;
 
-use crate::follower::Follower;
-use crate::lock::RegisterLock;
-use crate::register::Register;
-use crate::transition::Request;
-use crate::wait_queue::Joiner;
+use crate::contract::register::Register;
+use crate::ops::lock::RegisterLock;
+use crate::record::transition::Request;
+use crate::record::wait_queue::Joiner;
+use crate::wait::follower::Follower;
 
 impl<R: Register> RegisterLock<R> {
     /// Has the record followed for this claim, unless its attempt has ended the wait.

@@ -8,9 +8,9 @@ use lock_core::backend::Ttl;
 use lock_core::{Error, ErrorKind, FencedValue, FencingToken, LockKey, Result, ValueVersion};
 use serde::{Deserialize, Serialize};
 
+use crate::contract::register::{NewRecord, RETENTION};
+use crate::contract::time::{Time, micros};
 use crate::record::fresh_nonce;
-use crate::register::{NewRecord, RETENTION};
-use crate::time::{Time, micros};
 
 /// The format that this version writes.
 const FORMAT: u32 = 1;

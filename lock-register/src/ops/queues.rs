@@ -10,9 +10,9 @@ use lock_core::__private::locked;
 use tokio::sync::{Mutex as Turn, MutexGuard};
 use tokio::time::timeout;
 
-use crate::combine::Combiner;
-use crate::time::micros;
-use crate::waiters::Waiters;
+use crate::contract::time::micros;
+use crate::ops::combine::Combiner;
+use crate::wait::waiters::Waiters;
 
 /// Smaller maps are not pruned, because that would cost more than it frees.
 const PRUNE_THRESHOLD: usize = 1024;

@@ -12,10 +12,10 @@ use tokio::runtime::Handle;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
+use crate::contract::register::Register;
+use crate::contract::sweep::Sweep;
 use crate::record::Record;
-use crate::register::Register;
-use crate::sweep::Sweep;
-use crate::value_record::ValueRecord;
+use crate::record::value_record::ValueRecord;
 
 /// How many records one scan examines, and one request deletes.
 const SCAN_LIMIT: usize = 64;

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use lock_core::{Error, Result};
 
-use crate::time::Time;
+use crate::contract::time::Time;
 
 const SECOND: Duration = Duration::from_secs(1);
 

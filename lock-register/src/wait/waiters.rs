@@ -10,10 +10,10 @@ use lock_core::backend::{Claim, Mode, Signal, SignalSender, Subscription};
 use tokio::runtime;
 use tokio::sync::Notify;
 
-use crate::limits::Limits;
+use crate::contract::limits::Limits;
+use crate::contract::time::Time;
 use crate::record::Record;
-use crate::time::Time;
-use crate::wait_queue::max_places;
+use crate::record::wait_queue::max_places;
 
 /// The subscriptions to one key.
 #[derive(Debug, Default)]

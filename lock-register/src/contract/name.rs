@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use sha2::{Digest as _, Sha256};
 
-use crate::register::Register;
+use crate::contract::register::Register;
 
 /// The length of the hash that ends a shortened name, including its separator.
 const HASH_LEN: usize = 2 + 32;

@@ -6,9 +6,9 @@
 
 use lock_core::backend::{Mode, Release};
 
-use crate::limits::Limits;
+use crate::contract::limits::Limits;
+use crate::contract::time::{Time, micros};
 use crate::record::Record;
-use crate::time::{Time, micros};
 
 /// The queue closes once this many waiters have left within a third of the holder's TTL, which is
 /// the time that a renewal may take (guarantee G6).
