@@ -8,6 +8,10 @@
     reason = "a test fails by panicking"
 )]
 
+#[path = "behaviour/coalescing/store.rs"]
+#[allow(dead_code, reason = "its faults are for other tests")]
+mod batching;
+
 use std::io::Write;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -16,7 +20,9 @@ use lock_core::LockClient;
 use lock_core::backend::{Attempt, Busy, ProviderInfo, Release};
 use lock_memory::{Fault, Faults, MemoryProvider, Verb};
 use lock_testkit::{MockLock, MockLockProvider};
-use tracing::Level;
+use tokio::task::JoinSet;
+use tracing::{Instrument as _, Level};
+use tracing_subscriber::fmt::format::FmtSpan;
 
 /// Serializes the tests, because the most recent subscriber sets the global maximum level.
 static LOGGING: Mutex<()> = Mutex::new(());
@@ -46,6 +52,8 @@ impl Log {
         let writer = self.clone();
         let subscriber = tracing_subscriber::fmt()
             .with_max_level(level)
+            .with_ansi(false)
+            .with_span_events(FmtSpan::NEW)
             .with_writer(move || writer.clone())
             .finish();
         tracing::subscriber::with_default(subscriber, || {
@@ -149,4 +157,24 @@ fn contents_of_a_value_are_never_logged() {
         assert!(log.contains(expected), "`{expected}` is missing from the log");
     }
     assert!(!log.contains("sesame") && !log.contains("115, 101, 115"), "{log}");
+}
+
+/// Covers T4.
+#[test]
+fn batched_request_appears_in_the_trace_of_each_caller() {
+    let (log, store) = (Log::default(), batching::Store::new(256));
+    log.capture(Level::TRACE, true, async {
+        let client = LockClient::new(store.clone());
+        let acquire = |number| {
+            let attempt = client.lock(format!("k{number}")).try_acquire();
+            attempt.instrument(tracing::info_span!("caller", number))
+        };
+        (0..20).map(acquire).collect::<JoinSet<_>>().join_all().await;
+    });
+    assert!(!store.state().batches.is_empty());
+    let text = log.text();
+    for caller in (0..20).map(|number| format!("caller{{number={number}}}")) {
+        let is_request = |line: &str| line.contains(&caller) && line.contains(":request{");
+        assert!(text.lines().any(is_request), "{caller} has no request:\n{text}");
+    }
 }

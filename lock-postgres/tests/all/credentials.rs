@@ -1,5 +1,6 @@
 //! Credentials that change at run time, beyond the test kit's password rotation.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use lock_core::connection::{CredentialSource, Credentials};
@@ -129,4 +130,28 @@ async fn host_that_is_down_hides_no_response_from_another() {
         assert!(error.is_denied(), "{error}");
         registry.connect(&format!("{}&sslmode=prefer", url("old"))).await.unwrap();
     }
+}
+
+/// Covers G6.
+#[tokio::test]
+async fn hanging_callback_leaves_the_open_session_in_use() {
+    let (server, hangs) = (start(), Arc::new(AtomicBool::new(false)));
+    let flag = Arc::clone(&hangs);
+    let source = CredentialSource::from_fn(move |_| {
+        let hangs = flag.load(Ordering::SeqCst);
+        async move {
+            if hangs {
+                std::future::pending::<()>().await;
+            }
+            Ok::<_, ()>(Credentials::new("locks", "old"))
+        }
+    });
+    let config = PostgresConfig::new(server.config()).migrate(true);
+    let locks = unhurried(config.credentials(source.with_timeout(2 * PATIENCE))).await;
+    let sessions = || server.psql("SELECT pid FROM pg_stat_activity WHERE usename = 'locks'");
+    let before = sessions();
+    hangs.store(true, Ordering::SeqCst);
+    let cycle = async |key| released(locks.lock(key).try_acquire().await.unwrap()).await;
+    soon(async { tokio::join!(cycle("a"), cycle("b")) }).await;
+    assert_eq!(sessions(), before);
 }

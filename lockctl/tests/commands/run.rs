@@ -4,6 +4,8 @@ use std::fs;
 use std::io::Write as _;
 use std::process::Stdio;
 
+use lock_harness::{Proxy, redis};
+
 use crate::support::{Ended, Home};
 
 #[test]
@@ -92,4 +94,17 @@ fn running_job_shows_its_holder() {
     job.signal("-TERM");
     assert_eq!(job.end().code, None, "it terminates by the signal");
     assert_eq!(home.run("run nightly --once-per 7d -- true").code, Some(0), "it was not recorded");
+}
+
+#[test]
+fn release_that_exceeds_the_request_timeout_is_reported() {
+    let (home, server) = (Home::new(), redis::Server::start());
+    let proxy = Proxy::to(server.port);
+    let url = format!("redis://127.0.0.1:{}?connect_timeout=60s", proxy.port);
+    let options = format!("--url {url} --request-timeout 1100ms run k --ttl 10m");
+    let running = home.start(&options, "echo > started; until [ -e end ]; do sleep 0.05; done");
+    home.read("started");
+    proxy.mute(true);
+    fs::write(home.path("end"), "").unwrap();
+    running.end().assert(0, "the key may stay locked for about").assert(0, "within 1.1s");
 }
