@@ -28,6 +28,9 @@ const POOL_BYPASS: Duration = Duration::from_secs(30);
 /// second, which MySQL checks only once a second.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// On a slower link, the round trip that prepares a statement could cost a renewal its lock.
+const MAX_LATENCY_TO_PREPARE: Duration = Duration::from_millis(250);
+
 /// How long an abandoned request may take to finish. It can need two round trips.
 const MAX_ABANDONED: Duration = Silence::LONGEST_RESPONSE.saturating_mul(2);
 
@@ -115,9 +118,10 @@ impl Connections {
             Some(session) => self.check_out(session, busy, true),
             None => {
                 let opening = Box::pin(Arc::clone(self).open(busy));
+                let opening = self.finish_even_if_dropped(self.config.connect_timeout, opening);
                 tokio::select! {
                     biased;
-                    opened = self.finish_even_if_dropped(self.config.connect_timeout, opening) => opened?,
+                    opened = self.silence.open_patiently(opening) => opened?,
                     returned = self.next_idle(row) => returned,
                 }
             }
@@ -308,6 +312,7 @@ impl Checkout {
     ) -> Result<T> {
         let Some(session) = &mut self.session else { unreachable!("taken only when discarded") };
         let connections = Arc::clone(&self.connections);
+        session.may_prepare = connections.latency() < MAX_LATENCY_TO_PREPARE;
         let (waiting, outcome) = (connections.silence.begin(), work(session).await);
         if !outcome.as_ref().is_err_and(is_broken) {
             waiting.answered();

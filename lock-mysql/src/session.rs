@@ -38,6 +38,8 @@ pub(crate) struct Session {
     /// The [frequent](Statement::frequent) statements, which stay prepared until the connection
     /// closes. Looking them up in the driver's cache would parse their SQL on every request.
     prepared: Vec<(Cow<'static, str>, mysql_async::Statement)>,
+    /// Whether the link is fast enough to use them.
+    pub(crate) may_prepare: bool,
 }
 
 impl Session {
@@ -56,6 +58,7 @@ impl Session {
                 may_log_statements,
                 is_clean: true,
                 prepared: Vec::new(),
+                may_prepare: true,
             })
         })
         .await
@@ -70,6 +73,7 @@ impl Session {
             may_log_statements: true,
             is_clean: true,
             prepared: Vec::new(),
+            may_prepare: true,
         })
     }
 
@@ -103,6 +107,7 @@ impl Session {
             return self.script(&[&before], Some(&statement), &[], Some(&after)).await;
         }
         if !statement.is_frequent
+            || !self.may_prepare
             || (self.may_log_statements && statement.proof == Proof::Condition)
         {
             let response = self.script(&[], Some(&statement), &[], None).await;

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
+use crate::error::{Error, Result};
 use crate::mutex::lock;
 
 /// A connection is suspect after this long without a response, or after twice as long as its last
@@ -82,6 +83,29 @@ impl Silence {
             time if time >= SUSPECT_AFTER.max(2 * state.last_response_took) => Health::Suspect,
             _ => Health::Responsive,
         }
+    }
+
+    /// Opens a pool's connection, for a request that also waits for one to be returned.
+    ///
+    /// On a slow link, connecting times out although the open connections work. The error is then
+    /// held back, so that the request can still get one of those.
+    ///
+    /// # Errors
+    ///
+    /// Returns the error from `opening`.
+    pub async fn open_patiently<T>(&self, opening: impl Future<Output = Result<T>>) -> Result<T> {
+        let (began, opened) = (Instant::now(), opening.await);
+        let is_in_use = || {
+            let state = lock(&self.0);
+            state.waiting.is_some() || state.last_response_took >= SUSPECT_AFTER
+        };
+        if opened.as_ref().is_err_and(Error::is_unavailable)
+            && began.elapsed() >= Duration::from_secs(1)
+            && is_in_use()
+        {
+            sleep(2 * Self::LONGEST_RESPONSE).await;
+        }
+        opened
     }
 
     /// Forgets the requests so far, because their connections have been replaced.

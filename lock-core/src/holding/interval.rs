@@ -3,12 +3,15 @@
 use std::time::Duration;
 
 use super::hold::Hold;
-use super::renewal_queue::Due;
+use super::renewal_queue::{Due, IfSlow};
 use super::state::State;
 
 /// The minimum delay between renewals. Without it, halving the remaining time would produce ever
 /// shorter delays.
 const MIN_INTERVAL: Duration = Duration::from_millis(1);
+
+/// A store that allows no more requests in flight than this probably needs a connection for each.
+const FEW_REQUESTS: usize = 32;
 
 /// The event that precedes a renewal interval.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,7 +32,8 @@ impl Hold {
     ///   only overdue on a store that is known to be slow, where a retry would add nothing but load.
     /// * The interval never exceeds half the time until the stop time, which leaves room for a
     ///   retry.
-    /// * The lock may join a batch during the last tenth of the interval.
+    /// * The lock may join a batch during the last tenth of the interval. On a slow store with few
+    ///   connections, it may do so at almost any time.
     /// * A lease that already outlasts the maximum hold time is not renewed, and becomes due when
     ///   that time is up.
     pub(super) fn next_due(&self, state: &State, after: After) -> Due {
@@ -38,7 +42,7 @@ impl Hold {
         let (now, ttl) = (self.now(), state.validity.ttl().as_duration());
         if stop_at >= state.hold_until() {
             let at = state.hold_until();
-            return Due { at, pause: at.since(now), earliest: at };
+            return Due { at, pause: at.since(now), earliest: at, if_slow: IfSlow::StaysApart };
         }
         // Seeded so that tests that control the tokens and the clock are reproducible.
         let age = u64::try_from(now.since(self.since).as_nanos()).unwrap_or_default();
@@ -57,6 +61,18 @@ impl Hold {
         let pause = varied.min(stop_at.since(now) / 2).max(MIN_INTERVAL);
         let at = now.after(pause);
         let has_batches = engine.provider.as_renew_batch().is_some();
-        Due { at, pause, earliest: if has_batches { at.before(pause / 10) } else { at } }
+        let earliest = if has_batches { at.before(pause / 10) } else { at };
+        let is_flexible = has_batches
+            && engine.provider.info().max_requests().is_some_and(|max| max <= FEW_REQUESTS)
+            && every.is_none()
+            && !state.cold.as_ref().is_some_and(|cold| cold.avoids_batches());
+        let if_slow = match after {
+            After::Grant | After::Renewal if is_flexible => {
+                IfSlow::JoinsRenewals(start.after(ttl / 50))
+            }
+            After::Failure if is_flexible && state.has_overdue() => IfSlow::JoinsRetries,
+            _ => IfSlow::StaysApart,
+        };
+        Due { at, pause, earliest, if_slow }
     }
 }

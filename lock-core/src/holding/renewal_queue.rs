@@ -25,7 +25,24 @@ pub(super) struct Due {
     pub(super) pause: Duration,
     /// The earliest time at which the renewal may join another lock's batch.
     pub(super) earliest: Moment,
+    pub(super) if_slow: IfSlow,
 }
+
+/// Which renewals may take a lock along ahead of its time while the store is slow (guarantee G6).
+///
+/// A store with few connections may be unable to open more on a slow link. Separate renewals would
+/// then wait for each other until their leases ran out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum IfSlow {
+    StaysApart,
+    /// From this time on, it joins the renewals of other healthy locks.
+    JoinsRenewals(Moment),
+    /// Its renewal is overdue, and it joins the retries of other such locks.
+    JoinsRetries,
+}
+
+/// A store counts as slow while a renewal takes this long.
+const SLOW: Duration = Duration::from_millis(250);
 
 /// A client's renewal queues. There is one per runtime, so that a runtime that shuts down or stalls
 /// cannot stop renewals on the others.
@@ -48,8 +65,11 @@ struct RenewalQueue {
     clock: Arc<dyn Clock>,
     /// Starts the renewals of locks that are due.
     renew: Renew,
-    /// Each lock and its [`Due::earliest`], ordered by [`Due::at`] and acquisition id.
-    locks: BTreeMap<(Moment, u64), (Moment, Arc<Hold>)>,
+    /// Each lock with its [`Due::earliest`] and [`Due::if_slow`], ordered by [`Due::at`] and
+    /// acquisition id.
+    locks: BTreeMap<(Moment, u64), (Moment, IfSlow, Arc<Hold>)>,
+    /// One of the locks that are being renewed, and since when.
+    renewing: Option<(u64, Moment)>,
     /// Each lock's position in `locks`. Storing this in the lock would also enlarge the locks that
     /// are never renewed. The position is `None` while the lock is being renewed.
     due: HashMap<u64, Option<Moment>>,
@@ -109,6 +129,7 @@ impl RenewalQueues {
     pub(super) fn remove(&self, bound: &Bound) {
         if let Some(queue) = mutex::lock(&self.by_runtime).get_mut(&bound.runtime.id()) {
             queue.take(bound.id);
+            queue.renewing.take_if(|(renewing, _)| *renewing == bound.id);
             if queue.due.remove(&bound.id).is_some() && queue.due.is_empty() {
                 queue.wake.notify_one();
             }
@@ -148,12 +169,24 @@ fn has_workers(runtime: &Handle) -> bool {
 impl RenewalQueue {
     fn new(runtime: Handle, clock: Arc<dyn Clock>, renew: Renew) -> Self {
         let (locks, due, wakes_at, sleeps_for, wake, nudge) = Default::default();
-        Self { runtime, clock, renew, locks, due, wakes_at, sleeps_for, wake, nudge }
+        Self {
+            runtime,
+            clock,
+            renew,
+            locks,
+            renewing: None,
+            due,
+            wakes_at,
+            sleeps_for,
+            wake,
+            nudge,
+        }
     }
 
     fn insert(&mut self, id: u64, due: Due, hold: Arc<Hold>) {
+        self.renewing.take_if(|(renewing, _)| *renewing == id);
         self.due.insert(id, Some(due.at));
-        self.locks.insert((due.at, id), (due.earliest, hold));
+        self.locks.insert((due.at, id), (due.earliest, due.if_slow, hold));
         // Sleeps do not advance while the system is suspended, so the current one may still have
         // its full length to run, whatever the clock says.
         if due.at < self.wakes_at || due.pause < self.sleeps_for {
@@ -163,22 +196,42 @@ impl RenewalQueue {
 
     fn take(&mut self, id: u64) -> Option<Arc<Hold>> {
         let at = self.due.get_mut(&id)?.take()?;
-        self.locks.remove(&(at, id)).map(|(_, hold)| hold)
+        self.locks.remove(&(at, id)).map(|(.., hold)| hold)
     }
 
     /// Takes the locks that are due, and fills their last batch with those due next.
     fn take_due(&mut self, now: Moment) -> Vec<Arc<Hold>> {
-        let mut taken = Vec::new();
+        let (mut taken, mut first) = (Vec::new(), None);
+        let is_stalled = self.renewing.is_some_and(|(_, since)| now.since(since) >= SLOW);
         while let Some(next) = self.locks.first_entry() {
-            let (&(at, id), &(earliest, _)) = (next.key(), next.get());
+            let (&(at, id), &(earliest, if_slow, _)) = (next.key(), next.get());
             let has_room = !taken.len().is_multiple_of(MAX_BATCH);
             if now < if has_room { earliest } else { at } {
                 break;
             }
             self.due.insert(id, None);
-            taken.push(next.remove().1);
+            self.renewing.get_or_insert((id, now));
+            first.get_or_insert(if_slow);
+            taken.push(next.remove().2);
+        }
+        let Some((first, hold)) = first.zip(taken.first()) else { return taken };
+        let is_slow = is_stalled || hold.bound.engine.latency.of_renewals() >= SLOW;
+        if first == IfSlow::JoinsRetries || is_slow && first != IfSlow::StaysApart {
+            self.take_along(first, now, &mut taken);
         }
         taken
+    }
+
+    /// Fills the last batch with locks that may join a renewal of the `first` kind.
+    fn take_along(&mut self, first: IfSlow, now: Moment, taken: &mut Vec<Arc<Hold>>) {
+        let joins = |other| match (first, other) {
+            (IfSlow::JoinsRenewals(_), IfSlow::JoinsRenewals(from)) => from <= now,
+            _ => other == first,
+        };
+        let room = taken.len().next_multiple_of(MAX_BATCH) - taken.len();
+        let next = self.locks.iter().take(2 * MAX_BATCH).filter(|(_, one)| joins(one.1));
+        let ids: Vec<_> = next.take(room).map(|((_, id), _)| *id).collect();
+        taken.extend(ids.into_iter().filter_map(|id| self.take(id)));
     }
 }
 

@@ -23,6 +23,8 @@ struct Simple {
     turn: Arc<tokio::sync::Mutex<()>>,
     is_dead: Arc<AtomicBool>,
     latency: Arc<Mutex<Duration>>,
+    /// If set, the store declares a pool, but its connection carries one request at a time.
+    pooled: Option<ProviderInfo>,
 }
 
 struct Reconnect<'a>(&'a AtomicBool);
@@ -40,7 +42,7 @@ impl Simple {
             let _on_drop = Reconnect(&self.is_dead);
             std::future::pending::<()>().await;
         }
-        drop(turn);
+        let _turn = self.pooled.is_some().then_some(turn);
         let (response, latency) = (request.await, *self.latency.lock().unwrap());
         sleep(latency).await;
         response
@@ -49,7 +51,7 @@ impl Simple {
 
 impl LockProvider for Simple {
     fn info(&self) -> &ProviderInfo {
-        self.memory.info()
+        self.pooled.as_ref().unwrap_or_else(|| self.memory.info())
     }
 
     fn lock(&self, claim: Claim) -> Arc<dyn Lock> {
@@ -108,6 +110,23 @@ async fn lock_is_kept_while_each_renewal_takes_a_third_of_the_ttl() {
         // There are 300 intervals, and a store that is known to be slow gets few retries.
         assert!(renewals < 600, "{renewals} renewals in 100 TTLs of {ttl:?}");
     }
+}
+
+/// One after another, their renewals would take three times the TTL.
+///
+/// Covers G6, T3.
+#[tokio::test(start_paused = true)]
+async fn locks_that_share_a_slow_connection_are_renewed_together() {
+    let pooled = Some(MemoryProvider::new().info().clone().with_max_requests(10));
+    let store = Simple { pooled, ..Simple::default() };
+    let (locks, mut guards) = (LockClient::new(store.clone()), Vec::new());
+    for key in 0..24 {
+        guards.push(locks.lock(key.to_string()).auto_renew().acquire().await.unwrap());
+        sleep(SECOND / 2).await;
+    }
+    *store.latency.lock().unwrap() = TTL / 8;
+    sleep(10 * TTL).await;
+    assert_eq!(guards.iter().filter(|guard| !guard.is_held()).count(), 0);
 }
 
 /// Covers G6, T3.

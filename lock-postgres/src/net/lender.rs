@@ -109,7 +109,7 @@ impl Lender {
         let is_exhausted = self.is_shared && self.pool.idle() == 0;
         tokio::select! {
             biased;
-            pooled = self.lend_pooled(purpose) => pooled,
+            pooled = self.silence.open_patiently(self.lend_pooled(purpose)) => pooled,
             returned = self.next_returned() => Ok(Lent::new(self, returned, purpose)),
             reserve = self.bypass_pool(purpose, is_exhausted) => Ok(Lent::new(self, reserve?, purpose)),
         }
@@ -132,12 +132,7 @@ impl Lender {
         let Ok(permit) = Arc::clone(&self.reserve_permits).acquire_owned().await else {
             return pending().await;
         };
-        let (began, opened) = (Instant::now(), Box::pin(self.open_reserve(permit)).await);
-        // On a slow link, connecting times out long before a pooled connection would fail.
-        if opened.is_err() && began.elapsed() >= RESPONSE_GRACE {
-            sleep(Silence::LONGEST_RESPONSE).await;
-        }
-        opened
+        Box::pin(self.silence.open_patiently(self.open_reserve(permit))).await
     }
 
     async fn open_reserve(&self, permit: OwnedSemaphorePermit) -> Result<Checkout> {

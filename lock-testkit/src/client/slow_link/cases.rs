@@ -92,6 +92,20 @@ pub(super) async fn latency_spikes_cost_no_lock(store: &Store) -> Verdict {
     survives(store, BEYOND_THE_TIMEOUT, shape).await
 }
 
+/// The link may be too slow to open another connection, so the locks have to share one.
+///
+/// Covers G6, T3.
+pub(super) async fn staggered_locks_survive_a_slow_link(store: &Store) -> Verdict {
+    let mut holder = Holder::new(store, BEYOND_THE_TIMEOUT, &[]).await?;
+    for number in 0..12 {
+        let lock = holder.locks.lock(format!("k{number}")).ttl(holder.ttl).wait_at_most(SOON);
+        holder.guards.push(lock.auto_renew().acquire().await.unwrap());
+        sleep(holder.ttl / 36).await;
+    }
+    holder.relay.shape(late_responses(ms(1_250)));
+    holder.keeps_its_locks().await
+}
+
 /// Waiting for a slow response must not keep a dead connection in use.
 ///
 /// Covers G3, R-10.

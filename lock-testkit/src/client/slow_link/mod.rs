@@ -74,6 +74,7 @@ macro_rules! __slow_link_cases {
                 responses_slower_than_a_node_timeout_cost_no_lock,
                 slow_requests_cost_no_lock,
                 latency_spikes_cost_no_lock,
+                staggered_locks_survive_a_slow_link,
                 cancellations_on_a_slow_link_cost_no_lock,
                 a_burst_on_a_narrow_link_costs_no_lock,
             }
