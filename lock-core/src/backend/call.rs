@@ -98,7 +98,14 @@ fn poll_caught<T>(
 
 /// Builds the error for a request that got no response. Its effect is unknown.
 pub(crate) fn timed_out(limit: Duration) -> Error {
-    Error::new(ErrorKind::Unavailable, format!("the backend did not respond within {limit:.1?}"))
+    Error::new(ErrorKind::Unavailable, format!("{TIMED_OUT} {limit:.1?}"))
+}
+
+const TIMED_OUT: &str = "the backend did not respond within";
+
+/// Returns whether [`timed_out`] has built this error.
+pub(crate) fn is_timed_out(error: &Error) -> bool {
+    error.to_string().starts_with(TIMED_OUT)
 }
 
 /// Checks that a tokio runtime is available. Call this before connecting, since drivers panic

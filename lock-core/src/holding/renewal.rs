@@ -8,7 +8,7 @@ use super::interval::After;
 use super::overdue::Unanswered;
 use super::state::{Failing, State};
 use super::validity::{Sent, Validity};
-use crate::backend::{Renewal, Verb};
+use crate::backend::{Renewal, Verb, is_timed_out};
 use crate::clock::Moment;
 use crate::error::{Effect, Error, Operation, Result};
 use crate::limiter::{Demand, Priority, rest_of};
@@ -218,6 +218,7 @@ impl Hold {
     /// Reports the failure of the renewal that `began` at this time. A failure leaves the outcome
     /// unknown and does not lose the lock (guarantee G3), unless it reaches the caller's limit.
     pub(super) fn record_failure(&self, error: Error, began: Moment) -> Error {
+        let is_timeout = is_timed_out(&error);
         let (cause, now) = (self.bound.explain(error, Operation::Renew), self.now());
         let mut state = self.state();
         if state.over.is_some() {
@@ -230,9 +231,13 @@ impl Hold {
             risk: AtRisk { failures: 0, cause: cause.clone() },
             since: began,
             longest_wait: Duration::ZERO,
+            telling: cause.clone(),
         });
         let failures = failing.risk.failures.saturating_add(1);
         failing.risk = AtRisk { failures, cause: cause.clone() };
+        if !is_timeout || now.since(began) >= failing.longest_wait {
+            failing.telling = cause.clone();
+        }
         failing.longest_wait = failing.longest_wait.max(now.since(began));
         let is_last = cold.renewals.max_failures.is_some_and(|max| failures >= max.get());
         let last = is_last.then(|| failing.cause(now));

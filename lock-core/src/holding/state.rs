@@ -92,20 +92,21 @@ pub(super) struct Failing {
     /// When the first of them began.
     pub(super) since: Moment,
     pub(super) longest_wait: Duration,
+    /// The last error, except for timeouts of the last retries, which are misleadingly short.
+    pub(super) telling: Error,
 }
 
 impl Failing {
-    /// Returns the last error, with a summary of the series. The last retries are the shortest, so
-    /// their timeouts alone would be misleading.
+    /// Returns why the renewals failed, with a summary of the series.
     pub(super) fn cause(&self, now: Moment) -> Error {
-        let Self { risk: AtRisk { failures, cause }, since, longest_wait } = self;
+        let Self { risk: AtRisk { failures, .. }, since, longest_wait, telling: cause } = self;
         if *failures == 1 {
             return cause.clone();
         }
         let time = now.since(*since);
         cause.clone().prefixed(format_args!(
             "{failures} renewals failed in {time:.1?}, and the longest wait was \
-             {longest_wait:.1?}; the last error"
+             {longest_wait:.1?}; the cause"
         ))
     }
 }

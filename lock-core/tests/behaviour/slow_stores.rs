@@ -185,6 +185,7 @@ async fn loss_is_final_and_describes_the_failed_renewals() {
     let cause = guard.lost().await.unwrap().cause().unwrap().to_string();
     let wait = cause.split("the longest wait was ").nth(1).and_then(|rest| rest.split_once("s;"));
     assert!(cause.contains(" renewals failed in "), "{cause}");
+    assert!(!cause.ends_with("ms"), "the shortest timeout is misleading: {cause}");
     assert!(wait.is_some_and(|(seconds, _)| seconds.parse::<f64>().unwrap() > 10.0), "{cause}");
     sleep(TTL).await;
     assert!(!guard.is_held());
