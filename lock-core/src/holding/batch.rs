@@ -42,7 +42,7 @@ async fn wait_for_ends(holds: &[Arc<Hold>]) {
 
 async fn request(holds: &[Arc<Hold>], mut report: impl FnMut(&Arc<Hold>, Outcome)) {
     let Some(urgent) = holds.iter().min_by_key(|hold| hold.stop_at()) else { return };
-    let engine = &urgent.bound.engine;
+    let (engine, began) = (&urgent.bound.engine, urgent.now());
     if engine.provider.as_renew_batch().is_none() {
         return holds.iter().for_each(|hold| report(hold, Outcome::Unconfirmed));
     }
@@ -73,14 +73,27 @@ async fn request(holds: &[Arc<Hold>], mut report: impl FnMut(&Arc<Hold>, Outcome
         sent = holds().map(|hold| hold.record_sent(hold.ttl())).collect();
         unanswered.run(send(Arc::clone(&engine.provider), Arc::clone(&claims)))
     };
-    let responses = engine.request_batch(&bounds, limit, request).await;
+    let settled = async {
+        for hold in holds() {
+            hold.wait_until_settled(began).await;
+        }
+    };
+    let responses = tokio::select! {
+        biased;
+        () = settled => None,
+        responses = engine.request_batch(&bounds, limit, request) => Some(responses),
+    };
+    let Some(responses) = responses else {
+        return members.into_iter().for_each(|(hold, _change)| report(hold, Outcome::Renewed));
+    };
     slot.record(&responses);
     unanswered.keep_waiting(holds().zip(sent.iter().copied()), |hold, grants, index| {
         let grant = grants.get(index).copied().flatten();
         grant.filter(|grant| grant.fencing == hold.grant.fencing).map(Renewal::Renewed)
     });
     for (index, ((hold, _change), sent)) in members.into_iter().zip(sent).enumerate() {
-        report(hold, apply(hold, sent, &responses, index));
+        let outcome = apply(hold, sent, &responses, index);
+        report(hold, if hold.is_settled_since(began) { Outcome::Renewed } else { outcome });
     }
 }
 

@@ -2,7 +2,8 @@
 //! (guarantee G6).
 //!
 //! The retry is sent beside such an *overdue* renewal, and the first success counts. A slow store
-//! and a dead connection look the same until one of the two responds.
+//! and a dead connection look the same until one of the two responds. The other is then dropped,
+//! because on a store with few connections it would hold up the renewals of other locks.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -156,7 +157,10 @@ impl Hold {
             let state = self.state();
             (state.validity, state.over.is_some())
         };
-        if is_over || !validity.is_extended_by(sent, engine.margins) {
+        if is_over
+            || self.is_settled_since(sent.at())
+            || !validity.is_extended_by(sent, engine.margins)
+        {
             return None;
         }
         let stop_at = validity.stop_at(engine.margins);
@@ -164,6 +168,22 @@ impl Hold {
         // If the store is known to be this slow, no retry could do better.
         let expected = sent.at().after(engine.latency.of_renewals().saturating_mul(3) / 2);
         Some(last_part.max(expected).min(stop_at).min(sent.at().after(longest)))
+    }
+
+    /// Returns whether an overdue renewal has succeeded since a retry `began`.
+    pub(super) fn is_settled_since(&self, began: Moment) -> bool {
+        self.state().cold.as_ref().is_some_and(|cold| began < cold.settled_at)
+    }
+
+    /// Waits until it has.
+    pub(super) async fn wait_until_settled(&self, began: Moment) {
+        loop {
+            let changed = self.changed.notified();
+            if self.is_settled_since(began) {
+                return;
+            }
+            changed.await;
+        }
     }
 
     /// Waits until the lock has no overdue renewal.

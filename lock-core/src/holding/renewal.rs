@@ -104,6 +104,7 @@ impl Hold {
         };
         let response = tokio::select! {
             biased;
+            () = self.wait_until_settled(began), if since.is_none() => return Ok(()),
             response = self.bound.request(Verb::Renew, limit, send) => response,
             () = over => return Err(self.lost_error()),
         };
@@ -169,6 +170,11 @@ impl Hold {
             is_extended = validity.deadline() > before;
         });
         if is_extended {
+            // After half of the lease, the retries are further along than a new renewal would be.
+            if now.since(sent.at()) < self.ttl().as_duration() / 2 {
+                self.state().cold.get_or_insert_default().settled_at = now;
+                self.changed.notify_waiters();
+            }
             self.record_success(sent);
         }
     }

@@ -79,6 +79,8 @@ pub(super) struct ColdState {
     pub(super) failing: Option<Failing>,
     /// How many renewals have timed out, but are still [waited for](super::overdue).
     pub(super) overdue: u32,
+    /// When one of those last succeeded, early enough to make the retries needless.
+    pub(super) settled_at: Moment,
     /// The next renewal skips batching, because batches are failing while single renewals succeed.
     pub(super) renews_alone: bool,
     /// Cancelled when the lock is lost. Created on first use.

@@ -203,10 +203,11 @@ impl Lender {
             waiters.retain(|waiter| !waiter.is_closed());
             waiters.push_back(sender);
         }
+        let mut returned = Returned { receiver: returned, lender: self };
         if let Some(reserve) = self.take_reserve() {
             return reserve;
         }
-        match returned.await {
+        match (&mut returned.receiver).await {
             Ok(checkout) => checkout,
             Err(_) => pending().await,
         }
@@ -229,6 +230,21 @@ impl Lender {
             && self.pool.idle() == 0
         {
             locked(&self.idle_reserve).push(checkout);
+        }
+    }
+}
+
+/// Receives a returned connection, and passes it on if its request has left by then.
+struct Returned<'a> {
+    receiver: oneshot::Receiver<Checkout>,
+    lender: &'a Lender,
+}
+
+impl Drop for Returned<'_> {
+    fn drop(&mut self) {
+        self.receiver.close();
+        if let Ok(checkout) = self.receiver.try_recv() {
+            self.lender.put_back(checkout);
         }
     }
 }
