@@ -364,9 +364,11 @@ mod tests {
         }
         assert!(limiter.slot(Priority::Other, LIMIT, &clock).await.is_err());
 
-        let mut requests = [Priority::Renewal(Moment::NEVER); 100];
-        requests[1] = Priority::Other;
-        assert_eq!(order(1, &requests).await[9], Priority::Other);
+        for other in [Priority::Other, Priority::Release] {
+            let mut requests = [Priority::Renewal(Moment::NEVER); 100];
+            requests[1] = other;
+            assert_eq!(order(1, &requests).await[9], other);
+        }
     }
 
     /// A burst of a thousand requests is delayed for as long as necessary, but none fails.

@@ -12,9 +12,9 @@ use crate::clock::Moment;
 /// so its slot is given to another request.
 pub(super) const ABANDON_AFTER_TIMEOUTS: u32 = 3;
 
-/// How often renewals may fill all slots before one other request gets its turn.
-/// Holders that cannot finish their work would otherwise keep the renewals coming for ever.
-const MAX_OVERTAKING_ROUNDS: usize = 8;
+/// After one renewal for each slot, but at least this many, one other request gets its turn.
+/// Holders that cannot finish their work or release would otherwise keep the renewals coming for ever.
+const MIN_OVERTAKING: usize = 8;
 
 /// The size of a full batch of acquisitions and releases. With larger ones, the client and the
 /// store would take turns instead of working in parallel.
@@ -78,7 +78,7 @@ pub(super) struct Shard {
     operations: usize,
     /// How many of the requests are neither renewals nor releases.
     others: usize,
-    /// How many renewals in a row have been admitted while one of those was waiting.
+    /// How many renewals in a row have been admitted while another request was waiting.
     overtaken: usize,
     usage: BTreeMap<Lane, Usage>,
     /// The requests that wait for a slot.
@@ -201,9 +201,9 @@ impl Shard {
 
     /// Finds the first waiting request, ignoring the queues of full lanes.
     fn next(&self) -> Option<(Option<Lane>, Position, Request)> {
-        if self.others == 0
-            && self.overtaken >= MAX_OVERTAKING_ROUNDS.saturating_mul(self.max)
-            && let Some((position, request)) = self.first_other()
+        if self.overtaken >= MIN_OVERTAKING.max(self.max)
+            && let Some((position, request)) = self.first_overtaken()
+            && (self.others == 0 || request.priority == Priority::Release)
         {
             return Some((None, position, request));
         }
@@ -216,8 +216,9 @@ impl Shard {
         heads.min_by_key(|(_, position, _)| *position)
     }
 
-    fn first_other(&self) -> Option<(Position, Request)> {
-        let mut others = self.queue.waiting.range((Priority::Other, 0)..);
+    /// Finds the first waiting request that is not a renewal.
+    fn first_overtaken(&self) -> Option<(Position, Request)> {
+        let mut others = self.queue.waiting.range((Priority::Release, 0)..);
         others.next().map(|(position, (request, _))| (*position, *request))
     }
 
@@ -280,8 +281,7 @@ impl Shard {
         self.in_flight.insert(entry, request);
         self.others += usize::from(request.priority == Priority::Other);
         self.overtaken = match request.priority {
-            Priority::Renewal(_) if self.first_other().is_some() => self.overtaken + 1,
-            Priority::Release => self.overtaken,
+            Priority::Renewal(_) if self.first_overtaken().is_some() => self.overtaken + 1,
             _ => 0,
         };
         self.operations += request.operations;
