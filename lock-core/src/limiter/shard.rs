@@ -13,7 +13,8 @@ use crate::clock::Moment;
 pub(super) const ABANDON_AFTER_TIMEOUTS: u32 = 3;
 
 /// After one renewal for each slot, but at least this many, one other request gets its turn.
-/// Holders that cannot finish their work or release would otherwise keep the renewals coming for ever.
+/// Holders that cannot finish their work or release would otherwise keep the renewals coming for
+/// ever.
 const MIN_OVERTAKING: usize = 8;
 
 /// The size of a full batch of acquisitions and releases. With larger ones, the client and the
