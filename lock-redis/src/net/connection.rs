@@ -90,6 +90,8 @@ struct State {
     /// The number of the attempt that is in use. Events carry their connection's generation, so a
     /// stale event cannot close a newer connection.
     generation: u64,
+    /// The latest generation that the driver has reported closed, perhaps before it was installed.
+    closed: u64,
     /// The current generation's connection, or `None` while connecting and after it has broken.
     opened: Option<Opened>,
     /// When the connection was opened.
@@ -192,6 +194,11 @@ impl Connection {
     /// Returns the database of the most recent connection, if its server was checked.
     pub(crate) fn database(&self) -> Option<Database> {
         self.slot.lock().database.clone()
+    }
+
+    /// Whether the connection is open, as far as the driver has reported.
+    pub(crate) fn is_open(&self) -> bool {
+        self.slot.opened().is_some()
     }
 
     /// Whether a request sent now is likely to get a quick response.
@@ -336,9 +343,14 @@ fn needs_reconnect(error: &RedisError) -> bool {
 
 impl Settings {
     /// Puts a new connection to use, unless its generation is no longer current.
+    ///
+    /// A subscription that has already closed is left out, since no request would ever reveal that.
     fn install(&self, slot: &Arc<Slot>, generation: u64, opened: Opened) {
         let (mut is_other, mut found_silent) = (false, None);
         slot.change(generation, |state| {
+            if self.listener.is_some() && state.closed == generation {
+                return;
+            }
             (is_other, found_silent) = (state.open(opened), state.found_silent.take());
             state.watched = self.listener.as_ref().map(|listener| {
                 RuntimeWatch::begin(Arc::downgrade(slot), generation, Arc::clone(listener))
@@ -367,7 +379,10 @@ impl Settings {
             if push.kind == PushKind::Disconnection
                 && let Some(slot) = slot.upgrade()
             {
-                slot.discard(generation);
+                slot.change(generation, |state| {
+                    state.closed = generation;
+                    state.discard();
+                });
             }
             if let Some(listener) = &listener {
                 listener.on_push(push);

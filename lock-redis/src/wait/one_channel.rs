@@ -65,7 +65,12 @@ impl Channel for OneChannel {
 
     async fn subscribe(&self, id: WaiterId, _: &Keys) -> Result<Subscription> {
         self.connection.connect().await?;
-        Ok(self.inbox.waiters.add(id, None))
+        let subscription = self.inbox.waiters.add(id, None);
+        // A disconnection ends only the subscriptions that have been added by then.
+        if !self.connection.is_open() {
+            self.inbox.waiters.end();
+        }
+        Ok(subscription)
     }
 
     fn follow(&self, id: WaiterId, keys: &Keys, command: Cmd) {

@@ -48,6 +48,29 @@ async fn cluster_waiter_resubscribes_with_the_new_password() {
     waiter_resubscribes(cluster.config(), &cluster.servers, "PUBSUB SHARDCHANNELS").await;
 }
 
+/// The runtime has one thread, so the driver reads the confirmation and the end of the stream before
+/// the waiter sees either.
+#[tokio::test]
+async fn waiter_resubscribes_if_its_connection_closes_at_once() {
+    let server = Server::acl();
+    let config = server.config().prefix("app:");
+    let holder = client(config.clone()).await;
+    let guard = holder.lock("k").ttl(Duration::from_secs(600)).acquire().await.unwrap();
+    let waiter = tokio::spawn(client(config).await.lock("k").wait_forever().acquire());
+    let is_subscribed = || server.command("PUBSUB CHANNELS").contains("app:");
+    soon(async {
+        while !is_subscribed() {
+            tokio::task::yield_now().await;
+        }
+    })
+    .await;
+    server.command("CLIENT KILL TYPE pubsub");
+    assert!(!is_subscribed());
+    until(is_subscribed).await;
+    released(guard).await;
+    released(soon(waiter).await.unwrap().unwrap()).await;
+}
+
 /// A driver that cannot refresh its slot map keeps trying, and fails one queued request after every
 /// six rounds of logins.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
