@@ -70,7 +70,10 @@ impl Acquisition {
             Outcome::Confirmed(BatchResponse::Held(busy)) => Ok(Attempt::Held(busy)),
             Outcome::Failed(error) => Err(error),
             Outcome::Confirmed(BatchResponse::Released) | Outcome::Unconfirmed => {
-                self.held_up_since = Some(since);
+                // Sending the batch did not start a second grace period.
+                let is_bounded = matches!(self.settings.wait, Wait::AtMost(_));
+                let latest = if is_bounded { self.schedule.deadline.max(now) } else { since };
+                self.held_up_since = Some(since.min(latest));
                 return None;
             }
         };
