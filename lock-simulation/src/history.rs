@@ -22,7 +22,7 @@ pub(crate) struct History {
     pub(crate) counts: Vec<Count>,
     pub(crate) hits: Vec<Hit>,
     /// The times at which an operator asked to revoke an owner's grant.
-    pub(crate) revocations: Vec<(OwnerFingerprint, Time)>,
+    pub(crate) revocations: Vec<Revocation>,
     /// What the store held for each key in use, once a second.
     pub(crate) audits: BTreeMap<String, Vec<(Time, Vec<Stored>)>>,
     /// The process that generated each owner token, and when.
@@ -89,6 +89,15 @@ pub(crate) struct Hold {
     pub(crate) loss: Option<(Time, String)>,
     /// Whether the reason was the store's response, at a time when the lease was still valid.
     pub(crate) was_refused: bool,
+}
+
+/// An operator's request to revoke the token that a holder was seen with.
+#[derive(Debug)]
+pub(crate) struct Revocation {
+    pub(crate) at: Time,
+    pub(crate) key: String,
+    pub(crate) owner: OwnerFingerprint,
+    pub(crate) token: FencingToken,
 }
 
 #[derive(Debug)]

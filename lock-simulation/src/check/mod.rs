@@ -131,7 +131,9 @@ impl<'a> Facts<'a> {
 
     /// Whether an operator had asked to revoke a hold by a time.
     fn was_revoked(self, hold: &Hold, by: Time) -> bool {
-        self.history.revocations.iter().any(|(owner, at)| *owner == hold.owner && *at <= by)
+        let mut asked = self.history.revocations.iter().filter(|one| one.at <= by);
+        // On a quorum, a holder's token can change, and two readers can have the same one.
+        asked.any(|one| one.owner == hold.owner || (&one.key, one.token) == (&hold.key, hold.token))
     }
 
     /// Whether the store may have dropped a lease early, which its holder cannot know at once.

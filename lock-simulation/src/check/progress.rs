@@ -115,7 +115,8 @@ fn answered(facts: Facts<'_>, call: &Call) -> Option<Violation> {
     let tries = match call.kind {
         // An operation on a register starts again after each race that it loses, and backs off.
         _ if matches!(facts.setup.store, Store::Register(_)) => {
-            6 + backlog(facts, process, &call.keys[0], &call.period())
+            let (key, period) = (&call.keys[0], call.period());
+            6 + backlog(facts, process, key, &period) + joint_writes(facts, process, key, &period)
         }
         // A quorum may have to raise its token, and repeats a split vote for most of a second.
         _ if facts.setup.nodes() > 1 => 8,
@@ -127,6 +128,20 @@ fn answered(facts: Facts<'_>, call: &Call) -> Option<Violation> {
         || is_overloaded(facts, process, &(call.began.saturating_sub(5 * SECOND)..=at))
         || facts.setup.operation(process) * tries >= limit.mul_f64(0.98);
     (!is_admitted).then_some(violation)
+}
+
+/// Returns how often other readers or permit holders write a key's record in a period. Without
+/// `update_exclusive`, each of those writes can cost a process a race.
+fn joint_writes(facts: Facts<'_>, process: usize, key: &str, period: &Period) -> u32 {
+    let is_racy = matches!(facts.setup.store, Store::Register(setup) if !setup.exclusive);
+    let rivals = facts.history.holds.iter().filter(|hold| {
+        is_racy
+            && hold.mode != Mode::Exclusive
+            && hold.process != process
+            && hold.key == key
+            && meet(&(hold.received..=hold.ended), period)
+    });
+    2 * u32::try_from(rivals.count()).unwrap()
 }
 
 fn deadline(facts: Facts<'_>, call: &Call) -> Option<Violation> {
@@ -218,7 +233,10 @@ fn freed(facts: Facts<'_>, key: &str, at: Time, lease: &Stored) -> Option<Violat
     });
     let end = |call: &Call| call.ended.filter(|_| call.kind == CallKind::Use).unwrap_or(Time::MAX);
     let ended = uses.map(end).max()?;
-    let queued = || facts.setup.operation(process) * backlog(facts, process, key, &(ended..=at));
+    let queued = || {
+        let races = joint_writes(facts, process, key, &(ended..=at));
+        facts.setup.operation(process) * (backlog(facts, process, key, &(ended..=at)) + races)
+    };
     let took = at.saturating_sub(ended);
     if took < reaction_time(facts) || took < reaction_time(facts) + queued() {
         return None;

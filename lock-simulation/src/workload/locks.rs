@@ -8,7 +8,7 @@ use lock_recipes::LockSet;
 
 use super::App;
 use super::holder::{Holder, stored_for};
-use crate::history::{CallKind, Count};
+use crate::history::{CallKind, Count, Revocation};
 use crate::scenario::{Ending, Extra, LockUse, Millis, Mode, Order, Wait, ms};
 
 pub(crate) fn key_name(key: u32) -> String {
@@ -113,7 +113,8 @@ impl App {
         let Some(holder) = occupancy.holder() else { return };
         let Some(token) = holder.fencing() else { return };
         self.world().count("revocation");
-        self.world().history().revocations.push((holder.owner(), self.world().now()));
+        let (at, owner) = (self.world().now(), holder.owner());
+        self.world().history().revocations.push(Revocation { at, key: key.clone(), owner, token });
         self.call(CallKind::Recipe, vec![key.clone()], self.locks.revoke(&*key, token)).await;
     }
 }
