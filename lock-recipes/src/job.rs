@@ -248,6 +248,8 @@ impl Job {
                 Err(error) => return Err(error.into()),
             }
         }
+        // After a pause of this process, another may have done the work since the marker was read.
+        lease.check(Duration::ZERO)?;
         let Some(work) = call.work.take() else { return Ok(Some(Skipped::DoneAlready)) };
         let began = *call.began.insert(clock.now());
         let output = tokio::select! {

@@ -180,6 +180,8 @@ impl Once {
         let (marker, mut success) = (self.marker(key), Success::none());
         let running = lock.no_wait().run(async |lease| {
             let is_done = marker.exists().await?;
+            // After a pause of this process, another may have done the work since that response.
+            lease.check(Duration::ZERO)?;
             let Some(work) = work.take_if(|_| !is_done) else {
                 return Ok(Some(Skipped::DoneAlready));
             };

@@ -122,7 +122,7 @@ impl Server<'_> {
         F: Future<Output = Result<T, E>>,
         E: Display,
     {
-        if self.shutdown.is_cancelled() {
+        if self.shutdown.is_cancelled() || !run.lease.is_held() {
             return Ending::NotStarted;
         }
         let work = async { work(run).await.map(drop).map_err(|error| format!("{error:#}")) };
