@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::pin::pin;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -41,6 +41,8 @@ pub(crate) struct Coordinator {
     campaign: Mutex<Campaign<Error>>,
     /// The holder each node reported in its last rejection, by node index.
     holders: Mutex<BTreeMap<usize, Busy>>,
+    /// The longest TTL that a renewal has asked for, in milliseconds.
+    longest_renewal: AtomicU64,
     /// The number of running listeners.
     listeners: AtomicUsize,
     /// Notified whenever a listener processes a response or exits.
@@ -110,8 +112,17 @@ impl Drop for OrphanGuard {
 impl Coordinator {
     pub(crate) fn new(members: Arc<Members>, claim: Claim) -> Arc<Self> {
         let campaign = Mutex::new(members.campaign(&claim));
-        let (holders, listeners, progress, user) = Default::default();
-        Arc::new(Self { members, claim, campaign, holders, listeners, progress, user })
+        let (holders, longest_renewal, listeners, progress, user) = Default::default();
+        Arc::new(Self {
+            members,
+            claim,
+            campaign,
+            holders,
+            longest_renewal,
+            listeners,
+            progress,
+            user,
+        })
     }
 
     pub(crate) fn campaign(&self) -> MutexGuard<'_, Campaign<Error>> {
@@ -178,11 +189,16 @@ impl Coordinator {
         self.progress.notified()
     }
 
+    pub(crate) fn record_renewal(&self, ttl: Ttl) {
+        self.longest_renewal.fetch_max(ttl.as_millis(), Ordering::Relaxed);
+    }
+
     /// Retries unconfirmed releases with exponential backoff for up to one TTL, by which time the
     /// lease has expired.
     async fn release_again(self: &Arc<Self>, mut responses: Replies) {
         let Members { clock, node_timeout, .. } = &*self.members;
-        let give_up = clock.now().after(self.claim.ttl().as_duration());
+        let renewed = Duration::from_millis(self.longest_renewal.load(Ordering::Relaxed));
+        let give_up = clock.now().after(self.claim.ttl().as_duration().max(renewed));
         let mut pause = *node_timeout;
         while self.campaign().has_unreleased_grants() && clock.now() < give_up {
             clock.sleep_until(clock.now().after(pause).min(give_up)).await;

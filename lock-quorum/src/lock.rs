@@ -161,6 +161,7 @@ impl Lock for QuorumLock {
 
     async fn renew(&self, ttl: Ttl) -> Result<Renewal> {
         let Coordinator { members, claim, .. } = &*self.coordinator;
+        self.coordinator.record_renewal(ttl);
         // An overdue renewal may be waiting on dead connections, so its retry must not wait for it.
         let _serial = match self.serial.try_lock() {
             Ok(serial) => serial,
