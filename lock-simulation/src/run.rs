@@ -112,7 +112,13 @@ async fn simulate(scenario: Scenario, is_traced: bool) -> History {
         biased;
         () = finish => {}
         () = audit(&world, calm + PATIENCE) => {
-            world.history().leftovers.push("an application never finished".into());
+            // On a link that is too slow for the request timeout, an unlimited wait may not end.
+            let is_slow = |process| scenario.setup.operation(process) >= ms(2_000);
+            let mut history = world.history();
+            let mut open = history.calls.iter().filter(|call| call.ended.is_none()).peekable();
+            if open.peek().is_none() || open.any(|call| !is_slow(call.process)) {
+                history.leftovers.push("an application never finished".into());
+            }
         }
     }
     drop(tasks);
