@@ -58,9 +58,13 @@ pub fn identify(
     let Some((chain, key)) = client else { return Ok(builder.with_no_client_auth()) };
     let key = PrivateKeyDer::from_pem_slice(key).map_err(|error| invalid_pem("key", &error))?;
     builder.with_client_auth_cert(certificates("cert", chain)?, key).map_err(|error| {
-        let message = match error.to_string().contains("UnsupportedCertVersion") {
-            true => "the certificate in `cert` is X.509 version 1; reissue it with extensions",
-            false => "`cert` must contain a certificate in PEM that matches `key`",
+        let cause = error.to_string();
+        let message = if cause.contains("UnsupportedCertVersion") {
+            "the certificate in `cert` is X.509 version 1; reissue it with extensions"
+        } else if cause.contains("failed to parse private key") {
+            "the type of `key` is not supported; use RSA, Ed25519, or the curve P-256 or P-384"
+        } else {
+            "`cert` must contain a certificate in PEM that matches `key`"
         };
         Error::misconfigured(message).with_source(error)
     })

@@ -2,19 +2,12 @@
 
 use std::fmt;
 use std::path::Path;
-use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::task::JoinHandle;
-use tokio::time::Instant;
-use tokio::time::error::Elapsed;
-
-use super::errors::unavailable;
+use super::calls::Callback;
 use super::provider_url::ProviderUrl;
 use super::url_file::UrlFile;
-use crate::error::Result;
-use crate::mutex::lock;
 
 /// A user name and password. `Debug` shows neither.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -65,16 +58,14 @@ impl CredentialRequest {
         &self.server
     }
 
-    /// Returns `true` if the previous login failed, so that a cached secret should be refreshed.
+    /// Returns `true` if the previous login failed or a request was denied, so that a cached secret
+    /// should be refreshed.
     ///
     /// While the server is unreachable, this is `true` at most every five seconds.
     pub fn after_rejection(&self) -> bool {
         self.after_rejection
     }
 }
-
-type Fetch = Pin<Box<dyn Future<Output = Option<Credentials>> + Send>>;
-type Callback = Arc<dyn Fn(CredentialRequest) -> Fetch + Send + Sync>;
 
 /// Supplies the credentials for each new connection, for example from Vault or as an IAM token.
 ///
@@ -105,7 +96,7 @@ pub struct CredentialSource {
 }
 
 #[derive(Clone)]
-enum Origin {
+pub(super) enum Origin {
     Callback(Callback),
     File(UrlFile),
 }
@@ -120,13 +111,15 @@ impl CredentialSource {
 
     /// Creates a source that calls `callback` for each new connection.
     ///
-    /// Each call runs in its own task, and calls may overlap. If fetching a secret is slow or
-    /// rate-limited, cache it, and refresh it
+    /// Each call runs in its own task. Connections that open at the same time share one call, and
+    /// after a failure to connect, its result is reused for two seconds. If fetching a secret is
+    /// slow or rate-limited, cache it, and refresh it
     /// [after a rejection](CredentialRequest::after_rejection).
     ///
-    /// If the callback fails, panics or times out, so does the connection attempt, with
-    /// [`Unavailable`](crate::ErrorKind::Unavailable). The callback's error is dropped because it
-    /// may quote a secret, so log what you need inside the callback.
+    /// If the callback fails, panics or takes more than a second, the client tries the last
+    /// credentials that worked. Without any, it waits for the [timeout](Self::with_timeout), and
+    /// fails with [`Unavailable`](crate::ErrorKind::Unavailable). The callback's error is dropped
+    /// because it may quote a secret, so log what you need inside the callback.
     pub fn from_fn<F, E>(callback: impl Fn(CredentialRequest) -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = Result<Credentials, E>> + Send + 'static,
@@ -176,65 +169,20 @@ impl CredentialSource {
         matches!(self.origin, Origin::Callback(_))
     }
 
+    /// Returns how long the source may take, which a store adds to its timeout for connecting.
+    pub fn timeout(&self) -> Duration {
+        if self.is_callback() { self.timeout } else { Duration::ZERO }
+    }
+
+    pub(super) fn origin(&self) -> &Origin {
+        &self.origin
+    }
+
     /// Returns whether a URL file has credentials other than `known`. A callback is not asked,
     /// because that may be expensive.
     pub(super) fn has_changed(&self, known: Option<&Credentials>) -> bool {
         let Origin::File(file) = &self.origin else { return false };
         file.try_read().is_ok_and(|credentials| known != Some(&credentials))
-    }
-
-    /// Returns fresh credentials, or `None` to keep using the previous ones.
-    pub(super) async fn fetch(
-        &self,
-        request: CredentialRequest,
-        abandoned: &Abandoned,
-    ) -> Result<Option<Credentials>> {
-        let (callback, timeout) = match &self.origin {
-            Origin::Callback(callback) => (Arc::clone(callback), self.timeout),
-            Origin::File(file) => {
-                return Ok(request.after_rejection.then(|| file.read()).flatten());
-            }
-        };
-        // Older credentials may have expired.
-        let is_recent = |call: &Call| call.began.elapsed() < timeout.saturating_mul(2);
-        let earlier = lock(abandoned).take().filter(is_recent);
-        let call = earlier.unwrap_or_else(|| {
-            let fetch = tokio::time::timeout(timeout, async move { callback(request).await });
-            Call { began: Instant::now(), task: tokio::spawn(fetch) }
-        });
-        let mut awaited = Awaited { call: None, abandoned };
-        let outcome = (&mut awaited.call.insert(call).task).await;
-        awaited.call = None;
-        let problem = match outcome {
-            Ok(Ok(Some(credentials))) => return Ok(Some(credentials)),
-            Ok(Ok(None)) => "returned an error".into(),
-            Ok(Err(_)) => format!("took longer than {timeout:?}"),
-            Err(error) if error.is_panic() => "panicked".into(),
-            Err(_) => "was aborted".into(),
-        };
-        Err(unavailable(format!("the credential callback {problem}")))
-    }
-}
-
-/// A call whose request has timed out. The next connection takes it over, because a callback that
-/// is slower than a request would otherwise never deliver.
-pub(super) type Abandoned = Mutex<Option<Call>>;
-
-pub(super) struct Call {
-    began: Instant,
-    task: JoinHandle<Result<Option<Credentials>, Elapsed>>,
-}
-
-struct Awaited<'a> {
-    call: Option<Call>,
-    abandoned: &'a Abandoned,
-}
-
-impl Drop for Awaited<'_> {
-    fn drop(&mut self) {
-        if let Some(call) = self.call.take() {
-            lock(self.abandoned).get_or_insert(call);
-        }
     }
 }
 

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::credentials::Abandoned;
+use super::calls::{Call, Callback, Calls};
+use super::credentials::Origin;
 use super::errors::unavailable;
 use super::{Certificates, CredentialRequest, CredentialSource, Credentials, TlsFiles};
 use crate::error::{Effect, Error, Result};
@@ -20,11 +21,27 @@ const RETRY_INTERVAL_AFTER_GRACE: Duration = Duration::from_secs(2);
 /// The interval between rereads of the credential source while connecting fails in other ways.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
+/// For how long a callback's result is reused while connecting fails.
+const REUSE_AFTER_FAILURE: Duration = Duration::from_secs(2);
+
+/// The shortest interval between two calls to a callback because of denied requests.
+const DENIAL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long to wait for a callback if there are credentials that have worked.
+const PATIENCE: Duration = Duration::from_secs(1);
+
 /// What one connection attempt logs in with.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug)]
 pub struct Secrets {
     credentials: Credentials,
     certificates: Arc<Certificates>,
+    obtained: Instant,
+}
+
+impl PartialEq for Secrets {
+    fn eq(&self, other: &Self) -> bool {
+        self.credentials == other.credentials && self.certificates == other.certificates
+    }
 }
 
 impl Secrets {
@@ -56,15 +73,19 @@ impl Secrets {
 /// | after that, until a login works | the store's own | one every two seconds |
 ///
 /// Between those logins, `open` fails without contacting the server, unless the URL file has
-/// changed. A failing callback is handled like a rejected login. While connecting fails for other
-/// reasons, the source is reread every five seconds, in case that failure hides a rejection.
+/// changed. While connecting fails for other reasons, the source is reread every five seconds, in
+/// case that failure hides a rejection. If a callback fails or hangs, `open` tries the last
+/// credentials that worked.
+///
+/// A user can also lose its permissions while its connections stay open. Pass the error of every
+/// denied request to [`after_denial`](Self::after_denial).
 ///
 /// See the [module documentation](super) for an example.
 pub struct Login {
     server: Arc<str>,
     configured: Credentials,
     source: Option<CredentialSource>,
-    abandoned: Abandoned,
+    calls: Calls,
     files: TlsFiles,
     state: Mutex<State>,
 }
@@ -73,6 +94,10 @@ pub struct Login {
 struct State {
     /// The credentials that the source returned last.
     credentials: Option<Credentials>,
+    /// The credentials of the last login that the server accepted.
+    accepted: Option<Credentials>,
+    /// Whether the callback failed when it was last asked.
+    is_source_failing: bool,
     certificates: Option<Arc<Certificates>>,
     has_worked: bool,
     /// Whether the last attempt failed in a way that may hide a rejection. A driver that tries
@@ -99,15 +124,8 @@ impl Login {
     /// Creates the login for `server`, which is passed to callbacks as
     /// [`CredentialRequest::server`].
     pub fn new(server: impl Into<String>, credentials: Credentials) -> Self {
-        let (source, abandoned, files, state) = Default::default();
-        Self {
-            server: server.into().into(),
-            configured: credentials,
-            source,
-            abandoned,
-            files,
-            state,
-        }
+        let (source, calls, files, state) = Default::default();
+        Self { server: server.into().into(), configured: credentials, source, calls, files, state }
     }
 
     /// Sets the source whose credentials take precedence over the configured ones.
@@ -144,21 +162,58 @@ impl Login {
     {
         let is_retry = self.admit()?;
         let refresh = is_retry || self.is_refresh_due();
-        let secrets = self.secrets(refresh).await.map_err(|error| self.reject(error))?;
+        let mut secrets = self.secrets(refresh).await.map_err(|error| self.reject(error))?;
         let mut result = connect(secrets.clone()).await;
         match result.as_ref().err().map(is_rejection) {
             Some(true) if !refresh => {
-                let fresh = self.secrets(true).await.map_err(|error| self.reject(error))?;
+                // Another connection may have asked for new credentials in the meantime.
+                let fetched =
+                    self.fetch(true, Some(secrets.obtained.elapsed()), Duration::MAX).await;
+                let fresh = fetched.and_then(|fetched| self.with_certificates(fetched, true));
+                let fresh = fresh.map_err(|error| self.reject(error))?;
                 if fresh != secrets {
-                    result = connect(fresh).await;
+                    secrets = fresh;
+                    result = connect(secrets.clone()).await;
                 }
             }
             // With TLS 1.3, a rejected client certificate can look like a reset connection.
             Some(false) => drop(self.certificates(true)),
             _ => {}
         }
-        self.state().may_be_rejected = result.as_ref().is_err_and(|error| !is_rejection(error));
+        self.record(secrets, result.as_ref().err());
         self.observe(result)
+    }
+
+    /// Handles the error of a request on a connection that logged in with `used`.
+    ///
+    /// If the request was [denied](Error::is_denied), this asks the source again, and calls a
+    /// callback at most once a second. If the source has other credentials by now, the result is a
+    /// [disconnected](Error::is_disconnected) error. The store should then close the connection,
+    /// and the client resends the request. Otherwise the result is `error`.
+    pub async fn after_denial(&self, used: &Secrets, error: Error) -> Error {
+        let Some(source) = self.source.as_ref().filter(|_| error.is_denied()) else { return error };
+        let fetched = match source.origin() {
+            Origin::File(file) => file.try_read().ok(),
+            Origin::Callback(callback) => {
+                let call = self.call((callback, source.timeout()), true, Some(DENIAL_INTERVAL));
+                // Some callbacks return another token each time, so an older one proves nothing.
+                call.wait(PATIENCE).await.ok().filter(|_| call.began > used.obtained)
+            }
+        };
+        if fetched.is_none() || self.remember(fetched) == used.credentials {
+            return error;
+        }
+        tracing::info!(server = %self.server, "reconnecting with new credentials after a denial");
+        let replaced = unavailable("a request was denied, and the credentials have changed");
+        replaced.with_effect(error.effect()).with_disconnected(true).with_source(error)
+    }
+
+    fn record(&self, secrets: Secrets, error: Option<&Error>) {
+        let mut state = self.state();
+        state.may_be_rejected = error.is_some_and(|error| !is_rejection(error));
+        if error.is_none() {
+            state.accepted = Some(secrets.credentials);
+        }
     }
 
     /// Applies the grace period to the result of a login that [`open`](Self::open) cannot perform,
@@ -211,17 +266,67 @@ impl Login {
         is_due
     }
 
+    /// Returns the secrets for a first attempt.
     async fn secrets(&self, after_rejection: bool) -> Result<Secrets> {
-        let request = CredentialRequest { server: Arc::clone(&self.server), after_rejection };
-        let fetched = match &self.source {
-            Some(source) => source.fetch(request, &self.abandoned).await?,
-            None => None,
+        let (accepted, has_failed) = {
+            let state = self.state();
+            (state.accepted.clone(), state.may_be_rejected)
         };
-        let certificates = self.certificates(after_rejection)?;
+        let max_age = has_failed.then_some(REUSE_AFTER_FAILURE);
+        let patience = if accepted.is_some() { PATIENCE } else { Duration::MAX };
+        let fetched = self.fetch(after_rejection, max_age, patience).await;
+        let was_failing = std::mem::replace(&mut self.state().is_source_failing, fetched.is_err());
+        let credentials = match (fetched, accepted) {
+            (Err(error), Some(accepted)) => {
+                if !was_failing {
+                    let server = &self.server;
+                    tracing::warn!(%server, %error, "using the last credentials that worked");
+                }
+                accepted
+            }
+            (fetched, _) => fetched?,
+        };
+        self.with_certificates(credentials, after_rejection)
+    }
+
+    /// Asks the source. A callback's result may be up to `max_age` old.
+    async fn fetch(
+        &self,
+        after_rejection: bool,
+        max_age: Option<Duration>,
+        patience: Duration,
+    ) -> Result<Credentials> {
+        let Some(source) = &self.source else { return Ok(self.configured.clone()) };
+        let fetched = match source.origin() {
+            Origin::File(file) => after_rejection.then(|| file.read()).flatten(),
+            Origin::Callback(callback) => {
+                let call = self.call((callback, source.timeout()), after_rejection, max_age);
+                Some(call.wait(patience).await?)
+            }
+        };
+        Ok(self.remember(fetched))
+    }
+
+    fn call(
+        &self,
+        callback: (&Callback, Duration),
+        after_rejection: bool,
+        max_age: Option<Duration>,
+    ) -> Arc<Call> {
+        let request = CredentialRequest { server: Arc::clone(&self.server), after_rejection };
+        self.calls.join(callback, request, max_age)
+    }
+
+    /// Notes what the source has returned, if anything, and returns the current credentials.
+    fn remember(&self, fetched: Option<Credentials>) -> Credentials {
         let mut state = self.state();
         state.credentials = fetched.or(state.credentials.take());
-        let credentials = state.credentials.clone().unwrap_or_default().or(&self.configured);
-        Ok(Secrets { credentials, certificates })
+        state.credentials.clone().unwrap_or_default().or(&self.configured)
+    }
+
+    fn with_certificates(&self, credentials: Credentials, reread: bool) -> Result<Secrets> {
+        let certificates = self.certificates(reread)?;
+        Ok(Secrets { credentials, certificates, obtained: Instant::now() })
     }
 
     fn certificates(&self, reread: bool) -> Result<Arc<Certificates>> {

@@ -32,6 +32,7 @@
 //!
 //! [`ProviderUrl::connection_options`]: crate::backend::ProviderUrl::connection_options
 
+mod calls;
 mod credentials;
 mod errors;
 mod login;

@@ -11,6 +11,14 @@ use crate::text::read_text;
 /// Options that select the server in place of the URL's host.
 const ADDRESS_OPTIONS: [&str; 5] = ["host", "hostaddr", "port", "socket", "unix_socket"];
 
+/// Schemes that mean the same, with their default port.
+const SYNONYMS: [(&[&str], u16); 4] = [
+    (&["postgres", "postgresql"], 5432),
+    (&["mysql", "mariadb"], 3306),
+    (&["redis"], 6379),
+    (&["rediss"], 6379),
+];
+
 #[derive(Clone)]
 pub(super) struct UrlFile {
     path: PathBuf,
@@ -66,9 +74,17 @@ fn is_same_server(running: &ProviderUrl, new: &ProviderUrl) -> bool {
     let has_address = !running.hosts().is_empty() || options(running).iter().any(Option::is_some);
     // The path is usually a database, but can also be a socket or a Sentinel service.
     let path_is_address = !has_address || running.scheme().contains("sentinel");
-    running.scheme() == new.scheme()
+    let synonyms = SYNONYMS.iter().find(|(schemes, _)| schemes.contains(&running.scheme()));
+    // The option `port` replaces the default.
+    let default = synonyms.filter(|_| running.option("port").is_none()).map(|(_, port)| *port);
+    let is_listed = |(host, port): &(String, Option<u16>)| {
+        let mut same = new.hosts().iter().filter(|(other, _)| other.eq_ignore_ascii_case(host));
+        same.any(|(_, other)| other.or(default) == port.or(default))
+    };
+    (running.scheme() == new.scheme()
+        || synonyms.is_some_and(|(schemes, _)| schemes.contains(&new.scheme())))
         && running.hosts().is_empty() == new.hosts().is_empty()
-        && running.hosts().iter().all(|host| new.hosts().contains(host))
+        && running.hosts().iter().all(is_listed)
         && options(running) == options(new)
         && (!path_is_address || running.path() == new.path())
 }
@@ -84,6 +100,9 @@ mod tests {
             ("s://a:old@h", "s://h?username=b&password=new", true),
             ("s://a:old@h,i", "s://b:new@j,i,h", true),
             ("s://a:old@/db?socket=/s", "s://b:new@/other?socket=/s", true),
+            ("postgres://a:old@h/db", "postgresql://b:new@H:5432/db", true),
+            ("postgres://a:old@h?port=1", "postgres://b:new@h:5432?port=1", false),
+            ("postgres://a:old@h", "mysql://b:new@h", false),
             ("s://a:old@h", "s://b:new@i", false),
             ("s://a:old@h:1", "s://b:new@h:2", false),
             ("s://a:old@h", "s://b:new@h?port=2", false),

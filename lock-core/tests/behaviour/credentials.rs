@@ -1,12 +1,13 @@
 //! Rotating passwords and certificates, against a simulated server.
 
+use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use lock_core::backend::{
     Attempt, Claim, ProviderFactory, ProviderInfo, ProviderUrl, Release, Renewal, Ttl, async_trait,
 };
-use lock_core::connection::{CredentialSource, Credentials, Login, TlsFiles};
+use lock_core::connection::{CredentialSource, Credentials, Login, Secrets, TlsFiles};
 use lock_core::registry::{LocksConfig, ProviderRegistry};
 use lock_core::{Capabilities, Error, ErrorKind, Lock, LockClient, LockProvider, Result};
 use lock_memory::MemoryProvider;
@@ -240,6 +241,87 @@ async fn source_is_reread_now_and_then_while_a_failure_may_hide_a_rejection() {
         sleep(Duration::from_secs(1)).await;
     }
     assert_eq!(*refreshes.lock().unwrap(), [1, 6, 11]);
+}
+
+/// Returns a login whose callback gets the number of its call, and the count of calls.
+fn counted<F>(callback: impl Fn(u32) -> F + Send + Sync + 'static) -> (Arc<Login>, Arc<AtomicU32>)
+where
+    F: Future<Output = Result<Credentials, ()>> + Send + 'static,
+{
+    let calls = Arc::new(AtomicU32::new(0));
+    let count = Arc::clone(&calls);
+    let source = CredentialSource::from_fn(move |_| callback(count.fetch_add(1, SeqCst)));
+    (Arc::new(Login::new("h:1", Credentials::default()).with_source(Some(source))), calls)
+}
+
+async fn numbered(call: u32) -> Result<Credentials, ()> {
+    Ok(Credentials::from_password(call.to_string()))
+}
+
+/// The rejections arrive one after another, so most find the refresh already finished.
+#[tokio::test(start_paused = true)]
+async fn concurrent_connections_share_one_call_and_one_refresh() {
+    let (login, calls) = counted(numbered);
+    let open = |delay| {
+        let login = Arc::clone(&login);
+        let connect = move |secrets: Secrets| async move {
+            sleep(Duration::from_millis(delay)).await;
+            let denied = || Error::new(ErrorKind::Denied, "the password is wrong");
+            (secrets.password() == Some("1")).then_some(()).ok_or_else(denied)
+        };
+        async move { login.open(connect).await }
+    };
+    (1..=8).map(open).collect::<JoinSet<_>>().join_all().await.into_iter().for_each(Result::unwrap);
+    assert_eq!(calls.load(SeqCst), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn outage_calls_the_source_less_than_once_a_second() {
+    let (login, calls) = counted(numbered);
+    for _ in 0..3_000 {
+        let refused = |_| async { Err::<(), _>(Error::new(ErrorKind::Unavailable, "refused")) };
+        login.open(refused).await.unwrap_err();
+        sleep(Duration::from_millis(10)).await;
+    }
+    assert!((10..=30).contains(&calls.load(SeqCst)), "{calls:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn broken_callback_costs_neither_a_connection_nor_the_next_grace_period() {
+    for hangs in [false, true] {
+        let (login, _) = counted(move |call| async move {
+            match call {
+                1 if hangs => std::future::pending().await,
+                1 => Err(()),
+                _ => Ok(Credentials::from_password("old")),
+            }
+        });
+        let (server, began) = (Server::default(), Instant::now());
+        server.set_password("old");
+        server.log_in(&login).await.unwrap();
+        server.log_in(&login).await.unwrap();
+        assert!(began.elapsed() < Duration::from_millis(1_100));
+        sleep(Duration::from_secs(32)).await;
+        server.set_password("new");
+        assert!(server.log_in(&login).await.unwrap_err().is_login_pending());
+    }
+}
+
+/// The callback returns another token each time, as one that signs them does.
+#[tokio::test(start_paused = true)]
+async fn lasting_denial_replaces_a_connection_at_most_once_a_second() {
+    let (login, calls) = counted(numbered);
+    let open = async || login.open(|secrets| async { Ok(secrets) }).await.unwrap();
+    let (mut used, mut replaced) = (open().await, 0);
+    for _ in 0..1_000 {
+        sleep(Duration::from_millis(10)).await;
+        let error = login.after_denial(&used, Error::new(ErrorKind::Denied, "no")).await;
+        assert_ne!(error.is_disconnected(), error.is_denied());
+        if error.is_disconnected() {
+            (used, replaced) = (open().await, replaced + 1);
+        }
+    }
+    assert_eq!((replaced, calls.load(SeqCst)), (10, 21));
 }
 
 #[tokio::test(start_paused = true)]

@@ -133,6 +133,12 @@ fn split_scheme(text: &str) -> Result<(&str, &str)> {
         });
     };
     let address = rest.split('?').next().unwrap_or_default();
+    if address.contains(",http://") || address.contains(",https://") {
+        return reject(
+            "write the hosts without `http://` or `https://`, as in \
+             `etcd://etcd-1:2379,etcd-2:2379`; use `etcds://` for TLS",
+        );
+    }
     if address.contains("://") && address.contains([';', ',']) {
         return reject(
             "there are several provider URLs; write one, with commas between its hosts, as in \
@@ -217,6 +223,7 @@ mod tests {
             ("redis-cli -u redis://h", "other text in front of"),
             ("REDIS_URL=redis://h", "other text in front of"),
             ("redis://h/\u{7}?prefix=a", "a control character"),
+            ("etcd://http://h:1,http://i:2", "without `http://`"),
             ("redis-sentinel://h:1,i:2/0#main", "redis+sentinel://host1,host2/service"),
             ("sentinel://h:1;sentinel://i:2", "commas between its hosts"),
         ] {

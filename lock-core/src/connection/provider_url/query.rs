@@ -108,9 +108,11 @@ impl ProviderUrl {
                 }
                 let is_safe = is_safe_to_show(name, option.contains('='), before.as_deref());
                 let shown = if is_safe { name } else { "…" };
+                let separated = self.separated.iter().map(String::as_str);
+                let separated = separated.filter(|name| !known.contains(name));
                 return Err(Error::misconfigured(format!(
                     "unknown option `{shown}`; available: {}",
-                    listed(known.iter().copied().chain(self.separated.iter().map(String::as_str)))
+                    listed(known.iter().copied().chain(separated))
                 )));
             }
             if options.insert(name.to_owned(), value).is_some() {
