@@ -42,7 +42,7 @@ const MASTER_RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// A validated configuration with its logins, shared by all of a provider's connections.
 pub(crate) struct Connector {
     pub(crate) config: RedisConfig,
-    login: Login,
+    pub(crate) login: Login,
     #[cfg(feature = "sentinel")]
     sentinel_login: Login,
 }
@@ -81,8 +81,8 @@ impl Connector {
         }))
     }
 
-    /// Calls `connect` with a client for the current master and credentials.
-    pub(crate) async fn open<T, F>(&self, connect: impl Fn(Client) -> F) -> Result<T>
+    /// Calls `connect` with a client for the current master and credentials, and returns those too.
+    pub(crate) async fn open<T, F>(&self, connect: impl Fn(Client) -> F) -> Result<(T, Secrets)>
     where
         F: Future<Output = Result<T>>,
     {
@@ -94,13 +94,15 @@ impl Connector {
             let open = |theirs: Secrets| {
                 self.login.open(move |secrets| {
                     let client = config.sentinel_client(sentinels, &secrets, &theirs);
-                    async move { connect(config.find_master(client?).await?).await }
+                    async move { Ok((connect(config.find_master(client?).await?).await?, secrets)) }
                 })
             };
             return self.sentinel_login.open(open).await;
         }
         self.login
-            .open(|secrets| async move { connect(config.server_client(&secrets)?).await })
+            .open(|secrets| async move {
+                Ok((connect(config.server_client(&secrets)?).await?, secrets))
+            })
             .await
     }
 
@@ -109,13 +111,15 @@ impl Connector {
     pub(crate) async fn open_cluster<T, F>(
         &self,
         connect: impl Fn(ClusterClientBuilder) -> F,
-    ) -> Result<T>
+    ) -> Result<(T, Secrets)>
     where
         F: Future<Output = Result<T>>,
     {
         let (config, connect) = (&self.config, &connect);
         self.login
-            .open(|secrets| async move { connect(config.cluster_client(&secrets)?).await })
+            .open(|secrets| async move {
+                Ok((connect(config.cluster_client(&secrets)?).await?, secrets))
+            })
             .await
     }
 }

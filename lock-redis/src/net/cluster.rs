@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use lock_core::__private::locked;
 use lock_core::backend::{Effect, explain_tls};
+use lock_core::connection::Secrets;
 use lock_core::{Error, ErrorKind, LockClient, Result};
 use redis::cluster::ClusterClientBuilder;
 use redis::cluster_routing::{MultipleNodeRoutingInfo, RoutingInfo, SingleNodeRoutingInfo};
@@ -66,6 +67,7 @@ struct Inner {
 /// The driver's connections, and what is known about the masters behind them.
 struct Current {
     connection: ClusterConnection,
+    secrets: Secrets,
     shards: Shards,
     /// How many times the connections have been replaced.
     generation: u64,
@@ -86,7 +88,7 @@ impl Nodes {
         replaced: &Hook,
         listener: Option<Arc<dyn Listener>>,
     ) -> Result<Self> {
-        let mut connection = open(connector, listener.as_ref()).await?;
+        let (mut connection, secrets) = open(connector, listener.as_ref()).await?;
         let shards = Shards::discover(&mut connection).await.unwrap_or_default();
         Ok(Self(Arc::new(Inner {
             connector: Arc::clone(connector),
@@ -94,6 +96,7 @@ impl Nodes {
             listener,
             current: Mutex::new(Current {
                 connection,
+                secrets,
                 shards,
                 generation: 0,
                 locked_out: HashSet::new(),
@@ -241,9 +244,30 @@ impl Nodes {
                 let lost = Error::new(ErrorKind::Unavailable, message);
                 Err(lost.with_source(translate(error)).with_disconnected(true))
             }
-            reply => reply.map_err(translate),
+            Err(error) => Err(Box::pin(self.after_error(translate(error), slot, generation)).await),
+            Ok(reply) => Ok(reply),
         };
         reply.map_err(|error| error.with_effect(Effect::Unknown))
+    }
+
+    /// Replaces the connections after a denial, if the credentials have changed.
+    async fn after_error(&self, error: Error, slot: u16, generation: u64) -> Error {
+        if !error.is_denied() || self.0.listener.is_some() {
+            return error;
+        }
+        let used = {
+            let current = locked(&self.0.current);
+            (current.generation == generation).then(|| current.secrets.clone())
+        };
+        let Some(used) = used else {
+            let replaced = Error::new(ErrorKind::Unavailable, "the connection has been replaced");
+            return replaced.with_source(error).with_disconnected(true);
+        };
+        let error = self.0.connector.login.after_denial(&used, error).await;
+        if error.is_disconnected() {
+            let _ = self.log_in(slot, generation).await;
+        }
+        error
     }
 
     /// Waits until another request has found that the driver of `generation` cannot serve the slot.
@@ -332,7 +356,7 @@ impl Nodes {
 impl Inner {
     /// Replaces all connections, unless the new ones would be no better. Returns whether it did.
     async fn replace(&self, is_forced: bool) -> Result<bool> {
-        let mut connection = open(&self.connector, self.listener.as_ref()).await?;
+        let (mut connection, secrets) = open(&self.connector, self.listener.as_ref()).await?;
         let shards = Shards::discover(&mut connection).await;
         {
             let mut current = locked(&self.current);
@@ -341,7 +365,8 @@ impl Inner {
                 return Ok(false);
             }
             let (shards, generation) = (shards.unwrap_or_default(), current.generation + 1);
-            *current = Current { connection, shards, generation, locked_out: HashSet::new() };
+            *current =
+                Current { connection, secrets, shards, generation, locked_out: HashSet::new() };
         }
         (self.replaced)();
         Ok(true)
@@ -409,7 +434,7 @@ impl Drop for InFlight<'_> {
 async fn open(
     connector: &Connector,
     listener: Option<&Arc<dyn Listener>>,
-) -> Result<ClusterConnection> {
+) -> Result<(ClusterConnection, Secrets)> {
     connector.open_cluster(|client| connect(client, listener.cloned())).await
 }
 

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use lock_core::__private::{Health, Probes, Silence, locked};
 use lock_core::backend::Effect;
+use lock_core::connection::Secrets;
 use lock_core::{Error, Result};
 use redis::aio::{ConnectionLike as _, MultiplexedConnection};
 use redis::{ErrorKind, PushInfo, PushKind, RedisError, RedisResult, ServerErrorKind};
@@ -77,6 +78,7 @@ struct Opened {
     connection: MultiplexedConnection,
     process: Option<Arc<str>>,
     silence: Arc<Silence>,
+    secrets: Option<Arc<Secrets>>,
 }
 
 /// The current connection and its state.
@@ -234,7 +236,17 @@ impl Connection {
         } else {
             waiting.answered();
         }
-        reply.map_err(translate_request_error)
+        let error = match reply.map_err(translate_request_error) {
+            // Many users may subscribe but not track keys, and no lock depends on that.
+            Err(error) if error.is_denied() && self.settings.listener.is_none() => error,
+            reply => return reply,
+        };
+        let used = opened.secrets.as_deref();
+        let error = Box::pin(self.settings.endpoint.after_denial(used, error)).await;
+        if error.is_disconnected() {
+            self.slot.discard(generation);
+        }
+        Err(error)
     }
 
     /// Replaces a suspect connection if a new one opens before it responds.
@@ -389,7 +401,7 @@ impl Settings {
             }
         };
         let listens = self.listener.is_some();
-        let mut connection = self.endpoint.open(self.timeouts, listens, report).await?;
+        let (mut connection, secrets) = self.endpoint.open(self.timeouts, listens, report).await?;
         if let Some(channel) = self.listener.as_ref().and_then(|listener| listener.channel()) {
             connection.subscribe(channel).await.map_err(translate)?;
         }
@@ -398,7 +410,7 @@ impl Settings {
             let info = redis::cmd("INFO").query_async(&mut connection).await;
             process = Some(checks.check(&info.map_err(translate_info_error)?)?);
         }
-        Ok(Opened { connection, process, silence: Arc::default() })
+        Ok(Opened { connection, process, silence: Arc::default(), secrets })
     }
 }
 

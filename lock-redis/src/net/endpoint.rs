@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
+use lock_core::connection::Secrets;
 use lock_core::{Error, Result};
 use redis::aio::MultiplexedConnection;
 use redis::io::tcp::TcpSettings;
@@ -48,16 +49,29 @@ impl Endpoint {
         timeouts: Timeouts,
         listens: bool,
         report: impl Fn(&PushInfo) + Send + Sync + 'static,
-    ) -> Result<MultiplexedConnection> {
+    ) -> Result<(MultiplexedConnection, Option<Arc<Secrets>>)> {
         let report: Report = Arc::new(report);
         let connect = |client| connect(client, timeouts, listens, Arc::clone(&report));
-        match self {
-            Self::Client(client) => connect(Client::clone(client)).await,
-            Self::Config(connector) => connector.open(connect).await,
+        Ok(match self {
+            Self::Client(client) => (connect(Client::clone(client)).await?, None),
+            Self::Config(connector) => {
+                let (connection, secrets) = connector.open(connect).await?;
+                (connection, Some(Arc::new(secrets)))
+            }
             #[cfg(feature = "deadpool")]
             Self::Pool(pool) => {
-                deadpool::managed::Manager::create(pool.manager()).await.map_err(translate)
+                (deadpool::managed::Manager::create(pool.manager()).await.map_err(translate)?, None)
             }
+        })
+    }
+
+    /// Turns a denial into a disconnection if the credentials have changed since `used`.
+    pub(crate) async fn after_denial(&self, used: Option<&Secrets>, error: Error) -> Error {
+        match (self, used) {
+            (Self::Config(connector), Some(used)) => {
+                connector.login.after_denial(used, error).await
+            }
+            _ => error,
         }
     }
 }

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use lock_core::LockClient;
 use lock_core::connection::{CredentialSource, Credentials};
-use lock_harness::redis::{Cluster, PASSWORD, Sentinels, Server};
-use lock_harness::{Tls, ca, certificate};
+use lock_harness::redis::{ACL, CLUSTER_ACL, Cluster, PASSWORD, Sentinels, Server};
+use lock_harness::{Proxy, Tls, ca, certificate};
 use lock_redis::{RedisConfig, RedisProvider};
+use lock_testkit::internals::logins;
 use tokio::task::JoinSet;
 
 use crate::support::{Connect as _, released, soon, until};
@@ -48,8 +49,8 @@ async fn cluster_waiter_resubscribes_with_the_new_password() {
     waiter_resubscribes(cluster.config(), &cluster.servers, "PUBSUB SHARDCHANNELS").await;
 }
 
-/// The runtime has one thread, so the driver reads the confirmation and the end of the stream before
-/// the waiter sees either.
+/// The runtime has one thread, so the driver reads the confirmation and the end of the stream
+/// before the waiter sees either.
 #[tokio::test]
 async fn waiter_resubscribes_if_its_connection_closes_at_once() {
     let server = Server::acl();
@@ -155,4 +156,43 @@ async fn client_certificate_is_reread_after_a_rejection() {
     assert!(locks.inspect("k").await.is_err(), "the self-signed certificate was accepted");
     install("server");
     released(soon(locks.lock("k").acquire()).await.unwrap()).await;
+}
+
+/// Adds a user with the permissions of `locks`, and the password `old`.
+fn add_old_user(server: &Server, changes: &str) {
+    let rules = ACL
+        .split_whitespace()
+        .chain(changes.split_whitespace().filter(|rule| rule.starts_with('+')));
+    server
+        .ok(&["ACL", "SETUSER", "old", "on", ">old"].into_iter().chain(rules).collect::<Vec<_>>());
+}
+
+#[tokio::test]
+async fn locks_survive_a_retired_user_and_a_hanging_source() {
+    let server = Server::acl();
+    add_old_user(&server, "");
+    let connect = async |source| {
+        let proxy = Proxy::to(server.port);
+        let config =
+            RedisConfig::tcp("127.0.0.1", proxy.port).connect_timeout(Duration::from_secs(30));
+        (client(config.prefix("app:").credentials(source)).await, move |on| proxy.refuse(on))
+    };
+    let users = [Credentials::new("old", "old"), Credentials::new("locks", PASSWORD)];
+    logins::check(connect, users, async || server.ok(&["ACL", "SETUSER", "old", "reset"])).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn cluster_client_replaces_a_retired_user() {
+    let (cluster, user) = (Cluster::start(60_000), Arc::new(Mutex::new(("old", "old"))));
+    cluster.servers.iter().for_each(|server| add_old_user(server, CLUSTER_ACL));
+    let current = Arc::clone(&user);
+    let source = CredentialSource::from_fn(move |_| {
+        let (user, password) = *current.lock().unwrap();
+        std::future::ready(Ok::<_, ()>(Credentials::new(user, password)))
+    });
+    let locks = client(cluster.config().prefix("app:").credentials(source)).await;
+    let guard = locks.lock("k").ttl(Duration::from_secs(600)).acquire().await.unwrap();
+    *user.lock().unwrap() = ("locks", PASSWORD);
+    cluster.servers.iter().for_each(|server| server.ok(&["ACL", "SETUSER", "old", "reset"]));
+    soon(released(guard)).await;
 }
