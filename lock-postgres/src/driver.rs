@@ -14,6 +14,10 @@ use crate::error::server_error;
 /// A statement argument. With explicit types, a statement can run without being prepared first.
 pub(crate) type Argument<'a> = (&'a (dyn ToSql + Sync), Type);
 
+/// Returns whether no transaction was open. It must be sent as a simple query, because the extended
+/// protocol restarts the statement's timestamp with each message.
+pub(crate) const IS_IDLE: &str = "SELECT pg_catalog.now() = pg_catalog.statement_timestamp()";
+
 /// A connection pool.
 #[async_trait]
 pub(crate) trait Driver: Send + Sync {

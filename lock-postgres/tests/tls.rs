@@ -76,6 +76,21 @@ async fn prefer_falls_back_only_if_the_server_has_no_tls() {
 }
 
 #[tokio::test]
+async fn verify_full_checks_the_name_of_a_pinned_certificate() {
+    let server = Server::tls(Tls::ANY.presenting("self"), &[]);
+    let registry = ProviderRegistry::new().register(lock_postgres::factory()).unwrap();
+    let connect = async |host: &str, mode: &str| {
+        let options = format!("&sslmode={mode}&ca={}", certificate("self.crt").display());
+        registry.provider(&url(&server, &options).replace("localhost", host)).await
+    };
+    connect("localhost", "verify-full").await.unwrap();
+    connect("127.0.0.1", "verify-ca").await.unwrap();
+    connect("127.0.0.1", "require").await.unwrap();
+    let error = connect("127.0.0.1", "verify-full").await.unwrap_err();
+    assert!(error.is_misconfigured() && error.to_string().contains("name"), "{error:#}");
+}
+
+#[tokio::test]
 async fn client_config_turns_tls_on() {
     let server = Server::tls(Tls::ANY, &[]);
     server.add_rule("hostnossl all all all reject");

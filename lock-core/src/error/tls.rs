@@ -4,9 +4,12 @@ use std::error::Error as StdError;
 
 use super::{Error, ErrorKind};
 
+const OTHER_HOST: &str =
+    "the server's certificate is for another host name; connect by a name that is in it";
+
 /// Fragments of `rustls` error messages, each with an explanation for operators. The first match
 /// wins.
-const EXPLANATIONS: [(&str, &str); 18] = [
+const EXPLANATIONS: [(&str, &str); 19] = [
     ("KeyMismatch", "the private key in `key` does not belong to the certificate in `cert`"),
     (
         "UnknownIssuer",
@@ -27,10 +30,8 @@ const EXPLANATIONS: [(&str, &str); 18] = [
         "not valid for any names",
         "the server's certificate has no host name in `subjectAltName`; make a new one that has it",
     ),
-    (
-        "not valid for name",
-        "the server's certificate is for another host name; connect by a name that is in it",
-    ),
+    ("not valid for name", OTHER_HOST),
+    ("NotValidForName", OTHER_HOST),
     (
         "certificate expired",
         "the server's certificate has expired; renew it, or correct the clock of this machine",

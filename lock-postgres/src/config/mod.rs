@@ -1,6 +1,8 @@
 //! The configuration of a provider.
 
 pub(crate) mod addresses;
+#[cfg(feature = "tls-no-provider")]
+mod host_name;
 pub(crate) mod identity;
 pub(crate) mod pgpass;
 pub(crate) mod tls;

@@ -16,6 +16,9 @@ pub(crate) struct Tls {
     /// Whether the user asked for `prefer`. The driver's `Config` cannot tell, since that is its
     /// default.
     pub(crate) is_preferred: bool,
+    /// Whether the user asked for `verify-full`, so that even a pinned certificate must be for the
+    /// host.
+    pub(crate) checks_pinned_name: bool,
     /// The application's own configuration, which replaces `files`.
     #[cfg(feature = "tls-no-provider")]
     pub(crate) custom: Option<tokio_postgres_rustls::MakeRustlsConnect>,
@@ -68,6 +71,7 @@ mod enabled {
     use tokio_postgres_rustls::MakeRustlsConnect;
 
     use super::Tls;
+    use crate::config::host_name;
 
     /// Returns the connector for the current contents of the certificate files.
     pub(crate) fn connector(
@@ -98,6 +102,7 @@ mod enabled {
         let verifier = Verifier {
             webpki,
             pinned,
+            checks_pinned_name: tls.checks_pinned_name,
             is_optional,
             warning: Once::new(),
             provider: provider.clone(),
@@ -117,6 +122,7 @@ mod enabled {
         /// The certificates in `ca`. A server may present one of them, which rustls would reject if
         /// it is self-signed. The handshake still proves that the server has the key.
         pinned: Vec<CertificateDer<'static>>,
+        checks_pinned_name: bool,
         /// Whether a failed verification is only logged, as for `prefer` without `ca`. An impostor
         /// could simply decline TLS in that mode, so rejecting it would protect nothing.
         is_optional: bool,
@@ -134,7 +140,12 @@ mod enabled {
             now: UnixTime,
         ) -> Result<ServerCertVerified, rustls::Error> {
             let verified = match &self.webpki {
-                _ if self.pinned.contains(server) => Ok(ServerCertVerified::assertion()),
+                _ if self.pinned.contains(server) => {
+                    if self.checks_pinned_name && !host_name::is_for(server, &name.to_str()) {
+                        return Err(rustls::CertificateError::NotValidForName.into());
+                    }
+                    Ok(ServerCertVerified::assertion())
+                }
                 Some(webpki) => webpki.verify_server_cert(server, intermediates, name, ocsp, now),
                 None => Err(rustls::CertificateError::UnknownIssuer.into()),
             };

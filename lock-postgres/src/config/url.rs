@@ -155,6 +155,9 @@ fn tls(mode: Option<TlsMode>, given: &UrlOptions, env: Env<'_>) -> Result<Tls> {
         return Ok(tls);
     }
     tls.is_preferred = mode == Some(TlsMode::Prefer);
+    let spelled = given.get("sslmode").map(str::to_owned).or_else(|| env("PGSSLMODE"));
+    let spelled = spelled.unwrap_or_default().to_lowercase().replace('_', "-");
+    tls.checks_pinned_name = matches!(spelled.trim(), "verify-full" | "verify-identity");
     // As in sqlx, the variable adds a root, and has no effect on `prefer`. It may be meant for
     // another server, so it must not break a connection that works without it.
     if !tls.is_preferred && given.get("ca").is_none() {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use lock_core::connection::CredentialSource;
 use lock_core::{Error, ErrorKind, Result};
 use tokio::time::timeout;
 
@@ -10,7 +11,7 @@ use crate::checks::{check_privileges, check_server, store_id};
 use crate::config::{PostgresConfig, Source};
 use crate::driver::{Connection, Driver, column, report};
 use crate::net::dial::{CONNECT_TIMEOUT, Dialer, connect_timeout};
-use crate::net::native::NativePool;
+use crate::net::native::{NativePool, OwnManager};
 use crate::schema::{installed, prepare};
 
 /// Session settings, and the one whose value proves that no pooler has dropped them.
@@ -70,7 +71,10 @@ pub(crate) async fn connect(config: &PostgresConfig) -> Result<Connections> {
         Source::Server(server) => connect_timeout(server).max(CONNECT_TIMEOUT),
         Source::Pool(_) => CONNECT_TIMEOUT,
     };
-    let connections = in_time(limit.saturating_mul(CHECKS), open_checked(config)).await?;
+    // Up to three logins precede the first that works: with and without settings, and for `listen`.
+    let source = config.credentials.as_ref().map_or(Duration::ZERO, CredentialSource::timeout);
+    let first = limit.saturating_mul(CHECKS).saturating_add(source.saturating_mul(3));
+    let connections = in_time(first, open_checked(config)).await?;
     let (pool, schema) = (&*connections.driver, &*config.schema);
     let installed = in_time(limit.saturating_mul(CHECKS), installed(pool, schema)).await?;
     let version =
@@ -121,7 +125,7 @@ async fn open_with(
     settings: Settings,
     dialer: &Dialer,
     size: usize,
-) -> Result<Option<NativePool<Dialer>>> {
+) -> Result<Option<NativePool<OwnManager>>> {
     let pool = NativePool::own(dialer.with_options(settings.options), size)?;
     let is_related = |(code, _): (&str, &str)| !UNRELATED.iter().any(|one| code.starts_with(one));
     let mut connection = match pool.checkout().await {

@@ -51,7 +51,7 @@ impl Messages {
 #[derive(Clone)]
 pub(crate) struct Dialer {
     server: Config,
-    login: Arc<Login>,
+    pub(super) login: Arc<Login>,
     /// Whether to ignore the user from the credential source.
     keeps_user: bool,
     /// The database, if none is configured. The server would derive it from each user name, so a
@@ -127,10 +127,15 @@ impl Dialer {
 
     /// Opens a connection and logs in.
     pub(crate) async fn open(&self) -> Result<(Client, Messages)> {
-        self.login.open(|secrets| self.attempt(secrets)).await
+        Ok(self.open_with_secrets().await?.0)
     }
 
-    async fn attempt(&self, secrets: Secrets) -> Result<(Client, Messages)> {
+    /// Like [`open`](Self::open), but also returns what the connection logged in with.
+    pub(crate) async fn open_with_secrets(&self) -> Result<((Client, Messages), Secrets)> {
+        self.login.open(|secrets| async move { Ok((self.attempt(&secrets).await?, secrets)) }).await
+    }
+
+    async fn attempt(&self, secrets: &Secrets) -> Result<(Client, Messages)> {
         let mut server = self.server.clone();
         if let Some(user) = secrets.user().filter(|_| !self.keeps_user) {
             server.user(user);

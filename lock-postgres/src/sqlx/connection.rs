@@ -15,7 +15,7 @@ use tokio::runtime::Handle;
 
 use super::error::{is_statement_error, translate};
 use super::{dynamic, sqlx_core, sqlx_postgres};
-use crate::driver::{Argument, Connection, Row};
+use crate::driver::{Argument, Connection, IS_IDLE, Row};
 
 /// Starts the transaction that keeps a pooler from switching sessions while sqlx parses and runs an
 /// unnamed statement. The timeout ends it if this process pauses before it commits.
@@ -52,8 +52,7 @@ impl SqlxConnection {
     /// If the application cancels `begin`, sqlx can return a connection to the pool with its
     /// transaction open. A grant made there would never commit, although it was reported.
     pub(super) async fn check_idle(&mut self) -> Result<(), SqlxError> {
-        let sql = "SELECT pg_catalog.now() = pg_catalog.statement_timestamp()";
-        if !self.start()?.fetch_one(sql).await?.try_get::<bool, _>(0)? {
+        if !self.start()?.fetch_one(IS_IDLE).await?.try_get::<bool, _>(0)? {
             return Err(SqlxError::Protocol("the pool left a transaction open".into()));
         }
         self.is_busy = false;

@@ -2,17 +2,19 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use lock_core::connection::{CredentialSource, Credentials};
 use lock_core::registry::{LocksConfig, ProviderRegistry};
 use lock_core::{Backoff, LockClient};
-use lock_harness::Port;
 use lock_harness::postgres::Server;
+use lock_harness::{Port, Proxy};
 use lock_postgres::tokio_postgres::Config;
-use lock_postgres::{PostgresConfig, deadpool_postgres};
+use lock_postgres::{PostgresConfig, PostgresProvider, deadpool_postgres};
+use lock_testkit::internals::logins;
 
 use crate::support::{
-    Admin as _, NO_TLS, PATIENCE, inspected, patient, released, soon, unhurried, until,
+    Admin as _, NO_TLS, PATIENCE, inspected, patient, privileges, released, soon, unhurried, until,
 };
 
 fn start() -> Server {
@@ -154,4 +156,39 @@ async fn hanging_callback_leaves_the_open_session_in_use() {
     let cycle = async |key| released(locks.lock(key).try_acquire().await.unwrap()).await;
     soon(async { tokio::join!(cycle("a"), cycle("b")) }).await;
     assert_eq!(sessions(), before);
+}
+
+#[tokio::test]
+async fn locks_survive_a_retired_user_and_a_hanging_source() {
+    let server = start();
+    patient(PostgresConfig::new(server.config()).migrate(true).schema("locks")).await;
+    server.psql(&format!(
+        "CREATE ROLE retired LOGIN PASSWORD 'old'; {}",
+        privileges("retired", "locks")
+    ));
+    server.add_rule("host all locks,retired all password");
+    let connect = async |source| {
+        let (proxy, mut address) = (Proxy::to(server.port), Config::new());
+        address.host("127.0.0.1").port(proxy.port).dbname("postgres").connect_timeout(PATIENCE);
+        let config = PostgresConfig::new(address).schema("locks").credentials(source);
+        (patient(config).await, move |on| proxy.refuse(on))
+    };
+    let users = ["retired", "locks"].map(|user| Credentials::new(user, "old"));
+    let retire = async || drop(server.psql("DROP OWNED BY retired; DROP ROLE retired"));
+    logins::check(connect, users, retire).await;
+}
+
+/// The port is closed, so the error shows whether connecting has waited for the callback.
+#[tokio::test(start_paused = true)]
+async fn first_token_may_take_as_long_as_the_source_allows() {
+    let source = CredentialSource::from_fn(|_| async {
+        tokio::time::sleep(Duration::from_secs(12)).await;
+        Ok::<_, ()>(Credentials::new("locks", "old"))
+    });
+    let (closed, mut address) = (Port::reserve(), Config::new());
+    address.host("127.0.0.1").port(closed.number());
+    let config =
+        PostgresConfig::new(address).credentials(source.with_timeout(Duration::from_secs(30)));
+    let error = PostgresProvider::connect(config).await.unwrap_err();
+    assert!(error.is_unavailable() && !error.to_string().contains("startup checks"), "{error}");
 }

@@ -23,6 +23,7 @@ mod failover;
 mod fence;
 mod long_transactions;
 mod mistakes;
+mod open_transactions;
 mod outages;
 mod quorum;
 mod settings;
