@@ -339,8 +339,23 @@ impl Checkout {
                 let error = translate(error);
                 Err(if should_resend { error.with_disconnected(true) } else { error })
             }
-            Err(error) => Err(translate(error)),
+            Err(error) => Err(self.after_error(translate(error)).await),
         }
+    }
+
+    /// Replaces the connections after a denial, if the credentials have changed.
+    async fn after_error(&mut self, error: Error) -> Error {
+        let used = self.session.as_ref().and_then(|session| session.secrets.clone());
+        let (Some(dialer), Some(used), true) =
+            (self.connections.dialer.get(), used, error.is_denied())
+        else {
+            return error;
+        };
+        let error = Box::pin(dialer.login.after_denial(&used, error)).await;
+        if error.is_disconnected() {
+            self.discard();
+        }
+        error
     }
 
     fn discard(&mut self) {

@@ -18,7 +18,7 @@ const KEEPALIVE: Duration = Duration::from_secs(30);
 /// Everything needed to open a connection to one server.
 pub(crate) struct Dialer {
     server: Opts,
-    login: Login,
+    pub(crate) login: Login,
     tls: Option<Tls>,
     timeout: Duration,
     fallback_warning: Once,
@@ -67,14 +67,15 @@ impl Dialer {
 
     pub(crate) async fn open(&self) -> Result<Session> {
         let attempt = |secrets| async move {
-            timeout(self.timeout, Box::pin(self.open_with(secrets)))
-                .await
-                .map_err(|_| timed_out())?
+            let opened = timeout(self.timeout, Box::pin(self.open_with(&secrets))).await;
+            let mut session = opened.map_err(|_| timed_out())??;
+            session.secrets = Some(secrets);
+            Ok(session)
         };
         self.login.open(attempt).await
     }
 
-    async fn open_with(&self, secrets: Secrets) -> Result<Session> {
+    async fn open_with(&self, secrets: &Secrets) -> Result<Session> {
         let open = |server: &Opts| {
             let server = OptsBuilder::from_opts(server.clone());
             Session::open(server.user(secrets.user()).pass(secrets.password()).into())

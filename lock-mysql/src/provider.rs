@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lock_core::backend::require_runtime;
+use lock_core::connection::CredentialSource;
 use lock_core::{Error, ErrorKind, LockProvider, Result, forward};
 use lock_register::RegisterProvider;
 use tokio::time::timeout;
@@ -56,7 +57,9 @@ impl MysqlProvider {
                 prepared => prepared,
             }
         };
-        let prepared = timeout(config.connect_timeout.saturating_add(PREPARE_TIMEOUT), preparing);
+        let source = config.credentials.as_ref().map_or(Duration::ZERO, CredentialSource::timeout);
+        let limit = config.connect_timeout.saturating_add(source).saturating_add(PREPARE_TIMEOUT);
+        let prepared = timeout(limit, preparing);
         prepared.await.map_err(|_| {
             let message = "timed out checking the server; it is overloaded, or another session \
                            has locked the lock tables";

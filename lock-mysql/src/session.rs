@@ -5,6 +5,7 @@ use std::panic::AssertUnwindSafe;
 
 use futures_util::FutureExt as _;
 use lock_core::Result;
+use lock_core::connection::Secrets;
 use mysql_async::consts::StatusFlags;
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Opts, Pool, Row, Value};
@@ -40,6 +41,8 @@ pub(crate) struct Session {
     prepared: Vec<(Cow<'static, str>, mysql_async::Statement)>,
     /// Whether the link is fast enough to use them.
     pub(crate) may_prepare: bool,
+    /// What a dedicated connection logged in with.
+    pub(crate) secrets: Option<Secrets>,
 }
 
 impl Session {
@@ -59,6 +62,7 @@ impl Session {
                 is_clean: true,
                 prepared: Vec::new(),
                 may_prepare: true,
+                secrets: None,
             })
         })
         .await
@@ -74,6 +78,7 @@ impl Session {
             is_clean: true,
             prepared: Vec::new(),
             may_prepare: true,
+            secrets: None,
         })
     }
 

@@ -7,11 +7,12 @@ use std::time::Duration;
 use lock_core::connection::{CredentialSource, Credentials};
 use lock_core::registry::ProviderRegistry;
 use lock_core::{LockClient, LockProvider as _};
-use lock_harness::directory;
 use lock_harness::mysql::Server;
+use lock_harness::{Proxy, directory};
 use lock_mysql::MysqlConfig;
 use lock_mysql::mysql_async::prelude::Queryable as _;
 use lock_mysql::mysql_async::{Opts, Pool};
+use lock_testkit::internals::logins;
 
 use crate::support::{Connect as _, claim, provider};
 
@@ -98,4 +99,24 @@ async fn lock_survives_a_new_certificate_authority() {
     close_connections(&server, "app").await;
     guard.renew().await.unwrap();
     guard.release().await.unwrap();
+}
+
+#[tokio::test]
+async fn locks_survive_a_retired_user_and_a_hanging_source() {
+    let server = Server::start();
+    provider(MysqlConfig::new(server.opts()).migrate(true)).await;
+    create_user(&server, "successor");
+    // Unlike privileges on a database, those on a table are checked for every statement.
+    server.run(
+        "CREATE USER retired IDENTIFIED BY 'first'; GRANT ALL ON app.lock_records TO retired; \
+         GRANT ALL ON app.lock_resources TO retired",
+    );
+    let connect = async |source| {
+        let proxy = Proxy::to(server.port);
+        let address = Opts::from_url(&format!("mysql://127.0.0.1:{}/app", proxy.port)).unwrap();
+        let store = provider(MysqlConfig::new(address).credentials(source)).await;
+        (LockClient::new(store), move |on| proxy.refuse(on))
+    };
+    let users = ["retired", "successor"].map(|user| Credentials::new(user, "first"));
+    logins::check(connect, users, async || drop(server.run("DROP USER retired"))).await;
 }
