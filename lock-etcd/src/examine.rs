@@ -1,18 +1,25 @@
 //! The checks of `lockctl doctor`.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use lock_core::Result;
 use lock_core::backend::{Examine, Finding, async_trait, limited};
 use lock_core::clock::SystemClock;
 
-use crate::net::proto::{Header, MemberList, MemberStatus, Txn};
+use crate::net::proto::{Header, MemberList, MemberStatus, Range, Txn};
 use crate::net::{Connection, Endpoint, Reason};
-use crate::ops::Store;
+use crate::ops::{Store, wall_micros};
 
 /// A history of this many revisions takes tens of megabytes.
 const LONG_HISTORY: i64 = 100_000;
+
+/// How long connecting waits for the version.
+const VERSION_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// By how many microseconds tokens may be ahead of this host's clock without a warning.
+const MAX_TOKEN_LEAD: u64 = 5_000_000;
 
 #[async_trait]
 impl Examine for Store {
@@ -44,13 +51,27 @@ impl Examine for Store {
         }
         findings.extend(self.examine_quota().await?);
         findings.extend(self.examine_permission().await?);
-        findings.extend(self.examine_history().await?);
+        let revision = self.prepare().await?.revision;
+        findings.extend(self.examine_history(revision).await?);
+        findings.extend(self.examine_base(revision));
         findings.extend(examine_size(&*self.client.connection().await?, reached.len()).await?);
         Ok(findings)
     }
 }
 
 impl Store {
+    /// Logs a warning if the member in use runs a version with known bugs. Recent versions show
+    /// their status only to `root`.
+    pub(crate) async fn warn_if_outdated(connection: &Connection) {
+        let status =
+            limited(&SystemClock, VERSION_TIMEOUT, connection.call(&MemberStatus {})).await;
+        if let Ok(status) = status
+            && let Some(advice) = outdated(&status.version)
+        {
+            tracing::warn!(version = status.version, "etcd is out of date: {advice}");
+        }
+    }
+
     /// Returns a member's identity, and what it reports about itself.
     async fn examine_member(&self, endpoint: &Endpoint) -> Result<(Header, Vec<Finding>)> {
         let (dialer, name) = (&self.client.dialer, &endpoint.authority);
@@ -63,10 +84,9 @@ impl Store {
         let (version, megabytes) =
             (&status.version, status.db_size.unsigned_abs().div_ceil(1 << 20));
         let what = format!("{name} runs etcd {version}, with a database of {megabytes} MiB");
-        let mut numbers = version.split('.').map_while(|number| number.parse::<u32>().ok());
-        let mut findings = vec![match (numbers.next(), numbers.next()) < (Some(3), Some(4)) {
-            true => Finding::problem(what, "this version is not supported; use 3.4 or later"),
-            false => Finding::fine(what),
+        let mut findings = vec![match outdated(version) {
+            Some(advice) => Finding::problem(what, advice),
+            None => Finding::fine(what),
         }];
         let alarms = status.errors.iter().filter(|alarm| !alarm.contains("NOSPACE"));
         findings.extend(alarms.map(|alarm| {
@@ -97,15 +117,24 @@ impl Store {
         }))
     }
 
+    fn examine_base(&self, revision: i64) -> Option<Finding> {
+        let lead =
+            self.base()?.saturating_add(revision.unsigned_abs()).checked_sub(wall_micros())?;
+        (lead > MAX_TOKEN_LEAD).then(|| {
+            Finding::problem(
+                format!("fencing tokens are {} s ahead of this host's clock", lead / 1_000_000),
+                "they would fall if the base were deleted or the cluster rebuilt before that time",
+            )
+        })
+    }
+
     /// Finds out whether old revisions are compacted, by reading one.
-    async fn examine_history(&self) -> Result<Option<Finding>> {
-        let revision = self.prepare().await?.revision;
-        let mut read = self.keys.nothing().get();
-        match &mut read.range {
-            Some(range) if revision > LONG_HISTORY => range.revision = revision - LONG_HISTORY,
-            _ => return Ok(None),
+    async fn examine_history(&self, revision: i64) -> Result<Option<Finding>> {
+        if revision <= LONG_HISTORY {
+            return Ok(None);
         }
-        match self.client.txn(Txn::of([read])).await {
+        let old = Range { revision: revision - LONG_HISTORY, ..self.keys.nothing().range() };
+        match self.client.read(old).await {
             Err(error) if Reason::of(&error) == Some(Reason::Compacted) => Ok(None),
             Err(error) => Err(error),
             Ok(_) => Ok(Some(Finding::problem(
@@ -119,6 +148,13 @@ impl Store {
 
 async fn examine_size(connection: &Connection, reached: usize) -> Result<Option<Finding>> {
     let Some(list) = unless_denied(connection.call(&MemberList {}).await)? else { return Ok(None) };
+    // A proxy lists itself as the only member, without an id.
+    if list.members.iter().any(|member| member.id == 0) {
+        return Ok(Some(Finding::problem(
+            "the endpoint is etcd's `grpc-proxy`",
+            "it can confirm keep-alives that the leader has not received; list the members instead",
+        )));
+    }
     let voters = list.members.iter().filter(|member| !member.is_learner).count();
     let what = format!("voting members: {voters}; reached through the URL: {reached}");
     Ok(Some(match (voters, reached) {
@@ -135,5 +171,33 @@ fn unless_denied<T>(result: Result<T>) -> Result<Option<T>> {
     match result {
         Err(error) if error.is_denied() => Ok(None),
         result => result.map(Some),
+    }
+}
+
+/// Returns the advice for a version that is too old.
+fn outdated(version: &str) -> Option<&'static str> {
+    let numbers = version.split(['.', '-']).map_while(|number| number.parse().ok());
+    match numbers.collect::<Vec<u32>>()[..] {
+        [..3, ..] | [3, ..4, ..] => Some("this version is not supported; use 3.4.20 or later"),
+        [3, 4, ..20, ..] | [3, 5, ..7, ..] => Some(
+            "in this version, a full quota costs every held lock, and a new member can reject \
+             logins; use at least 3.4.20 or 3.5.7",
+        ),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn early_patch_releases_are_outdated() {
+        for version in ["3.3.27", "3.4.19", "3.5.0-rc.1", "3.5.6"] {
+            assert!(outdated(version).is_some(), "{version}");
+        }
+        for version in ["3.4.20", "3.5.7", "3.6.0", "4.0.0"] {
+            assert_eq!(outdated(version), None, "{version}");
+        }
     }
 }

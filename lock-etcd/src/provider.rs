@@ -66,8 +66,10 @@ impl EtcdProvider {
 async fn prepare_despite_elections(store: &Store, limit: Duration) -> Result<Header> {
     const PAUSE: Duration = Duration::from_millis(250);
     let prepare = async || {
-        store.client.connection().await?;
-        timeout(limit, store.prepare()).await.map_err(|_| timed_out())?
+        let connection = store.client.connection().await?;
+        let (prepared, ()) =
+            tokio::join!(timeout(limit, store.prepare()), Store::warn_if_outdated(&connection));
+        prepared.map_err(|_| timed_out())?
     };
     let is_electing =
         |error: &_| matches!(Reason::of(error), Some(Reason::NoLeader | Reason::MemberFailed));

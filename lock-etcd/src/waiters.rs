@@ -204,8 +204,8 @@ impl Follower {
     }
 
     async fn read(&self) -> Result<(Vec<Entry>, bool)> {
-        let read = self.client.txn(Txn::of([self.span.get()])).await?;
-        let line = Line::new(&self.span, read.header.revision, read.read());
+        let read = self.client.read(self.span.range()).await?;
+        let line = Line::new(&self.span, read.header.revision, read.kvs);
         Ok(self.update(|known| *known = line))
     }
 

@@ -226,6 +226,20 @@ impl Cluster {
         self.faults.drops_keep_alives.store(true, Ordering::SeqCst);
     }
 
+    /// Starts etcd's `grpc-proxy` in front of the first member, without waiting for it.
+    pub fn grpc_proxy(&self) -> (Process, Port) {
+        let (port, mut command) = (Port::reserve(), program("etcd"));
+        command.args(["grpc-proxy", "start"]).current_dir(&self.directory).args([
+            format!("--endpoints=127.0.0.1:{}", self.members[0].plain_port),
+            format!("--listen-addr=127.0.0.1:{}", port.number()),
+            format!("--advertise-client-url=127.0.0.1:{}", port.number()),
+        ]);
+        (
+            Process::server(&mut command, &self.directory.path().join("proxy.log"), Signal::KILL),
+            port,
+        )
+    }
+
     /// Kills a member.
     pub fn kill(&mut self, index: usize) {
         self.members[index].process = None;

@@ -19,8 +19,8 @@ use super::dial::Dialer;
 use super::error::{Reason, Status, broken};
 use super::grpc::{Connection, Responses, only};
 use super::proto::{
-    Event, LeaseGrant, LeaseKeepAlive, LeaseRevoke, LeaseTimeToLive, Request, Txn, TxnResponse,
-    Watch, WatchCreate, WatchResponse,
+    Event, LeaseGrant, LeaseKeepAlive, LeaseRevoke, LeaseTimeToLive, Range, RangeResponse, Request,
+    Txn, TxnResponse, Watch, WatchCreate, WatchResponse,
 };
 use super::txn::Span;
 use crate::config::EtcdConfig;
@@ -74,10 +74,18 @@ impl Client {
         self.term.load(Ordering::Relaxed)
     }
 
-    /// Runs a transaction. One that only reads is linearizable, and does not enter the Raft log.
+    /// Reads a range. The read is linearizable, and does not enter the Raft log.
+    pub(crate) async fn read(&self, range: Range) -> Result<RangeResponse> {
+        let response = self.call(&range).await.map_err(harmless)?;
+        self.term.store(response.header.raft_term, Ordering::Relaxed);
+        Ok(response)
+    }
+
+    /// Runs a transaction, which must have a write in one of its branches. Cancelling one that only
+    /// reads can crash etcd 3.5.0 to 3.5.6.
     pub(crate) async fn txn(&self, txn: Txn) -> Result<TxnResponse> {
-        let response = self.call(&txn).await;
-        let response = if txn.is_read() { response.map_err(harmless) } else { response }?;
+        debug_assert!(txn.success.iter().chain(&txn.failure).any(|op| op.range.is_none()));
+        let response = self.call(&txn).await?;
         self.term.store(response.header.raft_term, Ordering::Relaxed);
         Ok(response)
     }
@@ -182,12 +190,24 @@ impl Client {
         let (mut logins, mut waits) = (0, 0);
         loop {
             let connection = self.connection().await?;
-            match connection
-                .call_each(requests)
-                .await
-                .map_err(|error| self.react(&connection, error))
-            {
-                Err(error) if needs_login(&error) && logins < MAX_LOGINS => logins += 1,
+            let result = connection.call_each(requests).await;
+            match result.map_err(|error| self.react(&connection, error)) {
+                Err(error) if needs_login(&error) && logins < MAX_LOGINS => {
+                    // A member that has caught up from a snapshot may reject its own tokens.
+                    if logins > 0 {
+                        self.dialer.avoid(&connection);
+                    }
+                    logins += 1;
+                }
+                Err(error) if error.is_denied() && logins < MAX_LOGINS => {
+                    let Some(error) = Box::pin(self.dialer.after_denial(&connection, error)).await
+                    else {
+                        connection.retired.cancel();
+                        logins += 1;
+                        continue;
+                    };
+                    return Err(error);
+                }
                 Err(error) if is_backlog(&error) && waits < MAX_BACKLOG_WAITS => waits += 1,
                 result => return result,
             }

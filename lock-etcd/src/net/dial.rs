@@ -3,23 +3,23 @@
 use std::collections::VecDeque;
 use std::error::Error as StdError;
 use std::io;
-use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use http::HeaderValue;
-use http::uri::{Authority, Scheme};
+use http::uri::Scheme;
 use lock_core::backend::Effect;
 use lock_core::connection::{Login, Secrets, explain, timed_out, wrong_protocol};
 use lock_core::{Error, ErrorKind, Result};
-use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{sleep, timeout};
 
+use super::endpoint::Endpoint;
 use super::error::Reason;
 use super::grpc::Connection;
-use super::proto::{Authenticate, Header, Txn};
+use super::proto::{Authenticate, Header};
+use super::survey::{Opened, Survey};
 use super::txn::Span;
 use crate::config::EtcdConfig;
 
@@ -29,57 +29,6 @@ const HEAD_START: Duration = Duration::from_millis(500);
 /// An endpoint may stand for several members, through DNS or a load balancer. If there are fewer
 /// endpoints than this, they are therefore tried more than once.
 const MIN_ATTEMPTS: usize = 3;
-
-/// The client address of a member.
-pub(crate) struct Endpoint {
-    pub(crate) authority: Authority,
-    port: u16,
-    /// Counts the connections, so that each can start with another of the host's addresses.
-    connections: AtomicUsize,
-}
-
-impl Endpoint {
-    pub(crate) fn parse_all(endpoints: &[String]) -> Result<Vec<Self>> {
-        const FORM: &str = "write each member as `host:port`, such as `etcd-1:2379`";
-        if endpoints.is_empty() {
-            return Err(Error::misconfigured(format!("there is no etcd endpoint; {FORM}")));
-        }
-        // The text is not echoed, because it may be a URL with a password.
-        let invalid =
-            |number| Error::misconfigured(format!("endpoint {number} is invalid; {FORM}"));
-        let numbered = endpoints.iter().zip(1..);
-        numbered.map(|(text, number)| Self::parse(text).ok_or_else(|| invalid(number))).collect()
-    }
-
-    fn parse(text: &str) -> Option<Self> {
-        let authority: Authority = text.parse().ok()?;
-        let port = authority.port_u16().filter(|port| *port != 0)?;
-        let is_valid = !text.contains('@') && !authority.host().is_empty();
-        is_valid.then_some(Self { authority, port, connections: AtomicUsize::new(0) })
-    }
-
-    async fn connect(&self) -> io::Result<TcpStream> {
-        let addresses = self.in_turn(lookup_host((self.host(), self.port)).await?.collect());
-        let stream = TcpStream::connect(&*addresses).await?;
-        stream.set_nodelay(true).map(|()| stream)
-    }
-
-    /// Orders addresses for the next connection. A member that hangs still accepts connections, so
-    /// it must not always come first.
-    fn in_turn(&self, mut addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
-        // The resolver may rotate them too, which could cancel this out.
-        addresses.sort_unstable();
-        let turn = self.connections.fetch_add(1, Ordering::Relaxed);
-        let first = turn.checked_rem(addresses.len()).unwrap_or(0);
-        addresses.rotate_left(first);
-        addresses
-    }
-
-    /// Returns the host, without the brackets of an IPv6 address.
-    fn host(&self) -> &str {
-        self.authority.host().trim_matches(['[', ']'])
-    }
-}
 
 /// Opens connections to one cluster.
 pub(crate) struct Dialer {
@@ -91,6 +40,7 @@ pub(crate) struct Dialer {
     probe: Span,
     /// The index of the endpoint to try first.
     preferred: AtomicUsize,
+    /// The cluster that this client belongs to, or zero before its first connection.
     cluster_id: AtomicU64,
 }
 
@@ -120,19 +70,51 @@ impl Dialer {
         }
     }
 
-    /// Connects to any member.
+    /// Connects to any member of the cluster.
     pub(super) async fn dial(&self) -> Result<(Connection, Header)> {
-        let race = |secrets| async move { self.in_time(self.race(&secrets)).await };
-        let (connection, header) = self.login.open(race).await?;
-        let known = self.cluster_id.swap(header.cluster_id, Ordering::Relaxed);
-        if known != 0 && known != header.cluster_id {
-            tracing::warn!(
-                endpoint = %connection.authority(),
-                "connected to a different etcd cluster than before; unless it was rebuilt, the \
-                 endpoints belong to several clusters, whose locks do not exclude each other"
-            );
-        }
+        let find = |secrets| async move {
+            let mut worst = None;
+            let raced = timeout(self.timeout, self.race(&secrets, &mut worst)).await;
+            // What a member has said matters more than that the others hang.
+            let said = || worst.filter(|error| Reason::of(error).is_some());
+            let first = raced.unwrap_or_else(|_| Err(said().unwrap_or_else(timed_out)))?;
+            self.verify(first, &secrets).await
+        };
+        let Opened { index, connection, header } = self.login.open(find).await?;
+        self.preferred.store(index, Ordering::Relaxed);
         Ok((connection, header))
+    }
+
+    /// Asks the other endpoints, unless `first` is in the cluster that this client knows. A member
+    /// that has lost its data may have started a cluster of its own.
+    async fn verify(&self, first: Opened, secrets: &Secrets) -> Result<Opened> {
+        let (known, listed) = (self.cluster_id.load(Ordering::Relaxed), self.endpoints.len());
+        if first.header.cluster_id == known {
+            return Ok(first);
+        }
+        let count = if known == 0 || listed > 1 { listed } else { MIN_ATTEMPTS };
+        let others = (1..count).map(|step| self.open_at((first.index + step) % listed, secrets));
+        let others = others.collect();
+        let survey = Survey { known, count, listed, timeout: self.timeout };
+        let (chosen, is_majority) = survey.choose(first, others).await?;
+        if known == 0 || is_majority {
+            self.cluster_id.store(chosen.header.cluster_id, Ordering::Relaxed);
+        }
+        Ok(chosen)
+    }
+
+    /// Returns the error for a denied request, or `None` if logging in again may help.
+    pub(super) async fn after_denial(
+        &self,
+        connection: &Connection,
+        error: Error,
+    ) -> Option<Error> {
+        let Some(used) = &connection.secrets else { return Some(error) };
+        // Authentication has been enabled since, and etcd took the certificate's name as the user.
+        if used.password().is_some() && connection.token.is_none() {
+            return None;
+        }
+        Some(self.login.after_denial(used, error).await).filter(|error| !error.is_disconnected())
     }
 
     /// Connects to one particular member.
@@ -149,16 +131,15 @@ impl Dialer {
     ///
     /// Members that have failed are tried again for as long as another hangs. The one that hangs
     /// may be a frozen leader, and the others recover once they have elected a new one.
-    async fn race(&self, secrets: &Secrets) -> Result<(Connection, Header)> {
+    async fn race(&self, secrets: &Secrets, worst: &mut Option<Error>) -> Result<Opened> {
         let (listed, first) = (self.endpoints.len(), self.preferred.load(Ordering::Relaxed));
         let count = listed.max(MIN_ATTEMPTS);
         let head_start = HEAD_START.min(self.timeout / u32::try_from(count).unwrap_or(u32::MAX));
         let mut idle: VecDeque<_> = (first..first + count).map(|index| index % listed).collect();
-        let (mut attempts, mut started, mut worst) = (FuturesUnordered::new(), 0, None::<Error>);
+        let (mut attempts, mut started, mut denials) = (FuturesUnordered::new(), 0, 0);
         loop {
             if let Some(index) = idle.pop_front() {
-                let open = self.open(&self.endpoints[index], secrets);
-                attempts.push(async move { (index, open.await) });
+                attempts.push(async move { (index, self.open_at(index, secrets).await) });
                 started += 1;
             }
             let mut pause = pin!(sleep(head_start));
@@ -167,23 +148,22 @@ impl Dialer {
                 () = &mut pause => None,
             } {
                 let error = match result {
-                    Ok(opened) => {
-                        self.preferred.store(index, Ordering::Relaxed);
-                        return Ok(opened);
-                    }
-                    // All members have the same users.
-                    Err(error) if error.is_denied() => return Err(error),
+                    Ok(opened) => return Ok(opened),
                     Err(error) => error,
                 };
                 let endpoint = &self.endpoints[index].authority;
                 tracing::debug!(%endpoint, %error, "cannot use an etcd member");
-                idle.push_back(index);
+                // All members have the same users, but one of them may be set up differently.
+                match error.is_denied() {
+                    true => denials += 1,
+                    false => idle.push_back(index),
+                }
                 let error =
                     worst.take().filter(|worst| rank(worst) > rank(&error)).unwrap_or(error);
-                if started >= count && attempts.is_empty() {
+                if 2 * denials > listed || started >= count && attempts.is_empty() {
                     return Err(error);
                 }
-                worst = Some(error);
+                *worst = Some(error);
                 if started < count {
                     break;
                 }
@@ -191,10 +171,16 @@ impl Dialer {
         }
     }
 
+    async fn open_at(&self, index: usize, secrets: &Secrets) -> Result<Opened> {
+        let (connection, header) = self.open(&self.endpoints[index], secrets).await?;
+        Ok(Opened { index, connection, header })
+    }
+
     async fn open(&self, endpoint: &Endpoint, secrets: &Secrets) -> Result<(Connection, Header)> {
         let opening = async {
             let mut connection = self.connect(endpoint, secrets).await?;
             let header = self.log_in(&mut connection, secrets).await?;
+            connection.secrets = Some(secrets.clone());
             Ok((connection, header))
         };
         opening.await.map_err(|error: Error| match error.source() {
@@ -244,7 +230,7 @@ impl Dialer {
                 ));
             }
         }
-        Ok(connection.call(&Txn::of([self.probe.get()])).await?.header)
+        Ok(connection.call(&self.probe.range()).await?.header)
     }
 
     /// Classifies a failure to open a connection.
@@ -268,21 +254,6 @@ impl Dialer {
 
 /// Ranks the failures of different members by how much they say about the cluster. A response from
 /// etcd, such as "no leader", also shows that the settings are right.
-fn rank(error: &Error) -> (bool, bool) {
-    (Reason::of(error).is_some(), error.is_misconfigured())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn connections_start_with_each_address_in_turn() {
-        let endpoint = Endpoint::parse("etcd:2379").unwrap();
-        let [a, b] = [1, 2].map(|last| SocketAddr::from(([127, 0, 0, last], 2379)));
-        let orders = [[a, b], [b, a], [a, b]].map(|resolved| endpoint.in_turn(resolved.into()));
-        assert_eq!(orders, [[a, b], [b, a], [a, b]]);
-        assert_eq!(endpoint.in_turn(vec![a, b]), [b, a]);
-        assert_eq!(endpoint.in_turn(Vec::new()), []);
-    }
+fn rank(error: &Error) -> (bool, bool, bool) {
+    (error.is_denied(), Reason::of(error).is_some(), error.is_misconfigured())
 }

@@ -12,14 +12,14 @@ use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{HeaderMap, HeaderValue, Uri};
 use lock_core::__private::{Health, Linked, Silence, locked};
 use lock_core::backend::Effect;
-use lock_core::connection::wrong_protocol;
+use lock_core::connection::{Secrets, wrong_protocol};
 use lock_core::{CancellationToken, Error, ErrorKind, Result};
 use prost::Message;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::AbortHandle;
 
 use super::error::{Status, broken};
-use super::proto::Request;
+use super::proto::{MemberList, MemberStatus, Request};
 
 /// A message is preceded by a compression flag and its length.
 const FRAME_HEADER: usize = 5;
@@ -36,6 +36,8 @@ pub(crate) struct Connection {
     requests: SendRequest<Bytes>,
     origin: (Scheme, Authority),
     pub(super) token: Option<HeaderValue>,
+    /// What the connection logged in with.
+    pub(super) secrets: Option<Secrets>,
     /// Cancelled once the connection must not be used for new requests.
     pub(super) retired: CancellationToken,
     /// The silence of each method. A member whose disk hangs still answers keep-alives, so one
@@ -67,8 +69,9 @@ impl Connection {
                 tracing::debug!(%error, "a connection to etcd ended");
             }
         });
-        let ((silences, slow_read, watches), driver) = (Default::default(), driver.abort_handle());
-        Ok(Self { requests, origin, token: None, retired, silences, slow_read, watches, driver })
+        let (token, secrets, silences, slow_read, watches) = Default::default();
+        let driver = driver.abort_handle();
+        Ok(Self { requests, origin, token, secrets, retired, silences, slow_read, watches, driver })
     }
 
     pub(super) fn authority(&self) -> &Authority {
@@ -116,7 +119,11 @@ impl Connection {
     ) -> Result<Responses> {
         let unsent = |cause| broken(cause).with_effect(Effect::NotApplied);
         let (head, body) = (self.head(R::METHOD)?, frames(requests)?);
-        let silence = Arc::clone(locked(&self.silences).entry(R::METHOD).or_default());
+        // These are sent once, so one that was abandoned would look like silence for good.
+        let silence = match [MemberList::METHOD, MemberStatus::METHOD].contains(&R::METHOD) {
+            true => Arc::default(),
+            false => Arc::clone(locked(&self.silences).entry(R::METHOD).or_default()),
+        };
         let waiting = silence.begin();
         let mut ready = self.requests.clone().ready().await.map_err(unsent)?;
         let (response, mut sender) = ready.send_request(head, false).map_err(unsent)?;

@@ -2,14 +2,16 @@
 
 mod client;
 mod dial;
+mod endpoint;
 pub(crate) mod error;
 mod grpc;
 pub(crate) mod proto;
+mod survey;
 #[cfg(feature = "tls-no-provider")]
 mod tls;
 pub(crate) mod txn;
 
 pub(crate) use client::{Client, Lease, Watcher};
-pub(crate) use dial::Endpoint;
+pub(crate) use endpoint::Endpoint;
 pub(crate) use error::Reason;
 pub(crate) use grpc::Connection;

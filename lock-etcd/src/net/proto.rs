@@ -11,7 +11,7 @@ pub(crate) trait Request: Message {
     const METHOD: &'static str;
     type Response: Message + Default;
 
-    /// Returns whether this is a linearizable read.
+    /// Returns whether this request only reads.
     fn is_read(&self) -> bool {
         false
     }
@@ -31,7 +31,16 @@ impl Request for Txn {
     type Response = TxnResponse;
 
     fn is_read(&self) -> bool {
-        self.success.iter().chain(&self.failure).all(|op| op.range.is_some())
+        self.compare.is_empty() && self.success.iter().all(|op| op.range.is_some())
+    }
+}
+
+impl Request for Range {
+    const METHOD: &'static str = "/etcdserverpb.KV/Range";
+    type Response = RangeResponse;
+
+    fn is_read(&self) -> bool {
+        true
     }
 }
 
@@ -158,6 +167,8 @@ pub(crate) struct OpResponse {
 
 #[derive(Message)]
 pub(crate) struct RangeResponse {
+    #[prost(message, required, tag = 1)]
+    pub(crate) header: Header,
     #[prost(message, repeated, tag = 2)]
     pub(crate) kvs: Vec<KeyValue>,
 }
@@ -257,6 +268,8 @@ pub(crate) struct MemberListResponse {
 
 #[derive(Message)]
 pub(crate) struct Member {
+    #[prost(uint64, tag = 1)]
+    pub(crate) id: u64,
     #[prost(bool, tag = 5)]
     pub(crate) is_learner: bool,
 }

@@ -35,14 +35,12 @@ impl Span {
         Self { start: prefix.into(), end: end.into() }
     }
 
-    pub(crate) fn get(&self) -> Op {
-        self.get_at_most(0)
+    pub(crate) fn range(&self) -> Range {
+        Range { key: self.start.clone(), range_end: self.end.clone(), limit: 0, revision: 0 }
     }
 
-    /// Reads the first `limit` keys, or all of them if it is zero.
-    pub(crate) fn get_at_most(&self, limit: i64) -> Op {
-        let (key, range_end) = (self.start.clone(), self.end.clone());
-        Op { range: Some(Range { key, range_end, limit, revision: 0 }), ..Op::default() }
+    pub(crate) fn get(&self) -> Op {
+        Op { range: Some(self.range()), ..Op::default() }
     }
 
     /// Writes the key, and attaches it to a lease unless that is zero.

@@ -12,7 +12,8 @@ use super::lock::EtcdLock;
 use super::store::{new_base, seconds, wall_micros};
 use crate::line::Line;
 use crate::net::Lease;
-use crate::net::proto::{Compare, Op, Txn, TxnResponse};
+use crate::net::proto::{Compare, KeyValue, Op, Txn, TxnResponse};
+use crate::net::txn::Span;
 use crate::record::{self, Hold, Record, Token};
 use crate::waiters::PLACE_TTL;
 
@@ -117,19 +118,34 @@ impl EtcdLock {
         })
     }
 
+    /// The three reads need not see the same revision, because every write checks them again.
     async fn read(&self) -> Result<View> {
-        self.view(self.store.client.txn(Txn::of(self.reads())).await?)
+        let [claims, tombstone, base] =
+            self.spans().map(|span| self.store.client.read(span.range()));
+        let (claims, tombstone, base) = tokio::try_join!(claims, tombstone, base)?;
+        self.interpret(claims.header.revision, [claims.kvs, tombstone.kvs, base.kvs])
+    }
+
+    fn spans(&self) -> [Span; 3] {
+        let keys = &self.store.keys;
+        [self.line.clone(), keys.tombstone(&self.key), keys.base()]
     }
 
     fn reads(&self) -> [Op; 3] {
-        let keys = &self.store.keys;
-        [self.line.get(), keys.tombstone(&self.key).get(), keys.base().get()]
+        self.spans().map(|span| span.get())
     }
 
     /// Interprets the response to [`reads`](Self::reads).
     fn view(&self, response: TxnResponse) -> Result<View> {
         let (revision, mut reads) = (response.header.revision, response.reads());
-        let [claims, tombstone, base] = [(); 3].map(|()| reads.next().unwrap_or_default());
+        self.interpret(revision, [(); 3].map(|()| reads.next().unwrap_or_default()))
+    }
+
+    fn interpret(
+        &self,
+        revision: i64,
+        [claims, tombstone, base]: [Vec<KeyValue>; 3],
+    ) -> Result<View> {
         let line = Line::new(&self.line, revision, claims);
         self.store.busy.set(&self.line, !line.entries.is_empty() || line.has_nested);
         let base = self.store.learn_base(base.first())?;

@@ -10,7 +10,7 @@ use lock_core::{Error, ErrorKind, Holder, LockKey, Metadata, Occupancy, Result};
 use super::store::Store;
 use crate::keys::{hex, unhex};
 use crate::line::{Entry, Line};
-use crate::net::proto::{KeyValue, Txn};
+use crate::net::proto::{KeyValue, Range};
 use crate::net::txn::Span;
 
 /// The number of etcd keys per page. Each holder costs a further request for its remaining time.
@@ -79,8 +79,8 @@ impl List for Store {
         if prefix.is_empty() && start < internal.end {
             (end, next) = (internal.start, Some(internal.end));
         }
-        let read = Span { start, end }.get_at_most(PAGE.into());
-        let kvs = self.client.txn(Txn::of([read])).await?.read();
+        let page = Range { limit: PAGE.into(), ..Span { start, end }.range() };
+        let kvs = self.client.read(page).await?.kvs;
         let mut lines = self.lines(&kvs);
         if let Some(last) = kvs.last().filter(|_| kvs.len() == usize::from(PAGE)) {
             next = Some(Bytes::from([&last.key[..], &[0]].concat()));

@@ -9,4 +9,4 @@ mod store;
 mod values;
 
 pub(crate) use lock::EtcdLock;
-pub(crate) use store::Store;
+pub(crate) use store::{Store, wall_micros};

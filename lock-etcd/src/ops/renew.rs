@@ -27,7 +27,7 @@ const OVERTAKE_AFTER: Duration = Duration::from_secs(1);
 impl Store {
     pub(super) async fn renew(&self, key: &Span, mode: Mode, ttl: i64) -> Result<Renewal> {
         loop {
-            let (_, mut entries) = self.read_entries([key]).await?;
+            let (_, mut entries) = self.read_entries(std::slice::from_ref(key)).await?;
             let Some(entry) = entries.pop().flatten().filter(|entry| holds(entry, mode)) else {
                 return Ok(Renewal::Lost);
             };
@@ -92,7 +92,7 @@ impl Store {
     /// needs nothing else. It takes no more round trips than confirming the keep-alive would.
     async fn until_overtaken(&self) {
         sleep(OVERTAKE_AFTER).await;
-        if self.client.txn(Txn::of([self.keys.nothing().get()])).await.is_err() {
+        if self.client.read(self.keys.nothing().range()).await.is_err() {
             pending::<()>().await;
         }
     }
@@ -126,12 +126,15 @@ impl Store {
         Ok(has_moved.then_some(grant))
     }
 
-    async fn read_entries(
-        &self,
-        keys: impl IntoIterator<Item = &Span>,
-    ) -> Result<(Header, Vec<Option<Entry>>)> {
-        let txn = Txn::of(keys.into_iter().map(Span::get));
-        let response = self.client.txn(txn).await?;
+    async fn read_entries(&self, keys: &[Span]) -> Result<(Header, Vec<Option<Entry>>)> {
+        if let [key] = keys {
+            let mut response = self.client.read(key.range()).await?;
+            return Ok((response.header, vec![response.kvs.pop().map(Entry::new)]));
+        }
+        // The deletion never runs, but `txn` needs a write.
+        let txn = Txn::when([], keys.iter().map(Span::get), [self.keys.nothing().delete()]);
+        let response = self.client.txn(txn).await;
+        let response = response.map_err(|error| error.with_effect(Effect::NotApplied))?;
         Ok((response.header, response.reads().map(|mut kvs| kvs.pop().map(Entry::new)).collect()))
     }
 }

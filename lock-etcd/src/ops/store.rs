@@ -14,7 +14,7 @@ use crate::config::EtcdConfig;
 use crate::keys::Keys;
 use crate::line::{Entry, Line};
 use crate::net::Client;
-use crate::net::proto::{Header, KeyValue, Txn};
+use crate::net::proto::{Header, KeyValue};
 use crate::net::txn::Span;
 use crate::waiters::{PLACE_TTL, Waiters};
 
@@ -53,15 +53,14 @@ impl Store {
 
     /// Reads the base of fencing tokens, which also checks the user's permission.
     pub(crate) async fn prepare(&self) -> Result<Header> {
-        let response = self.client.txn(Txn::of([self.keys.base().get()])).await?;
-        let header = response.header;
-        self.learn_base(response.read().first())?;
-        Ok(header)
+        let response = self.client.read(self.keys.base().range()).await?;
+        self.learn_base(response.kvs.first())?;
+        Ok(response.header)
     }
 
     pub(super) async fn read_line(&self, span: &Span) -> Result<Line> {
-        let response = self.client.txn(Txn::of([span.get()])).await?;
-        Ok(Line::new(span, response.header.revision, response.read()))
+        let response = self.client.read(span.range()).await?;
+        Ok(Line::new(span, response.header.revision, response.kvs))
     }
 
     /// Revokes the lease of an entry whose key has been deleted, or has moved to another lease.
@@ -69,7 +68,7 @@ impl Store {
         self.client.dispose_of(entry.lease, entry.hold().map_or(PLACE_TTL, |hold| hold.ttl)).await;
     }
 
-    pub(super) fn base(&self) -> Option<u64> {
+    pub(crate) fn base(&self) -> Option<u64> {
         Some(self.base.load(Ordering::Relaxed)).filter(|base| *base != 0)
     }
 
@@ -104,7 +103,7 @@ pub(super) fn new_base(revision: i64) -> u64 {
 }
 
 /// Returns this host's time in microseconds since 1970.
-pub(super) fn wall_micros() -> u64 {
+pub(crate) fn wall_micros() -> u64 {
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     u64::try_from(now.as_micros()).unwrap_or(u64::MAX)
 }

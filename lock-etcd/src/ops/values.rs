@@ -14,7 +14,7 @@ use crate::record::{FORMAT, split};
 #[async_trait]
 impl Values for Store {
     async fn read_value(&self, key: &LockKey) -> Result<ValueSnapshot> {
-        let stored = self.client.txn(Txn::of([self.keys.value(key).get()])).await?.read();
+        let stored = self.client.read(self.keys.value(key).range()).await?.kvs;
         // etcd does not reveal its time.
         Ok(ValueSnapshot::new(stored.first().map(decode).transpose()?, None))
     }

@@ -2,13 +2,17 @@
 
 use std::time::Duration;
 
-use lock_core::backend::{Finding, ProviderUrl, Renewal};
-use lock_core::{Error, LockProvider as _};
+use lock_core::backend::{ProviderUrl, Renewal};
+use lock_core::connection::Credentials;
+use lock_core::{Error, LockClient, LockProvider as _};
 use lock_etcd::{EtcdConfig, EtcdProvider};
 use lock_harness::etcd::{Cluster, Options, PREFIX};
 use lock_harness::{Proxy, Tls, ca, certificate, directory};
+use lock_testkit::internals::logins;
 
-use crate::support::{TIMEOUT, config, grant, provider, release, renew, until, when_available};
+use crate::support::{
+    Admin, TIMEOUT, config, grant, provider, release, renew, unique_prefix, until, when_available,
+};
 
 async fn connect(url: &str) -> lock_core::Result<EtcdProvider> {
     EtcdProvider::connect(EtcdConfig::from_url(&ProviderUrl::parse(url)?)?.connect_timeout(TIMEOUT))
@@ -111,27 +115,37 @@ async fn client_certificate_names_the_user() {
 }
 
 #[tokio::test]
-async fn doctor_finds_a_second_cluster_and_a_dead_endpoint() {
-    let (cluster, other, closed) =
-        (Cluster::common(), Cluster::single(&[]), lock_harness::Port::reserve());
-    let problems = async |ports: &[u16]| {
-        let store =
-            when_available(async || EtcdProvider::connect(config(ports, PREFIX)).await).await;
-        let findings = when_available(async || store.as_examine().unwrap().examine().await).await;
-        let problems = findings.into_iter().filter(|finding| finding.advice.is_some());
-        problems.map(|Finding { what, .. }| what).collect::<Vec<_>>().join("; ")
-    };
-    let ports: Vec<_> = cluster.members.iter().map(|member| member.port).collect();
+async fn logs_in_when_authentication_is_enabled_and_the_certificate_is_no_user() {
+    let tls = Options { size: 1, tls: Some(Tls::ANY), ..Options::default() };
+    let cluster = Cluster::with(Options { client_certificates: true, ..tls });
+    cluster.run("auth disable");
+    let [cert, key] = ["server.crt", "server.key"].map(certificate);
+    let url = format!("{}&cert={}&key={}", cluster.url(), cert.display(), key.display());
+    let (lock, granted) = grant(&when_available(async || connect(&url).await).await, "k").await;
+    cluster.run("auth enable");
+    assert_eq!(renew(&*lock).await, Renewal::Renewed(granted));
+}
 
-    let mixed = [ports[0], other.members[0].port, closed.number()];
-    until("both clusters respond", async || problems(&mixed).await.contains("2 different")).await;
-    assert!(problems(&mixed).await.contains(&format!("{} is not usable", closed.number())));
-    assert!(problems(&[ports[0]; 3]).await.contains("reached through the URL: 1"));
-    assert!(problems(&mixed[1..2]).await.contains("voting members: 1"));
-    until("a healthy cluster has no problem", async || {
-        // The suites may have written enough to be told about compaction.
-        let problems = problems(&ports).await;
-        problems.is_empty() || problems.starts_with("etcd keeps more than")
-    })
-    .await;
+/// The first endpoint stands for a member that is set up differently from the others.
+#[tokio::test]
+async fn one_member_that_rejects_the_login_does_not_stop_the_client() {
+    let (cluster, strict) = (Cluster::common(), Cluster::single(&[]));
+    Admin::new(strict.members[0].port).set_password("app", "another");
+    let ports = [&strict.members[0], &cluster.members[0], &cluster.members[1]].map(|one| one.port);
+    grant(&provider(&ports, &unique_prefix()).await, "k").await;
+}
+
+#[tokio::test]
+async fn locks_survive_a_retired_user_and_a_hanging_source() {
+    let cluster = Cluster::single(&[]);
+    cluster.run("user add old:s3cret");
+    cluster.run("user grant-role old locks");
+    let open = async |source| {
+        let proxy = Proxy::to(cluster.members[0].port);
+        let store =
+            crate::support::connect(config(&[proxy.port], PREFIX).credentials(source)).await;
+        (LockClient::new(store), move |on| proxy.refuse(on))
+    };
+    let users = ["old", "app"].map(|user| Credentials::new(user, "s3cret"));
+    logins::check(open, users, async || drop(cluster.run("user revoke-role old locks"))).await;
 }

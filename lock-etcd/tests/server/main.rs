@@ -8,7 +8,9 @@
 )]
 
 mod clients;
+mod clusters;
 mod data;
+mod doctor;
 mod etcdctl;
 mod failover;
 mod leases;

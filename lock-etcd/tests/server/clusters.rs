@@ -1,0 +1,62 @@
+//! Endpoints that belong to different clusters, as after a member has lost its data.
+
+use lock_core::LockProvider as _;
+use lock_core::backend::{Attempt, Renewal};
+use lock_etcd::EtcdProvider;
+use lock_harness::Proxy;
+use lock_harness::etcd::{Cluster, PREFIX};
+
+use crate::support::{attempt, claim, config, grant, provider, renew, unique_prefix, until};
+
+/// Covers E1.
+#[tokio::test]
+async fn new_client_joins_the_cluster_that_most_endpoints_belong_to() {
+    let (cluster, wiped, prefix) = (Cluster::common(), Cluster::single(&[]), unique_prefix());
+    let ports = [&wiped.members[0], &cluster.members[1], &cluster.members[2]].map(|one| one.port);
+    let _held = grant(&provider(&ports[1..], &prefix).await, "k").await;
+    let rival = provider(&ports, &prefix).await.lock(claim("k"));
+    assert!(matches!(attempt(&*rival).await, Attempt::Held(_)));
+
+    let tied = [ports[0], ports[1]];
+    until("both clusters respond", async || {
+        let error = EtcdProvider::connect(config(&tied, &prefix)).await.unwrap_err();
+        error.is_misconfigured() && error.to_string().contains("different etcd clusters")
+    })
+    .await;
+}
+
+/// Covers E1.
+#[tokio::test]
+async fn running_client_stays_with_its_cluster_until_that_is_gone() {
+    let (cluster, wiped, prefix) = (Cluster::common(), Cluster::single(&[]), unique_prefix());
+    let proxies = [0, 1, 2].map(|index| Proxy::to(cluster.members[index].port));
+    let store = provider(&proxies.each_ref().map(|proxy| proxy.port), &prefix).await;
+    let (lock, granted) = grant(&store, "k").await;
+    let lead_to_wiped = |proxy: &Proxy| {
+        proxy.redirect(wiped.members[0].port);
+        proxy.cut();
+    };
+    // In one of the rounds, the client is not on the member that remains.
+    for remaining in [0, 1] {
+        proxies[remaining].redirect(cluster.members[remaining].port);
+        lead_to_wiped(&proxies[1 - remaining]);
+        lead_to_wiped(&proxies[2]);
+        assert_eq!(renew(&*lock).await, Renewal::Renewed(granted));
+    }
+    proxies.iter().for_each(lead_to_wiped);
+    assert_eq!(renew(&*lock).await, Renewal::Lost);
+    grant(&store, "k").await;
+}
+
+/// Covers W3.
+#[tokio::test]
+async fn member_without_a_leader_is_reported_rather_than_those_that_hang() {
+    let cluster = Cluster::start();
+    cluster.members[..2].iter().for_each(|member| member.process().freeze());
+    let ports: Vec<_> = cluster.members.iter().map(|member| member.port).collect();
+    until("the error says what the third member said", async || {
+        let config = config(&ports, PREFIX).connect_timeout(std::time::Duration::from_secs(3));
+        EtcdProvider::connect(config).await.unwrap_err().to_string().contains("no leader")
+    })
+    .await;
+}
