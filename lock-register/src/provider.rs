@@ -172,6 +172,15 @@ impl<R: Register> RegisterProvider<R> {
     pub async fn sweep(&self) {
         self.shared.sweeper.sweep_now(&*self.register).await;
     }
+
+    /// Makes the first release after a new record wait up to a second for the sweep that the record
+    /// has started. This replaces [`sweep`](Self::sweep) where connecting must not scan the store.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_awaited_first_sweep(self) -> Self {
+        self.shared.sweeper.await_first();
+        self
+    }
 }
 
 /// Describes a provider on a register with these limits, for
@@ -239,7 +248,7 @@ impl<R: Register> List for RegisterProvider<R> {
             || Error::new(ErrorKind::Unsupported, "the store cannot list its records");
         let records = self.register.as_records().ok_or_else(unsupported)?;
         let names = name::of_prefix(&self.register, prefix);
-        let listed = records.records(&names, page.unwrap_or_default()).await?;
+        let (listed, next) = records.page(&names, page.unwrap_or_default()).await?;
         let mut held = Vec::new();
         for (name, bytes) in &listed.records {
             let record = match Record::decode_any(bytes) {
@@ -256,7 +265,7 @@ impl<R: Register> List for RegisterProvider<R> {
                 held.push((key, occupancy));
             }
         }
-        Ok(Page { held, next: listed.records.into_iter().next_back().map(|(name, _)| name) })
+        Ok(Page { held, next })
     }
 }
 

@@ -126,7 +126,7 @@ impl HttpClock {
         let day = now.clamp(date, date + SECOND - Duration::from_micros(1));
         let error = (SECOND + distance).saturating_add(self.skew);
         let time = Time::of_day(day).with_lease_clock(lease, "").with_error(error);
-        Ok(time.with_steps(SECOND, phase, distance))
+        Ok(time.with_steps(SECOND, phase, date - lease))
     }
 }
 
@@ -156,6 +156,15 @@ mod tests {
         assert_eq!(read(-19_750), (-20_000, 0, 23_000));
         assert_eq!(read(120_000), (0, 999, 123_000));
         assert_eq!(read(-120_000), (-120_000, 0, 123_000));
+    }
+
+    #[test]
+    fn a_waiters_turn_goes_by_the_stores_clock() {
+        for ahead_ms in [-300_000, 0, 300_000] {
+            let now = Duration::from_millis(DATE_MS.saturating_add_signed(ahead_ms));
+            let time = HttpClock::new().read_at(Some(DATE), None, SystemTime::UNIX_EPOCH + now);
+            assert_eq!(time.unwrap().nominal_expiry(0), DATE_MS * 1_000, "{ahead_ms}");
+        }
     }
 
     /// Covers W3.

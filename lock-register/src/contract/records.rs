@@ -18,6 +18,20 @@ pub trait Records: Send + Sync {
     ///
     /// Returns any error from the store.
     async fn records(&self, prefix: &str, after: &str) -> Result<Listed>;
+
+    /// Returns a page of records, and the cursor of the next page unless this is the last. The
+    /// first page has an empty cursor.
+    ///
+    /// By default the cursor is a name. Override this if your store pages by tokens of its own.
+    ///
+    /// # Errors
+    ///
+    /// Returns any error from the store.
+    async fn page(&self, prefix: &str, cursor: &str) -> Result<(Listed, Option<String>)> {
+        let listed = self.records(prefix, cursor).await?;
+        let next = listed.records.last().map(|(name, _)| name.clone());
+        Ok((listed, next))
+    }
 }
 
 /// The result of [`Records::records`].

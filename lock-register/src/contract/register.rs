@@ -157,6 +157,12 @@ pub trait Register: Debug + Send + Sync + 'static {
     fn as_foreign_locks(&self) -> Option<&dyn ForeignLocks<Self::Version>> {
         None
     }
+
+    /// Returns for how much longer the store has asked this client to hold back, as HTTP's
+    /// `Retry-After` does. Waiters and sweeps send nothing meanwhile, but holders do.
+    fn throttled_for(&self) -> Duration {
+        Duration::ZERO
+    }
 }
 
 /// Reads and writes many records in one request, which gives a provider
@@ -260,6 +266,10 @@ impl<R: Register + ?Sized> Register for Arc<R> {
 
     fn as_foreign_locks(&self) -> Option<&dyn ForeignLocks<Self::Version>> {
         (**self).as_foreign_locks()
+    }
+
+    fn throttled_for(&self) -> Duration {
+        (**self).throttled_for()
     }
 }
 

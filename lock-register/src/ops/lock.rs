@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -84,6 +85,7 @@ pub(crate) struct RegisterLock<R> {
     /// Whether the claim may join the queue in the record.
     pub(crate) has_queue: bool,
     traces: Traces,
+    has_attempted: AtomicBool,
 }
 
 impl<R: Register> RegisterLock<R> {
@@ -96,7 +98,8 @@ impl<R: Register> RegisterLock<R> {
         let name = name::of_lock(register, claim.key().as_str());
         let (register, shared, queues) =
             (Arc::clone(register), Arc::clone(shared), shared.keys.of(&name));
-        Self { register, shared, claim, name, queues, has_queue, traces: Traces::default() }
+        let (traces, has_attempted) = Default::default();
+        Self { register, shared, claim, name, queues, has_queue, traces, has_attempted }
     }
 
     /// Reads the key's record, or returns an empty one if there is none.
@@ -216,6 +219,15 @@ impl<R: Register> RegisterLock<R> {
     }
 
     pub(crate) async fn attempt(&self, request: Request) -> Result<Attempt> {
+        let pause = self.register.throttled_for();
+        if self.has_attempted.swap(true, Ordering::Relaxed) && !pause.is_zero() {
+            // A subscriber has found the key held, and an error would end its wait.
+            if self.queues.waiters.is_subscribed(self.claim.owner_token()) {
+                return Ok(Attempt::held(pause));
+            }
+            let message = format!("the store is throttling this client for another {pause:.1?}");
+            return Err(Error::new(ErrorKind::Unavailable, message).with_effect(Effect::NotApplied));
+        }
         let max_holders = self.register.limits().holders();
         let _attempting = self.traces.begin_attempt();
         let attempt = self.step(Priority::Acquire, move |claim, record, time| {
@@ -331,10 +343,12 @@ impl<R: Register> Lock for RegisterLock<R> {
             return Ok(Release::NotHeld);
         }
         let max_holders = self.register.limits().holders();
-        self.step(Priority::Holder, move |claim, record, time| {
+        let release = self.step(Priority::Holder, move |claim, record, time| {
             Ok(record.release(claim, max_holders, time))
-        })
-        .await
+        });
+        let released = release.await?;
+        self.shared.sweeper.after_release().await;
+        Ok(released)
     }
 
     fn as_hints(&self) -> Option<&dyn Hints> {

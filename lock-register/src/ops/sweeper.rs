@@ -4,7 +4,7 @@
 //! one created, in a background task that no lock operation waits for.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use lock_core::Result;
@@ -26,6 +26,9 @@ const GUESSED_SCAN_LIMIT: usize = 512;
 /// Abandons a sweep that hangs, so that it cannot prevent later ones.
 const SWEEP_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// How long a release waits for the first sweep, if the store asks for that.
+const FIRST_SWEEP_WAIT: Duration = Duration::from_secs(1);
+
 /// The characters that record names consist of.
 const ALPHABET: &str = "-0123456789=_abcdefghijklmnopqrstuvwxyz";
 
@@ -33,6 +36,8 @@ const ALPHABET: &str = "-0123456789=_abcdefghijklmnopqrstuvwxyz";
 #[derive(Debug, Default)]
 pub(crate) struct Sweeper {
     created: AtomicUsize,
+    /// Whether a release has yet to wait for the first sweep.
+    is_first_awaited: AtomicBool,
     /// The name to continue after, or `None` to start at random. Locked during a sweep.
     cursor: Arc<Mutex<Option<String>>>,
 }
@@ -44,6 +49,7 @@ impl Sweeper {
     pub(crate) fn record_created<R: Register>(&self, register: &Arc<R>, name: &str) {
         let is_due = self.created.fetch_add(1, Ordering::Relaxed).is_multiple_of(SCAN_LIMIT / 2);
         if is_due
+            && register.throttled_for().is_zero()
             && register.as_sweep().is_some()
             && let Ok(runtime) = Handle::try_current()
             && let Ok(mut cursor) = Arc::clone(&self.cursor).try_lock_owned()
@@ -52,6 +58,19 @@ impl Sweeper {
             runtime.spawn(async move {
                 let _ = timeout(SWEEP_TIMEOUT, sweep(&*register, &mut cursor, &name)).await;
             });
+        }
+    }
+
+    pub(crate) fn await_first(&self) {
+        self.is_first_awaited.store(true, Ordering::Relaxed);
+    }
+
+    /// Gives the first sweep time to delete something, since the process may be about to exit.
+    pub(crate) async fn after_release(&self) {
+        if self.created.load(Ordering::Relaxed) > 0
+            && self.is_first_awaited.swap(false, Ordering::Relaxed)
+        {
+            let _ = timeout(FIRST_SWEEP_WAIT, self.cursor.lock()).await;
         }
     }
 

@@ -135,7 +135,7 @@ impl<R: Register> Follower<R> {
                     *following.watch_denied_until() = Some(Instant::now() + DENIAL_BACKOFF);
                 }
             }
-            sleep(RETRY.saturating_sub(began.elapsed())).await;
+            sleep(RETRY.saturating_sub(began.elapsed()).max(lock.register.throttled_for())).await;
         }
     }
 
@@ -200,6 +200,9 @@ impl<R: Register> Follower<R> {
     }
 
     async fn read(&self, attempts: u64) -> Option<Seen> {
+        if !self.lock.register.throttled_for().is_zero() {
+            return None;
+        }
         let (record, time) = self.lock.shared.following.request(self.lock.read()).await?;
         Some(Seen { record, attempts, time: (time, Instant::now()) })
     }
