@@ -7,7 +7,7 @@ use http::{Method, Request, Response, StatusCode, header};
 use kube::client::Body;
 use lock_core::__private::locked;
 use lock_core::backend::Effect;
-use lock_core::connection::{Credentials, Login, wrong_protocol};
+use lock_core::connection::{Credentials, Login, timed_out, wrong_protocol};
 use lock_core::{Error, ErrorKind, Result};
 use lock_register::{HttpClock, Time};
 use serde::de::DeserializeOwned;
@@ -21,12 +21,17 @@ use crate::error;
 /// request a denial is considered temporary.
 const RESTART_GRACE: Duration = Duration::from_secs(30);
 
+/// The longest `Retry-After` that is honored. A waiter that is silent for longer loses its place.
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(20);
+
 pub(crate) struct Api {
     clients: Clients,
     /// Makes a rejection temporary if earlier requests were accepted.
     login: Login,
     clock: HttpClock,
     last_outage: Mutex<Option<Instant>>,
+    /// The end of the latest `Retry-After`.
+    throttled_until: Mutex<Instant>,
     pub(crate) namespace: String,
     /// The server's address, which the application's client does not reveal.
     pub(crate) address: Option<String>,
@@ -46,7 +51,8 @@ impl Api {
         check_namespace(&namespace)?;
         let login = Login::new(address.as_deref().unwrap_or("kubernetes"), Credentials::default());
         let clock = HttpClock::new().with_skew(config.skew);
-        Ok(Self { clients, login, clock, last_outage: Mutex::default(), namespace, address })
+        let (last_outage, throttled_until) = (Mutex::default(), Mutex::new(Instant::now()));
+        Ok(Self { clients, login, clock, last_outage, throttled_until, namespace, address })
     }
 
     /// Sends a request, and reads the whole response.
@@ -71,10 +77,29 @@ impl Api {
         let request =
             request.map_err(|cause| Error::misconfigured("invalid request").with_source(cause))?;
         let response = self.clients.send(request).await;
-        if response.as_ref().is_err_and(Error::is_unavailable) {
+        let is_down = |response: &Response<Body>| response.status().is_server_error();
+        let has_failed = |error: &Error| error.is_unavailable() && !error.is_login_pending();
+        if response.as_ref().map_or_else(has_failed, is_down) {
             *self.last_outage() = Some(Instant::now());
         }
+        if let Some(pause) = response.as_ref().ok().and_then(retry_after) {
+            *locked(&self.throttled_until) = Instant::now() + pause.min(MAX_RETRY_AFTER);
+        }
         self.login.observe(response)
+    }
+
+    pub(crate) fn throttled_for(&self) -> Duration {
+        locked(&self.throttled_until).saturating_duration_since(Instant::now())
+    }
+
+    /// Returns the error for a timeout while connecting.
+    pub(crate) fn timed_out(&self) -> Error {
+        if !self.clients.is_plugin_running() {
+            return timed_out();
+        }
+        let message = "timed out waiting for the kubeconfig's credential plugin; try it with \
+                       `kubectl`, or raise `connect_timeout`";
+        Error::new(ErrorKind::Unavailable, message).with_effect(Effect::NotApplied)
     }
 
     /// Returns the error for an unsuccessful reply to a request that needs `verb`.
@@ -105,4 +130,10 @@ impl Api {
         // The parser's error is left out, because it can quote owner tokens.
         serde_json::from_slice(&reply.body).map_err(|_| wrong_protocol("Kubernetes"))
     }
+}
+
+fn retry_after(response: &Response<Body>) -> Option<Duration> {
+    let is_overloaded = matches!(response.status().as_u16(), 429 | 503);
+    let seconds = response.headers().get(header::RETRY_AFTER).filter(|_| is_overloaded)?;
+    Some(Duration::from_secs(seconds.to_str().ok()?.parse().ok()?))
 }

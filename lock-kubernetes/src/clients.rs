@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use http::{Request, Response, StatusCode};
+use http::{Request, Response, StatusCode, header};
 use kube::Client;
 use kube::client::Body;
 use lock_core::__private::{Health, Link, Linked, Silence};
 use lock_core::backend::Effect;
-use lock_core::connection::timed_out;
+use lock_core::connection::{Credentials, Login, Secrets, timed_out};
 use lock_core::{Error, ErrorKind, Result};
 use tokio::task::{JoinError, spawn_blocking};
 use tokio::time::{sleep, timeout};
@@ -17,20 +17,33 @@ use tokio::time::{sleep, timeout};
 use crate::config::KubernetesConfig;
 use crate::credentials::Cluster;
 use crate::error;
+use crate::plugin::Issued;
 
 /// How long a request waits for a replacement client before it uses the old one. Building one takes
-/// seconds if it runs a credential plugin.
+/// seconds if it needs new credentials.
 const REPLACEMENT_WAIT: Duration = Duration::from_millis(500);
 
 pub(crate) enum Clients {
     Application(Client),
     /// A client runs on the runtime that built it, so each runtime gets its own.
-    PerRuntime(Arc<Cluster>, Link<Connection>),
+    PerRuntime(Builder, Link<Connection>),
+}
+
+/// Builds our clients.
+#[derive(Clone)]
+pub(crate) struct Builder {
+    cluster: Arc<Cluster>,
+    /// Asks the application's credential source, if there is one.
+    login: Option<Arc<Login>>,
 }
 
 /// One of our clients, with the connections in its pool.
 pub(crate) struct Connection {
     client: Client,
+    /// What the credential source supplied.
+    secrets: Option<Secrets>,
+    /// What the plugin supplied.
+    issued: Option<Arc<Issued>>,
     silence: Silence,
     is_retired: AtomicBool,
 }
@@ -50,34 +63,42 @@ impl Clients {
             spawn_blocking(move || Cluster::find(source)).await.map_err(interrupted)??;
         let kube::Config { cluster_url: url, default_namespace, .. } = cluster.config();
         let (host, port) = (url.host().unwrap_or_default(), url.port_u16().unwrap_or(443));
-        let address = Some(format!("{host}:{port}{}", url.path()));
-        Ok((Self::PerRuntime(Arc::new(cluster), Link::default()), default_namespace, address))
+        let login = config.credentials.clone().map(|source| {
+            let login = Login::new(format!("{host}:{port}"), Credentials::default());
+            Arc::new(login.with_source(Some(source)))
+        });
+        let clients =
+            Self::PerRuntime(Builder { cluster: Arc::new(cluster), login }, Link::default());
+        Ok((clients, default_namespace, Some(format!("{host}:{port}{}", url.path()))))
+    }
+
+    pub(crate) fn is_plugin_running(&self) -> bool {
+        matches!(self, Self::PerRuntime(builder, _) if builder.cluster.plugin.is_running())
     }
 
     /// Sends a request. If it fails or goes unanswered, a later one gets a new client, and with it
-    /// new connections and credentials.
+    /// new connections and the kubeconfig's current contents.
     pub(crate) async fn send(&self, request: Request<Body>) -> Result<Response<Body>> {
-        let (cluster, link) = match self {
+        let (builder, link) = match self {
             Self::Application(client) => return send(client, request).await,
-            Self::PerRuntime(cluster, link) => (cluster, link),
+            Self::PerRuntime(builder, link) => (builder, link),
         };
-        let open = |suspect: Option<&_>| Connection::open(Arc::clone(cluster), suspect.is_some());
+        let open = |suspect: Option<&_>| builder.clone().open(suspect.is_some());
         let previous = async {
             sleep(REPLACEMENT_WAIT).await;
             link.latest()
         };
         let connection = tokio::select! {
             biased;
-            opened = link.get(open) => opened.map_err(|error| error.with_effect(Effect::NotApplied))?,
+            // The old client's credentials may still be valid. A login has tried them already.
+            opened = link.get(open) => opened.or_else(|error| {
+                let previous = link.latest().filter(|_| builder.login.is_none());
+                previous.ok_or_else(|| error.with_effect(Effect::NotApplied))
+            })?,
             Some(previous) = previous => previous,
         };
-        let waiting = connection.silence.begin();
-        let response = send(&connection.client, request).await;
-        match &response {
-            Ok(_) => waiting.answered(),
-            Err(_) => connection.retire(),
-        }
-        response
+        let response = connection.send(builder, request).await;
+        response.inspect_err(|_| connection.retire())
     }
 }
 
@@ -89,16 +110,65 @@ async fn send(client: &Client, request: Request<Body>) -> Result<Response<Body>>
     }
 }
 
-impl Connection {
-    /// Builds a client. It connects lazily, so a probe also has to get a response.
-    async fn open(cluster: Arc<Cluster>, is_probe: bool) -> Result<Self> {
-        let client = spawn_blocking(move || cluster.client()).await.map_err(interrupted)??;
-        if is_probe && let Ok(request) = Request::get("/version").body(Body::empty()) {
-            // Any response will do, even a denial.
-            let response = timeout(Silence::LONGEST_RESPONSE, client.send(request)).await;
-            response.map_err(|_| timed_out())?.map_err(error::transport)?;
+impl Builder {
+    /// Builds a client. It connects lazily, so a probe or a login also has to get a response.
+    async fn open(self, is_probe: bool) -> Result<Connection> {
+        let cluster = Arc::clone(&self.cluster);
+        spawn_blocking(move || cluster.reload()).await.map_err(interrupted)?;
+        match &self.login {
+            Some(login) => login.open(|secrets| self.build(Some(secrets), true)).await,
+            None => self.build(None, is_probe).await,
         }
-        Ok(Self { client, silence: Silence::default(), is_retired: AtomicBool::new(false) })
+    }
+
+    async fn build(&self, secrets: Option<Secrets>, needs_response: bool) -> Result<Connection> {
+        let (cluster, issued) = (Arc::clone(&self.cluster), self.cluster.issued().await?);
+        let (token, identity) = (secrets.clone(), issued.clone());
+        let build =
+            move || cluster.client(token.as_ref().and_then(Secrets::password), identity.as_deref());
+        let client = spawn_blocking(build).await.map_err(interrupted)??;
+        if needs_response && let Ok(request) = Request::get("/version").body(Body::empty()) {
+            let response = timeout(Silence::LONGEST_RESPONSE, send(&client, request)).await;
+            match response.map_err(|_| timed_out())? {
+                // A probe has no token, and any response will do.
+                Err(error) if secrets.is_some() || !error.is_denied() => return Err(error),
+                _ => {}
+            }
+        }
+        let (silence, is_retired) = Default::default();
+        Ok(Connection { client, secrets, issued, silence, is_retired })
+    }
+}
+
+impl Connection {
+    async fn send(&self, builder: &Builder, mut request: Request<Body>) -> Result<Response<Body>> {
+        let issued = builder.cluster.issued().await?;
+        let [old, new] =
+            [&self.issued, &issued].map(|one| one.as_ref().map(|one| &one.certificate));
+        if old != new {
+            self.retire();
+        }
+        if let Some(token) = issued.as_ref().and_then(|issued| issued.token.clone()) {
+            request.headers_mut().insert(header::AUTHORIZATION, token);
+        }
+        let (waiting, response) = (self.silence.begin(), send(&self.client, request).await);
+        if response.is_ok() {
+            waiting.answered();
+        }
+        let is_rejected =
+            old == new && response.as_ref().is_err_and(|error| !error.is_unavailable());
+        if let Some(issued) = issued.as_ref().filter(|_| is_rejected) {
+            builder.cluster.plugin.reject(issued);
+        }
+        let is_denied = response.as_ref().is_ok_and(|one| one.status() == StatusCode::FORBIDDEN);
+        if let (Some(login), Some(used), true) = (&builder.login, &self.secrets, is_denied) {
+            let denied = error::response(StatusCode::FORBIDDEN, &[], "", "");
+            let error = login.after_denial(used, denied).await;
+            if error.is_disconnected() {
+                return Err(error);
+            }
+        }
+        response
     }
 }
 

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use lock_core::backend::{ProviderUrl, check_prefix};
+use lock_core::connection::CredentialSource;
 use lock_core::{Error, Result};
 use lock_register::HttpClock;
 
@@ -31,6 +32,7 @@ pub struct KubernetesConfig {
     pub(crate) prefix: String,
     pub(crate) skew: Duration,
     pub(crate) connect_timeout: Duration,
+    pub(crate) credentials: Option<CredentialSource>,
 }
 
 impl Default for KubernetesConfig {
@@ -43,9 +45,9 @@ impl KubernetesConfig {
     /// Creates a configuration that finds the cluster in `KUBECONFIG` or `~/.kube/config`,
     /// and otherwise through the pod's service account.
     pub fn new() -> Self {
-        let (client, kubeconfig, context, namespace, prefix) = Default::default();
+        let (client, kubeconfig, context, namespace, prefix, credentials) = Default::default();
         let (skew, connect_timeout) = (HttpClock::DEFAULT_SKEW, Duration::from_secs(10));
-        Self { client, kubeconfig, context, namespace, prefix, skew, connect_timeout }
+        Self { client, kubeconfig, context, namespace, prefix, skew, connect_timeout, credentials }
     }
 
     /// Creates a configuration that uses your application's client.
@@ -94,6 +96,13 @@ impl KubernetesConfig {
         self
     }
 
+    /// Sets a source whose password is a bearer token. It replaces the credentials of the
+    /// kubeconfig or service account, and has no effect on [your own client](Self::client).
+    pub fn credentials(mut self, source: CredentialSource) -> Self {
+        self.credentials = Some(source);
+        self
+    }
+
     /// Parses a URL of the form `kubernetes://[namespace][?option=value&…]`.
     ///
     /// The options are [`prefix`](Self::prefix), [`skew`](Self::skew),
@@ -125,6 +134,8 @@ impl KubernetesConfig {
             prefix: options.get("prefix").unwrap_or_default().to_owned(),
             skew: options.duration("skew")?.unwrap_or(defaults.skew),
             connect_timeout: options.connect_timeout()?.unwrap_or(defaults.connect_timeout),
+            // A URL file has no token.
+            credentials: url.credential_source().filter(|source| source.is_callback()).cloned(),
         };
         config.check().map(|()| config)
     }

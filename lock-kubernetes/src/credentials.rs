@@ -1,34 +1,47 @@
-//! Finds the cluster and its credentials, and builds clients for it. All of this may block.
+//! A provider's cluster and its current credentials, from which clients are built.
 
-use std::io::ErrorKind::NotFound;
-use std::net::IpAddr;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 
-use kube::config::{Kubeconfig, KubeconfigError};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use kube::config::{AuthInfo, ExecConfig};
 use kube::{Client, Config};
 use lock_core::__private::{locked, tls};
-use lock_core::{Error, Result};
+use lock_core::Result;
 
 use crate::config::KubernetesConfig;
 use crate::error;
+use crate::kubeconfig::load;
+use crate::plugin::{Issued, Plugin};
 
 /// The cluster that a provider connected to.
 pub(crate) struct Cluster {
     source: KubernetesConfig,
     latest: Mutex<Config>,
+    pub(crate) plugin: Plugin,
 }
 
 impl Cluster {
+    /// Finds the cluster, which may block.
     pub(crate) fn find(mut source: KubernetesConfig) -> Result<Self> {
-        Ok(Self { latest: Mutex::new(load(&mut source)?), source })
+        Ok(Self { latest: Mutex::new(load(&mut source)?), source, plugin: Plugin::default() })
     }
 
     pub(crate) fn config(&self) -> Config {
         locked(&self.latest).clone()
     }
 
-    /// Builds a client with the current credentials.
-    pub(crate) fn client(&self) -> Result<Client> {
+    /// Returns the credentials from the kubeconfig's plugin, if it has one that is in use.
+    pub(crate) async fn issued(&self) -> Result<Option<Arc<Issued>>> {
+        let command = plugin_of(&locked(&self.latest).auth_info).cloned();
+        match command.filter(|_| self.source.credentials.is_none()) {
+            Some(command) => self.plugin.credentials(command).await.map(Some),
+            None => Ok(None),
+        }
+    }
+
+    /// Rereads the kubeconfig, which may block.
+    pub(crate) fn reload(&self) {
         // An edit must not move a running provider to another cluster.
         if let Ok(fresh) = load(&mut self.source.clone())
             && let mut latest = locked(&self.latest)
@@ -36,74 +49,35 @@ impl Cluster {
         {
             *latest = fresh;
         }
+    }
+
+    /// Builds a client, which may block. `token` replaces the kubeconfig's credentials, and a
+    /// plugin's token is left for each request to add.
+    pub(crate) fn client(&self, token: Option<&str>, issued: Option<&Issued>) -> Result<Client> {
+        let mut config = self.config();
+        let user = &mut config.auth_info;
+        if let Some(token) = token {
+            (user.auth_provider, user.username, user.password) = (None, None, None);
+            // The server would prefer a certificate to the token.
+            (user.client_certificate, user.client_certificate_data) = (None, None);
+            (user.client_key, user.client_key_data) = (None, None);
+            user.token = Some(token.trim().to_owned().into());
+        }
+        if let Some((certificate, key)) = issued.and_then(|issued| issued.certificate.as_ref()) {
+            user.client_certificate_data = Some(STANDARD.encode(certificate));
+            user.client_key_data = Some(STANDARD.encode(key).into());
+        }
+        user.exec = None;
         tls::install_provider().ok_or_else(lock_core::connection::no_crypto_provider)?;
-        Client::try_from(self.config()).map_err(error::building)
+        Client::try_from(config).map_err(error::building)
     }
 }
 
-/// Loads the configuration, and pins the context so that `kubectl config use-context` has no effect.
-fn load(source: &mut KubernetesConfig) -> Result<Config> {
-    let is_chosen = source.context.is_some()
-        || source.kubeconfig.is_some()
-        || std::env::var_os("KUBECONFIG").is_some_and(|paths| !paths.is_empty());
-    let read = source.kubeconfig.as_ref().map_or_else(Kubeconfig::read, Kubeconfig::read_from);
-    let is_absent = match &read {
-        Err(KubeconfigError::ReadConfig(error, _)) => error.kind() == NotFound,
-        other => matches!(other, Err(KubeconfigError::FindPath)),
-    };
-    // A broken kubeconfig is an error, because the pod's own cluster may be another one.
-    let mut config = if is_absent && !is_chosen {
-        Config::incluster().map_err(|cause| {
-            let message = "no Kubernetes credentials; run in a pod with a service account token, \
-                           or set `KUBECONFIG` or the option `kubeconfig`";
-            Error::misconfigured(message).with_source(cause)
-        })?
-    } else {
-        let mut file = read.map_err(error::kubeconfig)?;
-        file.current_context = source.context.clone().or(file.current_context);
-        source.context.clone_from(&file.current_context);
-        let context =
-            file.contexts.iter().find(|one| Some(&one.name) == file.current_context.as_ref());
-        let name = context.and_then(|one| one.context.as_ref()).map(|context| &context.cluster);
-        let cluster = file.clusters.iter().find(|one| Some(&one.name) == name);
-        let has_proxy = cluster.and_then(|one| one.cluster.as_ref()?.proxy_url.as_ref()).is_some();
-        let mut config = Config::try_from(file).map_err(error::kubeconfig)?;
-        // The client library honours `HTTPS_PROXY`, but none of `kubectl`'s exceptions to it.
-        let exceptions = std::env::var("NO_PROXY").or_else(|_| std::env::var("no_proxy"));
-        let host = config.cluster_url.host().unwrap_or_default();
-        if !has_proxy && is_direct(host, &exceptions.unwrap_or_default()) {
-            config.proxy_url = None;
-        }
-        config
-    };
-    // A retried write that had landed would look like someone else's.
-    config.default_retry = false;
-    Ok(config)
-}
-
-/// Returns whether a host is on loopback, or matches a name or address in a `NO_PROXY` list.
-fn is_direct(host: &str, exceptions: &str) -> bool {
-    let host = host.trim_matches(['[', ']']);
-    let matches = |entry: &str| {
-        let domain = entry.trim().trim_start_matches(['*', '.']);
-        let subdomain = host.strip_suffix(domain).filter(|_| !domain.is_empty());
-        entry.trim() == "*" || subdomain.is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
-    };
-    host == "localhost"
-        || host.parse().is_ok_and(|address: IpAddr| address.is_loopback())
-        || exceptions.split(',').any(matches)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn loopback_and_listed_hosts_bypass_the_proxy() {
-        for host in ["localhost", "127.0.0.1", "[::1]", "api.corp.example", "10.0.0.1"] {
-            assert!(is_direct(host, "10.0.0.1, .corp.example"), "{host}");
-        }
-        assert!(is_direct("example", "*"));
-        assert!(!is_direct("notcorp.example", "corp.example,") && !is_direct("example", ""));
-    }
+/// Returns a user's plugin, unless other credentials take precedence.
+fn plugin_of(user: &AuthInfo) -> Option<&ExecConfig> {
+    let has_others = user.auth_provider.is_some()
+        || user.token.is_some()
+        || user.token_file.is_some()
+        || user.username.is_some() && user.password.is_some();
+    user.exec.as_ref().filter(|_| !has_others)
 }

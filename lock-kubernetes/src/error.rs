@@ -9,6 +9,7 @@ use lock_core::backend::Effect;
 use lock_core::connection::{explain, wrong_protocol};
 use lock_core::{Error, ErrorKind};
 use serde::Deserialize;
+use serde_json::Value;
 
 /// The body of an unsuccessful response.
 #[derive(Debug, Default, Deserialize)]
@@ -16,16 +17,23 @@ use serde::Deserialize;
 pub(crate) struct Status {
     pub(crate) reason: String,
     pub(crate) message: String,
+    pub(crate) details: Value,
+    pub(crate) metadata: Value,
 }
 
 /// Translates an unsuccessful response to a request that needs `verb` on Leases.
 pub(crate) fn response(code: StatusCode, body: &[u8], verb: &str, namespace: &str) -> Error {
-    let Status { reason, message } = serde_json::from_slice(body).unwrap_or_default();
+    let Status { reason, message, .. } = serde_json::from_slice(body).unwrap_or_default();
     // An admission webhook may quote the object, and with it the record's owner tokens.
     let said = message.split(['{', '\n']).next().unwrap_or_default();
     let said: String = said.chars().take(400).collect();
     let (kind, message) = match code.as_u16() {
         401 => (ErrorKind::Denied, "the API server rejected the credentials; renew them".into()),
+        403 if said.contains("\"system:anonymous\"") => (
+            ErrorKind::Denied,
+            "the API server received no credentials; check the user of the kubeconfig's context"
+                .into(),
+        ),
         403 if said.contains(" cannot ") => (
             ErrorKind::Denied,
             format!(
@@ -86,12 +94,17 @@ pub(crate) fn building(error: kube::Error) -> Error {
         | kube::Error::ProxyProtocolUnsupported { .. } => {
             Error::misconfigured("unsupported proxy; use an `http://` proxy, or set `NO_PROXY`")
         }
+        // The client library blames the key.
+        error if format!("{error:?}").contains("UnsupportedCertVersion") => Error::misconfigured(
+            "the kubeconfig's client certificate is X.509 version 1; reissue it with extensions, \
+             or use a token",
+        ),
         error => Error::misconfigured("failed to set up the Kubernetes client").with_source(error),
     })
 }
 
-/// Translates a failure to get credentials. A plugin's environment and output are left out, because
-/// both can hold secrets.
+/// Translates the client library's failure to get credentials. A plugin's environment and output
+/// are left out, because both can hold secrets.
 fn plugin(error: &kube::Error) -> Option<Error> {
     let mut causes = std::iter::successors(error.source(), |&cause| cause.source());
     let message = match causes.find_map(|cause| cause.downcast_ref())? {

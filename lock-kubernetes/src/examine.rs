@@ -1,5 +1,7 @@
 //! The checks of `lockctl doctor`: the server's version and clock, and the user's permissions.
 
+use std::collections::BTreeSet;
+
 use async_trait::async_trait;
 use http::Method;
 use lock_core::Result;
@@ -8,8 +10,6 @@ use serde_json::{Value, json};
 
 use crate::api::Api;
 use crate::lease::now;
-
-const REVIEWS: &str = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
 
 /// Each verb, and what happens without it.
 const VERBS: [(&str, &str); 6] = [
@@ -37,20 +37,61 @@ impl Examine for Api {
                 "A crashed holder's lock is freed that much later. Synchronize the clocks.",
             ));
         }
+        let names = self.named_leases().await?;
+        let mut is_limited = false;
         for (verb, consequence) in VERBS {
-            let resource = json!({
-                "namespace": namespace, "verb": verb, "group": "coordination.k8s.io", "resource": "leases"
-            });
-            let review = json!({ "spec": { "resourceAttributes": resource } }).to_string();
-            let review: Value =
-                self.decode(&self.call(Method::POST, REVIEWS, review.into()).await?, verb)?;
-            if review["status"]["allowed"] != true {
+            if self.may(verb, None).await? {
+                continue;
+            }
+            is_limited |= verb == "get" && !names.is_empty();
+            // A few named Leases need no listing or cleanup.
+            let mut is_fine = is_limited && matches!(verb, "list" | "delete");
+            for name in names.iter().filter(|_| is_limited) {
+                is_fine = is_fine || self.may(verb, Some(name)).await?;
+            }
+            if !is_fine {
                 findings.push(Finding::problem(
                     format!("this user may not `{verb}` Leases in `{namespace}`"),
-                    format!("Without it, {consequence}. Add the verb to the Role, unless that allows it for named Leases."),
+                    format!("Without it, {consequence}. Add the verb to the Role."),
                 ));
             }
         }
+        if is_limited {
+            // `lockctl doctor` skips its test lock if a finding starts with these words.
+            let names = Vec::from_iter(names).join("`, `");
+            findings.push(Finding::fine(format!("this user is limited to the Leases `{names}`")));
+        }
         Ok(findings)
+    }
+}
+
+impl Api {
+    /// Returns whether the user may apply a verb to one Lease, or to all.
+    async fn may(&self, verb: &str, name: Option<&str>) -> Result<bool> {
+        let resource = json!({
+            "namespace": self.namespace, "verb": verb, "group": "coordination.k8s.io",
+            "resource": "leases", "name": name,
+        });
+        let status =
+            self.review("selfsubjectaccessreviews", json!({ "resourceAttributes": resource }));
+        Ok(status.await?["allowed"] == true)
+    }
+
+    /// Returns the Leases that the user's rules name.
+    async fn named_leases(&self) -> Result<BTreeSet<String>> {
+        let status = self.review("selfsubjectrulesreviews", json!({ "namespace": self.namespace }));
+        let status = status.await?;
+        let items = |list: &Value| list.as_array().cloned().unwrap_or_default();
+        let rules = items(&status["resourceRules"]).into_iter();
+        let rules = rules.filter(|rule| items(&rule["resources"]).contains(&json!("leases")));
+        let names = rules.flat_map(|rule| items(&rule["resourceNames"]));
+        Ok(names.filter_map(|name| name.as_str().map(str::to_owned)).collect())
+    }
+
+    async fn review(&self, kind: &str, spec: Value) -> Result<Value> {
+        let (path, body) =
+            (format!("/apis/authorization.k8s.io/v1/{kind}"), json!({ "spec": spec }));
+        let reply = self.call(Method::POST, &path, body.to_string().into()).await?;
+        Ok(self.decode::<Value>(&reply, "create")?["status"].take())
     }
 }

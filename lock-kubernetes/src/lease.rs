@@ -115,6 +115,11 @@ impl Lease {
         ))
     }
 
+    /// Returns whether the Lease has been deleted, and only a finalizer keeps it.
+    pub(crate) fn is_terminating(&self) -> bool {
+        self.metadata.other.contains_key("deletionTimestamp")
+    }
+
     /// Returns whether we created this Lease, and its last write asked to keep it until before `now`.
     pub(crate) fn is_idle(&self, now: Duration) -> bool {
         let idle_after = self.metadata.labels.get(IDLE_AFTER).and_then(|time| time.parse().ok());

@@ -7,8 +7,10 @@ mod config;
 mod credentials;
 mod error;
 mod examine;
+mod kubeconfig;
 mod lease;
 mod name;
+mod plugin;
 mod provider;
 mod register;
 

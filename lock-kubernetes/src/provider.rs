@@ -4,18 +4,15 @@ use std::time::Duration;
 
 use http::Method;
 use lock_core::backend::{Prefixed, ProviderFactory, ProviderInfo, require_runtime};
-use lock_core::connection::{timed_out, wrong_protocol};
+use lock_core::connection::{CredentialSource, timed_out, wrong_protocol};
 use lock_core::{LockKey, LockProvider, Result, forward};
 use lock_register::{RegisterFactory, RegisterProvider};
 use serde_json::Value;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::api::Api;
 use crate::config::KubernetesConfig;
 use crate::register::{GROUP, Leases, limits};
-
-/// How long connecting may spend on deleting idle Leases.
-const SWEEP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A lock provider that keeps one Lease per key in a Kubernetes namespace.
 ///
@@ -52,27 +49,28 @@ impl KubernetesProvider {
     pub async fn connect(config: KubernetesConfig) -> Result<Self> {
         require_runtime()?;
         config.check()?;
-        let api = timeout(config.connect_timeout, checked_api(&config)).await;
-        let api = api.map_err(|_| timed_out())??;
+        let source = config.credentials.as_ref().map_or(Duration::ZERO, CredentialSource::timeout);
+        let (began, limit) = (Instant::now(), config.connect_timeout.saturating_add(source));
+        let api = timeout(limit, Api::new(&config)).await.map_err(|_| timed_out())??;
+        let checked = timeout(limit.saturating_sub(began.elapsed()), check(&api)).await;
+        checked.map_err(|_| api.timed_out())??;
         let mut info = info(&config);
         if let Some(address) = &api.address {
             info = info
                 .with_store_id(format!("kubernetes {address} {} {}", api.namespace, config.prefix));
         }
         let provider = RegisterProvider::new(Leases(api), info).with_values().with_queue();
-        // A short-lived process would exit before a background sweep has finished.
-        let _ = timeout(SWEEP_TIMEOUT, provider.sweep()).await;
-        Prefixed::new(provider, &config.prefix).map(Self)
+        // Finding idle Leases reads the whole namespace, which only a process that adds one does.
+        Prefixed::new(provider.with_awaited_first_sweep(), &config.prefix).map(Self)
     }
 }
 
-async fn checked_api(config: &KubernetesConfig) -> Result<Api> {
-    let api = Api::new(config).await?;
+async fn check(api: &Api) -> Result<()> {
     let reply = api.call(Method::GET, GROUP, Vec::new()).await?;
     if api.decode::<Value>(&reply, "get")?["kind"] != "APIResourceList" {
         return Err(wrong_protocol("Kubernetes"));
     }
-    reply.time.map(|_| api)
+    reply.time.map(drop)
 }
 
 fn info(config: &KubernetesConfig) -> ProviderInfo {

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use http::{Method, StatusCode};
@@ -24,6 +25,9 @@ use crate::name::lease_name;
 
 pub(crate) const GROUP: &str = "/apis/coordination.k8s.io/v1";
 
+/// How many Leases one request lists.
+const PAGE: usize = 250;
+
 /// The whole Lease that was read, since a write must preserve what others have put there.
 type Version = Arc<Lease>;
 
@@ -39,25 +43,31 @@ impl Leases {
         format!("{GROUP}/namespaces/{}/leases{rest}", self.0.namespace)
     }
 
-    /// Lists the Leases that match a label selector, until there are at least `enough`.
-    async fn list(&self, selector: &str, enough: usize) -> Result<(Vec<Lease>, Time)> {
+    /// Returns a page of our Leases that match a label selector, and the token of the next page.
+    async fn list(
+        &self,
+        selector: &str,
+        token: &str,
+    ) -> Result<(Vec<Lease>, Time, Option<String>)> {
         #[derive(Deserialize)]
         struct Page {
             metadata: Value,
             items: Vec<Lease>,
         }
-        let encode = |text: &str| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
-        let (selector, mut next, mut all) = (encode(selector), String::new(), Vec::new());
-        loop {
-            let path = self.path(&format!("?labelSelector={selector}&limit=500&continue={next}"));
-            let reply = self.0.call(Method::GET, &path, Vec::new()).await?;
-            let Page { metadata, items } = self.0.decode(&reply, "list")?;
-            all.extend(items.into_iter().filter(|lease| lease.foreign_holder().is_none()));
-            next = encode(metadata["continue"].as_str().unwrap_or_default());
-            if next.is_empty() || all.len() >= enough {
-                return Ok((all, reply.time?));
+        let [selector, token] =
+            [selector, token].map(|text| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string());
+        let path = self.path(&format!("?labelSelector={selector}&limit={PAGE}&continue={token}"));
+        let reply = self.0.call(Method::GET, &path, Vec::new()).await?;
+        let Page { metadata, mut items } = match reply.code {
+            // The token has expired, and the response has one that continues in the latest state.
+            StatusCode::GONE if status(&reply).metadata["continue"].is_string() => {
+                Page { metadata: status(&reply).metadata, items: Vec::new() }
             }
-        }
+            _ => self.0.decode(&reply, "list")?,
+        };
+        items.retain(|lease| lease.foreign_holder().is_none());
+        let next = metadata["continue"].as_str().filter(|next| !next.is_empty());
+        Ok((items, reply.time?, next.map(str::to_owned)))
     }
 }
 
@@ -72,7 +82,11 @@ impl Register for Leases {
     async fn read(&self, name: &str) -> Result<Found<Version>> {
         // Without a `resourceVersion`, the server returns the latest state rather than a cached one.
         let reply = self.0.call(Method::GET, &self.path(&format!("/{name}")), Vec::new()).await?;
-        let is_absent = reply.code == StatusCode::NOT_FOUND && status(&reply).reason == "NotFound";
+        let is_absent = reply.code == StatusCode::NOT_FOUND;
+        if is_absent && status(&reply).details["name"] != name {
+            let message = "a proxy in front of the API server responded with 404 Not Found";
+            return Err(Error::new(ErrorKind::Unavailable, message));
+        }
         let record =
             if is_absent { None } else { Some(self.0.decode::<Lease>(&reply, "get")?.split()) };
         Ok(Found { record, time: reply.time? })
@@ -126,6 +140,10 @@ impl Register for Leases {
     fn as_foreign_locks(&self) -> Option<&dyn ForeignLocks<Version>> {
         Some(self)
     }
+
+    fn throttled_for(&self) -> Duration {
+        self.0.throttled_for()
+    }
 }
 
 impl Names for Leases {
@@ -175,14 +193,24 @@ impl Watch<Version> for Leases {
 
 #[async_trait]
 impl Records for Leases {
-    /// Returns everything in one page, because the API cannot start a listing at a given name.
-    async fn records(&self, _prefix: &str, after: &str) -> Result<Listed> {
-        let (leases, time) = self.list(HELD, usize::MAX).await?;
-        let leases = leases.into_iter().filter(|lease| lease.metadata.name.as_str() > after);
+    /// The API cannot start a listing at a name, so this skips the pages before it.
+    async fn records(&self, prefix: &str, after: &str) -> Result<Listed> {
+        let mut cursor = String::new();
+        loop {
+            let (mut listed, next) = self.page(prefix, &cursor).await?;
+            listed.records.retain(|(name, _)| name.as_str() > after);
+            match next.filter(|_| listed.records.is_empty()) {
+                Some(next) => cursor = next,
+                None => return Ok(listed),
+            }
+        }
+    }
+
+    async fn page(&self, _prefix: &str, cursor: &str) -> Result<(Listed, Option<String>)> {
+        let (leases, time, next) = self.list(HELD, cursor).await?;
         let record = |(lease, record): (Version, _)| (lease.metadata.name.clone(), record);
-        let mut records: Vec<_> = leases.map(Lease::split).map(record).collect();
-        records.sort_unstable();
-        Ok(Listed { records, time })
+        let records = leases.into_iter().map(Lease::split).map(record).collect();
+        Ok((Listed { records, time }, next))
     }
 }
 
@@ -190,10 +218,19 @@ impl Records for Leases {
 impl Sweep<Version> for Leases {
     /// Needs no position, because the server selects the idle Leases.
     async fn scan(&self, _after: &str, limit: usize) -> Result<Scanned<Version>> {
-        let (leases, time) = self.list(&format!("{IDLE_AFTER}<{}", now().as_secs()), limit).await?;
-        let idle = leases.into_iter().filter(|lease| lease.is_idle(time.lease())).take(limit);
-        let named = |(lease, record): (Version, _)| (lease.metadata.name.clone(), lease, record);
-        Ok(Scanned { idle: idle.map(Lease::split).map(named).collect(), next: None, time })
+        let (selector, mut token) = (format!("{IDLE_AFTER}<{}", now().as_secs()), String::new());
+        loop {
+            let (mut leases, time, next) = self.list(&selector, &token).await?;
+            leases.retain(|lease| lease.is_idle(time.lease()) && !lease.is_terminating());
+            if let Some(next) = next.filter(|_| leases.is_empty()) {
+                token = next;
+                continue;
+            }
+            let named =
+                |(lease, record): (Version, _)| (lease.metadata.name.clone(), lease, record);
+            let idle = leases.into_iter().take(limit).map(Lease::split).map(named).collect();
+            return Ok(Scanned { idle, next: None, time });
+        }
     }
 
     async fn delete(&self, leases: Vec<(String, Version)>) -> Result<()> {

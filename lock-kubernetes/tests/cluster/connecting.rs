@@ -1,7 +1,5 @@
 //! URLs, kubeconfig files and credentials.
 
-use std::path::Path;
-
 use lock_core::backend::ProviderUrl;
 use lock_core::registry::ProviderRegistry;
 use lock_core::{Capabilities, Error, ErrorKind};
@@ -11,7 +9,7 @@ use lock_kubernetes::{KubernetesConfig, KubernetesProvider};
 use lock_register::RegisterFactory;
 use lock_testkit::{FactorySubject, factory_conformance};
 
-use crate::support::{Namespace, PATIENCE, common_server, patient};
+use crate::support::{Namespace, PATIENCE, common_server, fail_once, patient, replace};
 
 const WRONG: &str = "hunter2";
 
@@ -52,12 +50,6 @@ factory_conformance!(kubernetes_urls, || async {
              password_rotation_loses_no_lock_and_fails_no_request",
         )
 });
-
-fn replace(file: &Path, old: &str, new: &str) {
-    let text = std::fs::read_to_string(file).unwrap();
-    assert!(text.contains(old), "{old}");
-    std::fs::write(file, text.replace(old, new)).unwrap();
-}
 
 #[tokio::test]
 async fn a_lazy_provider_with_a_prefix_uses_the_namespace_of_the_context() {
@@ -112,6 +104,8 @@ async fn unusable_kubeconfigs_are_explained_without_their_secrets() {
         (&token, plugin("echo $SECRET; exit 3"), ErrorKind::Denied, "plugin failed"),
         (&token, plugin("echo $SECRET"), ErrorKind::Denied, "returned no credentials"),
         (&token, "tokenFile: /no/such/file".into(), ErrorKind::Denied, "/no/such/file"),
+        (&token, plugin("").replace("command: sh", "command: gone"), ErrorKind::Denied, "`gone`"),
+        (&token, "as-uid: ''".into(), ErrorKind::Denied, "no credentials"),
         ("current-context: test", "current-context: gone".into(), ErrorKind::Misconfigured, "gone"),
         ("ca.crt", "self.crt".into(), ErrorKind::Misconfigured, "certificate authority"),
     ] {
@@ -125,36 +119,6 @@ async fn unusable_kubeconfigs_are_explained_without_their_secrets() {
     }
 }
 
-/// Building a client runs the plugin several times, which takes longer than a request may.
-///
-/// Covers G3.
-#[tokio::test]
-async fn a_slow_credential_plugin_does_not_hold_up_renewals_after_a_disconnect() {
-    let namespace = Namespace::create().await;
-    let (server, proxy) = (&namespace.server, Proxy::to(namespace.server.port));
-    let (file, directory) = (server.kubeconfig(proxy.port, WRONG), lock_harness::directory());
-    let credential =
-        serde_json::json!({"kind": "ExecCredential", "status": {"token": server.token}});
-    let [script, slow] = ["plugin", "slow"].map(|name| directory.path().join(name));
-    let text = format!("while [ -e {} ]; do sleep 0.2; done; echo '{credential}'", slow.display());
-    std::fs::write(&script, text).unwrap();
-    let exec =
-        "exec: {apiVersion: client.authentication.k8s.io/v1, interactiveMode: Never, command: sh";
-    replace(
-        &file,
-        &format!("token: '{WRONG}'"),
-        &format!("{exec}, args: ['{}']}}", script.display()),
-    );
-    let locks = patient(namespace.config_at(proxy.port).kubeconfig(&file)).await;
-    let guard = locks.lock("k").acquire().await.unwrap();
-
-    std::fs::write(&slow, "").unwrap();
-    fail_once(&proxy, &guard).await;
-    let renewed = guard.renew().await;
-    std::fs::remove_file(&slow).unwrap();
-    renewed.unwrap();
-}
-
 /// Covers W3.
 #[tokio::test]
 async fn a_denial_just_after_an_outage_is_temporary() {
@@ -166,12 +130,4 @@ async fn a_denial_just_after_an_outage_is_temporary() {
     fail_once(&proxy, &guard).await;
     let error = guard.renew().await.unwrap_err();
     assert!(error.is_unavailable() && format!("{error:#}").contains("bind a Role"), "{error:#}");
-}
-
-/// Makes one renewal fail, after which the provider builds a new client.
-async fn fail_once(proxy: &Proxy, guard: &lock_core::LockGuard) {
-    proxy.refuse(true);
-    proxy.cut();
-    assert!(guard.renew().await.unwrap_err().is_unavailable());
-    proxy.refuse(false);
 }

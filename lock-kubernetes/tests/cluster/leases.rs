@@ -1,7 +1,7 @@
 //! What the provider does to Lease objects, and the permissions that it needs.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use http::Method;
@@ -27,7 +27,7 @@ async fn cycle(locks: &LockClient, key: &str) -> lock_core::Result<()> {
 #[test]
 fn the_manuals_manifests_are_valid() {
     let (server, manifests) = (common_server(), manifests());
-    assert_eq!(manifests.len(), 3);
+    assert_eq!(manifests.len(), 4);
     manifests.iter().for_each(|manifest| server.apply(manifest, &["--dry-run=server"]));
 }
 
@@ -190,6 +190,9 @@ async fn a_role_for_one_named_lease_works_and_has_one_winner() {
     let _waiter = JoinSet::from_iter([locks.lock("k").acquire()]);
     until(async || log.count("WATCH 200") > 0).await;
     assert!(cycle(&locks, "other").await.unwrap_err().is_denied());
+    let findings = locks.examine().await.unwrap();
+    assert!(findings.iter().all(|one| !one.what.contains("may not")), "{findings:?}");
+    assert_eq!(findings.last().unwrap().what, "this user is limited to the Leases `k`");
 }
 
 /// Covers W3.
@@ -231,7 +234,8 @@ async fn only_idle_leases_that_we_created_are_deleted() {
             namespace.patch(key, json!({"metadata": {"labels": {label: "1"}}})).await;
         }
     }
-    // Connecting sweeps, for a limited time. One key is used between the scan and its deletion.
+    // One key is used between the scan and its deletion.
+    let mut processes = 0;
     until(async || {
         let locks = locks.clone();
         let sweeping = namespace.intercepted(move |request, real| {
@@ -245,13 +249,77 @@ async fn only_idle_leases_that_we_created_are_deleted() {
                 real.send(request).await
             }
         });
-        drop(patient(sweeping).await);
+        processes += 1;
+        cycle(&patient(sweeping).await, &format!("new-{processes}")).await.unwrap();
         namespace.lease("idle").await.is_null()
     })
     .await;
     for key in keys {
         assert_eq!(namespace.lease(key).await.is_null(), key == "idle", "{key}");
     }
+}
+
+/// Returns a client whose listings have two Leases per page, and the number of pages so far.
+async fn with_small_pages(namespace: &Namespace) -> (LockClient, Arc<AtomicU32>) {
+    let pages = Arc::new(AtomicU32::new(0));
+    let count = Arc::clone(&pages);
+    let config = namespace.intercepted(move |mut request, real| {
+        let uri = request.uri().to_string();
+        count.fetch_add(uri.contains("limit=").into(), Ordering::SeqCst);
+        *request.uri_mut() = uri.replace("limit=250", "limit=2").parse().unwrap();
+        async move { real.send(request).await }
+    });
+    (patient(config).await, pages)
+}
+
+/// Covers I2.
+#[tokio::test]
+async fn connecting_lists_nothing_and_a_listing_reads_one_page_at_a_time() {
+    let namespace = Namespace::create().await;
+    let (holder, mut guards) = (namespace.locks().await, Vec::new());
+    for number in 0..5 {
+        guards.push(holder.lock(format!("k{number}")).acquire().await.unwrap());
+    }
+    let (locks, pages) = with_small_pages(&namespace).await;
+    let (mut listing, mut seen) = (locks.list(""), vec![(0, pages.load(Ordering::SeqCst))]);
+    while let Some(page) = listing.next_page().await.unwrap() {
+        seen.push((page.len(), pages.load(Ordering::SeqCst)));
+    }
+    assert_eq!(seen, [(0, 0), (2, 1), (2, 2), (1, 3)]);
+}
+
+/// Each round stands for a process that exits after one lock, so its sweep must not outlive it.
+#[tokio::test]
+async fn short_lived_processes_delete_idle_leases_behind_finalizers() {
+    let namespace = Namespace::create().await;
+    let locks = namespace.locks().await;
+    for key in ["a", "b", "c", "idle"] {
+        cycle(&locks, key).await.unwrap();
+    }
+    for key in ["a", "b", "c", "idle"] {
+        namespace.edit_record(key, |record| record["fencing"] = 1.into()).await;
+        let finalizers = if key == "idle" { json!([]) } else { json!(["example.com/keep"]) };
+        let labels = json!({"leasehold/idle-after": "1"});
+        namespace
+            .patch(key, json!({"metadata": {"labels": labels, "finalizers": finalizers}}))
+            .await;
+    }
+    let mut processes = 0;
+    until(async || {
+        processes += 1;
+        let (namespace, key) = (namespace.clone(), format!("new-{processes}"));
+        let idle = namespace.lease("idle").await;
+        let process = move || {
+            let runtime =
+                tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+            runtime.block_on(async {
+                cycle(&with_small_pages(&namespace).await.0, &key).await.unwrap()
+            });
+        };
+        tokio::task::spawn_blocking(process).await.unwrap();
+        idle.is_null()
+    })
+    .await;
 }
 
 /// The fixture is a dump of the Lease that the first version wrote. Never change it.

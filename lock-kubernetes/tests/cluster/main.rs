@@ -11,6 +11,8 @@ mod client_go;
 mod clocks;
 mod conformance;
 mod connecting;
+mod credentials;
 mod leases;
 mod outages;
+mod proxies;
 mod support;

@@ -88,7 +88,14 @@ async fn holders_never_overlap_while_the_server_is_throttling_frozen_or_restarte
     makes_progress().await;
 
     throttle(&namespace).await;
-    until(async || logs.iter().map(|log| log.count("429")).sum::<usize>() >= 30).await;
+    // The waiters hold back when they are told to, so reads keep the server busy.
+    let (reader, log) = namespace.logged().await;
+    logs.push(log);
+    until(async || {
+        let _ = tokio::join!(reader.inspect("k"), reader.inspect("k"), reader.inspect("k"));
+        logs.iter().map(|log| log.count("429")).sum::<usize>() >= 30
+    })
+    .await;
     namespace
         .expect(Method::DELETE, &format!("{FLOW_CONTROL}/flowschemas/tight"), Value::Null)
         .await;

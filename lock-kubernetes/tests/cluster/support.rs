@@ -230,3 +230,17 @@ impl Log {
         self.0.lock().unwrap().iter().filter(|line| line.contains(part)).count()
     }
 }
+
+pub(crate) fn replace(file: &std::path::Path, old: &str, new: &str) {
+    let text = std::fs::read_to_string(file).unwrap();
+    assert!(text.contains(old), "{old}");
+    std::fs::write(file, text.replace(old, new)).unwrap();
+}
+
+/// Makes one renewal fail, after which the provider builds a new client.
+pub(crate) async fn fail_once(proxy: &lock_harness::Proxy, guard: &lock_core::LockGuard) {
+    proxy.refuse(true);
+    proxy.cut();
+    assert!(guard.renew().await.unwrap_err().is_unavailable());
+    proxy.refuse(false);
+}
