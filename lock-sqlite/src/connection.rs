@@ -3,6 +3,7 @@
 //! An open file outlives its name. Without these checks, a holder would keep renewing in a file that
 //! no other process can see.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
@@ -10,6 +11,7 @@ use std::time::Duration;
 use lock_core::__private::locked;
 use lock_core::backend::Effect;
 use lock_core::{Error, ErrorKind, Result};
+use tokio::runtime::Handle;
 
 use crate::error::{is_busy, translate};
 use crate::file::{self, BUSY_TIMEOUT, Database};
@@ -112,15 +114,24 @@ impl Connection {
     }
 }
 
-/// Runs `work` on a blocking thread.
-pub(crate) async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T> + Send + 'static,
-) -> Result<T> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| {
-        Error::new(
-            ErrorKind::Unavailable,
-            "a SQLite call panicked, or the runtime is shutting down",
-        )
-        .with_source(error)
-    })?
+/// Runs `work` on a blocking thread, or on this one if the process is at its limit of threads.
+pub(crate) async fn blocking<T, W>(work: W) -> Result<T>
+where
+    T: Send + 'static,
+    W: FnOnce() -> Result<T> + Send + 'static,
+{
+    // Tokio then panics, but keeps the task in its queue, and with it the connection's turn.
+    let (runtime, work) = (Handle::current(), Arc::new(Mutex::new(Some(work))));
+    let queued = Arc::clone(&work);
+    let run = |work: &Mutex<Option<W>>| {
+        let work = locked(work).take().ok_or_else(interrupted)?;
+        work()
+    };
+    let spawned = catch_unwind(AssertUnwindSafe(|| runtime.spawn_blocking(move || run(&queued))));
+    let Ok(task) = spawned.map_err(drop) else { return run(&work) };
+    task.await.map_err(|error| interrupted().with_source(error))?
+}
+
+fn interrupted() -> Error {
+    Error::new(ErrorKind::Unavailable, "a SQLite call panicked, or the runtime is shutting down")
 }

@@ -27,13 +27,13 @@ const REPLACE: &str = "
     UPDATE lock_records SET version = ?2, record = ?3, boot = ?4, written = ?5, keep = ?6
     WHERE name = ?1 AND version = ?7";
 /// `{` follows `z`, so it sorts after every byte that a name can contain. The contents of
-/// fenced values are left out.
+/// fenced values are left out. The cast lets a listing get past a row that is not text.
 const LIST: &str = "
-    SELECT name, CASE WHEN name GLOB '*' || ?3 THEN '' ELSE record END FROM lock_records
-    WHERE name > ?1 AND name >= ?2 AND name < ?2 || '{' ORDER BY name LIMIT 1000";
+    SELECT name, CAST(CASE WHEN name GLOB '*' || ?3 THEN '' ELSE record END AS BLOB)
+    FROM lock_records WHERE name > ?1 AND name >= ?2 AND name < ?2 || '{' ORDER BY name LIMIT 1000";
 /// Returns the record only if it is idle.
 const SCAN: &str = "
-    SELECT name, version, CASE WHEN boot <> ?3 OR written + keep < ?4 THEN record END
+    SELECT name, version, CASE WHEN boot <> ?3 OR written + keep < ?4 THEN CAST(record AS BLOB) END
     FROM lock_records WHERE name > ?1 ORDER BY name LIMIT ?2";
 const SAMPLE: &str = "
     SELECT name FROM lock_records WHERE id >= (
@@ -196,9 +196,7 @@ impl Records for File {
         let (clock, prefix, after) = (self.clock, prefix.to_owned(), after.to_owned());
         let list = move |db: &mut rusqlite::Connection| {
             let mut list = db.prepare_cached(LIST)?;
-            let rows = list.query_map([&after, &prefix, VALUE_SUFFIX], |row| {
-                Ok((row.get(0)?, row.get::<_, String>(1)?.into_bytes()))
-            })?;
+            let rows = list.query_map([&after, &prefix, VALUE_SUFFIX], |row| row.try_into())?;
             Ok(Listed { records: rows.collect::<rusqlite::Result<_>>()?, time: clock.now() })
         };
         self.reader.run(list).await
@@ -212,7 +210,7 @@ impl Sweep<i64> for File {
         let scan = move |db: &mut rusqlite::Connection| {
             let (time, max_rows) = (clock.now(), i64::try_from(limit).unwrap_or(i64::MAX));
             let mut scan = db.prepare_cached(SCAN)?;
-            let rows: Vec<(String, i64, Option<String>)> = scan
+            let rows: Vec<(String, i64, Option<Vec<u8>>)> = scan
                 .query_map(params![after, max_rows, time.era(), micros(time.lease())], |row| {
                     row.try_into()
                 })?
@@ -220,7 +218,7 @@ impl Sweep<i64> for File {
             let next = rows.last().filter(|_| rows.len() == limit).map(|(name, ..)| name.clone());
             let idle = rows
                 .into_iter()
-                .filter_map(|(name, version, record)| Some((name, version, record?.into_bytes())));
+                .filter_map(|(name, version, record)| Some((name, version, record?)));
             Ok(Scanned { idle: idle.collect(), next, time })
         };
         self.reader.run_unqueued(scan).await
