@@ -48,9 +48,17 @@ pub(crate) async fn doctor(store: &Store, json: bool) -> Result<u8> {
             "Replicas of a service exclude each other only on a store such as Redis or PostgreSQL.",
         )]);
     }
-    report(locks.examine().await.unwrap_or_else(failed("read the server's settings")));
+    let settings = locks.examine().await.unwrap_or_else(failed("read the server's settings"));
+    // A Kubernetes Role that names its Leases allows no test lock.
+    let is_limited = settings.iter().any(|one| one.what.starts_with("this user is limited to"));
+    report(settings);
     let key = format!("lockctl/doctor/{}", OwnerToken::mint()?.fingerprint());
     drain(&locks, async {
+        if is_limited {
+            return report(vec![Finding::fine(
+                "no test lock was tried, since it needs another key",
+            )]);
+        }
         report(try_lock(&locks, &key).await.unwrap_or_else(failed("use a test lock")));
         report(try_waiting(&locks, &other, &key).await.unwrap_or_else(failed("wait for a lock")));
         report(check_locks(&locks, COUNT_FOR).await.unwrap_or_else(failed("list the locks")));

@@ -14,7 +14,7 @@ use crate::end::{self, Failure, Result};
 use crate::outage::Patience;
 use crate::signals::{Signals, ends, stop_waiting};
 use crate::store::Store;
-use crate::token_file::Token;
+use crate::token_file::{Token, cluster};
 use crate::{LAST_REQUESTS, drain, say};
 
 impl WaitArgs {
@@ -88,6 +88,7 @@ pub(crate) async fn acquire(store: &Store, args: &AcquireArgs, json: bool) -> Re
         key: args.key.clone(),
         store: store.label().to_owned(),
         location: Some(store.location()),
+        cluster: cluster(&locks),
         owner: owner.expose().to_owned(),
         shared: args.wait.shared,
         permits: args.wait.permits,
@@ -165,7 +166,7 @@ pub(crate) async fn renew(store: &StoreArgs, args: &RenewArgs, json: bool) -> Re
     let store = token.select_store(store, &args.token_file)?;
     let locks = store.connect_existing().await?;
     let lock = args.ttl.into_iter().fold(token.lock(&locks)?, Acquire::ttl);
-    let guard = lock.resume().await.map_err(|error| explain(error, &token, &store))?;
+    let guard = lock.resume().await.map_err(|error| explain(error, &token, &store, &locks))?;
     report("renewed", &args.key, &guard, json);
     let _ = guard.detach().await;
     Ok(0)
@@ -178,11 +179,11 @@ pub(crate) async fn release(store: &StoreArgs, key: &str, path: &Path, json: boo
     let locks = store.connect_existing().await?;
     let lock = token.lock(&locks)?;
     let released = drain(&locks, async { lock.resume().await?.release().await }).await;
-    let is_gone = |error: &Error| error.is_lost() && token.belongs_to(&store);
+    let is_gone = |error: &Error| error.is_lost() && token.belongs_to(&store, &locks);
     if released.as_ref().err().is_none_or(is_gone) {
         token.delete(path);
     }
-    released.map_err(|error| explain(error, &token, &store))?;
+    released.map_err(|error| explain(error, &token, &store, &locks))?;
     if json {
         say::json(&json!({ "key": key, "released": true }));
     }
@@ -192,13 +193,13 @@ pub(crate) async fn release(store: &StoreArgs, key: &str, path: &Path, json: boo
 /// Points out that a lock that seems lost may still be held where it was acquired.
 ///
 /// A changed location is not an error in itself, since a server can have several addresses.
-fn explain(error: Error, token: &Token, store: &Store) -> Failure {
-    match token.moved_from(store).filter(|_| error.is_lost()) {
+fn explain(error: Error, token: &Token, store: &Store, locks: &LockClient) -> Failure {
+    match token.moved_from(store, locks).filter(|_| error.is_lost()) {
         Some(original) => Failure::new(
             end::LOST,
             format!(
                 "`{}` is not held in {store}, but it was acquired in {original} and may still be \
-                 held there; retry with the original URL, or delete the token file",
+                 held there; retry with the original URL or context, or delete the token file",
                 token.key
             ),
         ),

@@ -24,6 +24,7 @@ mod schema;
 mod show;
 mod signals;
 mod status;
+mod stderr;
 mod store;
 mod supervisor;
 mod table;
@@ -68,7 +69,10 @@ fn main() -> ExitCode {
 
 /// Runs a future on a new single-threaded runtime.
 pub(crate) fn block_on<T>(future: impl Future<Output = Result<T>>) -> Result<T> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    // SQLite's thread is kept, because the command may use up the user's limit on processes.
+    let runtime =
+        builder.enable_all().thread_keep_alive(Duration::from_secs(u32::MAX.into())).build();
     let runtime = runtime
         .map_err(|error| Failure::new(end::OS, format!("failed to start the runtime: {error}")))?;
     let result = tokio::task::LocalSet::new().block_on(&runtime, future);
@@ -78,7 +82,6 @@ pub(crate) fn block_on<T>(future: impl Future<Output = Result<T>>) -> Result<T> 
 
 /// Reports a failure, if there was one, and returns the exit code.
 fn end(result: Result<u8>) -> ExitCode {
-    log::flush();
     let mut code = result.unwrap_or_else(|failure| {
         match failure.code {
             _ if failure.message.is_empty() => {}
@@ -92,6 +95,7 @@ fn end(result: Result<u8>) -> ExitCode {
         say::note(&format!("failed to write to standard output: {error}"));
         code = end::IO;
     }
+    stderr::flush();
     signals::exit_by_signal(code);
     ExitCode::from(code)
 }

@@ -35,10 +35,17 @@ impl CommandArgs {
     /// Returns the program, followed by its arguments.
     pub(crate) fn command_line(&self) -> Vec<OsString> {
         match &self.shell {
-            Some(text) => vec!["sh".into(), "-c".into(), text.clone()],
+            Some(text) => vec![shell().into(), "-c".into(), text.clone()],
             None => self.command.clone(),
         }
     }
+}
+
+/// Returns `sh`, unless the `PATH` lacks it.
+fn shell() -> &'static str {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let is_found = std::env::split_paths(&path).any(|directory| directory.join("sh").is_file());
+    if is_found { "sh" } else { "/bin/sh" }
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]

@@ -74,10 +74,27 @@ pub(crate) fn warn(text: &str) {
 
 /// Prints a message, even with `--quiet`. It is escaped, and passwords are hidden.
 pub(crate) fn note(text: &str) {
-    end_progress();
-    // A single write keeps the lines of concurrent processes apart.
-    let line = format!("lockctl: {}\n", text::escape(&text::redact(text)));
-    let _ = stderr().write_all(line.as_bytes());
+    crate::stderr::write(message(text));
+}
+
+/// Like [`note`], but does not wait for standard error at all.
+pub(crate) fn note_later(text: &str) {
+    crate::stderr::write_later(message(text));
+}
+
+/// Like [`remark`], but does not wait for standard error at all.
+pub(crate) fn remark_later(text: &str) {
+    if !IS_QUIET.load(Ordering::Relaxed) {
+        note_later(text);
+    }
+}
+
+fn message(text: &str) -> String {
+    format!(
+        "{}lockctl: {}\n",
+        take_progress().unwrap_or_default(),
+        text::escape(&text::redact(text))
+    )
 }
 
 /// Returns whether [`progress`] would print anything.
@@ -96,17 +113,24 @@ pub(crate) fn progress(waited: Duration, holder: &Holder, waiting: Option<usize>
         };
         // Line wrapping is turned off meanwhile, because only one row can be replaced.
         let (waited, holder) = (brief(waited), name(holder));
-        let _ = write!(stderr(), "\r\x1b[K\x1b[?7lwaiting {waited} for {holder}{others}\x1b[?7h");
+        crate::stderr::write(format!(
+            "\r\x1b[K\x1b[?7lwaiting {waited} for {holder}{others}\x1b[?7h"
+        ));
     } else if !was_reported {
-        let _ = writeln!(stderr(), "lockctl: {} holds the lock; waiting", name(holder));
+        crate::stderr::write(format!("lockctl: {} holds the lock; waiting\n", name(holder)));
     }
 }
 
 /// Erases the progress line.
 pub(crate) fn end_progress() {
-    if stderr().is_terminal() && HAS_PROGRESS.swap(false, Ordering::Relaxed) {
-        let _ = write!(stderr(), "\r\x1b[K");
+    if let Some(erase) = take_progress() {
+        crate::stderr::write(erase.into());
     }
+}
+
+/// Returns the text that erases the progress line, if there is one.
+fn take_progress() -> Option<&'static str> {
+    (stderr().is_terminal() && HAS_PROGRESS.swap(false, Ordering::Relaxed)).then_some("\r\x1b[K")
 }
 
 /// Describes a holder by its note, or else by its owner's fingerprint.

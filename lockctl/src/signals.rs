@@ -94,12 +94,36 @@ pub(crate) fn reap_children() -> io::Result<()> {
     thread::Builder::new().spawn(move || {
         let _ = SigSet::from(nix::sys::signal::SIGCHLD).thread_unblock();
         loop {
-            while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {}
+            while reap_one() {}
             exits.forever().next();
         }
     })?;
     IS_REAPING.store(true, Ordering::Relaxed);
     Ok(())
+}
+
+/// Reaps a child that has exited, and returns whether there was one.
+///
+/// A child in this process's group may be a library's, such as a Kubernetes credential plugin. The
+/// library then gets time to collect the exit status itself.
+fn reap_one() -> bool {
+    #[cfg(target_os = "linux")]
+    {
+        use nix::sys::wait::{Id, WaitPidFlag as Flag, waitid, waitpid};
+        use nix::unistd::{getpgid, getpgrp};
+
+        // nix cannot describe the end of a process by a real-time signal.
+        let peeked = waitid(Id::All, Flag::WEXITED | Flag::WNOHANG | Flag::WNOWAIT);
+        if peeked != Err(nix::errno::Errno::EINVAL) {
+            let Some(child) = peeked.ok().and_then(|status| status.pid()) else { return false };
+            if getpgid(Some(child)) == Ok(getpgrp()) {
+                thread::sleep(std::time::Duration::from_secs(1));
+            }
+            let _ = waitpid(child, Some(Flag::WNOHANG));
+            return true;
+        }
+    }
+    matches!(wait(WaitOptions::NOHANG), Ok(Some(_)))
 }
 
 /// A signal that has arrived.

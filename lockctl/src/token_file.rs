@@ -25,6 +25,9 @@ pub(crate) struct Token {
     pub(crate) store: String,
     /// The store's [location](Store::location), which older versions did not record.
     pub(crate) location: Option<String>,
+    /// The [cluster and namespace](cluster) that a Kubernetes URL led to.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) cluster: Option<String>,
     /// The owner token, which is a secret.
     pub(crate) owner: String,
     #[serde(default)]
@@ -73,13 +76,15 @@ impl Token {
     }
 
     /// Returns the lock's original location, if the store's name now leads somewhere else.
-    pub(crate) fn moved_from(&self, store: &Store) -> Option<&str> {
-        self.location.as_deref().filter(|location| *location != store.location())
+    pub(crate) fn moved_from(&self, store: &Store, locks: &LockClient) -> Option<&str> {
+        let is_other = |then: &&str| cluster(locks).is_some_and(|now| now != *then);
+        let location = self.location.as_deref().filter(|location| *location != store.location());
+        location.or(self.cluster.as_deref().filter(is_other))
     }
 
     /// Returns whether the lock was certainly acquired in this store, rather than in a similar one.
-    pub(crate) fn belongs_to(&self, store: &Store) -> bool {
-        store.has_label(&self.store) && self.moved_from(store).is_none()
+    pub(crate) fn belongs_to(&self, store: &Store, locks: &LockClient) -> bool {
+        store.has_label(&self.store) && self.moved_from(store, locks).is_none()
     }
 
     /// Describes the lock, so that it can be resumed.
@@ -160,11 +165,18 @@ impl Token {
 
     /// Returns `true` only if the lock was in this store, and is certainly no longer held.
     async fn has_expired(&self, store: &Store, locks: &LockClient) -> Result<bool> {
-        if !self.belongs_to(store) {
+        if !self.belongs_to(store, locks) {
             return Ok(false);
         }
         let (found, owner) = (locks.inspect(&self.key).await?, self.owner()?.fingerprint());
         let is_complete = found.live() == found.holders().len();
         Ok(is_complete && found.holders().iter().all(|holder| holder.owner() != owner))
     }
+}
+
+/// Describes the server and namespace of a Kubernetes store. They depend on the kubeconfig's
+/// current context, so the URL does not determine them.
+pub(crate) fn cluster(locks: &LockClient) -> Option<String> {
+    let id = locks.info().store_id().filter(|_| locks.info().name() == "kubernetes");
+    id.map(|id| id.trim_end().to_owned())
 }

@@ -177,6 +177,21 @@ fn etcd_with_tls() {
 fn kubernetes() {
     let server = kubernetes::Server::start();
     excludes(&format!("{}&{PATIENT}", server.url()));
+    keeps_the_token_file_after_a_change_of_namespace(&server);
+}
+
+fn keeps_the_token_file_after_a_change_of_namespace(server: &kubernetes::Server) {
+    let (home, file) = (directory(), server.kubeconfig(server.port, kubernetes::ADMIN));
+    let url = format!("kubernetes://?kubeconfig={}&{PATIENT}", file.display());
+    let command = |verb| lockctl(home.path(), &url, &[verb, "moved", "--token-file", "token"]);
+    let mut acquire = command("acquire");
+    acquire.args(["--ttl", "30m"]);
+    exits_with(0, acquire);
+    let original = std::fs::read_to_string(&file).unwrap();
+    std::fs::write(&file, original.replace(kubernetes::NAMESPACE, "default")).unwrap();
+    assert!(exits_with(76, command("release")).contains(kubernetes::NAMESPACE));
+    std::fs::write(&file, original).unwrap();
+    exits_with(0, command("release"));
 }
 
 /// The whole conformance suite with no options, on a server with its default settings.

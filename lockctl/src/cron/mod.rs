@@ -23,7 +23,7 @@ use crate::outage::Patience;
 use crate::run_args::CommandArgs;
 use crate::store::Store;
 use crate::supervisor::{LIBRARY_GRACE, Supervisor};
-use crate::{drain, log, say, signals, status};
+use crate::{drain, say, signals, status};
 
 const DEFAULT_MAX_BACKOFF: Duration = Duration::from_secs(6 * 60);
 
@@ -119,9 +119,12 @@ pub(crate) async fn cron(store: &Store, args: &CronArgs, json: bool) -> Result<u
 
     let supervisor = Supervisor::new(&args.key, &args.command, args.at_most)?;
     let next = times.first().map_or_else(|| "never".into(), |time| local(*time));
-    log::remark(format!("scheduling `{}` at `{schedule}` in {store}; next: {next}", args.key));
+    say::remark_later(&format!(
+        "scheduling `{}` at `{schedule}` in {store}; next: {next}",
+        args.key
+    ));
     match supervisor.attend_service(serve(&supervisor, store, args, schedule)).await {
-        Ok(()) => log::remark("stopped".into()),
+        Ok(()) => say::remark_later("stopped"),
         Err(failure) if !supervisor.shutdown().is_cancelled() => return Err(failure),
         Err(_) => tracing::warn!("stopped without waiting any longer for the store"),
     }

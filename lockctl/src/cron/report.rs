@@ -1,13 +1,14 @@
 //! The lines that `lockctl cron` writes to standard error.
 //!
-//! They go through the log's thread, so that a blocked pipe cannot keep a run from being recorded.
+//! They are written in the background, so that a blocked pipe cannot keep a run from being
+//! recorded.
 
 use std::time::Instant;
 
 use leasehold::observe::{Event, EventKind, Observer, RecipeEvent, RunOutcome};
 use leasehold::recipes::JobRun;
 
-use crate::{log, say};
+use crate::say;
 
 /// Reports the start and the end of one run of the command.
 pub(super) struct Attempt {
@@ -20,14 +21,14 @@ impl Attempt {
     pub(super) fn start(run: &JobRun, limit: u32) -> Self {
         let (key, occurrence, number) = (run.lease().key(), run.occurrence(), run.attempt());
         let name = format!("`{key}` for {occurrence}, attempt {number} of {limit}");
-        log::remark(format!("{name}: started"));
+        say::remark_later(&format!("{name}: started"));
         Self { name: Some(name), began: Instant::now() }
     }
 
     pub(super) fn end(mut self, result: &Result<(), String>, is_shutting_down: bool) {
         let (name, took) = (self.name.take().unwrap_or_default(), self.took());
         match result {
-            Ok(()) => log::remark(format!("{name}: succeeded after {took}")),
+            Ok(()) => say::remark_later(&format!("{name}: succeeded after {took}")),
             Err(cause) if is_shutting_down => {
                 tracing::warn!("{name}: stopped by the shutdown after {took}: {cause}");
             }

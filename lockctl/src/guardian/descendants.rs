@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 
 use nix::sys::signal::{Signal, kill};
-use nix::unistd::{Pid, getpgid, getpid, getsid};
+use nix::unistd::{Pid, getpgid, getpgrp, getpid, getsid};
 
 use super::process_table::{self, Process};
 use super::protocol::Scope;
@@ -16,6 +16,14 @@ pub(super) struct Descendants {
     root: i32,
     /// The command's session.
     session: i32,
+    /// The group that this process started in, which must never be signalled as a whole.
+    own_group: i32,
+    /// The command, until it has exited.
+    command: Option<i32>,
+    /// The group that was created for the command, until it is empty.
+    group: Option<i32>,
+    /// The processes and groups that have been sent SIGTERM.
+    terminated: HashSet<i32>,
     /// Children that have nothing to do with the command.
     unrelated: Vec<i32>,
     /// Whether every descendant can be found, because this process adopts orphans and can read the
@@ -31,6 +39,10 @@ impl Descendants {
         Self {
             root: getpid().as_raw(),
             session: getsid(None).map_or(0, Pid::as_raw),
+            own_group: getpgrp().as_raw(),
+            command: None,
+            group: None,
+            terminated: HashSet::new(),
             unrelated: Vec::new(),
             is_complete: super::adopt_orphans() && process_table::has_proc(),
             remembered: BTreeSet::new(),
@@ -39,7 +51,7 @@ impl Descendants {
 
     /// Leaves out the current children of this process, and their descendants.
     pub(super) fn exclude_current_children(&mut self) {
-        let children = process_table::read().into_iter().filter(|one| one.parent == self.root);
+        let children = self.table().into_iter().filter(|one| one.parent == self.root);
         self.unrelated = children.map(|child| child.id).collect();
     }
 
@@ -48,15 +60,21 @@ impl Descendants {
     }
 
     /// Notes the command, which may be all that is known if the process table cannot be read.
-    pub(super) fn add_command(&mut self, id: i32, leads_group: bool) {
+    pub(super) fn add_command(&mut self, id: i32, group: Option<i32>) {
+        (self.command, self.group) = (Some(id), group);
         if !self.is_complete {
-            self.remembered.insert(if leads_group { -id } else { id });
+            self.remembered.extend([id].into_iter().chain(group.map(|group| -group)));
         }
+    }
+
+    pub(super) fn remove_command(&mut self) {
+        self.command = None;
     }
 
     /// Forgets the targets that are gone, before the system can reuse their IDs.
     pub(super) fn forget_dead(&mut self) {
-        self.remembered.retain(|&target| kill(Pid::from_raw(target), None).is_ok());
+        self.remembered.retain(|&target| exists(target));
+        self.group.take_if(|group| !exists(-*group));
     }
 
     pub(super) fn any_alive(&mut self, scope: Scope) -> bool {
@@ -66,41 +84,106 @@ impl Descendants {
         }
         // A scan misses a process whose parent forks it and exits meanwhile, so confirm the result.
         (0..2).any(|_| {
-            let table = process_table::read();
+            let table = self.table();
             self.select(&table, scope, Signal::SIGKILL).iter().any(|process| !process.is_zombie)
         })
     }
 
-    /// Sends a signal to the descendants in `scope`, except for those in the group `skipped`.
-    pub(super) fn signal(&mut self, signal: Signal, scope: Scope, skipped: Option<Pid>) {
-        let table = process_table::read();
-        let mut targets = self.targets(&table, scope, signal);
-        if !self.is_complete {
-            self.forget_dead();
-            self.remembered.append(&mut targets);
-            targets.clone_from(&self.remembered);
-        }
-        for &target in &targets {
-            let group = match target {
-                ..0 => Some(Pid::from_raw(-target)),
-                _ => getpgid(Some(Pid::from_raw(target))).ok(),
-            };
-            let is_duplicate =
-                target > 0 && group.is_some_and(|id| targets.contains(&-id.as_raw()));
-            if !is_duplicate && (skipped.is_none() || group != skipped) {
-                // An error means that the target is gone, or belongs to another user.
-                let _ = kill(Pid::from_raw(target), signal);
+    /// Reads the process table, and adds the descendants that it hides, as far as they can be
+    /// found. With `hidepid`, `/proc` hides even a user's own processes if they have capabilities.
+    fn table(&self) -> Vec<Process> {
+        let mut table = process_table::read();
+        let mut known: HashSet<i32> = table.iter().map(|process| process.id).collect();
+        let command = self.command.filter(|command| known.insert(*command));
+        table.extend(command.and_then(|command| process_table::hidden(command, self.root)));
+        let mut parents = Vec::from_iter(self.is_complete.then_some(self.root));
+        while let Some(parent) = parents.pop() {
+            for child in process_table::children(parent) {
+                parents.push(child);
+                let hidden = known.insert(child).then(|| process_table::hidden(child, parent));
+                // Only this process is sure to reap its children, so no other's are waited for.
+                let is_zombie = parent != self.root;
+                table.extend(hidden.flatten().map(|process| Process { is_zombie, ..process }));
             }
         }
+        let is_hidden = |id: &i32| exists(-id) && table.iter().all(|process| process.group != *id);
+        if let Some(id) = self.group.filter(is_hidden) {
+            let (parent, session) = (self.root, self.session);
+            table.push(Process {
+                id,
+                parent,
+                group: id,
+                session,
+                is_zombie: false,
+                is_guardian: false,
+            });
+        }
+        table
+    }
+
+    /// Sends a signal to the descendants in `scope`, except for those in the group `skipped`.
+    /// Returns whether there were any.
+    pub(super) fn signal(&mut self, signal: Signal, scope: Scope, skipped: Option<Pid>) -> bool {
+        let table = self.table();
+        let selected = self.select(&table, scope, signal);
+        let mut targets = self.targets(&table, &selected);
+        targets.append(&mut self.remember(&targets));
+        if signal == Signal::SIGTERM {
+            self.note_terminated(&selected, &targets);
+        }
+        send(signal, &targets, skipped);
+        selected.iter().any(|process| !process.is_zombie)
+    }
+
+    /// Sends SIGTERM to the descendants in `scope` that have not had one, and returns whether there
+    /// were any. The children of a process that is still shutting down are left to it.
+    pub(super) fn terminate(&mut self, scope: Scope) -> bool {
+        let table = self.table();
+        let mut selected = self.select(&table, scope, Signal::SIGTERM);
+        let mut spared = self.terminated.clone();
+        // Parents come before their children.
+        selected.retain(|process| {
+            let is_spared = spared.contains(&process.id) || spared.contains(&process.parent);
+            spared.extend(is_spared.then_some(process.id));
+            !is_spared
+        });
+        let mut targets = self.targets(&table, &selected);
+        let remembered = self.remember(&targets).into_iter();
+        targets.extend(remembered.filter(|target| !self.terminated.contains(&target.abs())));
+        self.note_terminated(&selected, &targets);
+        // A stopped process cannot act on a request to end.
+        send(Signal::SIGTERM, &targets, None);
+        send(Signal::SIGCONT, &targets, None);
+        selected.iter().any(|process| !process.is_zombie)
+            || !self.is_complete && !targets.is_empty()
+    }
+
+    /// Notes that the command has been sent SIGTERM on its own.
+    pub(super) fn note_command_terminated(&mut self) {
+        self.terminated.extend(self.command);
+    }
+
+    fn note_terminated(&mut self, selected: &[Process], targets: &BTreeSet<Target>) {
+        self.terminated.extend(selected.iter().map(|process| process.id));
+        self.terminated.extend(targets.iter().map(|target| target.abs()));
+    }
+
+    /// If not every descendant can be found again, notes these targets and returns all so far.
+    fn remember(&mut self, targets: &BTreeSet<Target>) -> BTreeSet<Target> {
+        if !self.is_complete {
+            self.forget_dead();
+            self.remembered.extend(targets);
+        }
+        self.remembered.clone()
     }
 
     /// Returns the targets for a signal. It prefers whole groups, because a signal to a group also
     /// reaches the members that were forked after the table was read.
-    fn targets(&self, table: &[Process], scope: Scope, signal: Signal) -> BTreeSet<Target> {
-        let selected = self.select(table, scope, signal);
+    fn targets(&self, table: &[Process], selected: &[Process]) -> BTreeSet<Target> {
         let ids: HashSet<i32> = selected.iter().map(|process| process.id).collect();
         let others = table.iter().filter(|process| !ids.contains(&process.id));
-        let shared_groups: HashSet<i32> = others.map(|process| process.group).collect();
+        let shared_groups: HashSet<i32> =
+            others.map(|process| process.group).chain([self.own_group]).collect();
         let target = |process: &Process| {
             // To `kill`, the groups 0 and 1 would mean the caller's group and every process.
             let is_ours = process.group > 1 && !shared_groups.contains(&process.group);
@@ -132,6 +215,24 @@ impl Descendants {
     }
 }
 
+fn exists(target: Target) -> bool {
+    kill(Pid::from_raw(target), None).is_ok()
+}
+
+fn send(signal: Signal, targets: &BTreeSet<Target>, skipped: Option<Pid>) {
+    for &target in targets {
+        let group = match target {
+            ..0 => Some(Pid::from_raw(-target)),
+            _ => getpgid(Some(Pid::from_raw(target))).ok(),
+        };
+        let is_duplicate = target > 0 && group.is_some_and(|id| targets.contains(&-id.as_raw()));
+        if !is_duplicate && (skipped.is_none() || group != skipped) {
+            // An error means that the target is gone, or belongs to another user.
+            let _ = kill(Pid::from_raw(target), signal);
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -145,11 +246,15 @@ mod tests {
         let descendants = Descendants {
             root: 10,
             session: 5,
+            own_group: 10,
+            command: None,
+            group: None,
+            terminated: HashSet::new(),
             unrelated: vec![99],
             is_complete: true,
             remembered: BTreeSet::new(),
         };
-        descendants.targets(table, scope, signal).into_iter().collect()
+        descendants.targets(table, &descendants.select(table, scope, signal)).into_iter().collect()
     }
 
     #[test]

@@ -4,7 +4,6 @@ use std::ffi::OsString;
 use std::io::{self, BufRead as _, BufReader};
 use std::net::Shutdown;
 use std::os::fd::AsRawFd as _;
-use std::os::unix::ffi::OsStringExt as _;
 use std::os::unix::net::UnixStream;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -17,9 +16,8 @@ use rustix::process::{WaitId, WaitIdOptions, waitid};
 use tokio::io::Interest;
 
 use super::descendants::Descendants;
-use super::process_table::has_proc;
 use super::protocol::{self, Deadlines, Instruction, Report, Scope, Start};
-use super::spawn::Spawn;
+use super::spawn::{NEW_GROUP, Spawn, executable};
 use crate::{say, signals, terminal};
 
 /// How long dropping a [`Guardian`] blocks for processes that SIGKILL has not ended.
@@ -37,7 +35,6 @@ pub(crate) struct Guardian {
     line: Vec<u8>,
     /// Used only if the guardian dies.
     descendants: Descendants,
-    shares_group: bool,
     /// Whether the last report has arrived.
     is_finished: bool,
 }
@@ -67,17 +64,17 @@ impl Guardian {
             environment,
             stdin: theirs.as_raw_fd(),
             blocked: SigSet::all(),
-            new_group: !shares_group,
+            group: (!shares_group).then_some(NEW_GROUP),
         };
-        let arguments = [OsString::from_vec(super::NAME.to_bytes().into()), super::ARGUMENT.into()];
-        let id = spawn.start(&executable(), &arguments)?;
+        let executable = executable();
+        let id = spawn.start_guardian(&executable)?;
         drop(theirs);
 
         let lockctl = getpid().as_raw();
-        let start = Start { command, lockctl, stdin: stdin.as_raw_fd(), shares_group, lease };
+        let start =
+            Start { command, executable, lockctl, stdin: stdin.as_raw_fd(), shares_group, lease };
         let (socket, line) = (BufReader::new(socket), Vec::new());
-        let guardian =
-            Self { id, socket, readiness, line, descendants, shares_group, is_finished: false };
+        let guardian = Self { id, socket, readiness, line, descendants, is_finished: false };
         // This is the only message that may exceed the socket's buffer.
         guardian.socket.get_ref().set_nonblocking(false)?;
         let sent = protocol::send(guardian.socket.get_ref(), &start);
@@ -104,9 +101,10 @@ impl Guardian {
 
     fn note(&mut self, report: Report) {
         match report {
-            Report::Started(id) => self.descendants.add_command(id, !self.shares_group),
+            Report::Started { id, group } => self.descendants.add_command(id, group),
+            Report::Exited(_) => self.descendants.remove_command(),
             Report::Failed(_) | Report::Done => self.is_finished = true,
-            Report::Expired | Report::Exited(_) => {}
+            Report::Expired | Report::EndedLeftovers | Report::Killed => {}
         }
     }
 
@@ -166,13 +164,4 @@ fn read_report(socket: &mut BufReader<UnixStream>, line: &mut Vec<u8>) -> io::Re
 fn has_children() -> bool {
     let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
     waitid(WaitId::All, options).is_ok()
-}
-
-fn executable() -> OsString {
-    if has_proc() {
-        // This is the running version, even after an upgrade has replaced or deleted the file.
-        return "/proc/self/exe".into();
-    }
-    let path = std::env::current_exe().map(OsString::from).ok();
-    path.or_else(|| std::env::args_os().next()).unwrap_or_default()
 }

@@ -5,7 +5,7 @@
 //! full pipe could block past the deadline.
 
 use std::io::{self, BufRead as _, BufReader};
-use std::os::fd::AsFd as _;
+use std::os::fd::{AsFd as _, AsRawFd as _};
 use std::os::unix::net::UnixStream;
 use std::process::ExitCode;
 use std::sync::mpsc::{self, Receiver, Sender};
@@ -14,13 +14,14 @@ use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::sys::signal::{SigSet, Signal, kill};
+use nix::sys::wait::waitpid;
 use nix::unistd::{Pid, close, getpgid, getpgrp, getppid, setsid};
 use rustix::process::{WaitOptions, wait};
 use serde::de::DeserializeOwned;
 
 use super::descendants::Descendants;
 use super::protocol::{self, Deadlines, Instruction, Recipients, Report, Scope, Start, now};
-use super::spawn::Spawn;
+use super::spawn::{NEW_GROUP, Spawn};
 
 /// The bounds of the interval between two checks on processes that are ending. The interval
 /// doubles, since most processes end immediately and a few never do.
@@ -60,26 +61,17 @@ fn guard(socket: &UnixStream) -> io::Result<Report> {
     // Everything that can fail comes before the command starts.
     let (sender, events) = mpsc::channel();
     let (started, on_start) = mpsc::channel();
-    let instructions = sender.clone();
-    thread::Builder::new().spawn(move || read_instructions(reader, &instructions))?;
-    thread::Builder::new().spawn(move || on_start.recv().map(|command| reap(command, &sender)))?;
-    let lockctl = Pid::from_raw(start.lockctl);
-    thread::Builder::new().spawn(move || relay_signals(lockctl))?;
+    if let Err(error) = start_threads(reader, Pid::from_raw(start.lockctl), on_start, sender) {
+        return Ok(Report::Failed(error.raw_os_error().unwrap_or(Errno::EAGAIN as i32)));
+    }
     let mut descendants = Descendants::track();
     let shared_group = start.shares_group.then(getpgrp);
-    let spawn = Spawn {
-        environment: &std::env::vars_os().collect::<Vec<_>>(),
-        stdin: start.stdin,
-        blocked: SigSet::empty(),
-        new_group: !start.shares_group,
-    };
-
     if now() >= start.lease.terminate {
         protocol::send(socket, &Report::Expired)?;
         return Ok(Report::Done);
     }
-    let command = match spawn.start_command(&start.command) {
-        Ok(command) => command,
+    let (command, group) = match start_command(&start) {
+        Ok(started) => started,
         Err(errno) => return Ok(Report::Failed(errno as i32)),
     };
     if start.shares_group {
@@ -90,7 +82,8 @@ fn guard(socket: &UnixStream) -> io::Result<Report> {
     }
     let _ = started.send(command);
     let _ = close(start.stdin);
-    descendants.add_command(command.as_raw(), !start.shares_group);
+    let (id, group) = (command.as_raw(), group.map(Pid::as_raw));
+    descendants.add_command(id, group);
 
     let mut watch = Watch {
         socket,
@@ -104,9 +97,42 @@ fn guard(socket: &UnixStream) -> io::Result<Report> {
         is_killing: false,
         poll: MIN_POLL,
     };
-    watch.report(Report::Started(command.as_raw()));
+    watch.report(Report::Started { id, group });
     watch.run(&events);
     Ok(Report::Done)
+}
+
+fn start_threads(
+    reader: BufReader<UnixStream>,
+    lockctl: Pid,
+    on_start: Receiver<Pid>,
+    events: Sender<Event>,
+) -> io::Result<()> {
+    let instructions = events.clone();
+    thread::Builder::new().spawn(move || read_instructions(reader, &instructions))?;
+    thread::Builder::new().spawn(move || on_start.recv().map(|command| reap(command, &events)))?;
+    thread::Builder::new().spawn(move || relay_signals(lockctl)).map(drop)
+}
+
+/// Starts the command, and returns its ID and the group that was created for it, if any.
+fn start_command(start: &Start) -> nix::Result<(Pid, Option<Pid>)> {
+    let environment = &std::env::vars_os().collect::<Vec<_>>();
+    let spawn = |stdin, blocked, group| Spawn { environment, stdin, blocked, group };
+    if start.shares_group {
+        return Ok((
+            spawn(start.stdin, SigSet::empty(), None).start_command(&start.command)?,
+            None,
+        ));
+    }
+    // A command that leads its group behaves differently: `setsid` then forks, and exits at once.
+    // The group is therefore created by a second guardian, which never gets an instruction.
+    let (_ours, theirs) = UnixStream::pair().map_err(|_| Errno::EMFILE)?;
+    let leader = spawn(theirs.as_raw_fd(), SigSet::all(), Some(NEW_GROUP))
+        .start_guardian(&start.executable)?;
+    let command = spawn(start.stdin, SigSet::empty(), Some(leader)).start_command(&start.command);
+    let _ = kill(leader, Signal::SIGKILL);
+    let _ = waitpid(leader, None);
+    Ok((command?, Some(leader)))
 }
 
 fn receive<T: DeserializeOwned>(reader: &mut BufReader<UnixStream>) -> Option<T> {
@@ -199,6 +225,7 @@ impl Watch<'_> {
             }
             Event::Exited(status) => {
                 (self.command, self.poll) = (None, MIN_POLL);
+                self.descendants.remove_command();
                 self.report(Report::Exited(status));
             }
             Event::Childless => self.is_childless = true,
@@ -218,6 +245,9 @@ impl Watch<'_> {
                     if skipped.is_none() || getpgid(Some(command)).ok() != skipped =>
                 {
                     let _ = kill(command, signal);
+                    if signal == Signal::SIGTERM {
+                        self.descendants.note_command_terminated();
+                    }
                 }
                 (Recipients::Command, _) => {}
             }
@@ -237,14 +267,24 @@ impl Watch<'_> {
         }
         let Some((scope, deadlines)) = self.ending else { return };
         if now >= deadlines.kill {
+            // This repeats until they are gone, because a process may fork just before it dies.
+            let were_alive = self.descendants.signal(Signal::SIGKILL, scope, None);
             if !std::mem::replace(&mut self.is_killing, true) {
                 self.poll = MIN_POLL;
+                if were_alive {
+                    self.report(Report::Killed);
+                }
             }
-            // This repeats until they are gone, because a process may fork just before it dies.
-            self.descendants.signal(Signal::SIGKILL, scope, None);
-        } else if now >= deadlines.terminate && self.terminated != Some(scope) {
-            (self.terminated, self.poll) = (Some(scope), MIN_POLL);
-            self.forward(Signal::SIGTERM, Recipients::Descendants(scope), None);
+        } else if now >= deadlines.terminate {
+            let is_first = self.terminated.replace(scope) != Some(scope);
+            // After the command's exit, a process that shuts down may leave orphans in turn.
+            let has_exited = self.command.is_none();
+            if (is_first || has_exited) && self.descendants.terminate(scope) {
+                self.poll = MIN_POLL;
+                if has_exited {
+                    self.report(Report::EndedLeftovers);
+                }
+            }
         }
     }
 

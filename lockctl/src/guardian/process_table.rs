@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::Read as _;
 use std::process::{Command, Stdio};
 
-use nix::unistd::{Pid, getsid};
+use nix::unistd::{Pid, getpgid, getsid};
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) struct Process {
@@ -44,6 +44,23 @@ fn from_proc() -> Option<Vec<Process>> {
         parse_stat(&String::from_utf8_lossy(&buffer[..length]))
     });
     Some(processes.collect())
+}
+
+/// Lists the children of a visible process, including those that `/proc` hides.
+pub(super) fn children(id: i32) -> Vec<i32> {
+    let threads = fs::read_dir(format!("/proc/{id}/task")).into_iter().flatten().flatten();
+    let lists =
+        threads.filter_map(|thread| fs::read_to_string(thread.path().join("children")).ok());
+    lists
+        .flat_map(|list| list.split(' ').filter_map(|id| id.parse().ok()).collect::<Vec<_>>())
+        .collect()
+}
+
+/// Describes a process that the table lacks, if it exists.
+pub(super) fn hidden(id: i32, parent: i32) -> Option<Process> {
+    let process = Some(Pid::from_raw(id));
+    let (group, session) = (getpgid(process).ok()?.as_raw(), getsid(process).ok()?.as_raw());
+    Some(Process { id, parent, group, session, is_zombie: false, is_guardian: false })
 }
 
 /// Parses `ID (NAME) STATE PARENT GROUP SESSION …`, as described in proc(5).

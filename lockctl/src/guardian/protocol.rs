@@ -17,6 +17,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Deserialize, Serialize)]
 pub(super) struct Start {
     pub(super) command: Vec<OsString>,
+    /// The path of this program. Without `/proc`, the guardian could not find it.
+    pub(super) executable: OsString,
     /// The process ID of `lockctl`.
     pub(super) lockctl: i32,
     /// The inherited descriptor that becomes the command's standard input. The guardian's own
@@ -47,14 +49,19 @@ pub(crate) enum Instruction {
 /// A message from the guardian.
 #[derive(Clone, Copy, Debug, Deserialize, Serialize)]
 pub(crate) enum Report {
-    /// The command is running, with this process ID.
-    Started(i32),
+    /// The command is running, with this process ID, and in this group unless it shares
+    /// `lockctl`'s.
+    Started { id: i32, group: Option<i32> },
     /// The command could not be started, with this `errno`. No report follows.
     Failed(i32),
     /// No renewal was announced in time, so the guardian is ending every descendant.
     Expired,
     /// The command has exited, with this wait status. Its descendants may still be running.
     Exited(i32),
+    /// Processes that the command left running have been sent SIGTERM.
+    EndedLeftovers,
+    /// Processes have been sent SIGKILL.
+    Killed,
     /// Everything that had to end has ended. No report follows.
     Done,
 }

@@ -12,6 +12,11 @@ use nix::spawn::{PosixSpawnAttr, PosixSpawnFileActions, PosixSpawnFlags, posix_s
 use nix::sys::signal::{SigSet, Signal};
 use nix::unistd::Pid;
 
+use super::process_table::has_proc;
+
+/// The [`Spawn::group`] of a process that leads a group of its own.
+pub(super) const NEW_GROUP: Pid = Pid::from_raw(0);
+
 /// The settings of a new process. It inherits everything else, including ignored signals.
 #[derive(Debug)]
 pub(super) struct Spawn<'a> {
@@ -19,20 +24,22 @@ pub(super) struct Spawn<'a> {
     /// The descriptor to move to standard input.
     pub(super) stdin: RawFd,
     pub(super) blocked: SigSet,
-    pub(super) new_group: bool,
+    /// The process group to join. `None` stands for the parent's.
+    pub(super) group: Option<Pid>,
 }
 
 impl Spawn<'_> {
     /// Starts `program`, searching `PATH` for it if necessary. `arguments` begins with the name.
-    pub(super) fn start(&self, program: &OsStr, arguments: &[OsString]) -> nix::Result<Pid> {
+    fn start(&self, program: &OsStr, arguments: &[OsString]) -> nix::Result<Pid> {
         let mut actions = PosixSpawnFileActions::init()?;
         actions.add_dup2(self.stdin, 0)?;
         actions.add_close(self.stdin)?;
 
         let mut flags =
             PosixSpawnFlags::POSIX_SPAWN_SETSIGMASK | PosixSpawnFlags::POSIX_SPAWN_SETSIGDEF;
-        flags.set(PosixSpawnFlags::POSIX_SPAWN_SETPGROUP, self.new_group);
+        flags.set(PosixSpawnFlags::POSIX_SPAWN_SETPGROUP, self.group.is_some());
         let mut attributes = PosixSpawnAttr::init()?;
+        attributes.set_pgroup(self.group.unwrap_or(NEW_GROUP))?;
         attributes.set_flags(flags)?;
         attributes.set_sigmask(&self.blocked)?;
         // The Rust runtime ignores SIGPIPE, which other programs do not expect.
@@ -44,6 +51,12 @@ impl Spawn<'_> {
             self.environment.iter().map(|(name, value)| c_string(&[name, "=".as_ref(), value]));
         let environment = environment.collect::<nix::Result<Vec<_>>>()?;
         posix_spawnp(&c_string(&[program])?, &actions, &attributes, &arguments, &environment)
+    }
+
+    /// Starts this program's [`executable`] as a guardian.
+    pub(super) fn start_guardian(&self, executable: &OsStr) -> nix::Result<Pid> {
+        let name = OsStr::from_bytes(super::NAME.to_bytes());
+        self.start(executable, &[name.into(), super::ARGUMENT.into()])
     }
 
     /// Starts a command line. Like `execvp`, this passes a script without a `#!` line to the shell.
@@ -62,4 +75,13 @@ impl Spawn<'_> {
 fn c_string(parts: &[&OsStr]) -> nix::Result<CString> {
     let bytes = parts.iter().map(|part| part.as_bytes()).collect::<Vec<_>>().concat();
     CString::new(bytes).map_err(|_| Errno::EINVAL)
+}
+
+pub(super) fn executable() -> OsString {
+    if has_proc() {
+        // This is the running version, even after an upgrade has replaced or deleted the file.
+        return "/proc/self/exe".into();
+    }
+    let path = std::env::current_exe().map(OsString::from).ok();
+    path.or_else(|| std::env::args_os().next()).unwrap_or_default()
 }

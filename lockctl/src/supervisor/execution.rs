@@ -9,12 +9,14 @@ use std::time::Duration;
 use leasehold::clock::Moment;
 use leasehold::loss::Loss;
 use leasehold::{Lease, LockClient};
+use nix::errno::Errno;
 use rustix::process::Signal;
 use tokio::sync::mpsc::UnboundedReceiver;
 
 use crate::end::{self, Failure, Result};
 use crate::guardian::{Deadlines, Guardian, Instruction, Recipients, Report, Scope};
 use crate::run_args::{CommandArgs, SignalTo};
+use crate::say;
 use crate::signals::{self, Delivery};
 
 /// The default time between SIGTERM and SIGKILL, after `--at-most` and for leftover processes.
@@ -23,6 +25,10 @@ const DEFAULT_GRACE: Duration = Duration::from_secs(10);
 /// How long leftover processes may take to exit by themselves, for example to flush a log, or to
 /// start their own session.
 const SETTLE_TIME: Duration = Duration::from_millis(500);
+
+const ENDED_LEFTOVERS: &str = "ended processes that the command left running; wait for them in \
+    the command, or start a daemon with `setsid`";
+const KILLED: &str = "killed processes that were still running at the end of the grace period";
 
 const NEVER: Duration = Duration::MAX;
 
@@ -37,6 +43,10 @@ pub(super) struct Execution<'a> {
     /// The end of the lease that the guardian knows about.
     announced: Option<Moment>,
     has_started: bool,
+    /// Whether another process has asked for the command to end.
+    is_stopping: bool,
+    /// What to say about the processes that had to be ended.
+    warning: Option<&'static str>,
     status: Option<ExitStatus>,
     /// Why the command is being stopped, if that overrides its exit code.
     failure: Option<Failure>,
@@ -54,8 +64,19 @@ impl<'a> Execution<'a> {
         let guardian = guardian.map_err(|error| {
             Failure::new(end::OS, format!("failed to start the guardian process: {error}"))
         })?;
-        let (has_started, status, failure) = (false, None, None);
-        Ok(Self { locks, lease, args, guardian, announced, has_started, status, failure })
+        let (has_started, is_stopping, warning, status, failure) = Default::default();
+        Ok(Self {
+            locks,
+            lease,
+            args,
+            guardian,
+            announced,
+            has_started,
+            is_stopping,
+            warning,
+            status,
+            failure,
+        })
     }
 
     /// Waits until the command and its leftovers have ended, and returns the command's exit code.
@@ -108,19 +129,28 @@ impl<'a> Execution<'a> {
     /// Handles a report, and returns the result of the run if it was the last one.
     fn handle(&mut self, report: Option<Report>) -> Option<Result<u8>> {
         match report {
-            Some(Report::Started(_)) => self.has_started = true,
+            Some(Report::Started { .. }) => self.has_started = true,
+            Some(Report::EndedLeftovers) => self.warning = self.warning.or(Some(ENDED_LEFTOVERS)),
+            Some(Report::Killed) => self.warning = Some(KILLED),
             Some(Report::Expired) => drop(self.failure.get_or_insert_with(|| lost(None))),
             Some(Report::Exited(status)) => self.end_leftovers(ExitStatus::from_raw(status)),
             Some(Report::Failed(errno)) => {
                 let error = io::Error::from_raw_os_error(errno);
-                let code = if error.kind() == io::ErrorKind::NotFound { 127 } else { 126 };
+                let code = match Errno::from_raw(errno) {
+                    Errno::ENOENT => 127,
+                    Errno::EAGAIN | Errno::ENOMEM | Errno::EMFILE | Errno::ENFILE => end::OS,
+                    _ => 126,
+                };
                 let program = self.args.command_line().into_iter().next().unwrap_or_default();
                 let message = format!("cannot run {}: {error}", program.to_string_lossy());
                 return Some(Err(Failure::new(code, message)));
             }
             Some(Report::Done) => {
                 return Some(match (self.failure.take(), self.status) {
-                    (None, Some(status)) => Ok(exit_code(status)),
+                    (None, Some(status)) => {
+                        self.warning.into_iter().for_each(say::warn);
+                        Ok(exit_code(status))
+                    }
                     (failure, _) => Err(failure.unwrap_or_else(|| lost(None))),
                 });
             }
@@ -135,15 +165,20 @@ impl<'a> Execution<'a> {
     /// Ends what the command has left behind, so that it cannot overlap with the next holder.
     fn end_leftovers(&mut self, status: ExitStatus) {
         self.status = Some(status);
-        // Only a command that has finished normally can have meant to leave a daemon running.
-        let was_stopped =
-            status.signal().is_some() || STOP_SIGNALS.into_iter().any(signals::was_received);
+        // Only a command that has finished normally can have meant to leave a daemon running. An
+        // interactive one may have carried on after Ctrl-C.
+        let was_stopped = status.signal().is_some()
+            || self.is_stopping
+            || signals::was_received(Signal::TERM)
+            || !status.success() && STOP_SIGNALS.into_iter().any(signals::was_received);
         let scope = if was_stopped { Scope::All } else { Scope::Session };
-        let grace = self.args.grace.unwrap_or(DEFAULT_GRACE);
+        // Processes that were sent the same signal as the command get the same time.
+        let were_asked = self.is_stopping && matches!(self.args.signal_to, SignalTo::All);
+        let grace = self.args.grace.unwrap_or(if were_asked { NEVER } else { DEFAULT_GRACE });
         self.end(scope, SETTLE_TIME, SETTLE_TIME.saturating_add(grace));
     }
 
-    fn forward(&self, Delivery { signal, from_terminal }: Delivery) {
+    fn forward(&mut self, Delivery { signal, from_terminal }: Delivery) {
         let is_stop = STOP_SIGNALS.contains(&signal);
         let to = match self.args.signal_to {
             // The terminal misses descendants in other groups, such as those under `timeout`.
@@ -153,6 +188,7 @@ impl<'a> Execution<'a> {
         };
         // An interactive program may well carry on after Ctrl-C, so that starts no grace period.
         if is_stop && !from_terminal {
+            self.is_stopping = true;
             self.end(Scope::All, NEVER, self.args.grace.unwrap_or(NEVER));
         }
         // The command may not have existed yet when the terminal sent the signal.

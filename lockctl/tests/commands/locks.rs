@@ -99,3 +99,15 @@ fn checks_report_an_unreachable_store_once() {
         }
     }
 }
+
+#[test]
+fn listing_skips_a_row_that_is_not_text() {
+    let home = Home::new();
+    for key in ["a", "b"] {
+        home.run(&format!("acquire {key} --ttl 10m --token-file {key}")).assert(0, "");
+    }
+    let file = rusqlite::Connection::open(home.path(".local/state/lockctl/locks.db")).unwrap();
+    file.execute_batch("UPDATE lock_records SET record = x'ff00' WHERE name = 'a'").unwrap();
+    let listed = home.run("list --json").assert(0, "").json();
+    assert_eq!(listed.iter().map(|one| &one["key"]).collect::<Vec<_>>(), ["b"]);
+}

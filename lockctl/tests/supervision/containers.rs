@@ -65,3 +65,21 @@ fn leftovers_are_killed_without_a_usable_proc() {
         Host::new().run(&format!("{prefix} {lockctl} {script}'"), 0);
     }
 }
+
+/// With `hidepid`, `/proc` hides a process that has capabilities from its own user.
+#[test]
+#[ignore = "needs user namespaces"]
+fn hidden_processes_are_ended() {
+    for start in [Host::start, Host::start_in_terminal] {
+        for (command, code) in [
+            ("--at-most 3s -- hidden", 76),
+            ("-c 'hidden & until [ -s hidden ]; do sleep 0.05; done'", 0),
+        ] {
+            let host = Host::new();
+            host.install("hidden", "#!/bin/sh\nmount -t tmpfs none /proc/$$ && exec idle hidden");
+            let script = format!("exec unshare --map-root-user --mount lockctl run k {command}");
+            start(&host, &script).exits_with(code);
+            host.assert_ended(&["hidden"]);
+        }
+    }
+}

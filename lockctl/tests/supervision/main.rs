@@ -12,6 +12,8 @@
 mod containers;
 mod descendants;
 mod host;
+mod leftovers;
+mod limits;
 mod service;
 mod stress;
 mod terminal;
