@@ -136,6 +136,10 @@ async fn simulate(scenario: Scenario, is_traced: bool) -> History {
     for app in apps.into_values() {
         find_leftovers(&world, app).await;
     }
+    // A request in the backlog of a throttled node is a task too.
+    for node in &world.nodes {
+        world.until(node.busy_until()).await;
+    }
     sleep(CLEAN_UP).await;
     let tasks = Handle::current().metrics().num_alive_tasks();
     let mut history = world.history();

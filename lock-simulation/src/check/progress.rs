@@ -178,14 +178,31 @@ fn is_overloaded(facts: Facts<'_>, process: usize, period: &Period) -> bool {
 /// where it sends them one at a time. Each recent acquisition can leave two releases.
 fn backlog(facts: Facts<'_>, process: usize, key: &str, period: &Period) -> u32 {
     let Store::Register(_) = facts.setup.store else { return 0 };
+    2 * failed_acquisitions(facts, process, period, |other| other == key)
+}
+
+/// Returns the same for the releases that wait for one of a limited number of request slots.
+fn slot_backlog(facts: Facts<'_>, process: usize, period: &Period) -> u32 {
+    let Some(slots) = facts.setup.max_requests else { return 0 };
+    2 * failed_acquisitions(facts, process, period, |_| true) / u32::try_from(slots).unwrap()
+}
+
+/// Counts a process's acquisitions that failed in a period or shortly before it.
+fn failed_acquisitions(
+    facts: Facts<'_>,
+    process: usize,
+    period: &Period,
+    is_key: impl Fn(&str) -> bool,
+) -> u32 {
     let period = period.start().saturating_sub(AFTERMATH)..=*period.end();
     let acquisitions = facts.history.calls.iter().filter(|call| {
         matches!(call.kind, CallKind::Acquire { .. })
-            && (call.process, &*call.keys[0]) == (process, key)
+            && call.process == process
+            && is_key(&call.keys[0])
             && meet(&call.period(), &period)
             && !matches!(call.result, Some(Ok(())))
     });
-    2 * u32::try_from(acquisitions.count()).unwrap()
+    u32::try_from(acquisitions.count()).unwrap()
 }
 
 fn served(facts: Facts<'_>, call: &Call) -> Option<Violation> {
@@ -234,8 +251,9 @@ fn freed(facts: Facts<'_>, key: &str, at: Time, lease: &Stored) -> Option<Violat
     let end = |call: &Call| call.ended.filter(|_| call.kind == CallKind::Use).unwrap_or(Time::MAX);
     let ended = uses.map(end).max()?;
     let queued = || {
-        let races = joint_writes(facts, process, key, &(ended..=at));
-        facts.setup.operation(process) * (backlog(facts, process, key, &(ended..=at)) + races)
+        let period = ended..=at;
+        let ahead = backlog(facts, process, key, &period) + slot_backlog(facts, process, &period);
+        facts.setup.operation(process) * (ahead + joint_writes(facts, process, key, &period))
     };
     let took = at.saturating_sub(ended);
     if took < reaction_time(facts) || took < reaction_time(facts) + queued() {

@@ -41,6 +41,11 @@ impl Node {
         data.into_iter().map(|data| Self { data, busy_until: Mutex::default() }).collect()
     }
 
+    /// Returns when a throttled node will have handled every request that it has received.
+    pub(crate) fn busy_until(&self) -> Time {
+        *self.busy_until.lock().unwrap()
+    }
+
     /// Returns when a throttled node handles a request that arrives at a time.
     pub(crate) fn queue_up(&self, arrival: Time, takes: Duration) -> Time {
         let mut busy_until = self.busy_until.lock().unwrap();
