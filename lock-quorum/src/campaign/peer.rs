@@ -151,6 +151,8 @@ impl<E> Peer<E> {
             }
             Command::Acquire { .. } => {
                 self.acquisitions.on_response(in_doubt);
+                // A second copy may have been processed after the release that is in flight.
+                self.may_miss |= may_resend && self.is_releasing();
                 // The release may have freed only the first copy's grant.
                 if !in_doubt && !may_resend && request.number < self.freed_by {
                     return None;
