@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use lock_core::__private::locked;
 use tokio::sync::{Mutex as Turn, MutexGuard};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 
 use crate::contract::time::micros;
 use crate::ops::combine::Combiner;
@@ -17,8 +17,8 @@ use crate::wait::waiters::Waiters;
 /// Smaller maps are not pruned, because that would cost more than it frees.
 const PRUNE_THRESHOLD: usize = 1024;
 
-/// How long an operation waits in a queue that makes no progress. It then goes ahead, so that one
-/// hanging request cannot block the others.
+/// How long a turn can last before the operations that wait for it go ahead, so that one hanging
+/// request cannot block the others.
 pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 /// The same for renewals on a fast store. It is shorter because locks with short TTLs depend on
 /// them.
@@ -124,8 +124,8 @@ impl KeyQueues {
 #[derive(Debug, Default)]
 pub(crate) struct Queue {
     turn: Turn<()>,
-    /// How many operations have had their turn.
-    served: AtomicUsize,
+    /// When the latest turn began.
+    began: Mutex<Option<Instant>>,
 }
 
 impl QueueMap {
@@ -151,16 +151,17 @@ impl QueueMap {
 }
 
 impl Queue {
-    /// Waits for a turn, or returns `None` if the queue stalls.
+    /// Waits for a turn, or returns `None` once the current one has lasted for `stall_timeout`.
     pub(crate) async fn wait(&self, stall_timeout: Duration) -> Option<MutexGuard<'_, ()>> {
         let mut turn = pin!(self.turn.lock());
         loop {
-            let before = self.served.load(Ordering::Relaxed);
-            if let Ok(guard) = timeout(stall_timeout, &mut turn).await {
-                self.served.fetch_add(1, Ordering::Relaxed);
+            let began = *locked(&self.began);
+            let stalled = began.unwrap_or_else(Instant::now) + stall_timeout;
+            if let Ok(guard) = timeout_at(stalled, &mut turn).await {
+                *locked(&self.began) = Some(Instant::now());
                 return Some(guard);
             }
-            if self.served.load(Ordering::Relaxed) == before {
+            if *locked(&self.began) == began {
                 return None;
             }
         }
@@ -189,6 +190,9 @@ mod tests {
         let queue = Queue::default();
         let hangs = queue.wait(STALL_TIMEOUT).await;
         assert!(hangs.is_some() && queue.wait(STALL_TIMEOUT).await.is_none());
+        let arrived = Instant::now();
+        assert!(queue.wait(STALL_TIMEOUT).await.is_none());
+        assert_eq!(arrived.elapsed(), Duration::ZERO, "the queue is known to have stalled");
         drop(hangs);
         assert!(queue.wait(STALL_TIMEOUT).await.is_some());
     }
