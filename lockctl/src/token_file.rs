@@ -180,3 +180,16 @@ pub(crate) fn cluster(locks: &LockClient) -> Option<String> {
     let id = locks.info().store_id().filter(|_| locks.info().name() == "kubernetes");
     id.map(|id| id.trim_end().to_owned())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_cluster_is_read_and_written_back() {
+        let stored = include_str!("../tests/released/77860ea6/exclusive.json");
+        let token = Token::parse(stored).unwrap();
+        assert_eq!(token.cluster.as_deref(), Some("kubernetes 127.0.0.1:23022/ default"));
+        assert_eq!(serde_json::to_string(&token).unwrap(), stored.trim_end());
+    }
+}
