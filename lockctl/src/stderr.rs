@@ -12,7 +12,7 @@ use std::time::Duration;
 /// How many texts can wait to be written. Further ones are dropped and counted.
 const BACKLOG: usize = 1024;
 
-/// How long [`write`] waits, so that its text precedes whatever else is printed next.
+/// How long [`write()`] waits, so that its text precedes whatever else is printed next.
 const WRITE_TIMEOUT: Duration = Duration::from_millis(250);
 
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);

@@ -313,7 +313,7 @@ async fn short_lived_processes_delete_idle_leases_behind_finalizers() {
             let runtime =
                 tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
             runtime.block_on(async {
-                cycle(&with_small_pages(&namespace).await.0, &key).await.unwrap()
+                cycle(&with_small_pages(&namespace).await.0, &key).await.unwrap();
             });
         };
         tokio::task::spawn_blocking(process).await.unwrap();
