@@ -107,6 +107,7 @@ fn answered(facts: Facts<'_>, call: &Call) -> Option<Violation> {
     }
     let limit = match call.kind {
         // A key that has changed hands may be too busy for its former holder to write to it.
+        CallKind::Release { .. } if has_changed_hands(facts, call) => return None,
         CallKind::Release { nodes, .. } if !error.is_lost() && nodes != Some(0) => REQUEST_TIMEOUT,
         // The last attempt of a bounded wait has less time.
         CallKind::Acquire { wait: Wait::No | Wait::Forever, ttl } => REQUEST_TIMEOUT.min(ttl / 3),
@@ -122,12 +123,26 @@ fn answered(facts: Facts<'_>, call: &Call) -> Option<Violation> {
         _ if facts.setup.nodes() > 1 => 8,
         // A single attempt shares its timeout with the client's own release or undo of the key.
         CallKind::Acquire { wait: Wait::No, .. } => 3,
+        // A release shares its timeout with a renewal that is in flight.
+        CallKind::Release { .. } => 2,
         _ => 1,
     };
     let is_admitted = facts.is_disturbed(process, call.began.saturating_sub(AFTERMATH)..=at)
         || is_overloaded(facts, process, &(call.began.saturating_sub(5 * SECOND)..=at))
         || facts.setup.operation(process) * tries >= limit.mul_f64(0.98);
     (!is_admitted).then_some(violation)
+}
+
+/// Whether another process got the key during a call, on a register that cannot lock its records.
+fn has_changed_hands(facts: Facts<'_>, call: &Call) -> bool {
+    let is_successor = |hold: &Hold| {
+        hold.mode == Mode::Exclusive
+            && hold.process != call.process
+            && hold.key == call.keys[0]
+            && call.period().contains(&hold.received)
+    };
+    matches!(facts.setup.store, Store::Register(setup) if !setup.exclusive)
+        && facts.history.holds.iter().any(is_successor)
 }
 
 /// Returns how often other readers or permit holders write a key's record in a period. Without
@@ -162,7 +177,7 @@ fn reaction_time(facts: Facts<'_>) -> Duration {
 
 /// Whether a process uses as many locks during a period as it may send requests at once. Its
 /// requests may then queue for any length of time.
-fn is_overloaded(facts: Facts<'_>, process: usize, period: &Period) -> bool {
+pub(super) fn is_overloaded(facts: Facts<'_>, process: usize, period: &Period) -> bool {
     let uses = facts.history.calls.iter().filter(|call| {
         matches!(call.kind, CallKind::Use | CallKind::UseAndLeave | CallKind::Recipe)
             && call.process == process
@@ -175,10 +190,18 @@ fn is_overloaded(facts: Facts<'_>, process: usize, period: &Period) -> bool {
 }
 
 /// Returns how many operations a process may have ahead of its next one on a key of a register,
-/// where it sends them one at a time. Each recent acquisition can leave two releases.
+/// where it sends them one at a time. Each recent acquisition that failed can leave two releases,
+/// and so can a reader or permit holder, since the next one need not wait for it.
 fn backlog(facts: Facts<'_>, process: usize, key: &str, period: &Period) -> u32 {
     let Store::Register(_) = facts.setup.store else { return 0 };
-    2 * failed_acquisitions(facts, process, period, |other| other == key)
+    let recently = period.start().saturating_sub(AFTERMATH)..=*period.end();
+    let joint = facts.history.holds.iter().filter(|hold| {
+        hold.mode != Mode::Exclusive
+            && (hold.process, &*hold.key) == (process, key)
+            && recently.contains(&hold.ended)
+    });
+    let failed = failed_acquisitions(facts, process, period, |other| other == key);
+    2 * (failed + u32::try_from(joint.count()).unwrap())
 }
 
 /// Returns the same for the releases that wait for one of a limited number of request slots.

@@ -1,5 +1,6 @@
 //! The rules for jobs and idempotency keys.
 
+use super::progress::is_overloaded;
 use super::{Facts, Rule, Violation};
 use crate::history::{Recipe, Time, WorkRun};
 use crate::scenario::ms;
@@ -37,6 +38,7 @@ fn repeat(facts: Facts<'_>, run: &WorkRun, earlier: &[&WorkRun]) -> Option<(Rule
     // The replica may have crashed or been cut off between finishing the work and recording it.
     let since = success.ended.saturating_sub(ms(facts.setup.ttl));
     let is_admitted = facts.is_disturbed(success.process, since..=run.began)
+        || is_overloaded(facts, success.process, &(since..=run.began))
         || facts.setup.operation(success.process) * 3 > ms(facts.setup.ttl);
     (!is_admitted).then_some((Rule::Once, why))
 }
