@@ -98,14 +98,18 @@ impl<E: Clone> Campaign<E> {
             self.holds = false;
         }
         let mut requests = Vec::with_capacity(self.peers.len());
+        // A node without the grant is of no use to a renewal, however healthy it is.
+        let needs_grant = matches!(operation, Operation::Renew(_)) && self.acquired_here;
         let healthy = participation
             .iter()
-            .filter(|participation| **participation == Participation::Awaited)
+            .zip(&self.peers)
+            .filter(|(participation, _)| **participation == Participation::Awaited)
+            .filter(|(_, peer)| !needs_grant || peer.may_hold())
             .count();
         let enough = healthy >= self.majority();
         for (node, participation) in participation.iter().enumerate() {
             let peer = &mut self.peers[node];
-            (peer.vote, peer.is_late) = (Vote::Failed(None), false);
+            (peer.vote, peer.is_late, peer.is_blocked) = (Vote::Failed(None), false, false);
             peer.rolled_back &= matches!(operation, Operation::Acquire { .. });
             let (command, barred) = match operation {
                 Operation::Acquire { floor } => {
@@ -148,6 +152,7 @@ impl<E: Clone> Campaign<E> {
             && peer.counts_as_vote(request)
         {
             peer.is_late = false;
+            peer.is_blocked = matches!(response, Response::Undone) && peer.rolled_back;
             peer.vote = match response {
                 Response::Yes(token) => Vote::For(token),
                 Response::No(left) => Vote::Against(left),
@@ -229,9 +234,10 @@ impl<E: Clone> Campaign<E> {
     }
 
     /// Whether this claim can never acquire again, because too many nodes have an unconfirmed
-    /// release that could free a later grant.
+    /// release that could free a later grant, or the tombstone of a rollback.
     pub(crate) fn is_exhausted(&self) -> bool {
-        let open = self.peers.iter().filter(|peer| !peer.has_lost_a_release()).count();
+        let is_open = |peer: &&Peer<E>| !peer.has_lost_a_release() && !peer.is_blocked;
+        let open = self.peers.iter().filter(is_open).count();
         open < self.majority()
     }
 

@@ -39,6 +39,8 @@ pub(super) struct Peer<E> {
     /// Whether this campaign rolled back an attempt on this node. A rollback can leave a tombstone,
     /// which makes the node respond as if the owner itself had released.
     pub(super) rolled_back: bool,
+    /// Whether such a tombstone has stopped the current attempt.
+    pub(super) is_blocked: bool,
 }
 
 /// Counts the outstanding requests of one kind to one node.
@@ -109,6 +111,7 @@ impl<E> Peer<E> {
             may_miss: false,
             freed_by: 0,
             rolled_back: false,
+            is_blocked: false,
         }
     }
 
