@@ -115,6 +115,12 @@ impl QuorumLock {
                     }
                     return Ok(Attempt::granted(fencing));
                 }
+                // This owner can never get the key again, but a new owner token can.
+                Outcome::Failed(_) | Outcome::Split(_)
+                    if self.coordinator.campaign().is_exhausted() =>
+                {
+                    return Ok(Attempt::Undone);
+                }
                 Outcome::Split(remaining) if longest.is_zero() || clock.now() > last_round => {
                     return Ok(Attempt::Held(self.coordinator.busy(remaining)));
                 }
@@ -126,10 +132,6 @@ impl QuorumLock {
                     return Ok(Attempt::Held(self.coordinator.busy(remaining)));
                 }
                 Outcome::Undone => return Ok(Attempt::Undone),
-                // This owner can never get the key again, but a new owner token can.
-                Outcome::Failed(_) if self.coordinator.campaign().is_exhausted() => {
-                    return Ok(Attempt::Undone);
-                }
                 Outcome::Failed(errors) => return Err(self.coordinator.members.failure(errors)),
             }
         }

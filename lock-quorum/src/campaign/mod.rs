@@ -104,7 +104,7 @@ impl<E: Clone> Campaign<E> {
             .iter()
             .zip(&self.peers)
             .filter(|(participation, _)| **participation == Participation::Awaited)
-            .filter(|(_, peer)| !needs_grant || peer.may_hold())
+            .filter(|(_, peer)| !needs_grant || peer.granted)
             .count();
         let enough = healthy >= self.majority();
         for (node, participation) in participation.iter().enumerate() {
@@ -152,7 +152,8 @@ impl<E: Clone> Campaign<E> {
             && peer.counts_as_vote(request)
         {
             peer.is_late = false;
-            peer.is_blocked = matches!(response, Response::Undone) && peer.rolled_back;
+            // The client replaces only an owner that it has generated. Others wait for the expiry.
+            peer.is_blocked = self.has_new_owner && matches!(response, Response::Undone);
             peer.vote = match response {
                 Response::Yes(token) => Vote::For(token),
                 Response::No(left) => Vote::Against(left),
@@ -234,7 +235,7 @@ impl<E: Clone> Campaign<E> {
     }
 
     /// Whether this claim can never acquire again, because too many nodes have an unconfirmed
-    /// release that could free a later grant, or the tombstone of a rollback.
+    /// release that could free a later grant, or a tombstone.
     pub(crate) fn is_exhausted(&self) -> bool {
         let is_open = |peer: &&Peer<E>| !peer.has_lost_a_release() && !peer.is_blocked;
         let open = self.peers.iter().filter(is_open).count();

@@ -39,7 +39,7 @@ pub(super) struct Peer<E> {
     /// Whether this campaign rolled back an attempt on this node. A rollback can leave a tombstone,
     /// which makes the node respond as if the owner itself had released.
     pub(super) rolled_back: bool,
-    /// Whether such a tombstone has stopped the current attempt.
+    /// Whether a tombstone has stopped the current attempt of an owner that can be replaced.
     pub(super) is_blocked: bool,
 }
 
