@@ -4,8 +4,10 @@ mod builder;
 
 use std::fmt::Display;
 use std::future::Future;
+use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use lock_core::clock::Moment;
 use lock_core::observe::{RecipeEvent, RunOutcome};
 use lock_core::{
@@ -32,13 +34,15 @@ const MIN_STORED_PAUSE: Duration = Duration::from_secs(1);
 /// | the job to follow a schedule, with catch-up and a limited number of attempts | [`serve`](Self::serve) |
 /// | to keep your own scheduler, or to use a store without fenced values | [`run`](Self::run) |
 /// | to run it immediately, outside the schedule | [`run_now`](Self::run_now) |
+/// | to have a serving replica run it, or retry a failure | [`request_run`](Self::request_run), [`request_retry`](Self::request_retry) |
+/// | to stop serving it for a while | [`pause`](Self::pause) |
 /// | to know when it last succeeded | [`status`](Self::status) |
 ///
 /// Runs do not overlap as long as the lease holds. **If a replica dies after the work but before
 /// recording it, the work runs again**, so make it idempotent or protect its writes with the
 /// fencing token.
 ///
-/// A job owns the keys `<name>`, `<name>/pause` and `<name>/done/…`. It needs
+/// A job owns the keys `<name>`, `<name>/control`, `<name>/pause` and `<name>/done/…`. It needs
 /// [`Capability::SharedLocks`](lock_core::Capability::SharedLocks).
 ///
 /// # Examples
@@ -78,6 +82,7 @@ pub struct Job {
     pub(crate) shutdown: Option<CancellationToken>,
     pub(crate) grace: Duration,
     records_runs: bool,
+    pub(crate) accepts_requests: bool,
     pub(crate) policy: Policy,
 }
 
@@ -85,6 +90,8 @@ pub struct Job {
 struct Call<T, W> {
     /// The work, until it is started.
     work: Option<W>,
+    /// For a call that may outwait a marker: when the occurrence was last known not to be done.
+    unfinished_at: Option<Moment>,
     began: Option<Moment>,
     /// How long the work took, if it was not interrupted.
     took: Option<Duration>,
@@ -93,7 +100,13 @@ struct Call<T, W> {
 
 impl<T, W> Call<T, W> {
     fn new(work: W) -> Self {
-        Self { work: Some(work), began: None, took: None, success: Success::none() }
+        Self {
+            work: Some(work),
+            unfinished_at: None,
+            began: None,
+            took: None,
+            success: Success::none(),
+        }
     }
 }
 
@@ -118,7 +131,8 @@ impl Job {
     ///
     /// # Errors
     ///
-    /// Returns the work's error, or any error from [`Acquire::run`]. A run that exceeds
+    /// Fails with [`ErrorKind::Invalid`] if the occurrence's name is empty. Otherwise, this returns
+    /// the work's error, or any error from [`Acquire::run`]. A run that exceeds
     /// [`at_most`](JobBuilder::at_most) fails with [`ErrorKind::Lost`]. A login that is rejected
     /// while this call waits is retried for five minutes.
     ///
@@ -160,11 +174,37 @@ impl Job {
         F: Future<Output = Result<T, E>>,
         E: From<Error>,
     {
+        if occurrence.to_string().is_empty() {
+            // It probably comes from an unset variable, and would make every later run a repeat.
+            let message = format!(
+                "an occurrence of the job `{}` has an empty name; give each run its own",
+                self.name
+            );
+            return Err(Error::new(ErrorKind::Invalid, message).into());
+        }
         let (clock, mut call) = (self.locks.clock(), Call::new(work));
         let (end, mut denials) = (clock.now().after(self.wait), Denials::default());
+        call.unfinished_at = (self.wait > self.remember).then(|| clock.now());
         loop {
-            let lock = self.cancellable_lock().standby().wait_at_most(end.since(clock.now()));
+            // Such a call looks for the marker often enough to see it before it expires.
+            let look_again = call.unfinished_at.map_or(Duration::MAX, |_| self.remember / 3);
+            let wait = end.since(clock.now()).min(look_again);
+            let lock = self.cancellable_lock().standby().wait_at_most(wait);
             let run = lock.run(|lease| self.work(lease, Some(&occurrence), end, &mut call)).await;
+            if wait == look_again && run.as_ref().is_err_and(Error::is_held_by_another) {
+                let asked = clock.now();
+                match self.marker(&occurrence, Duration::ZERO).look().await {
+                    Ok(true) => {
+                        return self.conclude(call, Ok(Ok(Some(Skipped::DoneAlready)))).await;
+                    }
+                    Err(error) if !error.is_unsupported() => {}
+                    _ => {
+                        call.unfinished_at =
+                            call.unfinished_at.filter(|at| self.is_forgotten(*at)).or(Some(asked))
+                    }
+                }
+                continue;
+            }
             // Keep waiting, so that this replica can take over if the active one dies.
             let is_transient = run.as_ref().is_err_and(|error| {
                 denials.tolerates(error, clock.now()) || error.is_unavailable()
@@ -201,6 +241,11 @@ impl Job {
         Ok(self.conclude(call, run).await?.checked()?)
     }
 
+    /// Whether a marker that was written at this time may have expired.
+    fn is_forgotten(&self, written: Moment) -> bool {
+        self.locks.clock().now().since(written) > self.policy.window
+    }
+
     fn cancellable_lock(&self) -> Acquire {
         self.shutdown.iter().cloned().fold(self.lock.clone(), Acquire::cancelled_by)
     }
@@ -231,7 +276,9 @@ impl Job {
         {
             return Ok(Some(Skipped::DoneAlready));
         }
-        if occurrence.is_some_and(|one| one.is_older_than(self.policy.window)) {
+        if occurrence.is_some_and(|one| one.is_older_than(self.policy.window))
+            || call.unfinished_at.is_some_and(|at| self.is_forgotten(at))
+        {
             return Ok(Some(Skipped::TooOld));
         }
         let clock = self.locks.clock();
@@ -254,16 +301,18 @@ impl Job {
         let began = *call.began.insert(clock.now());
         let output = tokio::select! {
             biased;
-            output = work(lease.clone()) => output,
-            error = self.too_long() => Err(error.into()),
+            output = AssertUnwindSafe(async { work(lease.clone()).await }).catch_unwind() => output,
+            error = self.too_long() => Ok(Err(error.into())),
         };
         let took = *call.took.insert(clock.now().since(began));
         let (ended, outcome) = match output {
-            Ok(output) => {
+            Ok(Ok(output)) => {
                 call.success.record(output, lease.clone(), marker()).await;
-                (Ok(None), RunOutcome::Succeeded)
+                (Ok(Ok(None)), RunOutcome::Succeeded)
             }
-            Err(error) => (Err(error), RunOutcome::Failed),
+            Ok(Err(error)) => (Ok(Err(error)), RunOutcome::Failed),
+            // A run that panics has started too, so it must keep its distance from the next.
+            Err(panic) => (Err(panic), RunOutcome::Failed),
         };
         if let Some(pause) = pause {
             self.keep_pause(pause, began).await;
@@ -271,7 +320,7 @@ impl Job {
         if self.records_runs {
             self.log_run(&lease, occurrence.map(ToString::to_string), took, outcome).await;
         }
-        ended
+        ended.unwrap_or_else(|panic| resume_unwind(panic))
     }
 
     /// Builds the result of a call, and reports it.

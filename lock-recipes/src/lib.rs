@@ -1,6 +1,7 @@
 #![doc = include_str!("../README.md")]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+mod control;
 mod denials;
 mod election;
 mod job;
@@ -9,11 +10,14 @@ mod markers;
 mod occurrence;
 mod once;
 mod outcome;
+mod pause;
 mod record;
+mod request;
 mod schedule;
 mod serve;
 mod set;
 mod status;
+mod stored;
 
 pub use election::{Candidate, Election, Term};
 pub use job::{Job, JobBuilder};
@@ -22,6 +26,8 @@ pub use markers::REMEMBERED;
 pub use occurrence::Occurrence;
 pub use once::{Once, OnceRequest, Rejection, Reply, Responses};
 pub use outcome::{Finished, Run, Skipped};
+pub use pause::JobPause;
+pub use request::JobRequest;
 pub use schedule::Schedule;
 pub use serve::{CatchUp, JobRun};
 pub use set::{LockSet, SetGuard, SetLease, SetLoss};

@@ -56,8 +56,13 @@ impl Marker {
     /// Returns `true` only if the marker exists. This needs no lock, whereas a stream of probes
     /// could keep the marker from being written.
     pub(crate) async fn is_visible(&self) -> bool {
-        let found = self.locks.inspect(&*self.key).await;
-        found.is_ok_and(|found| found.holder().is_some_and(|one| one.mode() == Mode::Exclusive))
+        self.look().await.unwrap_or(false)
+    }
+
+    /// Like [`is_visible`](Self::is_visible), but tells a missing marker from an error.
+    pub(crate) async fn look(&self) -> Result<bool> {
+        let found = self.locks.inspect(&*self.key).await?;
+        Ok(found.holder().is_some_and(|one| one.mode() == Mode::Exclusive))
     }
 
     /// Writes the marker.

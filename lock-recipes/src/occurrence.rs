@@ -73,7 +73,7 @@ impl Occurrence {
     }
 
     /// Uses a name that the scheduler assigned to the run, such as the name of the Job that a
-    /// Kubernetes `CronJob` created.
+    /// Kubernetes `CronJob` created. [`Job::run`](crate::Job::run) rejects an empty name.
     pub fn named(name: impl Into<String>) -> Self {
         Self { name: name.into(), period: None }
     }

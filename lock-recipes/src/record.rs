@@ -7,12 +7,14 @@ use std::time::{Duration, SystemTime};
 
 use lock_core::backend::Ttl;
 use lock_core::observe::{RecipeEvent, RunOutcome};
-use lock_core::{Error, ErrorKind, Lease, LockClient, Result, ValueSnapshot};
+use lock_core::{FencedValue, Lease, LockClient, Result, ValueSnapshot};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use crate::control::unscheduled_time;
+use crate::stored::{self, FORMAT, truncated};
+
 const KIND: &str = "job";
-const FORMAT: u64 = 1;
 
 /// How long a record is kept after its last write.
 pub(crate) const RECORD_TTL: Duration = Ttl::MAX.as_duration();
@@ -21,7 +23,16 @@ pub(crate) const RECORD_TTL: Duration = Ttl::MAX.as_duration();
 const WRITE_TIME: Duration = Duration::from_secs(20);
 
 /// How many bytes of an error message or a runner's name are stored.
-const MAX_TEXT: usize = 1024;
+pub(crate) const MAX_TEXT: usize = 1024;
+
+/// The same for an attempt in the history.
+const MAX_HISTORY_TEXT: usize = 200;
+
+/// How many attempts the history has.
+const MAX_HISTORY: usize = 20;
+
+/// The error of an attempt that was found running after its lock had gone.
+const CRASHED: &str = "the replica crashed or lost the lock";
 
 /// A Unix time in milliseconds.
 pub(crate) type Millis = u64;
@@ -49,6 +60,21 @@ pub(crate) struct Record {
     pub(crate) succeeded: u64,
     pub(crate) failed: u64,
     pub(crate) missed: u64,
+    // Earlier versions preserve the remaining fields, but do not update them.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(crate) paused: u64,
+    /// The last attempts that have ended, with the latest last.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) history: Vec<Entry>,
+    /// No request with this or a smaller id is carried out.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(crate) answered: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) requested: Option<Requested>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) gaps: Vec<Gap>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) behind: Option<Behind>,
     #[serde(flatten)]
     unknown: Map<String, Value>,
 }
@@ -74,13 +100,45 @@ pub(crate) struct Current {
     pub(crate) run: Entry,
 }
 
-impl Current {
-    /// Notes that the running attempt has lost the lock, and may be retried after `backoff`.
-    pub(crate) fn interrupt(&mut self, now: Millis, backoff: Millis) {
-        let error = "the replica crashed or lost the lock".to_owned();
-        self.run.end(RunOutcome::Interrupted, Some(error), now);
-        self.retry_at = Some(now.saturating_add(backoff));
+/// The answer to the latest request.
+///
+/// This is kept apart from [`Current`], which an earlier version would retry and settle.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Requested {
+    pub(crate) id: u64,
+    pub(crate) scheduled: Millis,
+    pub(crate) run: Entry,
+    /// Why no attempt was made.
+    pub(crate) declined: Option<String>,
+}
+
+impl Requested {
+    fn is_running(&self) -> bool {
+        self.run.outcome.is_none() && self.declined.is_none()
     }
+}
+
+/// A period that one of several schedules has settled without an attempt.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Gap {
+    pub(crate) after: Millis,
+    pub(crate) last: Millis,
+    /// That schedule, if it had occurrences there. They have been counted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) counted: Option<String>,
+}
+
+/// A recent finding that a job with several schedules was behind.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Behind {
+    /// The first occurrence that was overdue.
+    pub(crate) since: Millis,
+    pub(crate) noticed: Millis,
+}
+
+#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
+fn is_zero(number: &u64) -> bool {
+    *number == 0
 }
 
 /// One attempt.
@@ -106,53 +164,61 @@ impl Entry {
                 format!("{}:{}", gethostname::gethostname().to_string_lossy(), std::process::id())
             }
         };
-        let (runner, started) = (Some(truncated(runner)), Some(now));
+        let (runner, started) = (Some(truncated(runner, MAX_TEXT)), Some(now));
         Self { occurrence, attempt: 1, runner, started, ..Self::default() }
     }
 
     pub(crate) fn end(&mut self, outcome: RunOutcome, error: Option<String>, now: Millis) {
         self.outcome = Some(outcome.name().into());
-        (self.error, self.ended) = (error.map(truncated), Some(now));
+        (self.error, self.ended) = (error.map(|error| truncated(error, MAX_TEXT)), Some(now));
     }
-}
 
-fn truncated(mut text: String) -> String {
-    if text.len() > MAX_TEXT {
-        text.truncate((0..=MAX_TEXT).rfind(|at| text.is_char_boundary(*at)).unwrap_or(0));
-        text.push('…');
+    pub(crate) fn is_success(&self) -> bool {
+        self.outcome.as_deref() == Some(RunOutcome::Succeeded.name())
     }
-    text
+
+    /// Whether the attempt's replica may have finished the work without being able to record that.
+    pub(crate) fn has_crashed(&self) -> bool {
+        self.error.as_deref() == Some(CRASHED)
+    }
+
+    /// Whether both describe the same attempt, perhaps with different outcomes.
+    pub(crate) fn is_same_attempt(&self, other: &Self) -> bool {
+        (&self.occurrence, self.attempt, self.started)
+            == (&other.occurrence, other.attempt, other.started)
+    }
 }
 
 impl Record {
     /// Parses the value of the job `name`. Returns `None` if there is no record.
     pub(crate) fn decode(name: &str, snapshot: &ValueSnapshot) -> Result<Option<Self>> {
-        #[derive(Deserialize)]
-        struct Header {
-            kind: String,
-            format: u64,
+        let mut record: Option<Self> = stored::decode(KIND, snapshot)
+            .map_err(|problem| problem.into_error(name, "a job's record", ", or reset the job"))?;
+        // The last attempt may come from a version that keeps no history.
+        if let Some(record) = &mut record
+            && let Some(last) = record.last.clone()
+        {
+            record.add_to_history(last);
         }
-        let Some(bytes) = snapshot.bytes().filter(|bytes| !bytes.is_empty()) else {
-            return Ok(None);
-        };
-        // The parser's errors are dropped, because they may quote the value.
-        let header = serde_json::from_slice::<Header>(bytes).ok();
-        let (kind, problem) = match header.filter(|header| header.kind == KIND) {
-            None => (ErrorKind::Foreign, "is not a job's record; give the job another name"),
-            Some(Header { format: FORMAT, .. }) => match serde_json::from_slice(bytes) {
-                Ok(record) => return Ok(Some(record)),
-                Err(_) => (ErrorKind::Corrupt, "is a damaged record; restore it"),
-            },
-            Some(_) => (ErrorKind::Unsupported, "was written by a newer version; upgrade"),
-        };
-        Err(Error::new(kind, format!("the value of the key `{name}` {problem}, or reset the job")))
+        Ok(record)
+    }
+
+    /// Returns a record that owes nothing up to `now`, and carries out no earlier request.
+    pub(crate) fn after_reset(old: Option<&Self>, now: Millis) -> Self {
+        let answered = old.map_or(0, |old| old.answered).max(now);
+        Self { settled: now, answered, ..Self::default() }
     }
 
     fn encode(&mut self, now: Millis) -> Result<Vec<u8>> {
         (self.kind, self.format, self.written) = (KIND.into(), FORMAT, now);
-        serde_json::to_vec(self).map_err(|source| {
-            Error::new(ErrorKind::Invalid, "failed to encode the job's record").with_source(source)
-        })
+        loop {
+            let bytes = stored::encode(self)?;
+            // Text that consists of control characters grows sixfold in JSON.
+            if bytes.len() <= FencedValue::MAX_LEN || self.history.is_empty() {
+                return Ok(bytes);
+            }
+            self.history.remove(0);
+        }
     }
 
     /// Replaces `seen` with this record, and returns the snapshot for the next write.
@@ -193,19 +259,82 @@ impl Record {
         }
     }
 
+    /// Returns the attempt that is recorded as running, and its scheduled time.
+    pub(crate) fn running(&self) -> Option<(Millis, &Entry)> {
+        let requested = self.requested.as_ref().filter(|requested| requested.is_running());
+        let current = self.current.as_ref().filter(|current| current.retry_at.is_none());
+        let requested = requested.map(|requested| (requested.scheduled, &requested.run));
+        requested.or(current.map(|current| (current.scheduled, &current.run)))
+    }
+
+    pub(crate) fn running_request(&mut self) -> Option<&mut Requested> {
+        self.requested.as_mut().filter(|requested| requested.is_running())
+    }
+
+    /// Notes that the running attempt has lost the lock. Unless it was requested, it may be retried
+    /// after `backoff`.
+    pub(crate) fn interrupt(&mut self, now: Millis, backoff: Millis) {
+        let run = if let Some(requested) = self.running_request() {
+            &mut requested.run
+        } else if let Some(current) = &mut self.current {
+            current.retry_at = Some(now.saturating_add(backoff));
+            &mut current.run
+        } else {
+            return;
+        };
+        run.end(RunOutcome::Interrupted, Some(CRASHED.into()), now);
+        let run = run.clone();
+        self.log(run);
+    }
+
     /// Notes a run that has ended.
     pub(crate) fn log(&mut self, run: Entry) {
-        if run.outcome.as_deref() == Some(RunOutcome::Succeeded.name()) {
+        if run.is_success() {
             (self.last_success, self.failing_since) = (Some(run.clone()), None);
         }
+        self.add_to_history(run.clone());
         self.last = Some(run);
     }
 
-    /// Returns the time after which the job is overdue.
+    fn add_to_history(&mut self, mut run: Entry) {
+        let shorten = |text: Option<String>| text.map(|text| truncated(text, MAX_HISTORY_TEXT));
+        (run.runner, run.error) = (shorten(run.runner), shorten(run.error));
+        // An attempt that seemed to have crashed can turn out to have succeeded.
+        self.history.retain(|other| !other.is_same_attempt(&run));
+        self.history.push(run);
+        self.history.drain(..self.history.len().saturating_sub(MAX_HISTORY));
+    }
+
+    /// Returns the attempts of an occurrence that the history has.
+    pub(crate) fn attempts_of(&self, name: &str) -> impl DoubleEndedIterator<Item = &Entry> {
+        self.history.iter().filter(move |run| run.occurrence.as_deref() == Some(name))
+    }
+
+    pub(crate) fn has_succeeded(&self, occurrence: &str) -> bool {
+        self.attempts_of(occurrence).any(Entry::is_success)
+    }
+
+    /// Whether any run has started after this attempt, and succeeded.
+    pub(crate) fn has_succeeded_since(&self, run: &Entry) -> bool {
+        let success = self.last_success.as_ref();
+        success.is_some_and(|success| run.started.is_some() && success.started > run.started)
+    }
+
+    /// Returns the occurrence that a requested retry is for.
+    pub(crate) fn failed_occurrence(&self) -> Option<&str> {
+        let mut names = self.history.iter().rev().filter_map(|run| run.occurrence.as_deref());
+        let latest = names.clone().next();
+        let scheduled = names.find(|name| unscheduled_time(name).is_none());
+        scheduled.into_iter().chain(latest).find(|name| !self.has_succeeded(name))
+    }
+
+    /// Returns the time after which the job is overdue, if it is not paused.
     pub(crate) fn deadline(&self) -> Option<Millis> {
         // A first attempt may take until the next occurrence.
-        let retrying = |current: &&Current| current.retry_at.is_some() || current.attempts > 1;
-        let retrying = self.current.as_ref().filter(retrying);
+        let retrying = self.current.as_ref().filter(|current| {
+            (current.retry_at.is_some() || current.attempts > 1)
+                && !self.has_succeeded_since(&current.run)
+        });
         self.failing_since.or(retrying.map(|current| current.scheduled)).or(self.next)
     }
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use crate::occurrence::{Occurrence, WallClock, period_start};
 
-/// The times at which a job is due: at a fixed interval, or by a cron expression.
+/// The times at which a job is due: at a fixed interval, by a cron expression, or by several.
 ///
 /// Pass a schedule to [`Job::serve`](crate::Job::serve), or call [`next`](Self::next) in your own
 /// loop.
@@ -25,7 +25,8 @@ use crate::occurrence::{Occurrence, WallClock, period_start};
 /// ```
 #[derive(Clone, Debug)]
 pub struct Schedule {
-    times: Times,
+    /// Sorted by their descriptions, so that the order of `or` does not matter.
+    times: Vec<Times>,
     name: fn(SystemTime) -> Occurrence,
     /// The Unix time after which `next` continues.
     last: Duration,
@@ -39,6 +40,35 @@ enum Times {
     Every(Duration),
     #[cfg(feature = "cron")]
     Cron(std::sync::Arc<cron::Cron>),
+}
+
+impl Times {
+    fn after(&self, time: Duration) -> Option<Duration> {
+        match self {
+            Self::Every(period) => period_start(time, *period).checked_add(*period),
+            #[cfg(feature = "cron")]
+            Self::Cron(cron) => cron.after(time),
+        }
+    }
+
+    #[cfg_attr(not(feature = "cron"), allow(clippy::unnecessary_wraps, reason = "cron can fail"))]
+    fn at_or_before(&self, time: Duration) -> Option<Duration> {
+        match self {
+            Self::Every(period) => Some(period_start(time, *period)),
+            #[cfg(feature = "cron")]
+            Self::Cron(cron) => cron.at_or_before(time),
+        }
+    }
+}
+
+impl fmt::Display for Times {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Every(period) => write!(f, "every {}", humantime::format_duration(*period)),
+            #[cfg(feature = "cron")]
+            Self::Cron(cron) => f.write_str(&cron.text),
+        }
+    }
 }
 
 /// The end of the year 9999 as a Unix time. No schedule has an occurrence after that.
@@ -61,10 +91,12 @@ impl Schedule {
     /// `UTC`.
     ///
     /// The five fields are the minute, hour, day of the month, month and weekday. Sunday is 0 or 7,
-    /// not 1 as in Quartz. If neither day field is a plain `*`, either may match. An optional sixth
-    /// field at the start gives the second.
-    /// Names such as `MON` and `JAN`, nicknames such as
-    /// `@daily`, `L` for the last day of the month and `FRI#2` for the second Friday work too.
+    /// not 1 as in Quartz. If both day fields are restricted, either may match, unless the weekday
+    /// starts with `+`. An optional sixth field at the start gives the second. Names such as `MON`
+    /// and `JAN`, nicknames such as `@daily`, `L` for the last day of the month, `15W` for the
+    /// weekday nearest to the 15th, `FRI#2` for the second Friday and `?` for `*` work too.
+    ///
+    /// A warning is logged if the expression means other days in Quartz, Spring or Vixie cron.
     ///
     /// When the clocks change, a local time that is skipped is due right after the gap, and one
     /// that is repeated is due once. An expression that matches every hour follows real time
@@ -88,12 +120,45 @@ impl Schedule {
     /// ```
     #[cfg(feature = "cron")]
     pub fn cron(expression: &str, zone: &str) -> lock_core::Result<Self> {
-        Ok(Self::new(Times::Cron(cron::Cron::new(expression, zone)?.into())))
+        let cron = cron::Cron::new(expression, zone)?;
+        for difference in cron::differences(expression) {
+            tracing::warn!("the cron expression {expression:?} {difference}");
+        }
+        Ok(Self::new(Times::Cron(cron.into())))
     }
 
     fn new(times: Times) -> Self {
         let clock = WallClock::System;
-        Self { times, name: Occurrence::at, last: clock.now(), skips_missed: false, clock }
+        Self {
+            times: vec![times],
+            name: Occurrence::at,
+            last: clock.now(),
+            skips_missed: false,
+            clock,
+        }
+    }
+
+    /// Adds the times of another schedule. A time that is in both is one occurrence.
+    ///
+    /// All other settings, such as [`named_by`](Self::named_by), are taken from `self`.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # #[cfg(feature = "cron")] {
+    /// use lock_recipes::Schedule;
+    ///
+    /// let weekdays = Schedule::cron("0 7 * * MON-FRI", "Europe/Paris")?;
+    /// let mornings = weekdays.or(Schedule::cron("30 9 * * SAT,SUN", "Europe/Paris")?);
+    /// # }
+    /// # Ok::<(), lock_core::Error>(())
+    /// ```
+    #[must_use]
+    pub fn or(mut self, other: Self) -> Self {
+        self.times.extend(other.times);
+        self.times.sort_by_cached_key(Times::to_string);
+        self.times.dedup_by_key(|times| times.to_string());
+        self
     }
 
     /// Sets the function that names the occurrence for a scheduled time. The default is
@@ -187,6 +252,21 @@ impl Schedule {
         }
     }
 
+    /// Parses the output of `Display`, if this build can evaluate it.
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let parse = |part: &str| match part.strip_prefix("every ") {
+            Some(period) => humantime::parse_duration(period).ok().map(Self::every),
+            #[cfg(feature = "cron")]
+            None => {
+                let (expression, zone) = part.rsplit_once(' ')?;
+                Some(Self::new(Times::Cron(cron::Cron::new(expression, zone).ok()?.into())))
+            }
+            #[cfg(not(feature = "cron"))]
+            None => None,
+        };
+        text.split(" | ").map(parse).collect::<Option<Vec<_>>>()?.into_iter().reduce(Self::or)
+    }
+
     pub(crate) fn occurrence(&self, time: Duration) -> Occurrence {
         (self.name)(SystemTime::UNIX_EPOCH + time)
     }
@@ -196,48 +276,32 @@ impl Schedule {
     }
 
     pub(crate) fn time_after(&self, time: Duration) -> Option<Duration> {
-        let next = match &self.times {
-            Times::Every(period) => period_start(time, *period).checked_add(*period),
-            #[cfg(feature = "cron")]
-            Times::Cron(cron) => cron.after(time),
-        };
-        next.filter(|next| *next < END)
+        self.times.iter().filter_map(|times| times.after(time)).min().filter(|next| *next < END)
     }
 
     pub(crate) fn time_at_or_before(&self, time: Duration) -> Option<Duration> {
-        match &self.times {
-            Times::Every(period) => Some(period_start(time, *period)),
-            #[cfg(feature = "cron")]
-            Times::Cron(cron) => cron.at_or_before(time),
-        }
+        self.times.iter().filter_map(|times| times.at_or_before(time)).max()
     }
 
     /// Counts the scheduled times after `after`, up to and including `last`.
     pub(crate) fn count(&self, after: Duration, last: Duration) -> u64 {
-        let count = match &self.times {
-            Times::Every(period) => {
-                let index = |time: Duration| time.as_millis() / period.as_millis();
-                index(last).saturating_sub(index(after))
-            }
+        let count = if let [Times::Every(period)] = &self.times[..] {
+            let index = |time: Duration| time.as_millis() / period.as_millis();
+            index(last).saturating_sub(index(after))
+        } else {
+            let times =
+                std::iter::successors(self.time_after(after), |time| self.time_after(*time));
             // The limit keeps this from blocking the thread after a very long outage.
-            #[cfg(feature = "cron")]
-            Times::Cron(cron) => std::iter::successors(cron.after(after), |time| cron.after(*time))
-                .take_while(|time| *time <= last)
-                .take(100_000)
-                .count() as u128,
+            times.take_while(|time| *time <= last).take(100_000).count() as u128
         };
         count.try_into().unwrap_or(u64::MAX)
     }
 }
 
 impl fmt::Display for Schedule {
-    /// Writes the schedule as in `every 1h` or `30 2 * * * Europe/Berlin`.
+    /// Writes the schedule as in `every 1h`, or `30 2 * * * Europe/Berlin | every 5h`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.times {
-            Times::Every(period) => write!(f, "every {}", humantime::format_duration(*period)),
-            #[cfg(feature = "cron")]
-            Times::Cron(cron) => f.write_str(&cron.text),
-        }
+        f.write_str(&Vec::from_iter(self.times.iter().map(Times::to_string)).join(" | "))
     }
 }
 

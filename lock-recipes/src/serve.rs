@@ -1,7 +1,11 @@
 //! Serving a job: the loop that each replica runs for the life of the service.
 
 mod attempt;
+mod ledger;
+mod memory;
+mod operators;
 mod plan;
+mod schedules;
 mod turn;
 
 use std::fmt::Display;
@@ -10,17 +14,17 @@ use std::time::Duration;
 
 use lock_core::clock::{Clock, Moment};
 use lock_core::observe::RecipeEvent;
-use lock_core::{
-    CancellationToken, Capability, Error, ErrorKind, Result, ValueSnapshot, ValueVersion,
-};
+use lock_core::{CancellationToken, Capability, Error, ErrorKind, Result, ValueSnapshot};
 
 pub use self::attempt::JobRun;
 use self::attempt::Recording;
+use self::memory::{Memory, Stored};
+use self::operators::Inbox;
 pub use self::plan::CatchUp;
 pub(crate) use self::plan::Policy;
 use self::plan::{Now, Plan, Step};
 use crate::job::Job;
-use crate::record::{Millis, Record, millis, system_time, unix_millis};
+use crate::record::{Entry, Millis, Record, millis, system_time, unix_millis};
 use crate::schedule::Schedule;
 
 /// The longest time between two reads of the record, since any clock may be set in the meantime.
@@ -37,10 +41,11 @@ impl Job {
     /// |---|---|
     /// | no replica is running at the scheduled time, or the store is down | the latest occurrence is [caught up](crate::JobBuilder::catch_up), if it is less than [about a day](crate::JobBuilder::remember) old |
     /// | a run takes longer than the period | the latest occurrence follows it, and the others are missed |
-    /// | the work fails, panics or exceeds [`at_most`](crate::JobBuilder::at_most) | it is retried after a backoff, up to three [attempts](crate::JobBuilder::attempts) |
+    /// | the work fails, panics or exceeds [`at_most`](crate::JobBuilder::at_most) | it is retried after a backoff, up to three [attempts](crate::JobBuilder::attempts), by another replica if there is one |
     /// | the replica crashes or loses the lock | the same, on any replica |
     /// | the replica shuts down | the work gets its grace period, after which another replica starts it again |
     /// | the job is new, or its schedule has changed | it starts with the next occurrence |
+    /// | the job is [paused](Self::pause) | its occurrences are skipped, and not caught up |
     ///
     /// **The work can run twice** if the replica crashes or loses the lock between finishing it and
     /// recording that. Make it idempotent, or allow only one attempt.
@@ -107,8 +112,7 @@ impl Job {
                     return Err(error);
                 }
             };
-            let sleep = self.locks.clock().sleep(wait.min(MINUTE));
-            server.shutdown.run_until_cancelled(sleep).await;
+            server.shutdown.clone().run_until_cancelled(server.idle(wait.min(MINUTE))).await;
         }
         Ok(())
     }
@@ -131,9 +135,10 @@ struct Server<'a> {
     shutdown: CancellationToken,
     /// When this call began, until its schedule has been registered in the record.
     unregistered_since: Option<Moment>,
-    /// The latest record that this replica knows, which is restored if the store loses it, and its
-    /// version if it has been stored.
-    copy: Option<(Record, Option<ValueVersion>)>,
+    memory: Memory,
+    inbox: Inbox,
+    /// This replica's last attempt, unless it succeeded.
+    attempted: Option<Entry>,
     /// The task that records the end of an attempt, which outlives the lock.
     recording: Option<Recording>,
     next_error_report: Moment,
@@ -145,17 +150,19 @@ struct View {
     record: Record,
     /// The store's time, and when this replica received it.
     store_time: Option<(Millis, Moment)>,
-    /// Whether the store has no record, or one that lacks this replica's schedule.
-    needs_registration: bool,
+    /// How the store's record compared with `record`.
+    stored: Stored,
 }
 
 impl<'a> Server<'a> {
     fn new(job: &'a Job, schedule: Schedule) -> Self {
         Self {
-            plan: Plan { name: schedule.to_string(), schedule, policy: job.policy },
+            plan: Plan::new(schedule, job.policy),
             shutdown: job.shutdown.clone().unwrap_or_default(),
             unregistered_since: Some(job.locks.clock().now()),
-            copy: None,
+            memory: Memory::default(),
+            inbox: Inbox::default(),
+            attempted: None,
             recording: None,
             next_error_report: Moment::default(),
             job,
@@ -170,11 +177,12 @@ impl<'a> Server<'a> {
         E: Display,
     {
         let view = self.read().await?;
+        self.refresh_control(matches!(self.step(&view), Step::Wait(_))).await?;
         let now = self.now(&view);
         self.report_state(&view);
         self.check_clock(&view.record, now);
-        if !view.needs_registration
-            && let Step::Wait(wait) = self.plan.step(&view.record, now)
+        if !self.must_write(&view)
+            && let Step::Wait(wait) | Step::Hold(wait) = self.step(&view)
         {
             return Ok(wait);
         }
@@ -193,23 +201,52 @@ impl<'a> Server<'a> {
 
     async fn read(&mut self) -> Result<View> {
         let snapshot = self.job.locks.value(&self.job.name).await?;
-        let version = snapshot.version();
-        let mut is_stored =
-            self.copy.as_ref().is_some_and(|copy| version.is_some() && copy.1 == version);
-        if !is_stored && let Some(record) = Record::decode(self.job.name.as_str(), &snapshot)? {
-            (self.copy, is_stored) = (Some((record, version)), true);
+        let store_time = snapshot.now.map(|now| (unix_millis(now), self.job.locks.clock().now()));
+        let mut view =
+            View { snapshot, store_time, record: Record::default(), stored: Stored::Newer };
+        let now = self.now(&view).shared;
+        view.stored = self.memory.update(self.job.name.as_str(), &view.snapshot, now)?;
+        view.record = self.memory.record().clone();
+        if view.stored != Stored::Unchanged {
+            self.inbox.invalidate();
         }
-        let record = self.copy.as_ref().map(|(record, _)| record.clone()).unwrap_or_default();
-        let position = self.plan.position(&record).filter(|_| is_stored);
-        if position == Some(0) {
+        // Any of several schedules may not have been served for a long time.
+        if view.record.schedules.len() == 1 && self.plan.position(&view.record).is_some() {
             self.unregistered_since = None;
         }
-        Ok(View {
-            record,
-            store_time: snapshot.now.map(|now| (unix_millis(now), self.job.locks.clock().now())),
-            needs_registration: position.is_none() || self.unregistered_since.is_some(),
-            snapshot,
-        })
+        Ok(view)
+    }
+
+    /// Whether the stored record lacks this replica's schedule, or something that it knows.
+    fn must_write(&self, view: &View) -> bool {
+        matches!(view.stored, Stored::Incomplete | Stored::Lost)
+            || self.unregistered_since.is_some()
+            || self.plan.position(&view.record).is_none()
+    }
+
+    fn step(&self, view: &View) -> Step {
+        let (control, now) = (&self.inbox.control, self.now(view));
+        match (
+            self.plan.step(&view.record, control, self.deference(view), now),
+            self.until_request(view),
+        ) {
+            (Step::Recover, _) => Step::Recover,
+            (_, Some(Duration::ZERO)) => Step::Request,
+            (Step::Wait(wait) | Step::Hold(wait), Some(until)) => Step::Wait(wait.min(until)),
+            (step, _) => step,
+        }
+    }
+
+    /// Returns how long this replica lets others go first with a retry, because it has failed at
+    /// the same occurrence. The one that failed last goes last.
+    fn deference(&self, view: &View) -> Duration {
+        match self.attempted.as_ref().zip(view.record.current.as_ref()) {
+            Some((own, current)) if own.is_same_attempt(&current.run) => 2 * self.plan.deference(),
+            Some((own, current)) if own.occurrence == current.run.occurrence => {
+                self.plan.deference()
+            }
+            _ => Duration::ZERO,
+        }
     }
 
     fn now(&self, view: &View) -> Now {
@@ -259,8 +296,15 @@ impl<'a> Server<'a> {
         let last_success = record.last_success.as_ref().and_then(|run| run.ended).map(system_time);
         // A job that never gets its lock, and so has no record, must become overdue too.
         let deadline = record.deadline().or_else(|| self.plan.after(self.began(view)?));
-        let deadline = deadline.map(system_time);
+        let deadline =
+            self.inbox.control.deadline(deadline, self.now(view).shared).map(system_time);
         self.report(RecipeEvent::JobState { last_success, deadline });
+        self.report_pause(view, 0);
+    }
+
+    fn report_pause(&self, view: &View, skipped: u64) {
+        let is_paused = self.inbox.control.pause(self.now(view).shared).is_some();
+        self.report(RecipeEvent::JobPause { is_paused, skipped });
     }
 
     fn report_error(&mut self, error: Error) {

@@ -5,8 +5,11 @@ use std::time::{Duration, SystemTime};
 use lock_core::observe::RunOutcome;
 use lock_core::{Lease, Result, ValueSnapshot};
 
+use crate::control::Control;
 use crate::job::Job;
-use crate::record::{Entry, Record, system_time, unix_millis};
+use crate::pause::JobPause;
+use crate::record::{Entry, Millis, Record, system_time, unix_millis};
+use crate::stored::make_writable;
 
 /// The state of a job across all replicas, as returned by [`Job::status`].
 ///
@@ -16,7 +19,7 @@ use crate::record::{Entry, Record, system_time, unix_millis};
 pub struct JobStatus {
     /// When this status was read.
     pub now: SystemTime,
-    /// The schedule of the replica that started serving the job most recently.
+    /// The job's schedule. If replicas have different ones, this is the one that was last seen in use.
     pub schedule: Option<String>,
     /// The attempt that is running.
     pub running: Option<RunRecord>,
@@ -28,15 +31,23 @@ pub struct JobStatus {
     pub retry_at: Option<SystemTime>,
     /// The first occurrence that has not been started. It is in the past if the job is behind.
     pub next: Option<SystemTime>,
-    /// The time after which the job is [overdue](Self::overdue), unless it has succeeded again.
+    /// The time after which the job is [overdue](Self::overdue), unless it has succeeded again. A
+    /// paused job has none.
     pub deadline: Option<SystemTime>,
-    /// The number of served occurrences that succeeded.
+    /// The number of scheduled occurrences that succeeded.
     pub succeeded: u64,
-    /// The number of served occurrences that were attempted and then given up.
+    /// The number of scheduled occurrences that were given up, and have not succeeded since.
     pub failed: u64,
-    /// The number of served occurrences that were never attempted. For a cron schedule, one outage
+    /// The number of scheduled occurrences that were never attempted. For a cron schedule, one outage
     /// adds at most 100,000.
     pub missed: u64,
+    /// The number of scheduled occurrences that were skipped because the job was paused.
+    pub paused: u64,
+    /// The [pause](Job::pause) that is in force.
+    pub pause: Option<JobPause>,
+    /// The last 20 attempts that have ended, with the latest first. Their errors and runners are
+    /// cut to 200 bytes.
+    pub history: Vec<RunRecord>,
 }
 
 impl JobStatus {
@@ -72,7 +83,7 @@ pub struct RunRecord {
 }
 
 impl RunRecord {
-    fn new(entry: Entry) -> Self {
+    pub(crate) fn new(entry: Entry) -> Self {
         let Entry { occurrence, attempt, runner, started, ended, outcome, error } = entry;
         let outcome = outcome.map(|name| {
             let known = [RunOutcome::Succeeded, RunOutcome::Interrupted];
@@ -106,49 +117,68 @@ impl Job {
     /// }
     /// ```
     pub async fn status(&self) -> Result<Option<JobStatus>> {
+        let Some((record, now)) = self.observe().await? else { return Ok(None) };
+        let control = match self.read_control().await {
+            // Replicas ignore it too if they cannot read it.
+            Err(error) if !error.is_unavailable() => Control::default(),
+            control => control?,
+        };
+        let pause = control.pause(now).map(|pause| JobPause {
+            reason: pause.reason.clone(),
+            since: system_time(pause.since),
+            until: pause.until.map(system_time),
+        });
+        Ok(Some(JobStatus {
+            now: system_time(now),
+            running: record.running().map(|(_, run)| RunRecord::new(run.clone())),
+            deadline: control.deadline(record.deadline(), now).map(system_time),
+            schedule: record.schedules.into_iter().next().map(|served| served.schedule),
+            last: record.last.map(RunRecord::new),
+            last_success: record.last_success.map(RunRecord::new),
+            retry_at: record.current.and_then(|current| current.retry_at).map(system_time),
+            next: record.next.map(system_time),
+            succeeded: record.succeeded,
+            failed: record.failed,
+            missed: record.missed,
+            paused: record.paused,
+            pause,
+            history: record.history.into_iter().rev().map(RunRecord::new).collect(),
+        }))
+    }
+
+    /// Reads the record and the time. An attempt that has lost the lock is shown as interrupted.
+    pub(crate) async fn observe(&self) -> Result<Option<(Record, Millis)>> {
         let snapshot = self.locks.value(&self.name).await?;
         let Some(mut record) = Record::decode(self.name.as_str(), &snapshot)? else {
             return Ok(None);
         };
-        let now = self.time_of(&snapshot);
-        if let Some(current) = record.current.as_mut().filter(|one| one.retry_at.is_none())
-            && self.is_abandoned(&snapshot).await?
+        let now = unix_millis(self.time_of(&snapshot));
+        // The attempt may have ended normally in the meantime.
+        if record.running().is_some()
+            && self.is_free().await? == Some(true)
+            && self.locks.value(&self.name).await?.version() == snapshot.version()
         {
-            current.interrupt(unix_millis(now), 0);
-            record.last = Some(current.run.clone());
+            while record.running().is_some() {
+                record.interrupt(now, 0);
+            }
         }
-        let deadline = record.deadline().map(system_time);
-        let retry_at = record.current.as_ref().and_then(|current| current.retry_at);
-        let running = record.current.filter(|_| retry_at.is_none()).map(|current| current.run);
-        Ok(Some(JobStatus {
-            now,
-            schedule: record.schedules.into_iter().next().map(|served| served.schedule),
-            running: running.map(RunRecord::new),
-            last: record.last.map(RunRecord::new),
-            last_success: record.last_success.map(RunRecord::new),
-            retry_at: retry_at.map(system_time),
-            next: record.next.map(system_time),
-            deadline,
-            succeeded: record.succeeded,
-            failed: record.failed,
-            missed: record.missed,
-        }))
+        Ok(Some((record, now)))
     }
 
-    /// Returns whether the attempt that `snapshot` shows as running has lost the lock.
-    async fn is_abandoned(&self, snapshot: &ValueSnapshot) -> Result<bool> {
-        let is_free = match self.locks.inspect(&self.name).await {
-            Err(error) if error.is_unsupported() => false,
-            found => found?.is_free(),
-        };
-        // The attempt may have ended normally in the meantime.
-        Ok(is_free && self.locks.value(&self.name).await?.version() == snapshot.version())
+    /// Returns whether nobody holds the job's lock, if the store can tell.
+    pub(crate) async fn is_free(&self) -> Result<Option<bool>> {
+        match self.locks.inspect(&self.name).await {
+            Err(error) if error.is_unsupported() => Ok(None),
+            found => Ok(Some(found?.is_free())),
+        }
     }
 
     /// Replaces the job's record with an empty one, whatever is stored under its name.
     ///
-    /// This forgets the job's history and any pending retry, and replicas continue with the next
-    /// occurrence. Use it after a clock was far ahead, or to repair a damaged record. Markers are
+    /// This forgets the job's history and any pending retry or request, and replicas continue with
+    /// the next occurrence. A [pause](Self::pause) stays in force.
+    ///
+    /// Use it after a clock was far ahead, or to repair a damaged record. Markers are
     /// not removed, so an occurrence that has succeeded is not repeated while its marker lasts.
     ///
     /// # Errors
@@ -157,14 +187,13 @@ impl Job {
     /// or with any error from the store.
     pub async fn reset(&self) -> Result<()> {
         let reset = self.lock.clone().no_wait().run(async |lease| {
-            let mut snapshot = lease.value().await?;
+            let snapshot = lease.value().await?;
             let now = unix_millis(self.time_of(&snapshot));
-            if snapshot.version().map(|version| version.token) > lease.fencing_token() {
-                lease.delete_value(&snapshot).await?;
-                snapshot = lease.value().await?;
-            }
+            let old = Record::decode(self.name.as_str(), &snapshot).unwrap_or_default();
+            let snapshot = make_writable(&lease, snapshot).await?;
             // Replicas would restore a record that was only deleted.
-            Record::default().write(&self.locks, &lease, &snapshot, now).await.map(drop)
+            let mut record = Record::after_reset(old.as_ref(), now);
+            record.write(&self.locks, &lease, &snapshot, now).await.map(drop)
         });
         reset.await?
     }
@@ -192,7 +221,7 @@ impl Job {
         }
     }
 
-    fn time_of(&self, snapshot: &ValueSnapshot) -> SystemTime {
+    pub(crate) fn time_of(&self, snapshot: &ValueSnapshot) -> SystemTime {
         snapshot.now.unwrap_or_else(|| self.locks.clock().wall_time())
     }
 }

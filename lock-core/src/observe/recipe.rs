@@ -46,6 +46,14 @@ pub enum RecipeEvent {
     Election(Role),
     /// A recipe hit an error, and will try again.
     Retrying(Error),
+    /// Whether a served job is paused. This follows each [`JobState`](Self::JobState), and is also
+    /// reported when this process skips occurrences because of a pause.
+    JobPause {
+        /// Whether the job is paused now.
+        is_paused: bool,
+        /// The number of occurrences that were just skipped.
+        skipped: u64,
+    },
 }
 
 /// How a run of a job, or a request with an idempotency key, ended.
@@ -115,6 +123,7 @@ impl RecipeEvent {
             Self::JobRun { .. } => "job_run",
             Self::JobMissed { .. } => "job_missed",
             Self::JobState { .. } => "job_state",
+            Self::JobPause { .. } => "job_pause",
             Self::OnceRun { .. } => "once_run",
             Self::Election(_) => "election",
             Self::Retrying(_) => "retrying",
@@ -128,8 +137,13 @@ impl RecipeEvent {
             | Self::OnceRun { outcome: Unrecorded | Interrupted, .. }
             | Self::JobMissed { .. }
             | Self::Retrying(_) => Level::WARN,
-            Self::JobRun { outcome: Succeeded, .. } | Self::Election(_) => Level::INFO,
-            Self::JobRun { .. } | Self::OnceRun { .. } | Self::JobState { .. } => Level::DEBUG,
+            Self::JobRun { outcome: Succeeded, .. }
+            | Self::JobPause { skipped: 1.., .. }
+            | Self::Election(_) => Level::INFO,
+            Self::JobRun { .. }
+            | Self::JobPause { .. }
+            | Self::OnceRun { .. }
+            | Self::JobState { .. } => Level::DEBUG,
         }
     }
 
@@ -154,6 +168,7 @@ impl RecipeEvent {
             Self::JobState { last_success, deadline } => {
                 log!(?last_success, ?deadline, "job state");
             }
+            Self::JobPause { is_paused, skipped } => log!(is_paused, skipped, "job pause"),
             Self::OnceRun { outcome, took } => {
                 let took = took.map(tracing::field::debug);
                 log!(outcome = outcome.name(), took, "idempotent request ended");

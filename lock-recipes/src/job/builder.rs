@@ -51,6 +51,7 @@ pub struct JobBuilder {
     shutdown: Option<CancellationToken>,
     grace: Duration,
     records_runs: bool,
+    accepts_requests: bool,
     attempts: Option<u32>,
     backoff: Option<(Duration, Duration)>,
     catch_up: Option<CatchUp>,
@@ -72,6 +73,7 @@ impl JobBuilder {
             shutdown: None,
             grace: Duration::ZERO,
             records_runs: false,
+            accepts_requests: false,
             attempts: None,
             backoff: None,
             catch_up: None,
@@ -87,7 +89,8 @@ impl JobBuilder {
     /// clocks and timers. What happens to an older occurrence depends on its source:
     ///
     /// * [`serve`](Job::serve) starts no attempt later than nine tenths of this time after its
-    ///   scheduled time. Raise it if you want to catch up after longer outages.
+    ///   scheduled time or, for a retry, after its backoff. Raise it if you want to catch up
+    ///   after longer outages.
     /// * One from [`Occurrence::at`](crate::Occurrence::at) or
     ///   [`named`](crate::Occurrence::named) runs again.
     /// * One from [`Schedule::next`](crate::Schedule::next) or
@@ -123,7 +126,9 @@ impl JobBuilder {
     /// Sets how long [`run`](Job::run) waits for a run on another replica. The default is the
     /// [`remember`](Self::remember) time.
     ///
-    /// **A call that does not wait cannot take over** if that replica dies.
+    /// **A call that does not wait cannot take over** if that replica dies. One that has been cut off
+    /// from the store for about the `remember` time is skipped as
+    /// [`TooOld`](crate::Skipped::TooOld), because it may have missed a success.
     pub fn wait_at_most(mut self, time: Duration) -> Self {
         self.wait = Some(time);
         self
@@ -161,6 +166,13 @@ impl JobBuilder {
         self
     }
 
+    /// Makes [`serve`](Job::serve) carry out [`request_run`](Job::request_run) and
+    /// [`request_retry`](Job::request_retry), at the cost of a read every five seconds.
+    pub fn accept_requests(mut self) -> Self {
+        self.accepts_requests = true;
+        self
+    }
+
     /// Sets how often [`serve`](Job::serve) attempts each occurrence, across all replicas. The
     /// default is 3.
     ///
@@ -174,6 +186,9 @@ impl JobBuilder {
 
     /// Sets how long [`serve`](Job::serve) waits after a failed attempt. The delay starts at `min`
     /// and doubles up to `max`. The defaults are 10 seconds and 6 minutes.
+    ///
+    /// The replica whose attempt failed waits a fifth of `min` longer, between one and five
+    /// seconds, so that any other goes first.
     ///
     /// After an outage, `min` is also the time that a replica has to record work that it finished
     /// in the meantime, before another one repeats it.
@@ -247,6 +262,7 @@ impl JobBuilder {
             shutdown: self.shutdown,
             grace,
             records_runs: self.records_runs,
+            accepts_requests: self.accepts_requests,
             policy,
         })
     }
@@ -255,6 +271,7 @@ impl JobBuilder {
     fn policy(&self) -> Result<Policy> {
         let Self { attempts, backoff, catch_up, start_within, starting_at, .. } = *self;
         if self.records_runs
+            || self.accepts_requests
             || (attempts, backoff, catch_up, start_within, starting_at) != Default::default()
         {
             self.locks.require([Capability::Fencing, Capability::Values])?;

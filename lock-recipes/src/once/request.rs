@@ -60,7 +60,8 @@ impl OnceRequest {
     }
 
     /// Like [`payload`](Self::payload), but compares the part as JSON, ignoring the order of object
-    /// keys.
+    /// keys. A string counts as one JSON string, so pass JSON text to
+    /// [`payload_json_text`](Self::payload_json_text) instead.
     ///
     /// If you add a field to the part's type, repeats that span the deployment no longer match,
     /// unless the field is skipped when it is absent.
@@ -74,6 +75,18 @@ impl OnceRequest {
                 self.payload = Err(not_json("payload", source));
                 self
             }
+        }
+    }
+
+    /// Like [`payload_json`](Self::payload_json), for a part that is JSON text, such as a body that
+    /// has not been parsed yet. Whitespace is ignored too.
+    ///
+    /// A part that is not valid JSON is compared by its bytes, so that the work can reject it.
+    /// Fractions, and integers beyond 64 bits, are compared as `f64`.
+    pub fn payload_json_text(self, part: impl AsRef<[u8]>) -> Self {
+        match serde_json::from_slice::<serde_json::Value>(part.as_ref()) {
+            Ok(json) => self.payload_json(&json),
+            Err(_) => self.payload(part),
         }
     }
 

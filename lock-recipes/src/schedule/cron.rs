@@ -42,12 +42,12 @@ impl Cron {
         let fields = expression.split_whitespace().collect::<Vec<_>>().join(" ");
         let text = format!("{fields} {}", zone.iana_name().unwrap_or_default());
         let cron = Self { pattern, zone, text };
-        match cron.after(Duration::ZERO) {
-            Some(_) => Ok(cron),
-            None => Err(invalid(format!(
+        if cron.after(Duration::ZERO).is_none() {
+            return Err(invalid(format!(
                 "the cron expression {expression:?} never matches; check its day and month"
-            ))),
+            )));
         }
+        Ok(cron)
     }
 
     pub(super) fn after(&self, time: Duration) -> Option<Duration> {
@@ -81,6 +81,37 @@ fn parse(expression: &str) -> Result<croner::Cron, String> {
     let fixed = with_rule(FixedTimeRule::All)?;
     let is_hourly = (0..24).all(|hour| fixed.pattern.hour_match(hour).unwrap_or(false));
     if is_hourly { with_rule(FixedTimeRule::SingleValue) } else { Ok(fixed) }
+}
+
+/// Describes how an expression that seems to be written for another dialect differs from it.
+pub(super) fn differences(expression: &str) -> Vec<&'static str> {
+    let fields: Vec<_> = expression.split_whitespace().collect();
+    let [.., day, _, weekday] = fields[..] else { return Vec::new() };
+    let is_numeric = |part: &str| {
+        part.split(['#', '/'])
+            .next()
+            .is_some_and(|days| days.contains(|c: char| c.is_ascii_digit()))
+    };
+    let is_either =
+        ![day, weekday].iter().any(|field| ["*", "?"].contains(field)) && !weekday.starts_with('+');
+    let has_star = day.starts_with('*') || weekday.starts_with('*');
+    let differences = [
+        (
+            day == "?" && weekday.split(',').any(is_numeric),
+            "counts weekdays from 0 for Sunday, not from 1 as Quartz does; use names such as `MON-FRI`",
+        ),
+        (
+            is_either && has_star,
+            "is due when either day field matches, whereas Vixie cron needs both if one starts with \
+             `*`; put `+` before the weekday to need both, or write the step as in `1-31/2`",
+        ),
+        (
+            is_either && !has_star && fields.len() == 6,
+            "is due when either day field matches, whereas Spring needs both; put `+` before the \
+             weekday to need both, or use one expression for each",
+        ),
+    ];
+    differences.into_iter().filter_map(|(applies, text)| applies.then_some(text)).collect()
 }
 
 fn unix(time: &ZonedDateTime) -> Option<Duration> {
@@ -149,8 +180,30 @@ mod tests {
         };
         assert_eq!([days("0 9 * * 0"), days("0 9 * * 7")], ["07 14 21 28"; 2]);
         assert_eq!(days("0 9 */2 * SAT"), "01 03 05 06");
+        assert_eq!(days("0 9 */2 * +SAT"), "13 27 13 27");
+        assert_eq!(days("0 9 1-7 * +MON"), "01 01 05 03");
+        assert_eq!(days("0 9 ? * MON"), "01 08 15 22");
+        assert_eq!(days("0 9 6W * *"), "05 05 06 06");
         assert_eq!(days("0 9 L * *"), "28 31 30 31");
         assert_eq!(days("0 9 * * FRI#2"), "12 12 09 14");
+    }
+
+    #[test]
+    fn warns_of_expressions_that_mean_other_days_elsewhere() {
+        for (expression, dialect) in [
+            ("0 0 12 ? * 2-6", "Quartz"),
+            ("0 0 12 ? * 6L", "Quartz"),
+            ("0 0 9 1-7 * MON", "Spring"),
+            ("0 0 */2 * MON", "Vixie"),
+            ("0 0 1-7 * */7", "Vixie"),
+        ] {
+            let found = differences(expression);
+            assert!(matches!(found[..], [one] if one.contains(dialect)), "{expression}: {found:?}");
+        }
+        let plain = ["0 0 12 ? * FRI#2", "0 9 * * 1-5", "0 9 1,15 * 5", "0 0 */2 * *", "@daily"];
+        for expression in plain.into_iter().chain(["0 0 9 1-7 * +MON", "0 0 9 */2 * ?"]) {
+            assert_eq!(differences(expression), [""; 0], "{expression}");
+        }
     }
 
     /// Catching up searches backwards. If that disagreed with the forward search, a late replica

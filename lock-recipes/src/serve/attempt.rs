@@ -11,7 +11,7 @@ use lock_core::{CancellationToken, FencingToken, Lease, Result};
 use tokio::task::JoinHandle;
 use tracing::Instrument as _;
 
-use super::plan::Ending;
+use super::ledger::Ending;
 use super::{Server, View, after};
 use crate::occurrence::Occurrence;
 use crate::record::system_time;
@@ -26,6 +26,7 @@ pub struct JobRun {
     occurrence: Occurrence,
     scheduled: SystemTime,
     attempt: u32,
+    is_requested: bool,
     shutdown: CancellationToken,
 }
 
@@ -36,7 +37,8 @@ impl JobRun {
         &self.occurrence
     }
 
-    /// Returns the time for which the run was scheduled, which may be hours ago.
+    /// Returns the time for which the run was scheduled, which may be hours ago. For a
+    /// [requested run](crate::Job::request_run), that is the time of the request.
     pub fn scheduled(&self) -> SystemTime {
         self.scheduled
     }
@@ -45,6 +47,12 @@ impl JobRun {
     /// is not counted, so its number is used again.
     pub fn attempt(&self) -> u32 {
         self.attempt
+    }
+
+    /// Returns whether an operator [asked](crate::Job::request_run) for this attempt. It is not
+    /// retried if it fails, and does not count towards the [limit](crate::JobBuilder::attempts).
+    pub fn is_requested(&self) -> bool {
+        self.is_requested
     }
 
     /// Returns whether the work should stop, because the replica is shutting down or has lost the
@@ -97,12 +105,14 @@ impl Server<'_> {
         F: Future<Output = Result<T, E>>,
         E: Display,
     {
-        let Some(current) = &view.record.current else { return };
+        let Some((scheduled, entry)) = view.record.running() else { return };
+        self.attempted = Some(entry.clone());
         let run = JobRun {
             lease: lease.clone(),
-            occurrence: Occurrence::named(current.run.occurrence.clone().unwrap_or_default()),
-            scheduled: system_time(current.scheduled),
-            attempt: current.attempts,
+            occurrence: Occurrence::named(entry.occurrence.clone().unwrap_or_default()),
+            scheduled: system_time(scheduled),
+            attempt: entry.attempt,
+            is_requested: view.record.requested.as_ref().is_some_and(|one| one.run == *entry),
             shutdown: self.shutdown.clone(),
         };
         let (name, occurrence, attempt) = (&self.job.name, &run.occurrence, run.attempt);
@@ -111,7 +121,7 @@ impl Server<'_> {
         let began = clock.now();
         let ending = self.supervise(run, work).instrument(span.clone()).await;
         let took = clock.now().since(began);
-        self.recording = Some(span.in_scope(|| self.start_recording(lease, view, ending, took)));
+        self.recording = Some(span.in_scope(|| self.start_recording(lease, view, &ending, took)));
         self.finish_recording().await;
     }
 
@@ -151,17 +161,15 @@ impl Server<'_> {
         &mut self,
         lease: Lease,
         mut view: View,
-        ending: Ending,
+        ending: &Ending,
         took: Duration,
     ) -> Recording {
-        let (outcome, mut marker) = match ending {
-            Ending::Succeeded => (RunOutcome::Succeeded, self.current_marker(&view)),
-            Ending::Failed(_) => (RunOutcome::Failed, None),
-            Ending::Stopped(_) | Ending::NotStarted => (RunOutcome::Interrupted, None),
-        };
+        let outcome = ending.outcome();
+        let mut marker = self.current_marker(&view).filter(|_| outcome == RunOutcome::Succeeded);
         let now = self.now(&view).shared;
         let gives_up = self.plan.end(&mut view.record, ending, now);
-        self.copy = Some((view.record.clone(), None));
+        self.memory.keep_unwritten(view.record.clone());
+        self.attempted.take_if(|_| outcome == RunOutcome::Succeeded);
 
         let (locks, name, shutdown) =
             (self.job.locks.clone(), self.job.name.clone(), self.shutdown.clone());
@@ -175,7 +183,8 @@ impl Server<'_> {
                         is_recorded = true;
                         break;
                     };
-                    let is_outage = error.is_unavailable();
+                    // The login worked before the work started, so it will probably work again.
+                    let is_outage = error.is_unavailable() || error.is_denied();
                     report(RecipeEvent::Retrying(error));
                     marker.job = None; // one report per round is enough
                     if !is_outage || locks.clock().now() >= end {

@@ -1,18 +1,20 @@
-//! The rules for serving a job, as pure functions of its record and the time.
+//! The rules that decide what a served job does next, as pure functions of its record and the time.
 
 use std::time::Duration;
 
-use lock_core::observe::RunOutcome;
+use sha2::{Digest as _, Sha256};
 
-use crate::record::{Current, Entry, Millis, RECORD_TTL, Record, Served, millis};
+use crate::control::Control;
+use crate::record::{Current, Entry, Millis, RECORD_TTL, Record, millis};
 use crate::schedule::Schedule;
+use crate::stored::truncated;
 
-/// How many schedules a record remembers. Several are in use during a rollout or a rollback.
-const MAX_SCHEDULES: usize = 4;
+/// The longest that a replica which lost the lock can hold up later occurrences, so that it can
+/// still write its marker.
+const LATE_MARKER_LIMIT: Duration = Duration::from_secs(10);
 
-/// How many attempts of an occurrence can be stopped by a shutdown without counting. The limit is
-/// for work that itself causes the shutdown.
-const MAX_REFUNDS: u32 = 10;
+/// How many bytes of a schedule's description are stored. Any single cron expression fits.
+const MAX_NAME: usize = 600;
 
 /// Which occurrences [`Job::serve`](crate::Job::serve) runs when several are due.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -33,7 +35,8 @@ pub(crate) struct Policy {
     pub(crate) min_backoff: Duration,
     pub(crate) max_backoff: Duration,
     pub(crate) catch_up: CatchUp,
-    /// How late any attempt may start. Beyond that, a missing marker proves nothing.
+    /// How late any attempt may start, not counting its backoff. Beyond that, a missing marker
+    /// proves nothing.
     pub(crate) window: Duration,
     /// How late the first attempt may start. At most `window`.
     pub(crate) start_within: Duration,
@@ -55,6 +58,12 @@ pub(super) struct Now {
 pub(super) enum Step {
     /// Nothing, for this long.
     Wait(Duration),
+    /// Nothing, for this long or until the pause that holds back an attempt is ended.
+    Hold(Duration),
+    /// Bring the record into line with this replica's schedule.
+    Correct,
+    /// Carry out an operator's request.
+    Request,
     /// Write the record again, so that it does not expire.
     Refresh,
     /// An attempt is recorded as running. For the lock's holder, that means it was interrupted.
@@ -67,17 +76,32 @@ pub(super) enum Step {
     Start(Millis),
     /// Count the owed occurrences up to this one as missed.
     Miss(Millis),
+    /// Count the owed occurrences up to this time as paused.
+    Skip(Millis),
 }
 
-/// How an attempt ended, as far as its own replica knows.
-#[derive(Debug)]
-pub(super) enum Ending {
-    Succeeded,
-    Failed(String),
-    /// Stopped by a shutdown, with this error.
-    Stopped(String),
-    /// A shutdown came before the work could start.
-    NotStarted,
+/// The numbers of occurrences that a step has settled without an attempt.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Unattempted {
+    pub(super) missed: u64,
+    pub(super) paused: u64,
+}
+
+impl Unattempted {
+    pub(super) fn add(&mut self, count: u64, is_paused: bool) {
+        let sum = if is_paused { &mut self.paused } else { &mut self.missed };
+        *sum = sum.saturating_add(count);
+    }
+
+    /// Adds these to the record. If any was missed, the job is overdue from the time `since`.
+    pub(super) fn record(self, record: &mut Record, since: Millis) {
+        record.missed = record.missed.saturating_add(self.missed);
+        record.paused = record.paused.saturating_add(self.paused);
+        let success = record.last_success.as_ref().and_then(|run| run.ended);
+        if self.missed > 0 && (record.settled < since || success < Some(since)) {
+            record.failing_since.get_or_insert(since);
+        }
+    }
 }
 
 /// A job's schedule and settings.
@@ -90,32 +114,32 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    /// Returns the position of this schedule in the record's list.
-    pub(super) fn position(&self, record: &Record) -> Option<usize> {
-        record.schedules.iter().position(|served| served.schedule == self.name)
-    }
-
-    /// Makes this the record's latest schedule, which owes nothing up to `since`.
-    pub(super) fn register(&self, record: &mut Record, since: Millis) {
-        record.schedules.retain(|served| served.schedule != self.name);
-        record.schedules.insert(0, Served { schedule: self.name.clone(), since });
-        record.schedules.truncate(MAX_SCHEDULES);
-        self.update_next(record);
+    pub(super) fn new(schedule: Schedule, policy: Policy) -> Self {
+        let mut name = schedule.to_string();
+        if name.len() > MAX_NAME {
+            let [a, b, c, d, ..]: [u8; 32] = Sha256::digest(&name).into();
+            name =
+                format!("{} #{:08x}", truncated(name, MAX_NAME), u32::from_be_bytes([a, b, c, d]));
+        }
+        Self { schedule, name, policy }
     }
 
     /// Returns the latest time that the record has dealt with.
     pub(super) fn reached(&self, record: &Record) -> Millis {
-        let since = self.position(record).map_or(0, |at| record.schedules[at].since);
         let current = record.current.as_ref().map_or(0, |current| current.scheduled);
-        record.settled.max(since).max(current)
+        record.settled.max(self.known_since(record).unwrap_or(0)).max(current)
     }
 
     /// Returns the time after which occurrences are owed and have not been started.
-    fn floor(&self, record: &Record) -> Millis {
-        self.reached(record).max(self.policy.starting_at.unwrap_or(0).saturating_sub(1))
+    pub(super) fn floor(&self, record: &Record) -> Millis {
+        self.reached(record).max(self.before_start())
     }
 
-    fn update_next(&self, record: &mut Record) {
+    pub(super) fn before_start(&self) -> Millis {
+        self.policy.starting_at.unwrap_or(0).saturating_sub(1)
+    }
+
+    pub(super) fn update_next(&self, record: &mut Record) {
         record.next = self.after(self.floor(record));
     }
 
@@ -127,51 +151,124 @@ impl Plan {
         self.schedule.time_at_or_before(Duration::from_millis(time)).map(millis)
     }
 
-    pub(super) fn step(&self, record: &Record, now: Now) -> Step {
+    /// Counts the occurrences after `after`, up to and including `last`.
+    pub(super) fn count(&self, after: Millis, last: Millis) -> u64 {
+        self.schedule.count(Duration::from_millis(after), Duration::from_millis(last))
+    }
+
+    pub(super) fn occurrence_name(&self, time: Millis) -> String {
+        self.schedule.occurrence(Duration::from_millis(time)).to_string()
+    }
+
+    /// Decides what to do next. A retry waits for `deference` beyond its backoff.
+    pub(super) fn step(
+        &self,
+        record: &Record,
+        control: &Control,
+        deference: Duration,
+        now: Now,
+    ) -> Step {
+        if record.running().is_some() {
+            return Step::Recover;
+        }
+        if self.passed_over(record, control) != Unattempted::default() {
+            return Step::Correct;
+        }
         let next = self.after(self.floor(record)).unwrap_or(Millis::MAX);
         let until_next = Duration::from_millis(next.saturating_sub(now.due));
-        let Some(current) = &record.current else {
-            let age = Duration::from_millis(now.shared.saturating_sub(record.written));
-            return match until_next {
-                Duration::ZERO => self.choose(next, now),
-                _ if age > RECORD_TTL / 2 => Step::Refresh,
-                _ => Step::Wait(until_next),
-            };
+        let age = Duration::from_millis(now.shared.saturating_sub(record.written));
+        let step = match &record.current {
+            Some(current) => self.reconsider(current, until_next, deference, now),
+            None if until_next.is_zero() => self.choose(next, control, now),
+            None if age > RECORD_TTL / 2 => Step::Refresh,
+            None => match Self::until_correction(record, next, now) {
+                Duration::ZERO => Step::Correct,
+                wait => Step::Wait(wait.min(until_next)),
+            },
         };
-        let Some(retry_at) = current.retry_at else { return Step::Recover };
-        let until_superseded = match self.policy.catch_up {
-            CatchUp::Latest => until_next.max(self.time_for_late_marker(current, now)),
-            CatchUp::All => Duration::MAX,
-        };
-        // The cap limits the damage from a `retry_at` that was computed with a wrong clock.
-        let backoff = Duration::from_millis(retry_at.saturating_sub(now.shared));
-        let is_backing_off = !backoff.is_zero() && backoff <= 2 * self.policy.max_backoff;
-        let age = Duration::from_millis(now.shared.saturating_sub(current.scheduled));
-        if until_superseded.is_zero() {
-            Step::GiveUp
-        } else if is_backing_off {
-            Step::Wait(backoff.min(until_superseded))
-        } else if current.attempts >= self.policy.attempts || age > self.policy.window {
-            Step::GiveUp
-        } else {
-            Step::Retry
+        let Some(pause) = control.pause(now.shared) else { return step };
+        let left = Duration::from_millis(pause.end().saturating_sub(now.shared));
+        match step {
+            Step::Retry if !until_next.is_zero() => Step::Hold(left.min(until_next)),
+            Step::Retry | Step::Start(_) => Step::Hold(left),
+            Step::Wait(wait) => Step::Wait(wait.min(left)),
+            step => step,
         }
     }
 
+    /// Decides about an occurrence whose last attempt did not succeed.
+    fn reconsider(
+        &self,
+        current: &Current,
+        until_next: Duration,
+        deference: Duration,
+        now: Now,
+    ) -> Step {
+        let until_superseded = match self.policy.catch_up {
+            CatchUp::Latest => until_next.max(self.time_for_late_marker(&current.run, now)),
+            CatchUp::All => Duration::MAX,
+        };
+        // The cap limits the damage from a `retry_at` that was computed with a wrong clock.
+        let latest = now.shared.saturating_add(millis(2 * self.policy.max_backoff));
+        let retry_at = current.retry_at.filter(|at| *at <= latest).unwrap_or(0);
+        let until = |time: Millis| Duration::from_millis(time.saturating_sub(now.shared));
+        // Any marker was written after this, and outlasts the window and the backoff.
+        let unfinished_at =
+            if current.run.has_crashed() { current.run.started } else { current.run.ended };
+        let too_late = unfinished_at.unwrap_or(current.scheduled);
+        let too_late = too_late.saturating_add(millis(self.retry_window(current.attempts)));
+        if until_superseded.is_zero() {
+            return Step::GiveUp;
+        } else if retry_at > now.shared {
+            return Step::Wait(until(retry_at).min(until_superseded));
+        } else if current.attempts >= self.policy.attempts || now.shared > too_late {
+            return Step::GiveUp;
+        }
+        // A replica that is alone must not lose the retry by waiting for others.
+        let time_left = until_superseded.min(until(too_late));
+        let time_left = millis(time_left).saturating_add(now.shared - retry_at);
+        match until(retry_at.saturating_add(millis(deference).min(time_left / 2))) {
+            Duration::ZERO => Step::Retry,
+            wait => Step::Wait(wait),
+        }
+    }
+
+    /// Returns how long after this many attempts the next one may still start.
+    pub(super) fn retry_window(&self, attempts: u32) -> Duration {
+        self.policy.window.saturating_add(Duration::from_millis(self.backoff(attempts)))
+    }
+
+    /// Returns the head start that other replicas get after one has failed.
+    pub(super) fn deference(&self) -> Duration {
+        (self.policy.min_backoff / 10)
+            .clamp(Duration::from_millis(500), Duration::from_millis(2_500))
+    }
+
     /// Returns how much longer a replica that lost the lock has to write its marker.
-    fn time_for_late_marker(&self, current: &Current, now: Now) -> Duration {
-        let was_interrupted =
-            current.run.outcome.as_deref() == Some(RunOutcome::Interrupted.name());
-        // A replica that shut down has recorded its own end, with no backoff.
-        let noticed =
-            current.run.ended.filter(|at| was_interrupted && Some(*at) < current.retry_at);
+    pub(super) fn time_for_late_marker(&self, run: &Entry, now: Now) -> Duration {
+        let noticed = run.ended.filter(|_| run.has_crashed());
         let since = noticed.map_or(Millis::MAX, |at| at.abs_diff(now.shared));
-        self.policy.min_backoff.saturating_sub(Duration::from_millis(since))
+        self.policy.min_backoff.min(LATE_MARKER_LIMIT).saturating_sub(Duration::from_millis(since))
     }
 
     /// Chooses among the occurrences that are due, of which `first` is the earliest.
-    fn choose(&self, first: Millis, now: Now) -> Step {
-        let latest = self.at_or_before(now.due).unwrap_or(first).max(first);
+    fn choose(&self, first: Millis, control: &Control, now: Now) -> Step {
+        let mut latest = self.at_or_before(now.due).unwrap_or(first).max(first);
+        let pause = control.pauses_from(first).find(|pause| {
+            let paused = self.after(pause.since.max(first).saturating_sub(1));
+            paused.is_some_and(|paused| paused < pause.end() && paused <= latest)
+        });
+        if let Some(pause) = pause {
+            let before =
+                |time: Millis| self.at_or_before(time.checked_sub(1)?).filter(|at| *at >= first);
+            let skip = Step::Skip(latest.min(pause.end() - 1));
+            match (before(pause.since), self.policy.catch_up) {
+                (None, _) => return skip,
+                (Some(owed), CatchUp::All) => latest = owed,
+                // The pause has held back the last one before it too.
+                (Some(owed), CatchUp::Latest) => return before(owed).map_or(skip, Step::Miss),
+            }
+        }
         let too_late = now.due.saturating_sub(millis(self.policy.start_within));
         let too_late = too_late.max(now.shared.saturating_sub(millis(self.policy.window)));
         let chosen = match self.policy.catch_up {
@@ -181,111 +278,8 @@ impl Plan {
         if chosen > too_late { Step::Start(chosen) } else { Step::Miss(latest) }
     }
 
-    /// Counts the owed occurrences up to and including `last` as missed, and returns how many.
-    fn skip(&self, record: &mut Record, last: Millis) -> u64 {
-        let floor = Duration::from_millis(self.floor(record));
-        let count = self.schedule.count(floor, Duration::from_millis(last));
-        record.missed = record.missed.saturating_add(count);
-        record.settled = record.settled.max(last);
-        count
-    }
-
-    /// Applies [`Step::Miss`], and returns the number of missed occurrences.
-    pub(super) fn miss(&self, record: &mut Record, last: Millis) -> u64 {
-        record.failing_since = record.failing_since.or(self.after(self.floor(record)));
-        let count = self.skip(record, last);
-        self.update_next(record);
-        count
-    }
-
-    /// Makes an occurrence the current one, and returns the number of missed ones before it.
-    pub(super) fn open(&self, record: &mut Record, scheduled: Millis, name: String) -> u64 {
-        let count = self.skip(record, scheduled.saturating_sub(1));
-        let run = Entry { occurrence: Some(name), ..Entry::default() };
-        record.current =
-            Some(Current { scheduled, attempts: 0, refunds: 0, retry_at: Some(0), run });
-        self.update_next(record);
-        count
-    }
-
-    /// Counts an attempt of the current occurrence, and marks it as running.
-    pub(super) fn begin(record: &mut Record, run: Entry) {
-        if let Some(current) = &mut record.current {
-            (current.attempts, current.retry_at) = (current.attempts.saturating_add(1), None);
-            current.run = Entry { attempt: current.attempts, ..run };
-        }
-    }
-
-    /// Applies [`Step::Recover`].
-    ///
-    /// This backs off even if no attempt is left, because the replica that lost the lock may have
-    /// finished the work and still be writing its marker.
-    pub(super) fn recover(&self, record: &mut Record, now: Millis) {
-        let Some(current) = &mut record.current else { return };
-        current.interrupt(now, self.backoff(current.attempts));
-        record.last = Some(current.run.clone());
-    }
-
-    /// Records how the running attempt ended. Returns `true` if that fails the occurrence.
-    pub(super) fn end(&self, record: &mut Record, ending: Ending, now: Millis) -> bool {
-        let Some(current) = &mut record.current else { return false };
-        match ending {
-            Ending::Succeeded => {
-                self.succeed(record, now);
-                return false;
-            }
-            Ending::Failed(error) => {
-                current.run.end(RunOutcome::Failed, Some(error), now);
-                current.retry_at = Some(now.saturating_add(self.backoff(current.attempts)));
-            }
-            Ending::Stopped(error) => {
-                let error = format!("the replica shut down: {error}");
-                current.run.end(RunOutcome::Interrupted, Some(error), now);
-                current.retry_at = Some(now);
-                // A deployment should not use up the attempts, but a limit of one is a promise.
-                if self.policy.attempts > 1 && current.refunds < MAX_REFUNDS {
-                    current.attempts = current.attempts.saturating_sub(1);
-                    current.refunds += 1;
-                }
-            }
-            Ending::NotStarted => {
-                current.run.end(RunOutcome::Interrupted, Some("the replica shut down".into()), now);
-                (current.attempts, current.retry_at) =
-                    (current.attempts.saturating_sub(1), Some(now));
-            }
-        }
-        let is_final = current.attempts >= self.policy.attempts;
-        record.last = Some(current.run.clone());
-        if is_final {
-            self.give_up(record);
-        }
-        is_final
-    }
-
-    /// Settles the current occurrence as succeeded.
-    pub(super) fn succeed(&self, record: &mut Record, now: Millis) {
-        let Some(Current { mut run, .. }) = self.settle(record) else { return };
-        run.end(RunOutcome::Succeeded, None, now);
-        record.succeeded = record.succeeded.saturating_add(1);
-        record.log(run);
-    }
-
-    /// Settles the current occurrence as failed.
-    pub(super) fn give_up(&self, record: &mut Record) {
-        let Some(current) = self.settle(record) else { return };
-        record.failed = record.failed.saturating_add(1);
-        record.failing_since.get_or_insert(current.scheduled);
-    }
-
-    fn settle(&self, record: &mut Record) -> Option<Current> {
-        let current = record.current.take()?;
-        record.settled = record.settled.max(current.scheduled);
-        self.update_next(record);
-        Some(current)
-    }
-
     /// Returns the delay after this many attempts.
-    fn backoff(&self, attempts: u32) -> Millis {
+    pub(super) fn backoff(&self, attempts: u32) -> Millis {
         let factor = 2_u32.saturating_pow(attempts.saturating_sub(1));
         millis(self.policy.min_backoff.saturating_mul(factor).min(self.policy.max_backoff))
     }

@@ -4,20 +4,25 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use lock_core::observe::{RecipeEvent, RunOutcome};
-use lock_core::{Lease, LockGuard, Result};
+use lock_core::{Error, ErrorKind, Lease, LockGuard, Result};
 
 use super::attempt::{JobRun, LAST_WRITES};
-use super::plan::{Plan, Step};
+use super::ledger::Ending;
+use super::memory::Stored;
+use super::plan::{Plan, Step, Unattempted};
 use super::{Server, View, after};
 use crate::markers::Marker;
 use crate::record::{Entry, Millis, millis};
+
+/// How long a request waits for `at_least`. It is declined if that takes longer.
+const REQUEST_PATIENCE: Duration = Duration::from_secs(5);
 
 /// The result of bringing the record up to date.
 enum Prepared {
     /// Nothing can be started for this long.
     Wait(Duration),
-    /// The record's current occurrence is due. Changes to the record have not been written yet.
-    Due { view: Box<View>, missed: u64, pause: Option<LockGuard> },
+    /// An attempt is due. Changes to the record have not been written yet.
+    Due { view: Box<View>, counts: Unattempted, pause: Option<LockGuard> },
 }
 
 impl Server<'_> {
@@ -30,19 +35,18 @@ impl Server<'_> {
     {
         let shutdown = self.shutdown.clone();
         let prepared = shutdown.run_until_cancelled(self.prepare(&lease)).await;
-        let (mut view, missed, pause) = match prepared.transpose()? {
+        let (mut view, counts, pause) = match prepared.transpose()? {
             None => return Ok(Duration::ZERO),
             Some(Prepared::Wait(wait)) => return Ok(wait),
-            Some(Prepared::Due { view, missed, pause }) => (*view, missed, pause),
+            Some(Prepared::Due { view, counts, pause }) => (*view, counts, pause),
         };
         // The attempt is counted before the work starts, so that it counts even after a crash.
-        let occurrence = view.record.current.as_ref().and_then(|one| one.run.occurrence.clone());
-        let run = Entry::start(&lease, occurrence, self.now(&view).shared);
-        Plan::begin(&mut view.record, run);
+        let now = self.now(&view).shared;
+        Plan::begin(&mut view.record, |occurrence| Entry::start(&lease, occurrence, now));
         let clock = self.job.locks.clock();
         tokio::select! {
             biased;
-            written = self.write(&lease, &mut view, missed) => written?,
+            written = self.write(&lease, &mut view, counts) => written?,
             () = after(&shutdown, clock, LAST_WRITES) => return Ok(Duration::ZERO),
         }
         self.report_state(&view);
@@ -62,42 +66,71 @@ impl Server<'_> {
 
     async fn prepare(&mut self, lease: &Lease) -> Result<Prepared> {
         let mut view = self.read().await?;
-        if view.needs_registration {
-            let since = self.since(&view).await?;
-            self.plan.register(&mut view.record, since);
-            self.write(lease, &mut view, 0).await?;
-            self.unregistered_since = None;
+        if view.snapshot.version().map(|version| version.token) > lease.fencing_token() {
+            lease.check(Duration::ZERO)?;
+            let message = "the job's record has a larger fencing token than its lock, so a clock \
+                was ahead or the store has lost data; if this persists, reset the job";
+            self.report_error(Error::new(ErrorKind::Corrupt, message));
+            return Ok(Prepared::Wait(self.poll_interval()));
+        }
+        self.read_control().await?;
+        let now = self.now(&view).shared;
+        Plan::note_if_behind(&mut view.record, now);
+        if self.must_write(&view) {
+            self.restore_and_register(lease, &mut view).await?;
         }
         loop {
-            let step = match self.plan.step(&view.record, self.now(&view)) {
+            let step = match self.step(&view) {
                 // `Job::run` may have held the lock until it was too late, and done the work.
                 Step::Miss(last) if self.has_marker(last).await? => Step::Start(last),
                 step => step,
             };
-            let missed = match step {
-                Step::Wait(wait) => {
+            let now = self.now(&view);
+            let counts = match step {
+                Step::Wait(wait) | Step::Hold(wait) => {
                     self.report_state(&view);
                     return Ok(Prepared::Wait(wait));
                 }
-                Step::Miss(last) => self.plan.miss(&mut view.record, last),
-                Step::Start(time) => {
-                    self.plan.open(&mut view.record, time, self.occurrence_name(time))
+                Step::Miss(last) => self.plan.skip(&mut view.record, last, false),
+                Step::Skip(last) => self.plan.skip(&mut view.record, last, true),
+                Step::Start(time) => self.plan.open(&mut view.record, time),
+                Step::Correct => self.plan.correct(&mut view.record, &self.inbox.control, now),
+                Step::Request => {
+                    self.take_request(&mut view);
+                    Unattempted::default()
                 }
-                Step::Refresh | Step::Recover | Step::GiveUp | Step::Retry => 0,
+                Step::Refresh | Step::Recover | Step::GiveUp | Step::Retry => {
+                    Unattempted::default()
+                }
             };
-            // A marker is proof of success, whatever the record says. It may come from a replica
-            // that lost the lock, or from `Job::run`, which does not follow the record.
-            let is_done = match self.current_marker(&view) {
-                Some(marker) => marker.exists().await?,
-                None => false,
-            };
+            let is_declined = step == Step::Request && view.record.running().is_none();
+            let is_done = !is_declined && self.is_done(&view).await?;
             let now = self.now(&view).shared;
             let outcome = match step {
+                _ if is_declined => None,
                 _ if is_done => {
-                    self.plan.succeed(&mut view.record, now);
+                    if let Some(new) =
+                        view.record.running_request().filter(|_| step == Step::Request)
+                    {
+                        new.run.attempt = 0;
+                    }
+                    self.plan.end(&mut view.record, &Ending::Succeeded, now);
                     Some(RunOutcome::Skipped)
                 }
-                Step::Start(_) | Step::Retry => return self.await_pause(view, missed).await,
+                Step::Start(_) | Step::Retry | Step::Request => {
+                    match (self.take_pause().await?, view.record.running_request()) {
+                        (Ok(pause), _) => {
+                            return Ok(Prepared::Due { view: Box::new(view), counts, pause });
+                        }
+                        (Err(wait), Some(request)) if wait > REQUEST_PATIENCE => {
+                            let wait =
+                                humantime::format_duration(Duration::from_secs(wait.as_secs()));
+                            request.declined = Some(format!("`at_least` allows no run for {wait}"));
+                            None
+                        }
+                        (Err(wait), _) => return Ok(Prepared::Wait(wait + self.deference(&view))),
+                    }
+                }
                 Step::Recover => {
                     self.plan.recover(&mut view.record, now);
                     Some(RunOutcome::Interrupted)
@@ -106,43 +139,50 @@ impl Server<'_> {
                     self.plan.give_up(&mut view.record);
                     Some(RunOutcome::GaveUp)
                 }
-                Step::Wait(_) | Step::Refresh | Step::Miss(_) => None,
+                _ => None,
             };
-            self.write(lease, &mut view, missed).await?;
+            self.write(lease, &mut view, counts).await?;
             if let Some(outcome) = outcome {
                 self.report(RecipeEvent::JobRun { outcome, took: None });
             }
         }
     }
 
-    /// Takes the marker that spaces out runs, or returns how long it is still held.
-    async fn await_pause(&self, view: View, missed: u64) -> Result<Prepared> {
-        let pause = match &self.job.pause {
-            None => None,
-            Some(pause) => match pause.clone().no_wait().acquire().await {
-                Ok(guard) => Some(guard),
-                Err(error) if error.is_held_by_another() => {
-                    let wait = error.remaining().filter(|wait| !wait.is_zero());
-                    return Ok(Prepared::Wait(wait.unwrap_or_else(|| self.poll_interval())));
-                }
-                Err(error) => return Err(error),
-            },
-        };
-        Ok(Prepared::Due { view: Box::new(view), missed, pause })
+    /// Writes this replica's copy of the record, with its schedule in it.
+    async fn restore_and_register(&mut self, lease: &Lease, view: &mut View) -> Result<()> {
+        let mut counts = Unattempted::default();
+        match self.began(view) {
+            Some(began) if view.record.schedules.is_empty() => {
+                let since = self.first_since(view, began).await?;
+                self.plan.register(&mut view.record, since);
+            }
+            Some(began) => counts = self.plan.join(&mut view.record, &self.inbox.control, began),
+            // This replica was already serving, so the record has been replaced or reset.
+            None if self.plan.position(&view.record).is_none() => {
+                let since = view.record.written.min(self.now(view).shared);
+                self.plan.register(&mut view.record, since);
+            }
+            None => {}
+        }
+        let was_lost = view.stored == Stored::Lost;
+        self.write(lease, view, counts).await?;
+        self.unregistered_since = None;
+        if was_lost {
+            // Not under this module's target, whose other warnings are events too.
+            tracing::warn!(
+                target: "lock_recipes",
+                name = %self.job.name,
+                "the store has lost changes to the job's record, so this replica has restored them"
+            );
+        }
+        Ok(())
     }
 
-    /// Returns the time up to which this replica's schedule owes nothing, when it is registered.
-    async fn since(&self, view: &View) -> Result<Millis> {
-        let record = &view.record;
-        let known = self.plan.position(record).map(|at| record.schedules[at].since);
-        let Some(began) = self.began(view) else {
-            // This replica was already serving, so the record has been lost or reset.
-            return Ok(known.unwrap_or(record.written.min(self.now(view).shared)));
-        };
-        if !record.schedules.is_empty() {
-            // A changed schedule reaches into the past only as far as the job was behind.
-            let behind_since = record.next.map_or(began, |next| next.saturating_sub(1));
-            return Ok(began.min(behind_since).max(known.unwrap_or(0)));
+    /// Returns the time up to which nothing is owed, for a job's first schedule.
+    async fn first_since(&self, view: &View, began: Millis) -> Result<Millis> {
+        let was_reset = view.snapshot.version().is_some() && view.record.last.is_none();
+        if was_reset {
+            return Ok(began);
         }
         if let Some(start) = self.plan.policy.starting_at {
             let oldest = began.saturating_sub(millis(self.plan.policy.start_within));
@@ -157,28 +197,56 @@ impl Server<'_> {
         }
     }
 
+    /// Takes the marker that spaces out runs, or returns how long it is still held.
+    async fn take_pause(&self) -> Result<Result<Option<LockGuard>, Duration>> {
+        let Some(pause) = &self.job.pause else { return Ok(Ok(None)) };
+        match pause.clone().no_wait().acquire().await {
+            Ok(guard) => Ok(Ok(Some(guard))),
+            Err(error) if error.is_held_by_another() => {
+                let wait = error.remaining().filter(|wait| !wait.is_zero());
+                Ok(Err(wait.unwrap_or_else(|| self.poll_interval())))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns whether the occurrence in hand has succeeded.
+    ///
+    /// A marker is proof of that, whatever the record says. It may come from a replica that lost
+    /// the lock, or from `Job::run`, which does not follow the record.
+    async fn is_done(&self, view: &View) -> Result<bool> {
+        let running = view.record.running().and_then(|(_, run)| run.occurrence.as_deref());
+        match self.current_marker(view) {
+            Some(_) if running.is_some_and(|name| view.record.has_succeeded(name)) => Ok(true),
+            Some(marker) => marker.exists().await,
+            None => Ok(false),
+        }
+    }
+
     async fn has_marker(&self, time: Millis) -> Result<bool> {
-        self.job.marker(&self.occurrence_name(time), Duration::ZERO).exists().await
+        self.job.marker(&self.plan.occurrence_name(time), Duration::ZERO).exists().await
     }
 
-    fn occurrence_name(&self, time: Millis) -> String {
-        self.plan.schedule.occurrence(Duration::from_millis(time)).to_string()
-    }
-
-    /// Returns the marker of the record's current occurrence.
+    /// Returns the marker of the attempt that is running, or else of the current occurrence.
     pub(super) fn current_marker(&self, view: &View) -> Option<Marker> {
-        let name = view.record.current.as_ref()?.run.occurrence.as_ref()?;
+        let current = view.record.current.as_ref().map(|current| &current.run);
+        let run = view.record.running().map(|(_, run)| run).or(current)?;
         let left = view.record.next.unwrap_or(0).saturating_sub(self.now(view).shared);
-        Some(self.job.marker(name, Duration::from_millis(left)))
+        let left = Duration::from_millis(left).max(self.plan.retry_window(run.attempt));
+        Some(self.job.marker(run.occurrence.as_ref()?, left))
     }
 
-    /// Writes the record, and then reports the missed occurrences that it has gained.
-    async fn write(&mut self, lease: &Lease, view: &mut View, missed: u64) -> Result<()> {
+    /// Writes the record, and then reports the occurrences that it has settled without an attempt.
+    async fn write(&mut self, lease: &Lease, view: &mut View, counts: Unattempted) -> Result<()> {
         let now = self.now(view).shared;
         view.snapshot = view.record.write(&self.job.locks, lease, &view.snapshot, now).await?;
-        self.copy = Some((view.record.clone(), view.snapshot.version()));
-        if missed > 0 {
-            self.report(RecipeEvent::JobMissed { count: missed });
+        view.stored = Stored::Unchanged;
+        self.memory.keep(view.record.clone(), view.snapshot.version());
+        if counts.missed > 0 {
+            self.report(RecipeEvent::JobMissed { count: counts.missed });
+        }
+        if counts.paused > 0 {
+            self.report_pause(view, counts.paused);
         }
         Ok(())
     }

@@ -11,4 +11,5 @@ mod large_sets;
 mod regressions;
 mod responses;
 mod serve;
+mod single_runs;
 mod virtual_time;

@@ -423,3 +423,23 @@ async fn every_outcome_is_reported_under_the_name_alone() {
     ];
     assert_eq!(*world.outcomes.0.lock().unwrap(), expected.map(|it| format!("payment {it}")));
 }
+
+/// Covers J7.
+#[tokio::test(start_paused = true)]
+async fn json_text_is_compared_without_its_spacing_and_order() {
+    let locks = LockClient::new(MemoryProvider::new());
+    let once = Once::new(&locks, "pay", Duration::from_secs(60)).unwrap();
+    let responses = once.with_responses().await.unwrap();
+    let send = async |body: &str, number: u32| {
+        let request = responses.request("k").payload_json_text(body);
+        request
+            .run_json(move |_| async move { Ok::<_, Error>(number) })
+            .await
+            .unwrap()
+            .into_result()
+    };
+    assert_eq!(send(r#"{"a":1,"b":" "}"#, 1).await, Ok(1));
+    assert_eq!(send(r#" { "b": " ", "a": 1 }"#, 2).await, Ok(1));
+    assert_eq!(send(r#"{"a":1,"b":""}"#, 3).await, Err(Rejection::Mismatch));
+    assert_eq!(send("{", 4).await, Err(Rejection::Mismatch));
+}

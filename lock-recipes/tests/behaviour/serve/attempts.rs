@@ -5,19 +5,10 @@ use std::time::Duration;
 use lock_core::ErrorKind;
 use lock_core::observe::RunOutcome;
 use lock_memory::{Fault, Verb};
-use lock_recipes::JobRun;
+use lock_recipes::{JobBuilder, JobRun, Schedule};
 use tokio::time::sleep;
 
-use super::world::{DAY, HOUR, MINUTE, Replica, SECOND, World, succeed_after};
-
-async fn fail(_: JobRun, _: Replica) -> Result<(), &'static str> {
-    Err("no paper")
-}
-
-async fn crash(_: JobRun, replica: Replica) -> Result<(), &'static str> {
-    replica.crash();
-    std::future::pending().await
-}
+use super::world::{DAY, HOUR, MINUTE, Replica, SECOND, World, crash, fail, succeed_after};
 
 /// Covers J6.
 #[tokio::test(start_paused = true)]
@@ -180,7 +171,7 @@ async fn rejected_login_is_fatal_only_at_the_start() {
     sleep(MINUTE).await;
     replica.fail_with(ErrorKind::Denied);
     let job = replica.builder("other").build().unwrap();
-    let served = job.serve(lock_recipes::Schedule::every(HOUR), |_| succeed_after(SECOND)).await;
+    let served = job.serve(Schedule::every(HOUR), |_| succeed_after(SECOND)).await;
     assert!(served.unwrap_err().is_denied());
 
     world.until(HOUR + 20 * MINUTE).await;
@@ -237,10 +228,74 @@ async fn late_success_is_not_counted_as_failed_when_the_next_occurrence_is_due()
 #[tokio::test(start_paused = true)]
 async fn retry_is_given_up_once_the_occurrence_may_have_been_forgotten() {
     let world = World::new();
-    let settings = |job: lock_recipes::JobBuilder| job.remember(20 * MINUTE);
+    let settings = |job: JobBuilder| job.remember(20 * MINUTE);
     let _first = world.replica().hourly(settings, crash);
     world.until(HOUR + 19 * MINUTE).await;
     let _second = world.replica().hourly(settings, |_, _| succeed_after(SECOND));
     sleep(10 * MINUTE).await;
     assert_eq!((world.hours(), world.counts().await), (vec![1], [0, 1, 0]));
+}
+
+/// Covers J6.
+#[tokio::test(start_paused = true)]
+async fn broken_replicas_leave_the_retries_to_a_healthy_one_that_is_further_away() {
+    let world = World::new();
+    let _broken = [(); 2].map(|()| world.replica().hourly(|job| job, fail));
+    let healthy = world.replica().working_for(SECOND);
+    healthy.faults.always(Verb::ReadValue, Fault::DelayAnswer(SECOND / 10));
+    world.until(10 * HOUR + 30 * MINUTE).await;
+    assert_eq!(world.counts().await, [10, 0, 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn lone_replica_loses_no_retry_by_waiting_for_others() {
+    let world = World::new();
+    let backoff = HOUR - SECOND;
+    let _replica = world.replica().hourly(|job| job.backoff(backoff, backoff), fail);
+    world.until(2 * HOUR + MINUTE).await;
+    assert_eq!(world.hours(), [1, 1, 2]);
+}
+
+/// Covers J5.
+#[tokio::test(start_paused = true)]
+async fn crash_does_not_hold_up_later_occurrences_for_a_whole_backoff() {
+    let world = World::new();
+    let settings = |job: JobBuilder| job.backoff(5 * HOUR, 5 * HOUR);
+    let _first = world.replica().hourly(settings, crash);
+    world.until(HOUR + SECOND).await;
+    let _second = world.replica().hourly(settings, |_, _| succeed_after(SECOND));
+    world.until(4 * HOUR + MINUTE).await;
+    assert_eq!(world.counts().await, [3, 1, 0]);
+}
+
+/// Covers J6.
+#[tokio::test(start_paused = true)]
+async fn backoff_may_be_longer_than_a_success_is_remembered() {
+    let world = World::new();
+    let replica = world.replica();
+    let job = replica.builder("job").backoff(DAY, 2 * DAY);
+    replica.serve(job, Schedule::every(7 * DAY), async |run| {
+        if run.attempt() < 3 { Err("no paper") } else { Ok(()) }
+    });
+    world.until(10 * DAY).await; // 1 January 2027 is a Friday
+    assert_eq!(world.counts().await, [1, 0, 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn history_keeps_the_last_attempts_within_a_bounded_size() {
+    let world = World::new();
+    let error: &str = "\u{1}".repeat(5_000).leak();
+    let note = "\u{1}".repeat(1_000);
+    let _replica =
+        world.replica().hourly(|job| job.note(note), move |_, _| async move { Err(error) });
+    world.until(10 * HOUR + 30 * MINUTE).await;
+    let status = world.status().await;
+    assert_eq!(status.failed, 10);
+    assert!((10..=20).contains(&status.history.len()), "{}", status.history.len());
+
+    let _healthy = world.replica().working_for(SECOND);
+    world.until(40 * HOUR + 30 * MINUTE).await;
+    let status = world.status().await;
+    assert_eq!((status.history.len(), status.history.first()), (20, status.last.as_ref()));
+    assert!(status.history.is_sorted_by(|later, earlier| later.started > earlier.started));
 }

@@ -217,7 +217,7 @@ async fn deployment_that_introduces_serve_finishes_the_interrupted_run() {
 
 /// The manual states these figures.
 #[tokio::test(start_paused = true)]
-async fn idle_replica_reads_once_a_minute_and_a_run_takes_nine_requests() {
+async fn idle_replica_reads_once_a_minute_and_a_run_takes_eleven_requests() {
     let world = World::new();
     let replica = world.replica().working_for(SECOND);
     world.until(49 * MINUTE + SECOND).await;
@@ -226,6 +226,6 @@ async fn idle_replica_reads_once_a_minute_and_a_run_takes_nine_requests() {
     assert_eq!(replica.faults.calls().len(), 10);
     replica.faults.forget_calls();
     world.until(HOUR + 30 * SECOND).await;
-    // One more read follows the run, to see what is due next.
-    assert_eq!(replica.faults.calls().len(), 9 + 1, "{:#?}", replica.faults.calls());
+    // Two more reads follow the run, to see what is due next.
+    assert_eq!(replica.faults.calls().len(), 11 + 2, "{:#?}", replica.faults.calls());
 }

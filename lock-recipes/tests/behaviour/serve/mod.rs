@@ -2,7 +2,11 @@
 
 mod attempts;
 mod catching_up;
+mod data_loss;
+mod pauses;
 mod records;
+mod requests;
+mod schedules;
 mod world;
 #[cfg(feature = "cron")]
 mod year;

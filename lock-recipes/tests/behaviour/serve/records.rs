@@ -3,30 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use lock_core::backend::{Claim, ProviderInfo, Ttl, ValueWrite};
+use lock_core::backend::{Claim, ProviderInfo, Ttl};
 use lock_core::observe::RunOutcome;
-use lock_core::{
-    Error, ErrorKind, FencedValue, FencingToken, Lock, LockClient, LockKey, LockProvider,
-    ValueVersion,
-};
+use lock_core::{Error, ErrorKind, Lock, LockClient, LockProvider};
 use lock_memory::MemoryProvider;
 use lock_recipes::{Election, Job, JobBuilder, Occurrence, Run, Schedule};
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::time::sleep;
 
-use super::world::{DAY, HOUR, MINUTE, SECOND, World, date, succeed_after};
-
-/// Overwrites the job's value behind the replicas' backs.
-async fn overwrite(world: &World, token: u64, text: &str, ttl: Ttl) {
-    let (key, values) = (LockKey::new("job").unwrap(), world.store.as_values().unwrap());
-    let expected = values.read_value(&key).await.unwrap().version();
-    let new = FencedValue::new(ValueVersion::new(FencingToken::new(token).unwrap(), 1), text);
-    assert_eq!(values.swap_value(&key, expected, &new, ttl).await.unwrap(), ValueWrite::Written);
-}
-
-async fn stored(world: &World) -> Value {
-    serde_json::from_slice(world.locks().value("job").await.unwrap().bytes().unwrap()).unwrap()
-}
+use super::world::{DAY, HOUR, MINUTE, SECOND, World, date, overwrite, stored, succeed_after};
 
 #[tokio::test(start_paused = true)]
 async fn status_follows_a_run_from_start_to_success_and_notices_a_crash() {
@@ -82,6 +67,7 @@ async fn record_of_format_1_is_continued_and_keeps_unknown_fields() {
         "schedules": [{ "schedule": "every 1h", "since": hour(0) }],
         "settled": hour(1), "next": hour(2), "failing_since": null, "current": null,
         "last": succeeded, "last_success": succeeded, "succeeded": 5, "failed": 5, "missed": 6,
+        "history": [failed, succeeded],
     });
     assert_eq!(stored(&world).await, after);
 }

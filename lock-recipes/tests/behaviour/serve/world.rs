@@ -4,11 +4,16 @@ use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
+use lock_core::backend::{Ttl, ValueWrite};
 use lock_core::clock::{Clock, Moment, Sleep, TokioClock};
 use lock_core::observe::{Event, EventKind, Observer, RecipeEvent};
-use lock_core::{CancellationToken, Error, ErrorKind, LockClient, OwnerToken};
+use lock_core::{
+    CancellationToken, Error, ErrorKind, FencedValue, FencingToken, LockClient, LockKey,
+    LockProvider as _, OwnerToken, ValueVersion,
+};
 use lock_memory::{Fault, Faults, MemoryProvider, Verb};
 use lock_recipes::{Job, JobBuilder, JobRun, JobStatus, Schedule};
+use serde_json::Value;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
@@ -235,4 +240,25 @@ impl Replica {
 pub(crate) async fn succeed_after(time: Duration) -> Result<(), &'static str> {
     sleep(time).await;
     Ok(())
+}
+
+/// Overwrites the job's value behind the replicas' backs.
+pub(crate) async fn overwrite(world: &World, token: u64, text: &str, ttl: Ttl) {
+    let (key, values) = (LockKey::new("job").unwrap(), world.store.as_values().unwrap());
+    let expected = values.read_value(&key).await.unwrap().version();
+    let new = FencedValue::new(ValueVersion::new(FencingToken::new(token).unwrap(), 1), text);
+    assert_eq!(values.swap_value(&key, expected, &new, ttl).await.unwrap(), ValueWrite::Written);
+}
+
+pub(crate) async fn stored(world: &World) -> Value {
+    serde_json::from_slice(world.locks().value("job").await.unwrap().bytes().unwrap()).unwrap()
+}
+
+pub(crate) async fn fail(_: JobRun, _: Replica) -> Result<(), &'static str> {
+    Err("no paper")
+}
+
+pub(crate) async fn crash(_: JobRun, replica: Replica) -> Result<(), &'static str> {
+    replica.crash();
+    std::future::pending().await
 }

@@ -1,0 +1,167 @@
+//! The changes that each step and each attempt make to the record.
+
+use lock_core::observe::RunOutcome;
+
+use super::plan::{Plan, Unattempted};
+use crate::control::unscheduled_time;
+use crate::record::{Current, Entry, Millis, Record};
+
+/// How many attempts of an occurrence can be stopped by a shutdown without counting. The limit is
+/// for work that itself causes the shutdown.
+const MAX_REFUNDS: u32 = 10;
+
+/// How an attempt ended, as far as its own replica knows.
+#[derive(Debug)]
+pub(super) enum Ending {
+    Succeeded,
+    Failed(String),
+    /// Stopped by a shutdown, with this error.
+    Stopped(String),
+    /// A shutdown came before the work could start.
+    NotStarted,
+}
+
+impl Ending {
+    pub(super) fn outcome(&self) -> RunOutcome {
+        match self {
+            Self::Succeeded => RunOutcome::Succeeded,
+            Self::Failed(_) => RunOutcome::Failed,
+            Self::Stopped(_) | Self::NotStarted => RunOutcome::Interrupted,
+        }
+    }
+
+    fn apply(&self, run: &mut Entry, now: Millis) {
+        let error = match self {
+            Self::Succeeded => None,
+            Self::Failed(error) => Some(error.clone()),
+            Self::Stopped(error) => Some(format!("the replica shut down: {error}")),
+            Self::NotStarted => Some("the replica shut down".into()),
+        };
+        run.end(self.outcome(), error, now);
+    }
+}
+
+impl Plan {
+    /// Settles the owed occurrences up to and including `last`, as paused or else as missed.
+    pub(super) fn skip(&self, record: &mut Record, last: Millis, is_paused: bool) -> Unattempted {
+        let (floor, mut counts) = (self.floor(record), Unattempted::default());
+        counts.add(self.count(floor, last), is_paused);
+        counts.record(record, self.after(floor).unwrap_or(last));
+        self.leave_gap(record, last, counts != Unattempted::default());
+        record.settled = record.settled.max(last);
+        self.update_next(record);
+        counts
+    }
+
+    /// Makes an occurrence the current one, and counts the owed ones before it as missed.
+    pub(super) fn open(&self, record: &mut Record, scheduled: Millis) -> Unattempted {
+        // This occurrence makes up for them, unless it fails too.
+        let failing_since = record.failing_since;
+        let counts = self.skip(record, scheduled.saturating_sub(1), false);
+        record.failing_since = failing_since;
+        let run = Entry { occurrence: Some(self.occurrence_name(scheduled)), ..Entry::default() };
+        record.current =
+            Some(Current { scheduled, attempts: 0, refunds: 0, retry_at: Some(0), run });
+        // The status shows the first schedule, which must not remain one that was withdrawn.
+        if let Some(at) = self.position(record) {
+            record.schedules[..=at].rotate_right(1);
+        }
+        self.update_next(record);
+        counts
+    }
+
+    /// Marks the requested attempt as running, or else counts one of the current occurrence.
+    pub(super) fn begin(record: &mut Record, start: impl FnOnce(Option<String>) -> Entry) {
+        if let Some(requested) = record.running_request() {
+            let run = &mut requested.run;
+            *run = Entry { attempt: run.attempt, ..start(run.occurrence.clone()) };
+        } else if let Some(current) = &mut record.current {
+            (current.attempts, current.retry_at) = (current.attempts.saturating_add(1), None);
+            current.run =
+                Entry { attempt: current.attempts, ..start(current.run.occurrence.clone()) };
+        }
+    }
+
+    /// Applies [`Step::Recover`](super::plan::Step::Recover).
+    ///
+    /// This backs off even if no attempt is left, because the replica that lost the lock may have
+    /// finished the work and still be writing its marker.
+    pub(super) fn recover(&self, record: &mut Record, now: Millis) {
+        let attempts = record.current.as_ref().map_or(0, |current| current.attempts);
+        record.interrupt(now, self.backoff(attempts));
+    }
+
+    /// Records how the running attempt ended. Returns `true` if that fails the occurrence.
+    pub(super) fn end(&self, record: &mut Record, ending: &Ending, now: Millis) -> bool {
+        if record.running_request().is_some() {
+            self.end_request(record, ending, now);
+            return false;
+        }
+        let Some(current) = &mut record.current else { return false };
+        ending.apply(&mut current.run, now);
+        current.retry_at = Some(now);
+        match ending {
+            Ending::Failed(_) => {
+                current.retry_at = Some(now.saturating_add(self.backoff(current.attempts)));
+            }
+            // A deployment should not use up the attempts, but a limit of one is a promise.
+            Ending::Stopped(_) if self.policy.attempts > 1 && current.refunds < MAX_REFUNDS => {
+                current.attempts = current.attempts.saturating_sub(1);
+                current.refunds += 1;
+            }
+            Ending::NotStarted => current.attempts = current.attempts.saturating_sub(1),
+            Ending::Succeeded | Ending::Stopped(_) => {}
+        }
+        let (run, is_final) = (current.run.clone(), current.attempts >= self.policy.attempts);
+        record.log(run);
+        if matches!(ending, Ending::Succeeded) {
+            self.settle_success(record);
+            return false;
+        }
+        if is_final {
+            self.give_up(record);
+        }
+        is_final
+    }
+
+    /// Records how a requested attempt ended. Only a success changes what else is owed.
+    fn end_request(&self, record: &mut Record, ending: &Ending, now: Millis) {
+        let Some(requested) = record.running_request() else { return };
+        ending.apply(&mut requested.run, now);
+        let run = requested.run.clone();
+        let name = run.occurrence.as_deref().unwrap_or_default();
+        if record.has_succeeded(name) {
+            return;
+        }
+        if run.is_success() {
+            if record.current.as_ref().is_some_and(|one| one.run.occurrence == run.occurrence) {
+                self.settle_success(record);
+            } else if unscheduled_time(name).is_none() && record.failed > 0 {
+                record.failed -= 1;
+                record.succeeded = record.succeeded.saturating_add(1);
+            }
+        }
+        record.log(run);
+    }
+
+    fn settle_success(&self, record: &mut Record) {
+        self.settle(record);
+        record.succeeded = record.succeeded.saturating_add(1);
+    }
+
+    /// Settles the current occurrence as failed.
+    pub(super) fn give_up(&self, record: &mut Record) {
+        let Some(current) = self.settle(record) else { return };
+        record.failed = record.failed.saturating_add(1);
+        if !record.has_succeeded_since(&current.run) {
+            record.failing_since.get_or_insert(current.scheduled);
+        }
+    }
+
+    fn settle(&self, record: &mut Record) -> Option<Current> {
+        let current = record.current.take()?;
+        record.settled = record.settled.max(current.scheduled);
+        self.update_next(record);
+        Some(current)
+    }
+}
