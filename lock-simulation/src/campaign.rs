@@ -14,11 +14,12 @@ use crate::shrink::shrink;
 const CONTEXT: usize = 80;
 
 /// The faults and rare paths that a campaign of any size should reach.
-const EXPECTED: [&str; 26] = [
+const EXPECTED: [&str; 29] = [
     "attempt stopped by a tombstone",
     "backend panic",
     "batch of renewals",
     "cancellation",
+    "changed schedule",
     "closed connection",
     "coalesced batch",
     "crash",
@@ -31,9 +32,11 @@ const EXPECTED: [&str; 26] = [
     "lost response",
     "partition",
     "pause",
+    "paused job",
     "raised token",
     "rejected login",
     "replayed response",
+    "requested attempt",
     "return to a snapshot",
     "revocation",
     "skipped batch member",

@@ -7,7 +7,7 @@ use fastrand::Rng;
 
 use crate::scenario::{
     Action, Ending, Extra, Fault, FaultKind, Features, JobSetup, LockUse, Millis, Mode, Order,
-    ProcessSetup, RegisterSetup, Scenario, Setup, Step, Store, Wait, Work, ms,
+    ProcessSetup, RegisterSetup, Scenario, Setup, Step, Store, Times, Wait, Work, ms,
 };
 
 /// The longest TTL of a lock. A quorum keeps a node that lost its data out for longer than this.
@@ -190,14 +190,42 @@ impl Generator {
         // Jobs are the only workload with a long memory, so they have the most to lose.
         let loses_data = faults.iter().any(|fault| fault.kind.loses_data());
         if self.has_values && (loses_data || one_in(&mut self.rng, 4)) {
-            let restarts = faults.iter().filter(|fault| fault.kind == FaultKind::Crash);
-            let restarts = restarts.map(|crash| (crash.at + crash.lasts, crash.process.unwrap()));
-            let starts: Vec<_> = (0..self.setup.processes.len()).map(|one| (0, one)).collect();
-            for (at, process) in starts.into_iter().chain(restarts) {
-                let lasts = self.rng.u64(self.span / 2..self.span * 2);
-                let action = Action::Serve { lasts, work: self.work() };
-                steps.push(Step { at, process, action, cancel: None });
+            steps.extend(self.served_job(faults));
+        }
+        steps
+    }
+
+    /// Returns the job's replicas, one of which may be broken, and what its operators do.
+    fn served_job(&mut self, faults: &[Fault]) -> Vec<Step> {
+        let (span, processes) = (self.span, self.setup.processes.len());
+        let restarts = faults.iter().filter(|fault| fault.kind == FaultKind::Crash);
+        let restarts = restarts.map(|crash| (crash.at + crash.lasts, crash.process.unwrap()));
+        let mut starts: Vec<_> = (0..processes).map(|one| (0, one)).chain(restarts).collect();
+        let changed = pick(&mut self.rng, [Times::Usual, Times::Respelled, Times::Halved]);
+        if changed != Times::Usual {
+            starts.push((self.rng.u64(1..2 * span), self.rng.usize(..processes)));
+        }
+        let (broken, mut steps) = (self.rng.usize(..2 * processes), Vec::new());
+        for (at, process) in starts {
+            let (lasts, mut work) = (self.rng.u64(span / 2..span * 2), self.work());
+            if process == broken {
+                work.fails = 100;
             }
+            let (times, listens) = (if at == 0 { Times::Usual } else { changed }, self.rng.bool());
+            let action = Action::Serve { lasts, work, times, listens };
+            steps.push(Step { at, process, action, cancel: None });
+        }
+        let rng = &mut self.rng;
+        let pause = rng.bool().then(|| Action::PauseJob { lasts: rng.u64(1..span.min(30_000)) });
+        let requests: Vec<_> =
+            (0..pick(rng, [0, 0, 1, 4])).map(|_| Action::AskJob { retry: rng.bool() }).collect();
+        for action in pause.into_iter().chain(requests) {
+            steps.push(Step {
+                at: rng.u64(..span),
+                process: rng.usize(..processes),
+                action,
+                cancel: None,
+            });
         }
         steps
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use lock_core::{Error, FencingToken, OwnerFingerprint};
 
-use crate::scenario::{Mode, Wait};
+use crate::scenario::{Mode, Times, Wait};
 
 pub(crate) type Time = Duration;
 pub(crate) type Period = RangeInclusive<Time>;
@@ -18,6 +18,11 @@ pub(crate) struct History {
     pub(crate) calls: Vec<Call>,
     pub(crate) holds: Vec<Hold>,
     pub(crate) runs: Vec<WorkRun>,
+    pub(crate) replicas: Vec<Replica>,
+    /// When an operator began to ask for an attempt of the served job, and whether for a retry.
+    pub(crate) requests: Vec<(Time, bool)>,
+    /// The period in which the served job was certainly paused, unless the store lost that.
+    pub(crate) pause: Option<Period>,
     pub(crate) replays: Vec<Replay>,
     pub(crate) counts: Vec<Count>,
     pub(crate) hits: Vec<Hit>,
@@ -27,7 +32,7 @@ pub(crate) struct History {
     pub(crate) audits: BTreeMap<String, Vec<(Time, Vec<Stored>)>>,
     /// The process that generated each owner token, and when.
     pub(crate) owners: HashMap<OwnerFingerprint, (usize, Time)>,
-    /// The served job's numbers of due, and of succeeded, failed or missed occurrences at the end.
+    /// The served job's numbers of due, and of counted occurrences at the end.
     pub(crate) occurrences: Option<(u64, u64)>,
     /// What was still in use after everything had ended.
     pub(crate) leftovers: Vec<String>,
@@ -119,7 +124,12 @@ pub(crate) struct Stored {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Recipe {
-    Serve,
+    /// An attempt by the [`Replica`] with this index.
+    Serve {
+        replica: usize,
+        is_scheduled: bool,
+        is_requested: bool,
+    },
     RunJob,
     Once,
     Request,
@@ -129,8 +139,6 @@ pub(crate) enum Recipe {
 #[derive(Debug)]
 pub(crate) struct WorkRun {
     pub(crate) process: usize,
-    /// How often the process had crashed before.
-    pub(crate) life: usize,
     pub(crate) recipe: Recipe,
     /// The key or the occurrence. For a served job, its scheduled time in milliseconds.
     pub(crate) item: u64,
@@ -138,6 +146,15 @@ pub(crate) struct WorkRun {
     pub(crate) ended: Time,
     pub(crate) succeeded: bool,
     pub(crate) was_shut_down: bool,
+}
+
+/// One call to `Job::serve`.
+#[derive(Debug)]
+pub(crate) struct Replica {
+    pub(crate) process: usize,
+    /// From its start until it is told to shut down.
+    pub(crate) serves: Period,
+    pub(crate) times: Times,
 }
 
 /// A stored response that a request got.
@@ -176,6 +193,20 @@ impl Hold {
     /// Returns the period in which the application saw the lease as held.
     pub(crate) fn trusted(&self) -> Option<Period> {
         Some(self.samples.first()?.at..=self.samples.last()?.at)
+    }
+}
+
+impl WorkRun {
+    /// Whether both are runs for the same key or occurrence.
+    pub(crate) fn is_same_work(&self, other: &Self) -> bool {
+        self.item == other.item
+            && match (self.recipe, other.recipe) {
+                (
+                    Recipe::Serve { is_scheduled: one, .. },
+                    Recipe::Serve { is_scheduled: other, .. },
+                ) => one == other,
+                (one, other) => one == other,
+            }
     }
 }
 

@@ -122,6 +122,18 @@ pub(crate) enum Action {
     Serve {
         lasts: Millis,
         work: Work,
+        #[serde(default)]
+        times: Times,
+        #[serde(default)]
+        listens: bool,
+    },
+    /// Pauses the served job, and resumes it after `lasts`.
+    PauseJob {
+        lasts: Millis,
+    },
+    /// Asks for a retry of the served job, or else for a run.
+    AskJob {
+        retry: bool,
     },
     RunJob {
         occurrence: u32,
@@ -136,6 +148,17 @@ pub(crate) enum Action {
         payload: u8,
         work: Work,
     },
+}
+
+/// The schedule with which a replica serves the job.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) enum Times {
+    #[default]
+    Usual,
+    /// The same times, as another schedule.
+    Respelled,
+    /// Every second one of them.
+    Halved,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]

@@ -64,16 +64,6 @@ fn fixed_bugs_stay_fixed() {
     }
 }
 
-/// Once a fault is fixed, move its scenario to `fixed` and delete its entry in `check/known.rs`.
-#[test]
-fn known_failures_still_fail_and_are_recognized() {
-    for (file, scenario) in saved("known") {
-        let violations = run(&scenario).violations;
-        assert!(!violations.is_empty(), "{file} no longer fails");
-        assert!(violations.iter().all(|one| one.known.is_some()), "{file}: {violations:?}");
-    }
-}
-
 /// Each of these scenarios leaves what the guarantees assume, so that the checker must object.
 ///
 /// Covers G1.

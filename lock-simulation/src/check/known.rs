@@ -11,11 +11,7 @@ struct Known {
     applies: fn(Facts<'_>, &Violation) -> bool,
 }
 
-const KNOWN: &[Known] = &[Known {
-    fault: "an older record of a job replaces the newer one that a replica remembers",
-    rules: &[Rule::Remembered],
-    applies: |_, _| true,
-}];
+const KNOWN: &[Known] = &[];
 
 pub(super) fn explain(facts: Facts<'_>, violation: &Violation) -> Option<&'static str> {
     // No entry excuses a breach of safety.

@@ -4,6 +4,7 @@ mod known;
 mod progress;
 mod recipes;
 mod safety;
+mod served;
 
 use std::fmt;
 use std::time::Duration;
@@ -28,11 +29,15 @@ pub enum Rule {
     Release,
     /// Work that has succeeded is repeated only for a cause that the manual admits (J1).
     Once,
-    /// A replica does not repeat earlier occurrences after the store has lost data.
+    /// A replica never repeats its own success, even after the store has lost data (J1).
     Remembered,
     /// A served job starts no occurrence early, and no more often than its limit (J5, J6).
     Attempts,
-    /// Every occurrence is counted as succeeded, failed or missed (J5).
+    /// A replica whose attempt has failed leaves the retry to one that has not tried yet (J6).
+    Turns,
+    /// A paused job starts only requested attempts, and does not catch up on the pause (J5).
+    Paused,
+    /// Every occurrence is counted once, as succeeded, failed, missed or paused (J5).
     Accounted,
     /// A repeated request gets the stored response to its own payload (J7).
     Replay,
@@ -90,6 +95,7 @@ pub(crate) fn check(scenario: &Scenario, history: &History) -> Vec<Violation> {
     let mut found = Vec::new();
     safety::check(facts, &mut found);
     recipes::check(facts, &mut found);
+    served::check(facts, &mut found);
     progress::check(facts, &mut found);
     for violation in &mut found {
         violation.known = known::explain(facts, violation);

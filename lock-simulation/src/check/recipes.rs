@@ -1,61 +1,34 @@
-//! The rules for jobs and idempotency keys.
+//! The rules that jobs and idempotency keys have in common, and the one for stored responses.
 
 use super::progress::is_overloaded;
 use super::{Facts, Rule, Violation};
-use crate::history::{Recipe, Time, WorkRun};
+use crate::history::{Time, WorkRun};
 use crate::scenario::ms;
 
 pub(super) fn check(facts: Facts<'_>, found: &mut Vec<Violation>) {
     let runs = &facts.history.runs;
     for (index, run) in runs.iter().enumerate() {
-        let earlier: Vec<_> = runs[..index].iter().filter(|one| one.recipe == run.recipe).collect();
-        let broken = repeat(facts, run, &earlier).or_else(|| attempts(facts, run, &earlier));
-        found.extend(broken.map(|(rule, why)| {
-            let text = format!("starts {:?} {}, {why}", run.recipe, run.item);
-            Violation::new(rule, run.began, run.process, text)
-        }));
-    }
-    if let Some((due, counted)) = facts.history.occurrences
-        && due != counted
-        && !facts.lost_data(&(Time::ZERO..=Time::MAX))
-    {
-        let text =
-            format!("finds {counted} occurrences in the job's status, of {due} that were due");
-        found.push(Violation::new(Rule::Accounted, facts.history.end, 0, text));
+        found.extend(repeat(facts, run, &runs[..index]));
     }
     replays(facts, found);
 }
 
-fn repeat(facts: Facts<'_>, run: &WorkRun, earlier: &[&WorkRun]) -> Option<(Rule, String)> {
-    let success = earlier.iter().rfind(|one| one.item == run.item && one.succeeded)?;
-    let why = format!("which p{} finished at {:.3?}", success.process, success.ended);
+fn repeat(facts: Facts<'_>, run: &WorkRun, earlier: &[WorkRun]) -> Option<Violation> {
+    let success = earlier.iter().rfind(|one| one.is_same_work(run) && one.succeeded)?;
     if facts.lost_data(&(Time::ZERO..=run.began)) {
-        // A running replica restores the record from memory, so only the latest may be repeated.
-        let is_own = |one: &WorkRun| (one.process, one.life) == (run.process, run.life);
-        let knows_better = earlier.iter().any(|one| is_own(one) && one.item > run.item);
-        return (run.recipe == Recipe::Serve && knows_better).then_some((Rule::Remembered, why));
+        return None;
     }
     // The replica may have crashed or been cut off between finishing the work and recording it.
     let since = success.ended.saturating_sub(ms(facts.setup.ttl));
     let is_admitted = facts.is_disturbed(success.process, since..=run.began)
         || is_overloaded(facts, success.process, &(since..=run.began))
         || facts.setup.operation(success.process) * 3 > ms(facts.setup.ttl);
-    (!is_admitted).then_some((Rule::Once, why))
-}
-
-fn attempts(facts: Facts<'_>, run: &WorkRun, earlier: &[&WorkRun]) -> Option<(Rule, String)> {
-    let limit = facts.setup.job.attempts;
-    let counts = |one: &&&WorkRun| one.item == run.item && (!one.was_shut_down || limit == 1);
-    let before = earlier.iter().filter(counts).count();
-    match run.recipe {
-        Recipe::Serve if run.began < ms(run.item) => Some((Rule::Attempts, "too early".into())),
-        Recipe::Serve
-            if before >= limit as usize && !facts.lost_data(&(Time::ZERO..=run.began)) =>
-        {
-            Some((Rule::Attempts, format!("after {before} attempts")))
-        }
-        _ => None,
-    }
+    let WorkRun { recipe, item, .. } = run;
+    let text = format!(
+        "starts {recipe:?} {item}, which p{} finished at {:.3?}",
+        success.process, success.ended
+    );
+    (!is_admitted).then(|| Violation::new(Rule::Once, run.began, run.process, text))
 }
 
 fn replays(facts: Facts<'_>, found: &mut Vec<Violation>) {

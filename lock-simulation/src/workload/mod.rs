@@ -3,6 +3,7 @@
 mod holder;
 mod locks;
 mod recipes;
+mod served;
 
 use std::fmt;
 use std::pin::pin;
@@ -48,7 +49,13 @@ impl App {
             Action::Set { keys, work } => self.use_set(&keys, work).await,
             Action::Revoke { key } => self.revoke(key).await,
             Action::Elect { lasts } => self.elect(lasts).await,
-            Action::Serve { lasts, work } => self.serve(self.served_job(), lasts, work).await,
+            Action::Serve { lasts, work, times, listens } => {
+                let job = self.served_job();
+                self.serve(if listens { job.accept_requests() } else { job }, lasts, work, times)
+                    .await;
+            }
+            Action::PauseJob { lasts } => self.pause_job(lasts).await,
+            Action::AskJob { retry } => self.ask_job(retry).await,
             Action::RunJob { occurrence, work } => self.run_job(occurrence, work).await,
             Action::Once { key, work } => self.once(key, work).await,
             Action::Request { key, payload, work } => self.request(key, payload, work).await,

@@ -1,22 +1,21 @@
-//! Applications that use elections, jobs and idempotency keys.
+//! Applications that use elections, `Job::run` and idempotency keys.
 
 use std::time::Duration;
 
 use lock_core::{CancellationToken, Error, ErrorKind, Lease, Result};
-use lock_recipes::{CatchUp, Election, Job, JobBuilder, Occurrence, Once, Reply, Schedule};
+use lock_recipes::{Election, Job, Occurrence, Once, Reply};
 
 use super::App;
 use super::holder::Holder;
 use crate::history::{CallKind, Recipe, Replay, WorkRun};
-use crate::scenario::{JobSetup, Millis, Mode, Work, ms};
-use crate::world::date;
+use crate::scenario::{Millis, Mode, Work, ms};
 
 /// How long a success is remembered. No run lasts this long.
 const REMEMBER: Duration = Duration::from_secs(26 * 60 * 60);
 
 impl App {
     /// Makes a call that ends when its token is cancelled, and cancels that after `lasts`.
-    async fn until_shutdown<T, F: Future<Output = Result<T>>>(
+    pub(super) async fn until_shutdown<T, F: Future<Output = Result<T>>>(
         &self,
         name: &str,
         lasts: Millis,
@@ -53,51 +52,6 @@ impl App {
             candidate.run(lead).await
         };
         self.until_shutdown("leader", lasts, campaign).await;
-    }
-
-    pub(super) fn served_job(&self) -> JobBuilder {
-        let JobSetup { attempts, catches_up_all, .. } = self.world().scenario.setup.job;
-        let job = Job::builder(&self.locks, "served").note("replica").attempts(attempts);
-        let job = job.catch_up(if catches_up_all { CatchUp::All } else { CatchUp::Latest });
-        job.backoff(ms(500), ms(4_000)).starting_at(date(ms(1)))
-    }
-
-    pub(super) async fn serve(&self, job: JobBuilder, lasts: Millis, work: Work) {
-        let schedule = Schedule::every(ms(self.world().scenario.setup.job.period));
-        let serve = async |shutdown: CancellationToken| {
-            let job = job.cancelled_by(shutdown.clone(), ms(1_000)).build()?;
-            let attempt = async |run: lock_recipes::JobRun| {
-                let item = millis(run.scheduled().duration_since(date(Duration::ZERO)).unwrap());
-                self.work(Recipe::Serve, item, run.lease(), work, &shutdown).await
-            };
-            Box::pin(job.serve(schedule, attempt)).await
-        };
-        self.until_shutdown("served", lasts, serve).await;
-    }
-
-    /// Serves the job until it is up to date, and records how many occurrences it accounts for.
-    pub(crate) async fn settle_job(&self, limit: Duration) {
-        let (world, job) = (self.world(), self.served_job().build().unwrap());
-        let (period, end) = (world.scenario.setup.job.period, world.now() + limit);
-        let observe = async {
-            loop {
-                self.sleep(700).await;
-                let Ok(Some(status)) = job.status().await else { continue };
-                let due = millis(world.now()) / period;
-                let counted = status.succeeded + status.failed + status.missed;
-                world.history().occurrences = Some((due, counted));
-                if counted >= due || world.now() >= end {
-                    break;
-                }
-            }
-        };
-        let (replica, work) =
-            (self.served_job().catch_up(CatchUp::Latest), Work { takes: 0, fails: 0 });
-        tokio::select! {
-            biased;
-            () = observe => {}
-            () = Box::pin(self.serve(replica, millis(limit), work)) => {}
-        }
     }
 
     pub(super) async fn run_job(&self, occurrence: u32, work: Work) {
@@ -144,7 +98,7 @@ impl App {
     }
 
     /// Does a recipe's work, and returns a number that is unique to this run.
-    async fn work(
+    pub(super) async fn work(
         &self,
         recipe: Recipe,
         item: u64,
@@ -157,7 +111,6 @@ impl App {
         world.count("runs of recipes");
         world.history().runs.push(WorkRun {
             process: self.process.id,
-            life: self.process.life,
             recipe,
             item,
             began: world.now(),
@@ -192,8 +145,4 @@ impl Drop for Running<'_> {
 
 fn failure(message: &'static str) -> Error {
     Error::new(ErrorKind::Cancelled, message)
-}
-
-fn millis(time: Duration) -> Millis {
-    time.as_millis().try_into().unwrap()
 }

@@ -1,0 +1,119 @@
+//! The replicas and the operators of a served job.
+
+use std::time::Duration;
+
+use lock_core::CancellationToken;
+use lock_recipes::{CatchUp, Job, JobBuilder, Schedule};
+
+use super::App;
+use crate::history::{CallKind, Recipe, Replica};
+use crate::scenario::{JobSetup, Millis, Times, Work, ms};
+use crate::world::date;
+
+impl App {
+    pub(super) fn served_job(&self) -> JobBuilder {
+        let JobSetup { attempts, catches_up_all, .. } = self.world().scenario.setup.job;
+        let job = Job::builder(&self.locks, "served").note("replica").attempts(attempts);
+        let job = job.catch_up(if catches_up_all { CatchUp::All } else { CatchUp::Latest });
+        job.backoff(ms(500), ms(4_000)).starting_at(date(ms(1)))
+    }
+
+    pub(super) async fn serve(&self, job: JobBuilder, lasts: Millis, work: Work, times: Times) {
+        let world = self.world();
+        let every = |periods| Schedule::every(periods * ms(world.scenario.setup.job.period));
+        let schedule = match times {
+            Times::Usual => every(1),
+            Times::Respelled => every(1).or(every(3)),
+            Times::Halved => every(2),
+        };
+        if times != Times::Usual {
+            world.count("changed schedule");
+        }
+        let (replica, serves) =
+            (world.history().replicas.len(), world.now()..=world.now() + ms(lasts));
+        world.history().replicas.push(Replica { process: self.process.id, serves, times });
+        let serve = async |shutdown: CancellationToken| {
+            let job = job.cancelled_by(shutdown.clone(), ms(1_000)).build()?;
+            let attempt = async |run: lock_recipes::JobRun| {
+                let item = millis(run.scheduled().duration_since(date(Duration::ZERO)).unwrap());
+                let is_scheduled = !run.occurrence().to_string().starts_with("run-");
+                let is_requested = run.is_requested();
+                if is_requested {
+                    world.count("requested attempt");
+                }
+                let recipe = Recipe::Serve { replica, is_scheduled, is_requested };
+                self.work(recipe, item, run.lease(), work, &shutdown).await
+            };
+            Box::pin(job.serve(schedule, attempt)).await
+        };
+        self.until_shutdown("served", lasts, serve).await;
+    }
+
+    /// Serves the job until it is up to date, and records how many occurrences it accounts for.
+    pub(crate) async fn settle_job(&self, limit: Duration) {
+        let (world, job) = (self.world(), self.served_job().build().unwrap());
+        let (period, end) = (world.scenario.setup.job.period, world.now() + limit);
+        let has_halved = world.history().replicas.iter().any(|one| one.times == Times::Halved);
+        let observe = async {
+            loop {
+                self.sleep(700).await;
+                let Ok(Some(status)) = job.status().await else { continue };
+                let due = millis(world.now()) / period;
+                let counted = status.succeeded + status.failed + status.missed + status.paused;
+                world.history().occurrences = Some((due, counted));
+                let is_up_to_date = status.next > Some(status.now)
+                    && status.running.is_none()
+                    && status.retry_at.is_none();
+                if counted >= due || has_halved && is_up_to_date || world.now() >= end {
+                    break;
+                }
+            }
+        };
+        let (replica, work) =
+            (self.served_job().catch_up(CatchUp::Latest), Work { takes: 0, fails: 0 });
+        tokio::select! {
+            biased;
+            () = observe => {}
+            () = Box::pin(self.serve(replica, millis(limit), work, Times::Usual)) => {}
+        }
+    }
+
+    pub(super) async fn pause_job(&self, lasts: Millis) {
+        let (world, job) = (self.world(), self.served_job().build().unwrap());
+        // It ends by itself if the operator cannot resume it.
+        let end = world.now() + 2 * ms(lasts);
+        self.log(format_args!("pauses the job"));
+        if self.call(CallKind::Recipe, keys(), job.pause("test", Some(date(end)))).await.is_some() {
+            world.count("paused job");
+            world.history().pause = Some(world.now()..=end);
+            self.sleep(lasts).await;
+            let mut history = world.history();
+            history.pause = history.pause.take().map(|pause| *pause.start()..=world.now().min(end));
+        }
+        self.log(format_args!("resumes the job"));
+        self.call(CallKind::Recipe, keys(), job.resume()).await;
+    }
+
+    pub(super) async fn ask_job(&self, retry: bool) {
+        let (world, job) = (self.world(), self.served_job().build().unwrap());
+        world.history().requests.push((world.now(), retry));
+        self.log(format_args!("asks for a {}", if retry { "retry" } else { "run" }));
+        let ask = async {
+            let request = if retry { job.request_retry().await } else { job.request_run().await };
+            request?.finished().await
+        };
+        tokio::select! {
+            biased;
+            () = self.sleep(60_000) => {}
+            _ = self.call(CallKind::Recipe, keys(), ask) => {}
+        }
+    }
+}
+
+fn keys() -> Vec<String> {
+    vec!["served".into(), "served/control".into()]
+}
+
+fn millis(time: Duration) -> Millis {
+    time.as_millis().try_into().unwrap()
+}
