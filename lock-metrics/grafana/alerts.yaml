@@ -86,6 +86,7 @@ groups:
       - alert: LockJobOverdue
         expr: >
           time() - max by (cluster, namespace, job, provider, client, name) (lock_job_deadline_timestamp_seconds > 0) > 0
+          unless max by (cluster, namespace, job, provider, client, name) (lock_job_paused) > 0
         for: 2m
         labels: { severity: critical }
         annotations:

@@ -75,6 +75,9 @@ catalogue! {
         "When a job last succeeded";
     JOB_DEADLINE "lock_job_deadline_timestamp_seconds" Gauge ["name"]
         "When a served job becomes overdue, or 0 if it has no deadline";
+    JOB_PAUSED "lock_job_paused" Gauge ["name"] "Whether a served job is paused";
+    JOB_PAUSED_OCCURRENCES "lock_job_paused_occurrences_total" Counter ["name"]
+        "Occurrences that were skipped because the job was paused";
     ONCE_REQUESTS "lock_once_requests_total" Counter ["name", "outcome"]
         "Requests with an idempotency key, by outcome";
     ONCE_DURATION "lock_once_duration_seconds" Histogram ["name", "outcome"]

@@ -8,8 +8,9 @@ use lock_core::observe::{Event, RecipeEvent, Role, RunOutcome};
 use metrics::{Label, counter, gauge, histogram};
 
 use crate::catalogue::{
-    CANDIDATES, JOB_DEADLINE, JOB_DURATION, JOB_LAST_SUCCESS, JOB_MISSED, JOB_RUNS, LEADER,
-    ONCE_DURATION, ONCE_REQUESTS, RETRIES, TERMS, common_labels, timestamp,
+    CANDIDATES, JOB_DEADLINE, JOB_DURATION, JOB_LAST_SUCCESS, JOB_MISSED, JOB_PAUSED,
+    JOB_PAUSED_OCCURRENCES, JOB_RUNS, LEADER, ONCE_DURATION, ONCE_REQUESTS, RETRIES, TERMS,
+    common_labels, timestamp,
 };
 
 /// Bounds the number of series in an application that has a recipe for each of its customers.
@@ -70,6 +71,12 @@ impl Recipes {
                     gauge!(JOB_LAST_SUCCESS, labels.clone()).set(timestamp(*time));
                 }
                 gauge!(JOB_DEADLINE, labels).set(deadline.map_or(0.0, timestamp));
+            }
+            RecipeEvent::JobPause { is_paused, skipped } => {
+                if is_named {
+                    gauge!(JOB_PAUSED, labels.clone()).set(f64::from(*is_paused));
+                }
+                counter!(JOB_PAUSED_OCCURRENCES, labels).increment(*skipped);
             }
             RecipeEvent::OnceRun { outcome, took } => {
                 self.init(ONCE_REQUESTS, &labels, &ONCE_OUTCOMES);

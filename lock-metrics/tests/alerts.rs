@@ -255,6 +255,24 @@ async fn job_that_never_succeeded_is_overdue_until_it_does() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn pause_ends_the_alert_for_a_job_that_fails_or_hangs() {
+    let failing = ["LockJobFails", "LockJobOverdue"];
+    for (takes, failures, ever) in
+        [(SECOND, u32::MAX, &failing[..]), (100 * MINUTE, 0, &failing[1..])]
+    {
+        let service = Service::new(2);
+        service.serve(takes, failures);
+        let job = Job::builder(&LockClient::new(service.store.clone()), "report").build().unwrap();
+        tokio::spawn(after(25 * MINUTE, async move { job.pause("repairs", None).await.unwrap() }));
+        let series = service.scrape().await;
+        assert!(last(&series, &["lock_job_paused{"]) >= 1.0);
+        let skipped = last(&series, &["lock_job_paused_occurrences_total"]);
+        assert_eq!(skipped >= 3.0, failures > 0, "{skipped}");
+        assert_alerts(&series, ever, &[]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn job_that_hangs_is_overdue() {
     let service = Service::new(2);
     service.serve(100 * MINUTE, 0);

@@ -21,7 +21,7 @@ use lock_core::{LockClient, Result};
 use lock_harness::{Port, Process, Signal};
 use lock_memory::{Fault, Faults, MemoryProvider, Verb};
 use lock_metrics::MetricsObserver;
-use lock_recipes::{Election, Job, Once};
+use lock_recipes::{Election, Job, Once, Schedule};
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use serde_json::Value;
 
@@ -75,7 +75,8 @@ fn every_rule_evaluates_and_every_panel_has_data() {
 /// Returns a dashboard query with its variables substituted.
 fn expand_query(target: &Value) -> String {
     let query = target["expr"].as_str().unwrap().replace("$__rate_interval", "10s");
-    query.replace("$provider", ".*").replace("$client", ".*").replace("$class", ".*")
+    let variables = ["$service", "$provider", "$client", "$class"];
+    variables.into_iter().fold(query, |query, variable| query.replace(variable, ".*"))
 }
 
 /// Serves the metrics over HTTP and returns the port.
@@ -146,6 +147,15 @@ async fn run_recipes(locks: LockClient) -> Result<()> {
         tokio::time::sleep(Duration::from_millis(200)).await;
         Result::<()>::Ok(())
     };
+    let served = Job::builder(&locks, "sweep").build()?;
+    let operator = served.clone();
+    tokio::spawn(async move {
+        served.serve(Schedule::every(PHASE / 5), async |_| Result::Ok(())).await
+    });
+    tokio::spawn(async move {
+        tokio::time::sleep(PHASE / 2).await;
+        operator.pause("maintenance", Some(SystemTime::now() + PHASE / 2)).await
+    });
     let candidate = Election::new(&locks, "outbox").candidate("first")?;
     let lead = candidate.run(async |_| {
         tokio::spawn(locks.lock("outbox").standby().wait_forever().acquire());
