@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::{ArgAction, Args, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
 
+use crate::control::{PauseArgs, RequestArgs};
 use crate::cron::CronArgs;
 pub(crate) use crate::duration::{positive_time, time, timeout};
 use crate::run_args::{LeadArgs, RunArgs};
@@ -86,6 +87,22 @@ pub(crate) enum Command {
     Cron(CronArgs),
     /// Show a job's last and next run. Exits with 1 if it has no record or fails a check.
     Status(StatusArgs),
+    /// Show a job's last 20 attempts.
+    History(KeyArgs),
+    /// Stop a job's replicas from starting runs. A run in progress goes on.
+    Pause(PauseArgs),
+    /// End a job's pause, without catching up on it. Exits with 1 if it was not paused.
+    Resume(KeyArgs),
+    /// Have one of a job's replicas run it now, and wait for the result.
+    ///
+    /// This works while the job is paused. Exits with 1 if the run fails, and with 69 if no replica
+    /// takes up the request.
+    Trigger(RequestArgs),
+    /// Have one of a job's replicas attempt the failed occurrence again, and wait for the result.
+    ///
+    /// This works while the job is paused. Exits with 1 if the attempt fails or nothing has failed,
+    /// and with 69 if no replica takes up the request.
+    Retry(RequestArgs),
     /// Clear a job's history and pending retry. Occurrences that have succeeded stay done.
     Reset(ResetArgs),
     /// Acquire a lock and keep it until `release`, or until its TTL runs out.

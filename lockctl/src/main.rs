@@ -5,6 +5,7 @@ mod bench;
 mod calendar;
 #[cfg(feature = "conformance")]
 mod conformance;
+mod control;
 mod cron;
 mod doctor;
 mod duration;
@@ -37,6 +38,7 @@ use std::time::Duration;
 
 use args::{Cli, Command};
 use clap::Parser as _;
+use control::Request;
 use end::{Failure, Result};
 use leasehold::LockClient;
 use store::Store;
@@ -108,6 +110,11 @@ async fn dispatch(cli: Cli) -> Result<u8> {
         Command::Lead(args) => run::lead(&select()?, &args).await,
         Command::Cron(args) => cron::cron(&select()?, &args, json).await,
         Command::Status(args) => status::status(&select()?, &args, json).await,
+        Command::History(args) => status::history(&select()?, &args.key, json).await,
+        Command::Pause(args) => control::pause(&select()?, &args, json).await,
+        Command::Resume(args) => control::resume(&select()?, &args.key, json).await,
+        Command::Trigger(args) => control::request(&select()?, &args, Request::Run, json).await,
+        Command::Retry(args) => control::request(&select()?, &args, Request::Retry, json).await,
         Command::Reset(args) => status::reset(&select()?, &args, json).await,
         Command::Acquire(args) => lock::acquire(&select()?, &args, json).await,
         Command::Renew(args) => lock::renew(&cli.store, &args, json).await,

@@ -1,4 +1,4 @@
-//! Showing and resetting a job's record.
+//! Showing and resetting a job's record and its history.
 
 use std::fmt::Write as _;
 use std::time::{Duration, SystemTime};
@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use crate::args::{positive_time, time};
 use crate::end::{Failure, Result};
 use crate::store::Store;
-use crate::{drain, say};
+use crate::{drain, say, table, text};
 
 #[derive(Args, Debug)]
 pub(crate) struct StatusArgs {
@@ -26,7 +26,7 @@ pub(crate) struct StatusArgs {
     /// attempt is running and the next time has not come yet.
     #[arg(long, value_parser = time, value_name = "TIME")]
     max_overdue: Option<Duration>,
-    /// Exit with 1 unless the job has succeeded within this time, such as `26h`.
+    /// Exit with 1 unless the job has succeeded within this time, such as `26h`, or is paused.
     #[arg(long, value_parser = positive_time, value_name = "TIME")]
     max_age: Option<Duration>,
 }
@@ -73,6 +73,35 @@ pub(crate) async fn status(store: &Store, args: &StatusArgs, json: bool) -> Resu
     problem.map_or(Ok(0), |problem| Err(Failure::new(1, problem)))
 }
 
+/// `lockctl history`
+pub(crate) async fn history(store: &Store, key: &str, json: bool) -> Result<u8> {
+    let locks = store.connect_existing().await?;
+    let status = job(&locks, key)?.status().await?;
+    let status = status.ok_or_else(|| Failure::new(1, no_record(store, key)))?;
+    let runs = status.running.iter().chain(&status.history);
+    if json {
+        runs.for_each(|run| say::json(&run_to_json(run)));
+        return Ok(0);
+    }
+    let row = |run: &RunRecord| {
+        let took =
+            run.ended.unwrap_or(status.now).duration_since(run.started.unwrap_or(status.now));
+        let cells = [
+            run.started.map(|time| local(time, &TimeZone::system())),
+            run.started.and(took.ok()).map(say::brief),
+            Some(run.outcome.map_or("running", RunOutcome::name).to_owned()),
+            run.occurrence.clone(),
+            Some(run.attempt.to_string()),
+            run.runner.clone(),
+            run.error.clone(),
+        ];
+        cells.map(|cell| text::escape(&cell.unwrap_or_else(|| "-".into()))).to_vec()
+    };
+    let headings = ["STARTED", "TOOK", "OUTCOME", "OCCURRENCE", "ATTEMPT", "REPLICA", "ERROR"];
+    table::print(&headings, &runs.map(row).collect::<Vec<_>>());
+    Ok(0)
+}
+
 /// `lockctl reset`
 pub(crate) async fn reset(store: &Store, args: &ResetArgs, json: bool) -> Result<u8> {
     let (locks, key) = (store.connect_existing().await?, &args.key);
@@ -104,12 +133,12 @@ pub(crate) async fn reset(store: &Store, args: &ResetArgs, json: bool) -> Result
     Ok(0)
 }
 
-fn job(locks: &LockClient, key: &str) -> Result<Job> {
+pub(crate) fn job(locks: &LockClient, key: &str) -> Result<Job> {
     locks.require([Capability::Values])?;
     Ok(Job::builder(locks, key).build()?)
 }
 
-fn no_record(store: &Store, key: &str) -> String {
+pub(crate) fn no_record(store: &Store, key: &str) -> String {
     format!("no job `{key}` is recorded in {store}")
 }
 
@@ -123,7 +152,7 @@ fn check(status: &JobStatus, args: &StatusArgs) -> Option<String> {
             return Some(format!("is overdue by {}", say::brief(late)));
         }
     }
-    let limit = args.max_age?;
+    let limit = args.max_age.filter(|_| status.pause.is_none())?;
     let Some(ended) = status.last_success.as_ref().and_then(|run| run.ended) else {
         return Some("has no recorded success".into());
     };
@@ -144,10 +173,17 @@ impl Findings {
             (None, Some(pause)) => format!("not before {}", when(status.now + pause)),
             (None, None) => "not scheduled by `lockctl cron`".to_owned(),
         };
-        let JobStatus { succeeded, failed, missed, .. } = status;
-        let counts = format!("{succeeded} succeeded, {failed} failed, {missed} missed");
+        let JobStatus { succeeded, failed, missed, paused, .. } = status;
+        let mut counts = format!("{succeeded} succeeded, {failed} failed, {missed} missed");
+        if *paused > 0 {
+            let _ = write!(counts, ", {paused} paused");
+        }
+        let pause = status.pause.as_ref();
         let rows = [
             ("schedule", status.schedule.clone()),
+            ("paused since", pause.map(|pause| when(pause.since))),
+            ("paused until", pause.map(|pause| pause.until.map_or_else(|| "resumed".into(), when))),
+            ("reason", pause.map(|pause| pause.reason.clone()).filter(|text| !text.is_empty())),
             ("running", status.running.as_ref().map(run)),
             ("lock held by", holder.filter(|_| status.running.is_none())),
             ("last run", Some(status.last.as_ref().map_or_else(|| "none".into(), run))),
@@ -181,11 +217,17 @@ impl Findings {
             "succeeded": served.map(|status| status.succeeded),
             "failed": served.map(|status| status.failed),
             "missed": served.map(|status| status.missed),
+            "paused": served.map(|status| status.paused),
+            "pause": status.and_then(|status| status.pause.as_ref()).map(|pause| json!({
+                "reason": pause.reason,
+                "since": utc(pause.since),
+                "until": pause.until.and_then(utc),
+            })),
         })
     }
 }
 
-fn run_to_json(run: &RunRecord) -> Value {
+pub(crate) fn run_to_json(run: &RunRecord) -> Value {
     json!({
         "occurrence": run.occurrence,
         "attempt": run.attempt,
@@ -197,7 +239,7 @@ fn run_to_json(run: &RunRecord) -> Value {
     })
 }
 
-fn describe(run: &RunRecord, now: SystemTime) -> String {
+pub(crate) fn describe(run: &RunRecord, now: SystemTime) -> String {
     let mut text = run.outcome.map_or("started", RunOutcome::name).to_owned();
     if let Some(time) = run.ended.or(run.started) {
         let _ = write!(text, " {}", when(time, now));
@@ -218,7 +260,7 @@ fn describe(run: &RunRecord, now: SystemTime) -> String {
 }
 
 /// Formats a time in the reader's zone, and relative to `now`.
-fn when(time: SystemTime, now: SystemTime) -> String {
+pub(crate) fn when(time: SystemTime, now: SystemTime) -> String {
     let local = local(time, &TimeZone::system());
     match time.duration_since(now) {
         Ok(left) => format!("{local} (in {})", say::brief(left)),

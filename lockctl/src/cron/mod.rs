@@ -45,6 +45,9 @@ pub(crate) struct CronArgs {
     /// Catches the rest of an expression that the shell has split.
     #[arg(hide = true)]
     unquoted: Vec<String>,
+    /// A further expression for the same job. Can be repeated, and coinciding times run once.
+    #[arg(long, value_name = "SCHEDULE")]
+    also: Vec<String>,
     /// The schedule's time zone, such as `Europe/Berlin`. `TZ` has no effect. [default: UTC]
     #[arg(long, value_parser = calendar::zone, value_name = "ZONE")]
     timezone: Option<TimeZone>,
@@ -67,6 +70,9 @@ pub(crate) struct CronArgs {
     /// Stop the command if it runs for longer than this. That counts as a failed attempt.
     #[arg(long, value_parser = positive_time, value_name = "TIME")]
     at_most: Option<Duration>,
+    /// Do not look for `lockctl trigger` and `lockctl retry`, which saves a read every 5 seconds.
+    #[arg(long)]
+    ignore_requests: bool,
     /// Print the next five scheduled times and exit, without connecting.
     #[arg(long)]
     dry_run: bool,
@@ -166,10 +172,23 @@ impl CronArgs {
                 "the schedule must be a single argument; put it in quotes, as in '30 2 * * *'",
             ));
         }
-        if let Some(interval) = self.schedule.trim().strip_prefix("@every") {
-            if self.timezone.is_some() {
-                return Err(Failure::usage("`@every` ignores time zones; omit `--timezone`"));
-            }
+        let is_interval = |text: &String| text.trim().starts_with("@every");
+        let uses_zone = !is_interval(&self.schedule) || !self.also.iter().all(is_interval);
+        if !uses_zone && self.timezone.is_some() {
+            return Err(Failure::usage("`@every` ignores time zones; omit `--timezone`"));
+        }
+        let mut schedule = self.parse(&self.schedule)?;
+        for text in &self.also {
+            schedule = schedule.or(self.parse(text)?);
+        }
+        if uses_zone && self.timezone.is_none() {
+            calendar::warn_unless_host_is_utc();
+        }
+        Ok(schedule)
+    }
+
+    fn parse(&self, text: &str) -> Result<Schedule> {
+        if let Some(interval) = text.trim().strip_prefix("@every") {
             if matches!(Period::parse(interval), Ok(Period::Fixed { is_average: true, .. })) {
                 return Err(Failure::usage(
                     "months and years vary in length; use `@monthly`, `@yearly` or an expression",
@@ -180,23 +199,20 @@ impl CronArgs {
             });
             return Ok(Schedule::every(interval?));
         }
-        if self.schedule.contains("TZ=") {
+        if text.contains("TZ=") {
             return Err(Failure::usage(
                 "pass the time zone with `--timezone`, not in the schedule",
             ));
         }
         let zone = self.timezone.as_ref().and_then(TimeZone::iana_name);
-        let schedule = Schedule::cron(&self.schedule, zone.unwrap_or("UTC"))?;
-        if let ["*", minute, _, _, _, _] = self.schedule.split_whitespace().collect::<Vec<_>>()[..]
+        let schedule = Schedule::cron(text, zone.unwrap_or("UTC"))?;
+        if let ["*", minute, _, _, _, _] = text.split_whitespace().collect::<Vec<_>>()[..]
             && minute != "*"
         {
             say::warn(
                 "the first of six fields is the second, so the command runs up to 60 times in each \
                  matching minute; remove the first field, or write `0-59` if that is intended",
             );
-        }
-        if zone.is_none() {
-            calendar::warn_unless_host_is_utc();
         }
         Ok(schedule)
     }
@@ -218,6 +234,9 @@ impl CronArgs {
             });
         if let Some(time) = self.start_within {
             job = job.start_within(time).remember(REMEMBER.max(time + time / 8));
+        }
+        if !self.ignore_requests {
+            job = job.accept_requests();
         }
         if let Some(ttl) = self.lock.ttl {
             job = job.ttl(ttl);

@@ -20,7 +20,8 @@ pub(super) struct Attempt {
 impl Attempt {
     pub(super) fn start(run: &JobRun, limit: u32) -> Self {
         let (key, occurrence, number) = (run.lease().key(), run.occurrence(), run.attempt());
-        let name = format!("`{key}` for {occurrence}, attempt {number} of {limit}");
+        let limit = if run.is_requested() { "on request".into() } else { format!("of {limit}") };
+        let name = format!("`{key}` for {occurrence}, attempt {number} {limit}");
         say::remark_later(&format!("{name}: started"));
         Self { name: Some(name), began: Instant::now() }
     }
@@ -60,6 +61,13 @@ impl Observer for Reporter {
         let message = match recipe {
             RecipeEvent::JobMissed { count: 1 } => "missed 1 occurrence".into(),
             RecipeEvent::JobMissed { count } => format!("missed {count} occurrences"),
+            RecipeEvent::JobPause { skipped: count @ 1.., .. } => {
+                let noun = if *count == 1 { "occurrence" } else { "occurrences" };
+                let key = event.key();
+                return say::remark_later(&format!(
+                    "`{key}`: skipped {count} {noun} because of a pause"
+                ));
+            }
             // The client has logged the loss already.
             RecipeEvent::Retrying(error) if error.is_lost() => return,
             RecipeEvent::Retrying(error) => format!("{error:#}; will keep trying"),

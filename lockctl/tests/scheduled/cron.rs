@@ -190,6 +190,10 @@ fn dry_run_prints_the_next_times_without_connecting() {
     let output = site.lockctl("cron k @daily --dry-run -- no-such-program", 0);
     assert_contains(&output, "`no-such-program` was not found");
     assert_contains(&site.lockctl("cron k '* */15 * * * *' --dry-run -- true", 0), "60 times");
+    assert_contains(&site.lockctl("cron k '0 0 12 ? * 2-6' --dry-run -- true", 0), "Quartz");
+    let output = site.lockctl("cron k '0 6 * * *' --also '0 6,18 * * *' --dry-run -- true", 0);
+    let count = |time| output.matches(time).count();
+    assert_eq!(count(" 06:00:00 UTC").min(count(" 18:00:00 UTC")), 2, "{output}");
     assert!(!site.path("locks.db").exists());
 }
 

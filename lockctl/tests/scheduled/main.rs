@@ -1,4 +1,4 @@
-//! Scheduled jobs: `run --once-per`, `cron`, `status` and `reset`.
+//! Scheduled jobs: `run --once-per`, `cron`, and the subcommands that show and control them.
 //!
 //! `LOCK_TEST_LOCKCTL` selects another binary. The calendar is tested on fixed instants in
 //! `src/calendar.rs`, and the rules for retries and catch-up in `lock-recipes`.
@@ -6,6 +6,7 @@
 #![cfg(all(target_os = "linux", feature = "redis", feature = "sqlite"))]
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test fails by panicking")]
 
+mod control;
 mod cron;
 #[allow(dead_code, reason = "these tests need no terminal")]
 #[path = "../supervision/host.rs"]

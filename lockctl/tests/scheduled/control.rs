@@ -1,0 +1,89 @@
+//! `lockctl pause`, `resume`, `trigger`, `retry` and `history`.
+
+use std::fs;
+
+use lock_harness::redis;
+use serde_json::json;
+
+use crate::{Site, assert_contains};
+
+/// This is the runbook in the manual.
+#[test]
+fn failed_job_is_paused_retried_and_resumed() {
+    let server = redis::Server::start();
+    let site = Site::at(server.url());
+    let cron =
+        "cron k '@every 2s' --attempts 1 -c 'echo $LOCK_HELD_OCCURRENCE >> runs; test -e repaired'";
+    let _replicas = [(); 3].map(|()| site.spawn(cron));
+    site.wait_for_status(|status| status["failed"].as_u64() > Some(0));
+    site.lockctl("status k --max-overdue 0s", 1);
+
+    site.lockctl("pause k --reason 'disk full' --for 1h", 0);
+    let status = site.wait_for_status(|status| status["paused"].as_u64() > Some(0));
+    assert_eq!(
+        (&status["pause"]["reason"], &status["paused_for_s"]),
+        (&json!("disk full"), &json!(null))
+    );
+    assert_contains(&site.lockctl("status k --max-overdue 0s --max-age 1s", 0), "disk full");
+    let before = site.lines("runs", 1);
+    assert_contains(&site.lockctl("retry k", 1), "did not succeed: exit code 1");
+    fs::write(site.path("repaired"), "").unwrap();
+    let retried = site.json("retry k");
+    assert_eq!((&retried["outcome"], &retried["attempt"]), (&json!("succeeded"), &json!(3)));
+    assert_contains(&site.lockctl("retry k", 1), "no failed occurrence");
+    assert_contains(&site.lockctl("trigger k", 0), "succeeded");
+    let runs = site.lines("runs", 1);
+    let [first, second, third] = &runs[before.len()..] else { panic!("{runs:?}") };
+    assert!(
+        [Some(first), Some(second)] == [before.last(); 2] && third.starts_with("run-"),
+        "{runs:?}"
+    );
+
+    let history = site.lockctl("history k", 0);
+    let outcomes = history.lines().skip(1).take(4).map(|line| line.contains("succeeded"));
+    assert_eq!(outcomes.collect::<Vec<_>>(), [true, true, false, false], "{history}");
+    site.lockctl("resume k", 0);
+    site.lockctl("resume k", 1);
+    site.lines("runs", runs.len() + 1);
+}
+
+#[test]
+fn request_fails_if_no_replica_listens() {
+    let site = Site::new();
+    let _replica = site.spawn("cron k @yearly --ignore-requests -- true");
+    site.wait_for_status(|status| status["next"].is_string());
+    assert_contains(&site.lockctl("trigger k", 69), "was withdrawn");
+}
+
+#[test]
+fn mistyped_key_or_time_changes_nothing() {
+    let site = Site::new();
+    site.lockctl("run k --occurrence 1 -- true", 0);
+    for subcommand in ["pause", "resume", "trigger", "retry", "history"] {
+        site.lockctl(&format!("{subcommand} other"), 1);
+    }
+    assert_contains(&site.lockctl("pause k", 1), "not served by `lockctl cron`");
+    assert_contains(&site.lockctl("pause k --until tomorrow", 64), "with an offset");
+}
+
+#[test]
+fn job_runs_with_one_warning_under_an_acl_that_denies_its_pauses() {
+    let server = redis::Server::start();
+    server.command("ACL SETUSER default resetkeys ~*{k}* ~*{k/done/*");
+    let site = Site::at(server.url());
+    let mut replica = site.spawn("cron k '@every 1s' -c 'echo >> runs'");
+    site.lines("runs", 3);
+    replica.wait_for("`k/control`");
+    assert_eq!(replica.output().matches("warning").count(), 1, "{}", replica.output());
+    site.lockctl("pause k", 77);
+}
+
+#[test]
+fn replica_says_that_it_has_restored_the_record() {
+    let server = redis::Server::start();
+    let site = Site::at(server.url());
+    let mut replica = site.spawn("cron k '@every 1s' -- true");
+    replica.wait_for("succeeded");
+    server.command("FLUSHALL");
+    replica.wait_for("has restored them");
+}
