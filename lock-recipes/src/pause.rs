@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use lock_core::{Error, ErrorKind, Result};
 
 use crate::job::Job;
-use crate::record::{MAX_TEXT, RECORD_TTL, Record, unix_millis};
+use crate::record::{MAX_TEXT, RECORD_TTL, Record, millis, unix_millis};
 use crate::stored::truncated;
 
 /// How long to wait for the job's lock in order to notify the replicas. Anything that holds it for
@@ -38,8 +38,8 @@ impl Job {
     ///
     /// # Errors
     ///
-    /// Fails with [`ErrorKind::Invalid`] if `until` is not in the future, or with any error from
-    /// the store. If the store was unavailable, the job may or may not be paused.
+    /// Fails with [`ErrorKind::Invalid`] if `until` is not within the next year, or with any error
+    /// from the store. If the store was unavailable, the job may or may not be paused.
     ///
     /// # Examples
     ///
@@ -56,6 +56,10 @@ impl Job {
         self.change_control(|control, now| {
             if until.is_some_and(|until| until <= now) {
                 let message = "the end of the pause has passed; choose a later time, or none";
+                return Err(Error::new(ErrorKind::Invalid, message));
+            }
+            if until.is_some_and(|until| until - now > millis(RECORD_TTL)) {
+                let message = "a pause is kept for at most 365 days; choose an earlier end";
                 return Err(Error::new(ErrorKind::Invalid, message));
             }
             control.start_pause(reason, until, now);

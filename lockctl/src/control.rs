@@ -57,7 +57,7 @@ pub(crate) async fn pause(store: &Store, args: &PauseArgs, json: bool) -> Result
     let until = match args.length {
         Some(length) => {
             let end = now.checked_add(length).filter(|end| status::utc(*end).is_some());
-            Some(end.ok_or_else(|| Failure::usage("`--for` is too long; omit it instead"))?)
+            Some(end.ok_or_else(|| Failure::usage("`--for` is too long; the limit is 365 days"))?)
         }
         None => args.until,
     };

@@ -69,9 +69,9 @@ fn mistyped_key_or_time_changes_nothing() {
 #[test]
 fn job_runs_with_one_warning_under_an_acl_that_denies_its_pauses() {
     let server = redis::Server::start();
-    server.command("ACL SETUSER default resetkeys ~*{k}* ~*{k/done/*");
+    server.command("ACL SETUSER default resetkeys ~k ~*{k} ~k/done/*");
     let site = Site::at(server.url());
-    let mut replica = site.spawn("cron k '@every 1s' -c 'echo >> runs'");
+    let mut replica = site.spawn("cron k '@every 1s' -c 'echo ran >> runs'");
     site.lines("runs", 3);
     replica.wait_for("`k/control`");
     assert_eq!(replica.output().matches("warning").count(), 1, "{}", replica.output());

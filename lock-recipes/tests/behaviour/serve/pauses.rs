@@ -70,7 +70,9 @@ async fn pause_holds_back_a_retry_until_it_ends() {
     world.job().pause("", Some(date(HOUR + 20 * MINUTE))).await.unwrap();
     world.until(HOUR + 30 * MINUTE).await;
     assert_eq!(world.starts(), [(1, HOUR), (1, HOUR + 20 * MINUTE)]);
-    assert!(world.job().pause("", Some(date(HOUR))).await.unwrap_err().is_invalid());
+    for until in [HOUR, 400 * DAY] {
+        assert!(world.job().pause("", Some(date(until))).await.unwrap_err().is_invalid());
+    }
 }
 
 #[tokio::test(start_paused = true)]
