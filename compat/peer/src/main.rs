@@ -6,6 +6,7 @@
 //! | `write-markers PREFIX`, `check-markers PREFIX` | leaves or verifies the recipe markers |
 //! | `write-values PREFIX`, `check-values PREFIX` | leaves or verifies the fenced values |
 //! | `write-job PREFIX`, `check-job PREFIX` | leaves or verifies the record of a served job |
+//! | `write-control PREFIX`, `check-control PREFIX` | leaves or verifies a job that was paused and retried |
 //! | `turns NAME DIR SECONDS PAUSE_MS` | competes for locks and prints its number of turns |
 //! | `contend NAME DIR MODE START_MS SECONDS` | loops as a `reader` or `writer`, and prints its turns and longest wait in ms |
 //! | `jobs NAME DIR START_MS COUNT` | competes for occurrences and prints those that it ran |
@@ -15,6 +16,8 @@
 //! | `status JOB` | prints the counters of a served job |
 
 mod contend;
+#[cfg(feature = "control")]
+mod job_control;
 #[cfg(feature = "serve")]
 mod job_record;
 #[cfg(feature = "lock-recipes")]
@@ -130,6 +133,10 @@ async fn run(args: &[&str]) -> Result {
         ["write-job", prefix] => job_record::write(&provider, prefix).await,
         #[cfg(feature = "serve")]
         ["check-job", prefix] => job_record::check(&provider, prefix).await,
+        #[cfg(feature = "control")]
+        ["write-control", prefix] => job_control::write(&provider, prefix).await,
+        #[cfg(feature = "control")]
+        ["check-control", prefix] => job_control::check(&provider, prefix).await,
         #[cfg(feature = "serve")]
         ["status", job] => serve::print_status(&LockClient::new(provider), job).await,
         _ => Err(format!("unknown command {command:?}; see `compat/peer/src/main.rs`").into()),

@@ -12,7 +12,8 @@ use crate::store::{Kind, Store};
 use crate::versions::{Version, repository};
 
 const USAGE: &str = "set FIXTURE to a format and a commit, such as `redis 698a3dd`; the formats \
-                     are redis, postgres, mysql, mysql-queue, sqlite, recipes, job and lockctl";
+                     are redis, postgres, mysql, mysql-queue, sqlite, recipes, job, job-control \
+                     and lockctl";
 
 #[test]
 #[ignore = "writes a fixture into the source tree; see the README"]
@@ -26,6 +27,7 @@ fn record_fixture() {
         "sqlite" => (Kind::Sqlite, "write-locks"),
         "recipes" => (Kind::Redis, "write-markers"),
         "job" => (Kind::Redis, "write-job"),
+        "job-control" => (Kind::Redis, "write-control"),
         "lockctl" => return token_files(&Version::of_commit(commit)),
         _ => panic!("{USAGE}"),
     };

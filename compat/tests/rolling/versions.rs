@@ -13,8 +13,11 @@ use std::process::Command;
 use std::sync::OnceLock;
 
 /// The features of `peer` other than its optional crates, each with a file that provides its API.
-const FEATURES: [(&str, &str); 2] =
-    [("serve", "lock-recipes/src/serve.rs"), ("values", "lock-core/src/backend/values.rs")];
+const FEATURES: [(&str, &str); 3] = [
+    ("control", "lock-recipes/src/control.rs"),
+    ("serve", "lock-recipes/src/serve.rs"),
+    ("values", "lock-core/src/backend/values.rs"),
+];
 
 /// The binaries of one version.
 pub(crate) struct Version {

@@ -95,7 +95,7 @@ pub(crate) fn survive(kind: Kind, seed: u64) {
     let firsts = JOBS.map(|job| Status::read(&store, job).unwrap().first());
 
     let (mut rng, began, mut injected) = (Rng::with_seed(seed), Instant::now(), BTreeMap::new());
-    let mut round = Vec::new();
+    let (mut round, mut down) = (Vec::new(), Duration::ZERO);
     while began.elapsed() < LENGTH || injected.len() < FAULTS.len() {
         if round.is_empty() {
             round = FAULTS.to_vec();
@@ -103,7 +103,7 @@ pub(crate) fn survive(kind: Kind, seed: u64) {
         }
         let fault = round.pop().unwrap();
         *injected.entry(fault).or_insert(0) += 1;
-        inject(fault, &mut service, &mut store, &mut rng);
+        down += inject(fault, &mut service, &mut store, &mut rng);
         sleep(Duration::from_millis(rng.u64(..6 * PERIOD)));
     }
     for job in JOBS {
@@ -113,8 +113,13 @@ pub(crate) fn survive(kind: Kind, seed: u64) {
 
     println!("{}, seed {seed}: {injected:?}", kind.package());
     for (job, first) in JOBS.into_iter().zip(firsts) {
-        let counts = check(&service.journal(), job, first, &Status::read(&store, job).unwrap());
-        println!("{}, {job}: {counts}", kind.package());
+        let status = Status::read(&store, job).unwrap();
+        let counts = check(&service.journal(), job, first, &status);
+        let down = usize::try_from(down.as_millis() / u128::from(PERIOD)).unwrap();
+        println!("{}, {job}: {counts}; down for {down}", kind.package());
+        // The TTL after each kill and the runs that are slow on purpose cost about a third.
+        let up = (status.next - first).saturating_sub(down);
+        assert!(status.missed <= down + up * 2 / 3, "{job} recovers too slowly: {counts}");
     }
 }
 
@@ -124,11 +129,13 @@ fn replenish(service: &mut Service, store: &Store) {
     }
 }
 
-fn inject(fault: Fault, service: &mut Service, store: &mut Store, rng: &mut Rng) {
+/// Returns for how long the store or all replicas were down.
+fn inject(fault: Fault, service: &mut Service, store: &mut Store, rng: &mut Rng) -> Duration {
     // Up to twice the TTL of the jobs' locks.
     let length = Duration::from_millis(rng.u64(PERIOD..8 * PERIOD));
     let job = JOBS[rng.usize(..JOBS.len())];
     service.note(&format!("- - fault {fault:?} {job} {length:?}"));
+    let mut down_since = None;
     match fault {
         Fault::RollingRestart => {
             for name in service.names() {
@@ -139,6 +146,7 @@ fn inject(fault: Fault, service: &mut Service, store: &mut Store, rng: &mut Rng)
         }
         Fault::Downtime => {
             service.wait_for(job, "start", 1);
+            down_since = Some(Instant::now());
             service.stop_all();
             // Long enough that even `CatchUp::All` has to miss occurrences.
             sleep(length + Duration::from_millis(12 * PERIOD));
@@ -149,10 +157,12 @@ fn inject(fault: Fault, service: &mut Service, store: &mut Store, rng: &mut Rng)
         }
         Fault::CrashAt(word) | Fault::FreezeAt(word) => {
             service.wait_for(job, word, 1);
+            down_since = Some(Instant::now());
             outage(store, matches!(fault, Fault::CrashAt(_)), length);
         }
     }
     replenish(service, store);
+    down_since.map_or(Duration::ZERO, |since| since.elapsed())
 }
 
 fn outage(store: &mut Store, crashes: bool, length: Duration) {
