@@ -200,7 +200,7 @@ impl Job {
                     Err(error) if !error.is_unsupported() => {}
                     _ => {
                         call.unfinished_at =
-                            call.unfinished_at.filter(|at| self.is_forgotten(*at)).or(Some(asked))
+                            call.unfinished_at.filter(|at| self.is_forgotten(*at)).or(Some(asked));
                     }
                 }
                 continue;
