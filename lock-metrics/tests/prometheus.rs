@@ -150,7 +150,7 @@ async fn run_recipes(locks: LockClient) -> Result<()> {
     let served = Job::builder(&locks, "sweep").build()?;
     let operator = served.clone();
     tokio::spawn(async move {
-        served.serve(Schedule::every(PHASE / 5), async |_| Result::Ok(())).await
+        served.serve(Schedule::every(PHASE / 5), async |_| Result::<()>::Ok(())).await
     });
     tokio::spawn(async move {
         tokio::time::sleep(PHASE / 2).await;

@@ -42,6 +42,21 @@ impl Plan {
         self.update_next(record);
     }
 
+    /// Returns an occurrence that was overdue when this schedule was new, and is not one of its own.
+    fn owed_by_another(&self, record: &Record, began: Millis) -> Option<Millis> {
+        let due = record.next.filter(|next| *next <= began && self.position(record).is_none())?;
+        (self.at_or_before(due) != Some(due)).then_some(due)
+    }
+
+    /// Returns how long to wait before joining, because a replica of the old schedule may be about
+    /// to run what it owes.
+    pub(super) fn until_join(&self, record: &Record, began: Millis, now: Millis) -> Duration {
+        let active = self.owed_by_another(record, began).map(|due| due.max(record.written));
+        let wait = active.map(|time| time.saturating_add(ABSENCE).saturating_sub(now));
+        // A longer wait would come from a clock that is ahead.
+        Duration::from_millis(wait.filter(|wait| *wait <= 2 * ABSENCE).unwrap_or(0))
+    }
+
     /// Registers a replica that `began` to serve a job that already has a schedule.
     ///
     /// A schedule reaches into the past only as far as the job was behind. A new one does so only
@@ -59,11 +74,8 @@ impl Plan {
             let behind =
                 record.behind.filter(|behind| behind.noticed.saturating_add(STARTUP) > began);
             just_before(behind.map(|behind| behind.since).or(overdue)).min(began).max(known)
-        } else if let Some(due) = overdue.filter(|due| self.at_or_before(*due) != Some(*due)) {
-            // Otherwise a replica of the old schedule is probably about to run it.
-            if due.max(record.written).saturating_add(ABSENCE) < began {
-                counts = self.abandon(record, control, due, began);
-            }
+        } else if let Some(due) = self.owed_by_another(record, began) {
+            counts = self.abandon(record, control, due, began);
             began
         } else {
             just_before(overdue)

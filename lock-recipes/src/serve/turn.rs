@@ -75,6 +75,10 @@ impl Server<'_> {
         }
         self.read_control().await?;
         let now = self.now(&view).shared;
+        let wait = self.began(&view).map(|began| self.plan.until_join(&view.record, began, now));
+        if let Some(wait) = wait.filter(|wait| !wait.is_zero()) {
+            return Ok(Prepared::Wait(wait));
+        }
         Plan::note_if_behind(&mut view.record, now);
         if self.must_write(&view) {
             self.restore_and_register(lease, &mut view).await?;

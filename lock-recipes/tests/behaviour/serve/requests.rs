@@ -151,9 +151,9 @@ async fn request_that_nobody_waits_for_expires_and_none_survives_a_reset() {
         sleep(MINUTE).await;
         drop(world.job().request_run().await.unwrap());
         if is_reset {
-            world.job().reset().await.unwrap()
+            world.job().reset().await.unwrap();
         } else {
-            sleep(10 * MINUTE).await
+            sleep(10 * MINUTE).await;
         }
         let _late = succeeding_at(&world, 1, 1);
         sleep(MINUTE).await;

@@ -61,6 +61,19 @@ async fn new_schedule_counts_what_the_old_one_owed_instead_of_running_in_the_pas
     assert_eq!(world.counts().await, [0, 0, 3]);
 }
 
+/// Covers J5.
+#[tokio::test(start_paused = true)]
+async fn occurrence_that_falls_between_the_old_schedule_and_the_new_is_counted() {
+    let world = World::new();
+    let old = serve(&world, Schedule::every(HOUR));
+    world.until(59 * MINUTE).await;
+    old.stop().await;
+    world.until(HOUR + 2 * SECOND).await;
+    let _new = serve(&world, Schedule::every(90 * MINUTE));
+    world.until(HOUR + 35 * MINUTE).await;
+    assert_eq!(world.counts().await, [1, 0, 1]);
+}
+
 /// Returns six schedules that are each due once an hour, at 5, 15, … and 55 minutes past.
 #[cfg(feature = "cron")]
 fn six() -> [Schedule; 6] {
