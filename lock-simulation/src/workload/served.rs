@@ -57,11 +57,14 @@ impl App {
         let observe = async {
             loop {
                 self.sleep(700).await;
+                // The store's clock may show only whole seconds.
+                let was_due = millis(world.now()).saturating_sub(1_000) / period;
                 let Ok(Some(status)) = job.status().await else { continue };
                 let due = millis(world.now()) / period;
                 let counted = status.succeeded + status.failed + status.missed + status.paused;
                 world.history().occurrences = Some((due, counted));
-                let is_up_to_date = status.next > Some(status.now)
+                let is_up_to_date = was_due == due
+                    && status.next > Some(status.now)
                     && status.running.is_none()
                     && status.retry_at.is_none();
                 if counted >= due || has_halved && is_up_to_date || world.now() >= end {
