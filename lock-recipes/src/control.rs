@@ -57,7 +57,7 @@ impl Pause {
 /// A request for one attempt.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Request {
-    /// Larger than that of every earlier request, and usually the same as `at`.
+    /// Larger than the id of every earlier request, and usually the same as `at`.
     pub(crate) id: u64,
     pub(crate) at: Millis,
     pub(crate) occurrence: String,

@@ -98,7 +98,8 @@ impl Once {
     /// # Cancel safety
     ///
     /// **Dropping the future drops unfinished work, and the next call runs it again.** Work that
-    /// has already succeeded is still recorded. Web frameworks drop a handler when its client
+    /// has already succeeded is still recorded, but the lock is released without waiting for that,
+    /// so a concurrent call may repeat it. Web frameworks drop a handler when its client
     /// disconnects, so use [`Responses`] there, which runs the work in a separate task.
     pub async fn run<T, E, W, F>(&self, key: impl AsRef<str>, work: W) -> Result<Run<T>, E>
     where

@@ -35,7 +35,7 @@ impl Job {
     ///
     /// One of the replicas that [accept requests](crate::JobBuilder::accept_requests) makes one
     /// attempt, after any run in progress and even if the job is paused. The schedule is not
-    /// affected, but a success ends the job's being [overdue](crate::JobStatus::overdue).
+    /// affected, but after a success the job is no longer [overdue](crate::JobStatus::overdue).
     ///
     /// # Errors
     ///
