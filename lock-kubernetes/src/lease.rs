@@ -1,4 +1,7 @@
 //! The Lease object: our record in an annotation, and its holder mirrored in `spec` for client-go.
+//!
+//! Only the first holder is mirrored, and client-go reads nothing else. A `holderIdentity` that
+//! this crate did not write counts as a foreign holder.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -2,6 +2,10 @@
 //!
 //! Requests that hang must not starve the others, so each shard has its own slots, and a single key
 //! or the retries of failed requests can use only part of them.
+//!
+//! A request whose share is used up waits in a separate queue, where it delays no other. A queued
+//! request has not been sent, so it needs no undo. It keeps waiting as long as the store responds
+//! to the requests ahead of it, and only the time without a response counts towards its timeout.
 
 mod shard;
 

@@ -9,6 +9,14 @@
 //! | request | a command sent to one node |
 //! | vote | what a node's response means for the operation |
 //! | outcome | the quorum's decision on the operation |
+//!
+//! Grants by a minority are released before contention is reported, and unconfirmed releases are
+//! retried for one TTL. A release whose response was lost may still arrive, so that node gets no
+//! further attempts or renewals for the claim.
+//!
+//! The node timeout only lets the other nodes decide without a slow one. If they do not form a
+//! majority, the client keeps waiting for it. The retry of an overdue renewal collects a majority
+//! of its own.
 
 mod count;
 mod message;

@@ -1,4 +1,11 @@
 //! Lock operations and the Lua scripts that implement them.
+//!
+//! * A key's last fencing token is kept for an hour after the lease, which covers a clock that is
+//!   set back by less than that. Quorum nodes keep it for a day. A flag stored with it says whether
+//!   the key has waiters, which saves reading the queue. All modes share that queue.
+//! * A lock's value starts with the owner token and the byte `0x1F`, which distinguishes it from
+//!   other libraries' values. A string without an expiry counts as held, because redis-py creates
+//!   such locks by default.
 
 pub(crate) mod batch;
 mod bound_claim;

@@ -1,4 +1,13 @@
 //! The queue of waiters that is stored in a key's record (guarantee M3).
+//!
+//! Every attempt, release and revocation first drops the places that have expired. It then grants
+//! the key to the waiters at the head that fit, as an ordinary lease that lasts for one
+//! confirmation window. Nobody passes a queued waiter. Each grant that lapses halves the window,
+//! and drops all places of that process.
+//!
+//! A record cannot tell that a process has died, so places expire. Old ones would otherwise make
+//! single attempts on an idle key fail. The queue is emptied when the store's clock restarts.
+//! Joining it is itself a compare-and-swap race, so a distant client occasionally misses a round.
 
 use std::time::Duration;
 

@@ -4,6 +4,19 @@
 //! share a request and a slot, the store confirms the ordinary cases, and every other operation is
 //! sent again individually. They differ only in how they meet: renewals are due at known times and
 //! come from the renewal queue, while the others are gathered by the [`Coalescer`] as they arrive.
+//!
+//! Acquisitions and releases have these further rules:
+//!
+//! * A batch has at most 32 members. Larger ones would make the client and the store take turns
+//!   instead of working in parallel.
+//! * Batches count by their operations against the provider's limit, or a burst would queue in the
+//!   network and time out there. Four full batches always fit, and renewals are exempt.
+//! * A request in flight holds the next batch back for at most a millisecond, so a distant store
+//!   still gets concurrent requests. A batch keeps growing while it waits for a slot.
+//! * Only the first attempt of an exclusive acquisition is batched, and the first release of a lock
+//!   that this attempt was granted. Retries go alone so that one bad key cannot fail a batch twice,
+//!   and waiters go alone so that no hand-over takes a second round trip.
+//! * A lease is renewed until the batch with its release is actually sent.
 
 mod coalescer;
 mod member;
