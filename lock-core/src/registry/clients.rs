@@ -101,6 +101,35 @@ impl Clients {
     pub fn iter(&self) -> impl Iterator<Item = (&str, &LockClient)> {
         self.clients.iter().map(|(name, client)| (name.as_str(), client))
     }
+
+    /// Waits for every client to finish its background work, like [`LockClient::drain`].
+    ///
+    /// Await this before the process exits, and wrap it in a timeout. The clients work in parallel,
+    /// so a store that is down does not delay the releases on the others.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. The background work continues.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use lock_core as leasehold;
+    /// use leasehold::registry::Clients;
+    /// use std::time::Duration;
+    ///
+    /// async fn shut_down(clients: &Clients) {
+    ///     if tokio::time::timeout(Duration::from_secs(5), clients.drain()).await.is_err() {
+    ///         eprintln!("some keys stay locked until their TTL expires");
+    ///     }
+    /// }
+    /// ```
+    pub async fn drain(&self) {
+        // Draining only waits, so doing it in turn takes no longer than the slowest client.
+        for client in self.clients.values() {
+            client.drain().await;
+        }
+    }
 }
 
 /// Builds the error for a configuration with these providers but no default.

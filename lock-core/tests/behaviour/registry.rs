@@ -7,7 +7,7 @@ use std::time::Duration;
 use lock_core::backend::{Claim, ProviderFactory, ProviderInfo, ProviderUrl, Ttl};
 use lock_core::registry::{LocksConfig, ProviderConfig, ProviderRegistry};
 use lock_core::{Capability, ClientBuilder, Lock, LockClient, LockKey, LockProvider};
-use lock_memory::MemoryProvider;
+use lock_memory::{Fault, Faults, MemoryProvider, Verb};
 
 fn registry() -> ProviderRegistry {
     ProviderRegistry::new().register(lock_memory::factory()).unwrap()
@@ -243,6 +243,37 @@ async fn each_configured_client_can_be_customized() {
     let impossible = |_: &str, builder: ClientBuilder| builder.ttl(Duration::ZERO);
     let error = registry().connect_all_with(&file(), impossible).await.unwrap_err();
     assert!(error.to_string().contains("the provider named `jobs` cannot be used"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn drain_waits_for_the_releases_of_every_client() {
+    let (faults, names) = (Faults::new(), ["a", "b", "c"]);
+    let registry = ProviderRegistry::new().register(Faulty(faults.clone())).unwrap();
+    let vars = names.map(|name| (format!("LOCK_{name}_URL"), "faulty://"));
+    let clients = registry.connect_all(&LocksConfig::from_vars(vars).unwrap()).await.unwrap();
+    for name in names {
+        let locks = clients.get(name).unwrap();
+        let guard = locks.lock("k").acquire().await.unwrap();
+        faults.next(Verb::Release, 2, Fault::unavailable());
+        drop(guard);
+        clients.drain().await;
+        assert!(locks.inspect("k").await.unwrap().is_free(), "{name}");
+    }
+}
+
+/// Creates memory stores with these faults.
+#[derive(Debug)]
+struct Faulty(Faults);
+
+#[async_trait::async_trait]
+impl ProviderFactory for Faulty {
+    fn schemes(&self) -> &[&str] {
+        &["faulty"]
+    }
+
+    async fn connect(&self, _: &ProviderUrl) -> lock_core::Result<Arc<dyn LockProvider>> {
+        Ok(Arc::new(self.0.around(MemoryProvider::new())))
+    }
 }
 
 #[tokio::test]
