@@ -349,7 +349,7 @@ impl Drop for LockGuard {
     fn drop(&mut self) {
         // Release even a lost lock, because a stray request may have reacquired it.
         if self.armed {
-            self.lease.hold.release_in_background();
+            self.lease.hold.release_after_tasks();
         }
     }
 }

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
+use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use crate::clock::Moment;
 use crate::error::{Error, ErrorKind, Result};
-use crate::holding::Hold;
+use crate::holding::{Hold, HoldingTask};
 use crate::loss::{AtRisk, Loss};
 use crate::observe::HoldOutcome;
 use crate::value::{FencingToken, LockKey, Metadata, OwnerFingerprint, OwnerToken};
@@ -371,6 +372,48 @@ impl Lease {
     /// ```
     pub fn cancellation_token(&self) -> CancellationToken {
         self.hold.watch_for_loss()
+    }
+
+    /// Spawns a task that finishes under the lock even if the caller is dropped.
+    ///
+    /// Use it for a last step, such as recording that the work is done, which the next holder must
+    /// not overtake. If the guard or the future of [`run`](crate::Acquire::run) is dropped, the lock
+    /// stays held until the task ends, and any automatic renewal continues.
+    ///
+    /// An explicit release does not wait for the task, nor does `run` when it returns, so await the
+    /// handle. The task keeps running if the lock is lost.
+    ///
+    /// # Panics
+    ///
+    /// Panics if called outside a tokio runtime.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use lock_core::LockClient;
+    /// # use lock_memory::MemoryProvider;
+    /// # async fn send_invoice() {}
+    /// # async fn mark_as_sent() {}
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> lock_core::Result<()> {
+    /// # let locks = LockClient::new(MemoryProvider::new());
+    /// let billing = locks.lock("invoice/42").run(async |lease| {
+    ///     send_invoice().await;
+    ///     lease.spawn(mark_as_sent()).await
+    /// });
+    /// billing.await?.expect("the task does not panic");
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn spawn<F>(&self, task: F) -> JoinHandle<F::Output>
+    where
+        F: Future<Output: Send + 'static> + Send + 'static,
+    {
+        let holding = HoldingTask::new(&self.hold);
+        tokio::spawn(async move {
+            let _holding = holding;
+            task.await
+        })
     }
 }
 

@@ -102,7 +102,8 @@ impl Acquire {
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future drops the work and releases the lock in the background.
+    /// Dropping the future drops the work and releases the lock in the background, after any tasks
+    /// from [`Lease::spawn`] have ended.
     ///
     /// # Examples
     ///

@@ -9,6 +9,7 @@ mod release;
 mod renewal;
 mod renewal_queue;
 mod state;
+mod tasks;
 mod validity;
 mod watchdog;
 
@@ -16,3 +17,4 @@ pub(crate) use hold::Hold;
 pub(crate) use keep_alive::keep_alive;
 pub(crate) use renewal_queue::RenewalQueues;
 pub(crate) use state::HoldSettings;
+pub(crate) use tasks::HoldingTask;

@@ -85,6 +85,10 @@ pub(super) struct ColdState {
     pub(super) renews_alone: bool,
     /// Cancelled when the lock is lost. Created on first use.
     pub(super) cancellation: Option<CancellationToken>,
+    /// How many [tasks](super::tasks) postpone the release of a dropped guard.
+    pub(super) tasks: usize,
+    /// The guard has been dropped, so the last of those tasks releases the lock.
+    pub(super) is_release_postponed: bool,
 }
 
 /// A series of failed renewals.

@@ -156,3 +156,21 @@ async fn cancelled_work_is_dropped_after_the_grace_period() {
         drop(locks.lock("k").try_acquire().await.expect("released before `run` returned"));
     }
 }
+
+/// Covers G5.
+#[tokio::test(start_paused = true)]
+async fn dropped_run_keeps_its_lock_until_its_tasks_have_ended() {
+    let locks = LockClient::new(MemoryProvider::new());
+    let run = locks.lock("key").ttl(TTL).run(async |lease| {
+        lease.spawn(sleep(2 * TTL));
+        lease.spawn(async {
+            sleep(3 * TTL).await;
+            panic!("on purpose");
+        });
+        std::future::pending::<()>().await;
+    });
+    let began = Instant::now();
+    tokio::time::timeout(ms(100), run).await.unwrap_err();
+    locks.lock("key").wait_at_most(10 * TTL).acquire().await.unwrap().forget();
+    assert!((3 * TTL..3 * TTL + ms(100)).contains(&began.elapsed()), "{:?}", began.elapsed());
+}
