@@ -142,8 +142,8 @@ impl Job {
     /// # Cancel safety
     ///
     /// Dropping the future gives up waiting, or drops unfinished work, which another replica then
-    /// runs again. Work that has already succeeded is still recorded, but the lock is released
-    /// without waiting for that, so a replica that is waiting for it may repeat the work.
+    /// runs again. Work that has already succeeded is still recorded, and the lock is held until
+    /// then.
     pub async fn run<T, E, W, F>(&self, occurrence: Occurrence, work: W) -> Result<Run<T>, E>
     where
         W: FnOnce(Lease) -> F,

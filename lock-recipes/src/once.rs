@@ -98,9 +98,9 @@ impl Once {
     /// # Cancel safety
     ///
     /// **Dropping the future drops unfinished work, and the next call runs it again.** Work that
-    /// has already succeeded is still recorded, but the lock is released without waiting for that,
-    /// so a concurrent call may repeat it. Web frameworks drop a handler when its client
-    /// disconnects, so use [`Responses`] there, which runs the work in a separate task.
+    /// has already succeeded is still recorded, and the lock is held until then. Web frameworks
+    /// drop a handler when its client disconnects, so use [`Responses`] there, which runs the work
+    /// in a separate task.
     pub async fn run<T, E, W, F>(&self, key: impl AsRef<str>, work: W) -> Result<Run<T>, E>
     where
         W: FnOnce(Lease) -> F,

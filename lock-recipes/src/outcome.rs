@@ -78,7 +78,7 @@ pub(crate) struct Success<T>(Option<Recording<T>>);
 struct Recording<T> {
     finished: Finished<T>,
     lease: Lease,
-    /// Writes the marker. As a task, it continues even if the caller goes away.
+    /// Writes the marker. As a task, it continues under the lock if the caller goes away.
     task: Option<JoinHandle<Result<()>>>,
 }
 
@@ -100,7 +100,7 @@ impl<T> Success<T> {
         write: Option<impl Future<Output = Result<()>> + Send + 'static>,
     ) {
         let finished = Finished { output, recorded: Ok(()), held: lease.check(Duration::ZERO) };
-        let task = write.map(tokio::spawn);
+        let task = write.map(|write| lease.spawn(write));
         self.0.insert(Recording { finished, lease, task }).wait().await;
     }
 

@@ -56,3 +56,21 @@ async fn run_that_panics_keeps_the_next_at_a_distance() {
     sleep(MINUTE / 2).await;
     assert_eq!(job.run_now(never).await.unwrap(), Run::Skipped(Skipped::TooSoon));
 }
+
+/// Covers J1.
+#[tokio::test(start_paused = true)]
+async fn call_that_is_dropped_while_it_records_a_success_is_not_repeated() {
+    let (store, faults) = (MemoryProvider::new(), Faults::new());
+    let job = |locks| Job::builder(&locks, "job").build().unwrap();
+    let dropped = job(LockClient::new(faults.around(store.clone())));
+    let dropped = tokio::spawn(work(dropped, "1", MINUTE));
+    sleep(MINUTE / 2).await;
+    let waiting = tokio::spawn(work(job(LockClient::new(store)), "1", MINUTE));
+
+    faults.always(Verb::TryAcquire, Fault::unavailable()); // holds up the marker
+    sleep(MINUTE).await;
+    dropped.abort();
+    sleep(MINUTE / 4).await;
+    faults.clear();
+    assert_eq!(waiting.await.unwrap().unwrap(), Run::Skipped(Skipped::DoneAlready));
+}
