@@ -137,7 +137,14 @@ impl Acquisition {
                 return Ok(hold);
             }
             next = match self.waiter.as_ref().and_then(Waiter::take_grant) {
-                Some(received) => Next::Accept(received),
+                Some(received) => match self.accept(received, self.now()) {
+                    Ok(hold) => return Ok(hold),
+                    // The key is ours in the store, but an attempt must not overrun the wait.
+                    Err(_too_late) => {
+                        self.check_may_retry(false)?;
+                        Next::Attempt { last: false }
+                    }
+                },
                 None => {
                     self.check_may_retry(last)?;
                     if self.observed.held && !held_before {
