@@ -43,6 +43,8 @@ pub(crate) struct Coordinator {
     holders: Mutex<BTreeMap<usize, Busy>>,
     /// The longest TTL that a renewal has asked for, in milliseconds.
     longest_renewal: AtomicU64,
+    /// How often the owner has asked for a release.
+    releases: AtomicUsize,
     /// The number of running listeners.
     listeners: AtomicUsize,
     /// Notified whenever a listener processes a response or exits.
@@ -112,13 +114,14 @@ impl Drop for OrphanGuard {
 impl Coordinator {
     pub(crate) fn new(members: Arc<Members>, claim: Claim) -> Arc<Self> {
         let campaign = Mutex::new(members.campaign(&claim));
-        let (holders, longest_renewal, listeners, progress, user) = Default::default();
+        let (holders, longest_renewal, releases, listeners, progress, user) = Default::default();
         Arc::new(Self {
             members,
             claim,
             campaign,
             holders,
             longest_renewal,
+            releases,
             listeners,
             progress,
             user,
@@ -193,6 +196,10 @@ impl Coordinator {
         self.longest_renewal.fetch_max(ttl.as_millis(), Ordering::Relaxed);
     }
 
+    pub(crate) fn record_release(&self) {
+        self.releases.fetch_add(1, Ordering::Relaxed);
+    }
+
     /// Retries unconfirmed releases with exponential backoff for up to one TTL, by which time the
     /// lease has expired.
     async fn release_again(self: &Arc<Self>, mut responses: Replies) {
@@ -252,6 +259,11 @@ impl Coordinator {
     pub(crate) fn send(self: &Arc<Self>, request: Request) -> Pending<(Request, Reply)> {
         let late = match request.command {
             Command::Renew(ttl) => late_renewal_timeout(ttl),
+            // On a slow link, every retry would otherwise fail as the first try did, and together
+            // they would hold up the releases of other owners.
+            Command::Release if self.releases.load(Ordering::Relaxed) > 1 => {
+                Silence::LONGEST_RESPONSE
+            }
             _ => LATE_RESPONSE_TIMEOUT,
         };
         self.send_within(request, late)

@@ -187,6 +187,7 @@ impl Lock for QuorumLock {
     }
 
     async fn release(&self) -> Result<Release> {
+        self.coordinator.record_release();
         match self.start(Operation::Release).await? {
             Outcome::Accepted(_) => Ok(Release::Released),
             Outcome::Rejected(_) | Outcome::Split(_) | Outcome::Undone => Ok(Release::NotHeld),
