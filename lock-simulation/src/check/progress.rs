@@ -70,13 +70,22 @@ fn slowdown(facts: Facts<'_>, process: usize, period: &Period) -> Duration {
 /// Returns how often a renewal may have to start again, because others write the same record.
 fn races(facts: Facts<'_>, hold: &Hold, period: &Period) -> u32 {
     let Store::Register(setup) = facts.setup.store else { return 1 };
+    // An undo is retried for a minute after its call.
+    let recently = period.start().saturating_sub(60 * SECOND)..=*period.end();
     let is_rival = |call: &&Call| {
         matches!(call.kind, CallKind::Use | CallKind::UseAndLeave | CallKind::Recipe)
             && call.keys.contains(&hold.key)
-            // An undo is retried for a minute after its call.
-            && meet(&call.period(), &(period.start().saturating_sub(60 * SECOND)..=*period.end()))
+            && meet(&call.period(), &recently)
     };
-    match facts.history.calls.iter().filter(is_rival).count() {
+    // A recipe that has lost its lock starts again as a new owner, while the old one is undone.
+    let is_former = |other: &&Hold| {
+        other.key == hold.key
+            && other.loss.is_some()
+            && other.received < hold.received
+            && recently.contains(&other.ended)
+    };
+    let former = facts.history.holds.iter().filter(is_former).count();
+    match facts.history.calls.iter().filter(is_rival).count() + former {
         1 => 1,
         _ if setup.exclusive => 2,
         _ if hold.mode == Mode::Exclusive => 3,
