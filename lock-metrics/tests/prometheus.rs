@@ -169,10 +169,11 @@ async fn run_recipes(locks: LockClient) -> Result<()> {
 
 fn start(directory: &std::path::Path, metrics: u16) -> Server {
     let rules = concat!(env!("CARGO_MANIFEST_DIR"), "/grafana/alerts.yaml");
+    let target = format!("{{ targets: ['127.0.0.1:{metrics}'], labels: {{ instance: web-1 }} }}");
     let config = format!(
         "global: {{ scrape_interval: 1s, evaluation_interval: 1s }}\n\
          rule_files: [{rules}]\n\
-         scrape_configs: [{{ job_name: locks, static_configs: [{{ targets: ['127.0.0.1:{metrics}'] }}] }}]\n"
+         scrape_configs: [{{ job_name: billing, static_configs: [{target}] }}]\n"
     );
     std::fs::write(directory.join("prometheus.yml"), config).unwrap();
     let port = Port::reserve();
@@ -214,88 +215,115 @@ fn escaped(query: &str) -> String {
     })
 }
 
+/// The width and height of a panel in the picture.
+const PANEL: (f64, f64) = (480.0, 180.0);
+
+/// One colour for each line of a panel.
+const COLOURS: [&str; 9] = [
+    "#1f5fbf", "#e67700", "#2b8a3e", "#d62728", "#7b3fc4", "#8c564b", "#d6409f", "#0c99a8",
+    "#222222",
+];
+
+/// A line's legend, and its values by seconds since the start of the plot.
+type Series = (String, Vec<(f64, f64)>);
+
 /// Plots the panels as an SVG, with one line per series as in Grafana.
 fn draw(server: &Server, panels: &[Value], began: SystemTime) -> String {
-    const COLOURS: [&str; 6] = ["#4c78a8", "#f58518", "#54a24b", "#e45756", "#72b7b2", "#b279a2"];
-    const SIZE: (f64, f64) = (440.0, 180.0);
-    let since = |time: SystemTime| time.duration_since(SystemTime::UNIX_EPOCH).unwrap().as_secs();
-    let (start, end) = (since(began), since(SystemTime::now()));
+    let start = began.duration_since(SystemTime::UNIX_EPOCH).unwrap().as_secs();
+    let (width, height) = (2.0 * PANEL.0, panels.len().div_ceil(2) as f64 * PANEL.1);
     let mut text = format!(
-        "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {} {}\" font-family=\"sans-serif\" font-size=\"11\">\n\
-         <rect width=\"100%\" height=\"100%\" fill=\"white\"/>\n",
-        2.0 * SIZE.0,
-        panels.len().div_ceil(2) as f64 * SIZE.1
+        "<svg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 {width} {height}' \
+         font-family='sans-serif' font-size='11'>\n\
+         <rect width='100%' height='100%' fill='white'/>\n"
     );
     for (number, panel) in panels.iter().enumerate() {
-        let (left, top) =
-            (SIZE.0 * (number % 2) as f64 + 10.0, SIZE.1 * (number / 2) as f64 + 10.0);
-        let mut series = Vec::new();
-        for target in panel["targets"].as_array().unwrap() {
-            let query = escaped(&expand_query(target));
-            let path = format!("/api/v1/query_range?query={query}&start={start}&end={end}&step=1");
-            for one in server.get(&path)["result"].as_array().unwrap() {
-                let mut name = target["legendFormat"].as_str().unwrap().to_owned();
-                for (label, value) in one["metric"].as_object().unwrap() {
-                    name = name.replace(&format!("{{{{{label}}}}}"), value.as_str().unwrap());
-                }
-                name = name.replace(" {{class}}", "");
-                let points: Vec<(f64, f64)> = one["values"]
-                    .as_array()
-                    .unwrap()
-                    .iter()
-                    .map(|point| {
-                        (
-                            point[0].as_f64().unwrap() - start as f64,
-                            point[1].as_str().unwrap().parse().unwrap(),
-                        )
-                    })
-                    .filter(|(_, value): &(f64, f64)| value.is_finite())
-                    .collect();
-                series.push((name, points));
-            }
-        }
-        let all = series.iter().flat_map(|(_, points)| points.iter().map(|point| point.1));
-        let max = all.fold(1e-9, f64::max);
-        writeln!(
-            text,
-            "<text x=\"{left}\" y=\"{}\" font-weight=\"bold\">{}</text>",
-            top + 10.0,
-            panel["title"].as_str().unwrap()
-        )
-        .unwrap();
-        let (width, height) = (SIZE.0 - 180.0, SIZE.1 - 50.0);
-        let bottom = top + 22.0 + height;
-        writeln!(
-            text,
-            "<path d=\"M{left} {}V{bottom}H{}\" stroke=\"#999\" fill=\"none\"/>",
-            top + 22.0,
-            left + width
-        )
-        .unwrap();
-        writeln!(
-            text,
-            "<text x=\"{}\" y=\"{}\" fill=\"#666\">{max:.3}</text>",
-            left + 3.0,
-            top + 30.0
-        )
-        .unwrap();
-        for (index, (name, points)) in series.iter().enumerate() {
-            let colour = COLOURS[index % COLOURS.len()];
-            let line = points.iter().fold(String::new(), |mut line, (at, value)| {
-                let (x, y) =
-                    (left + at / (end - start) as f64 * width, bottom - value / max * height * 0.9);
-                write!(line, "{x:.0},{y:.1} ").unwrap();
-                line
-            });
-            writeln!(text, "<polyline points=\"{line}\" stroke=\"{colour}\" fill=\"none\" stroke-width=\"1.5\"/>").unwrap();
-            let y = top + 30.0 + 13.0 * index as f64;
-            writeln!(
-                text,
-                "<text x=\"{}\" y=\"{y}\" fill=\"{colour}\">{name}</text>",
-                left + width + 8.0
-            )
-            .unwrap();
-        }
+        let (left, top) = (PANEL.0 * (number % 2) as f64, PANEL.1 * (number / 2) as f64);
+        let plot = draw_panel(panel, &read_series(server, panel, start));
+        writeln!(text, "<g transform='translate({left} {top})'>\n{plot}</g>").unwrap();
     }
     text + "</svg>\n"
+}
+
+/// Returns the series of a panel during both phases, from the Unix time `start` on.
+fn read_series(server: &Server, panel: &Value, start: u64) -> Vec<Series> {
+    let end = start + 2 * PHASE.as_secs();
+    let mut series = Vec::new();
+    for target in panel["targets"].as_array().unwrap() {
+        let query = escaped(&expand_query(target));
+        let path = format!("/api/v1/query_range?query={query}&start={start}&end={end}&step=1");
+        for one in server.get(&path)["result"].as_array().unwrap() {
+            let mut name = target["legendFormat"].as_str().unwrap().to_owned();
+            for (label, value) in one["metric"].as_object().unwrap() {
+                name = name.replace(&format!("{{{{{label}}}}}"), value.as_str().unwrap());
+            }
+            let points = one["values"].as_array().unwrap().iter().map(|point| {
+                let value: f64 = point[1].as_str().unwrap().parse().unwrap();
+                (point[0].as_f64().unwrap() - start as f64, value)
+            });
+            let points = points.filter(|(_, value)| value.is_finite()).collect();
+            series.push((name.replace(" {{class}}", ""), points));
+        }
+    }
+    series
+}
+
+/// Draws a panel's title, axes, lines and legend.
+fn draw_panel(panel: &Value, series: &[Series]) -> String {
+    let (left, right, top, bottom) = (62.0, 280.0, 36.0, 150.0);
+    let title = panel["title"].as_str().unwrap();
+    assert!(series.len() <= COLOURS.len(), "{title} has more lines than there are colours");
+    let values = || series.iter().flat_map(|(_, points)| points.iter().map(|point| point.1));
+    let min = -round_up(-values().fold(0.0, f64::min));
+    let max = round_up(values().fold(1e-3, f64::max));
+    let seconds = 2.0 * PHASE.as_secs_f64();
+    let x = |at: f64| left + at / seconds * (right - left);
+    let y = |value: f64| bottom - (value - min) / (max - min) * (bottom - top);
+
+    let mut lines = vec![format!("<text x='10' y='22' font-weight='bold'>{title}</text>")];
+    let label = |x: f64, y: f64, anchor: &str, text: String| {
+        format!("<text x='{x}' y='{y:.0}' text-anchor='{anchor}' fill='#666'>{text}</text>")
+    };
+    let unit = panel["fieldConfig"]["defaults"]["unit"].as_str().unwrap();
+    for value in [0.0, max].into_iter().chain((min < 0.0).then_some(min)) {
+        lines.push(format!("<path d='M{left} {:.0}H{right}' stroke='#ddd'/>", y(value)));
+        lines.push(label(left - 6.0, y(value) + 4.0, "end", with_unit(value, unit)));
+    }
+    for at in [0.0, seconds / 2.0, seconds] {
+        lines.push(format!("<path d='M{} {top}V{}' stroke='#ddd'/>", x(at), bottom + 4.0));
+        lines.push(label(x(at), bottom + 16.0, "middle", format!("0:{at:02}")));
+    }
+    for (index, ((name, points), colour)) in series.iter().zip(COLOURS).enumerate() {
+        // A series that is absent for a while leaves a gap.
+        for part in points.chunk_by(|before, after| after.0 - before.0 <= 1.0) {
+            let part = part.iter().map(|&(at, value)| format!("{:.0},{:.1}", x(at), y(value)));
+            let part = part.collect::<Vec<_>>().join(" ");
+            lines.push(format!(
+                "<polyline points='{part}' stroke='{colour}' fill='none' stroke-width='1.5'/>"
+            ));
+        }
+        // Equal lines hide each other, so the legend has the last value of each.
+        let last = points.last().map_or_else(String::new, |point| with_unit(point.1, unit));
+        let (x, y) = (right + 12.0, top + 8.0 + 13.0 * index as f64);
+        lines.push(format!("<text x='{x}' y='{y}' fill='{colour}'>{name} ({last})</text>"));
+    }
+    lines.join("\n") + "\n"
+}
+
+/// Formats a value in one of Grafana's units.
+fn with_unit(value: f64, unit: &str) -> String {
+    match unit {
+        "s" if value > 0.0 && value < 1.0 => format!("{:.0} ms", value * 1e3),
+        "s" => format!("{value:.0} s"),
+        "ops" => format!("{value:.1}/s"),
+        _ => format!("{value:.0}"),
+    }
+}
+
+/// Rounds up to one significant digit, for the end of an axis.
+fn round_up(value: f64) -> f64 {
+    if value <= 0.0 {
+        return 0.0;
+    }
+    let magnitude = 10_f64.powf(value.log10().floor());
+    (value / magnitude).ceil() * magnitude
 }
