@@ -1,5 +1,6 @@
 //! Leader election.
 
+use std::fmt::Display;
 use std::future::Future;
 use std::ops::Deref;
 use std::sync::{Arc, Mutex};
@@ -16,6 +17,7 @@ use tokio::sync::watch;
 use crate::denials::Denials;
 use crate::leadership::{Leadership, View};
 use crate::markers::check_ttl;
+use crate::work::Work;
 
 /// The maximum delay before a candidate campaigns again after an error.
 const MAX_PAUSE: Duration = Duration::from_secs(1);
@@ -32,32 +34,26 @@ const SMALLEST: FencingToken = match FencingToken::new(1) {
 /// ```
 /// use std::time::Duration;
 ///
-/// use lock_core::LockClient;
-/// use lock_memory::MemoryProvider;
-/// use lock_recipes::Election;
+/// use leasehold::recipes::Election;
+/// use leasehold::{CancellationToken, Capability, LockClient};
 ///
-/// # #[tokio::main(flavor = "current_thread", start_paused = true)]
-/// # async fn main() -> lock_core::Result<()> {
-/// let locks = LockClient::new(MemoryProvider::new());
-/// let candidate = Election::new(&locks, "scheduler").candidate("host-3")?; // at startup
-///
-/// let stop = candidate.stop_token();
-/// # let shutdown = stop.clone();
-/// # tokio::spawn(async move { tokio::time::sleep(Duration::from_secs(60)).await; shutdown.cancel() });
-/// // On a shutdown signal, the service calls `stop.cancel()`.
-/// candidate
-///     .run(async |term| {
-///         while !term.is_over() {
-///             // … one round of work …
-///             tokio::select! {
-///                 () = tokio::time::sleep(Duration::from_secs(1)) => {}
-///                 () = term.over() => {}
+/// async fn relay(locks: &LockClient, shutdown: CancellationToken) -> std::io::Result<()> {
+///     locks.require([Capability::CrossProcess])?;
+///     let candidate = Election::new(locks, "outbox").cancelled_by(shutdown).candidate("host-3")?;
+///     candidate
+///         .lead(async |term| {
+///             while !term.is_over() {
+///                 send_batch().await?;
+///                 tokio::select! {
+///                     () = tokio::time::sleep(Duration::from_secs(1)) => {}
+///                     () = term.over() => {}
+///                 }
 ///             }
-///         }
-///     })
-///     .await?;
-/// # Ok(())
-/// # }
+///             Ok(())
+///         })
+///         .await
+/// }
+/// # async fn send_batch() -> std::io::Result<()> { Ok(()) }
 /// ```
 #[derive(Clone, Debug)]
 #[must_use = "builders do nothing until `candidate` is called"]
@@ -98,6 +94,7 @@ impl Election {
 
     /// Stops the candidate when the application's token is cancelled. Cancelling the candidate's own
     /// [`stop_token`](Candidate::stop_token) does not affect this token.
+    #[doc(alias = "shutdown")]
     pub fn cancelled_by(mut self, token: CancellationToken) -> Self {
         self.shutdown = Some(token);
         self
@@ -144,11 +141,11 @@ impl Election {
 /// For a readiness check and a status page:
 ///
 /// ```
-/// # use lock_core::LockClient;
-/// # use lock_memory::MemoryProvider;
+/// # use leasehold::LockClient;
+/// # use leasehold::memory::MemoryProvider;
 /// use std::time::Duration;
 ///
-/// use lock_recipes::{Candidate, Election};
+/// use leasehold::recipes::{Candidate, Election};
 ///
 /// fn is_ready(candidate: &Candidate) -> bool {
 ///     candidate.unknown_for() < Duration::from_secs(30)
@@ -164,7 +161,7 @@ impl Election {
 /// # let locks = LockClient::new(MemoryProvider::new());
 /// # let candidate = Election::new(&locks, "scheduler").candidate("host-3")?;
 /// # assert!(is_ready(&candidate) && status(&candidate).ends_with("not known"));
-/// # Ok::<(), lock_core::Error>(())
+/// # Ok::<(), leasehold::Error>(())
 /// ```
 #[derive(Clone, Debug)]
 pub struct Candidate {
@@ -181,39 +178,95 @@ impl Candidate {
     ///
     /// | event | effect |
     /// |---|---|
-    /// | the work returns | the leader steps down, and this returns `Some` with the output |
-    /// | the candidate is [stopped](Self::stop_token) | the work gets its grace period, and the leader steps down; returns `Some` if the work finished in time |
+    /// | the work returns | the leader steps down, and this returns the work's result |
+    /// | the candidate is [stopped](Self::stop_token) | the work gets its grace period, and the leader steps down; returns `Ok` unless the work failed |
     /// | the lease is lost | the work is dropped at its next await point, before another candidate can lead, and this one campaigns again |
     /// | the store is unavailable | the candidate keeps trying |
+    ///
+    /// The closure may own its data and change it from one term to the next. The future does not
+    /// borrow the candidate, so it can be spawned. See [Closures](crate#closures) if the compiler
+    /// rejects yours.
     ///
     /// **A paused leader does not notice that its term is over.** Send the [term](Term::number)
     /// with every write, and have the resource reject smaller ones.
     ///
     /// # Errors
     ///
-    /// Fails if retrying would not help. A rejected login is retried for five minutes, unless it was
-    /// the first request of this call.
+    /// Returns the work's error, or an error from the store if retrying would not help. A rejected
+    /// login is retried for five minutes, unless it was the first request of this call. After an
+    /// error, **this replica is no longer a candidate** until you call this method again.
     ///
-    /// # Examples
-    ///
-    /// The closure is called once per term, so it must clone anything that its future takes
-    /// ownership of:
-    ///
-    /// ```
-    /// use std::sync::Arc;
-    ///
-    /// async fn lead(candidate: lock_recipes::Candidate, state: Arc<String>) -> lock_core::Result<()> {
-    ///     let work = move |term: lock_recipes::Term| {
-    ///         let state = Arc::clone(&state);
-    ///         async move { println!("{state} in term {}", term.number()) }
-    ///     };
-    ///     candidate.run(work).await.map(drop)
-    /// }
-    /// ```
+    /// Errors are also logged, in case nobody awaits the task. If the work fails after its lease
+    /// was lost, the error is only logged and the candidate campaigns again.
     ///
     /// # Cancel safety
     ///
     /// Dropping the future drops the work and steps down in the background.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use leasehold::recipes::Candidate;
+    /// use tokio::task::JoinHandle;
+    ///
+    /// fn start(candidate: &Candidate, mut outbox: Outbox) -> JoinHandle<std::io::Result<()>> {
+    ///     tokio::spawn(candidate.lead(async move |term| {
+    ///         while !term.is_over() {
+    ///             outbox.send_batch(term.number()).await?;
+    ///         }
+    ///         Ok(())
+    ///     }))
+    /// }
+    /// # struct Outbox;
+    /// # impl Outbox {
+    /// #     async fn send_batch<T>(&mut self, _token: T) -> std::io::Result<()> { Ok(()) }
+    /// # }
+    /// ```
+    pub fn lead<E, W>(&self, work: W) -> impl Future<Output = Result<(), E>> + use<E, W>
+    where
+        W: AsyncFnMut(Term) -> Result<(), E>,
+        E: From<Error> + Display,
+    {
+        let (candidate, work) = (self.clone(), Work::new(work));
+        async move {
+            let (name, work) = (&candidate.view.key, &work);
+            // This logs within the term, because `run` discards the output if the lease was lost.
+            let logged = |term| async move {
+                work.call(term).await.inspect_err(|error| {
+                    let error = format!("{error:#}");
+                    tracing::error!(%name, ?error, "the leader's work failed");
+                })
+            };
+            candidate.run(logged).await?.unwrap_or(Ok(()))
+        }
+    }
+
+    /// Like [`lead`](Self::lead), for work that produces a value or cannot fail.
+    ///
+    /// Returns `Some` with the work's output, or `None` if the candidate was stopped and the work
+    /// did not finish within its grace period.
+    ///
+    /// **Use `lead` if the work returns a `Result`.** Here, its error ends up inside the `Option`,
+    /// where `run(work).await?;` discards it without a warning.
+    ///
+    /// # Errors
+    ///
+    /// Fails if retrying would not help. A rejected login is retried for five minutes, unless it
+    /// was the first request of this call.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future drops the work and steps down in the background.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// async fn hold_office(candidate: &leasehold::recipes::Candidate) -> leasehold::Result<()> {
+    ///     // Other tasks ask `candidate.is_leader()`.
+    ///     candidate.run(async |term| term.over().await).await?;
+    ///     Ok(())
+    /// }
+    /// ```
     pub async fn run<T, W, F>(&self, mut work: W) -> Result<Option<T>>
     where
         W: FnMut(Term) -> F,
@@ -240,7 +293,11 @@ impl Candidate {
                 Err(error)
                     if denials.tolerates(&error, self.locks.clock().now())
                         || is_transient(&error) => {}
-                Err(error) => return Err(error),
+                Err(error) => {
+                    // The caller has probably spawned this call, and may never see the result.
+                    tracing::error!(name = %self.view.key, %error, "failed to campaign, giving up");
+                    return Err(error);
+                }
             }
             role.set(Role::Standby);
             let pause = MAX_PAUSE.mul_f64(fastrand::f64());
@@ -263,7 +320,7 @@ impl Candidate {
         self.view.leads()
     }
 
-    /// Returns a receiver for the current leader, which is updated while [`run`](Self::run) runs.
+    /// Returns a receiver for the current leader, which is updated while this candidate campaigns.
     pub fn watch_leader(&self) -> watch::Receiver<Leadership> {
         self.view.states.subscribe()
     }

@@ -1,4 +1,6 @@
 #![doc = include_str!("../README.md")]
+#![doc = ""]
+#![doc = include_str!("closures.md")]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod control;
@@ -18,6 +20,7 @@ mod serve;
 mod set;
 mod status;
 mod stored;
+mod work;
 
 pub use election::{Candidate, Election, Term};
 pub use job::{Job, JobBuilder};

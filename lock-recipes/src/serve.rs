@@ -26,6 +26,7 @@ use self::plan::{Now, Plan, Step};
 use crate::job::Job;
 use crate::record::{Entry, Millis, Record, millis, system_time, unix_millis};
 use crate::schedule::Schedule;
+use crate::work::Work;
 
 /// The longest time between two reads of the record, since any clock may be set in the meantime.
 /// It is also the shortest time between two reports of an error.
@@ -50,8 +51,9 @@ impl Job {
     /// **The work can run twice** if the replica crashes or loses the lock between finishing it and
     /// recording that. Make it idempotent, or allow only one attempt.
     ///
-    /// The work's output is discarded. Its error is logged, and stored for [`status`](Self::status)
-    /// where anyone who can read the store can see it.
+    /// The work's error is logged, and stored for [`status`](Self::status) where anyone who can
+    /// read the store can see it. Its output is discarded, so **`Ok(Err(_))` counts as a success**.
+    /// Flatten the result of a nested timeout or lock with `?`.
     ///
     /// # Errors
     ///
@@ -67,19 +69,19 @@ impl Job {
     ///
     /// # Examples
     ///
-    /// The work is called once per attempt, so it can borrow what it needs, but an `async move`
-    /// block must be given clones. Its error type has to be known, which is simplest if it ends in
-    /// a function call.
+    /// The work is called once per attempt, and can borrow what it needs. To move data into it,
+    /// change a captured variable or spawn the job, use [`serve_owned`](Self::serve_owned). The
+    /// work's error type has to be known, which is simplest if it ends in a function call.
     ///
     /// ```
     /// use std::time::Duration;
     ///
-    /// use lock_core::{CancellationToken, LockClient};
-    /// use lock_recipes::{Job, Schedule};
+    /// use leasehold::recipes::{Job, Schedule};
+    /// use leasehold::{CancellationToken, LockClient};
     ///
-    /// async fn clean_up(locks: &LockClient, shutdown: CancellationToken) -> lock_core::Result<()> {
+    /// async fn clean_up(locks: &LockClient, stop: CancellationToken) -> leasehold::Result<()> {
     ///     let grace = Duration::from_secs(20);
-    ///     let job = Job::builder(locks, "clean-up").cancelled_by(shutdown, grace).build()?;
+    ///     let job = Job::builder(locks, "clean-up").cancelled_by(stop, grace).build()?;
     ///     let hourly = Schedule::every(Duration::from_secs(60 * 60));
     ///     job.serve(hourly, async |run| {
     ///         println!("cleaning up for {}", run.occurrence());
@@ -115,6 +117,49 @@ impl Job {
             server.shutdown.clone().run_until_cancelled(server.idle(wait.min(MINUTE))).await;
         }
         Ok(())
+    }
+
+    /// Like [`serve`](Self::serve), but returns a future that owns a clone of the job, so that it
+    /// can be spawned.
+    ///
+    /// The closure may own its data and change it from one attempt to the next. See
+    /// [Closures](crate#closures) if the compiler rejects yours. The work must return `Ok(())`, so
+    /// a nested error cannot be mistaken for a success.
+    ///
+    /// # Errors
+    ///
+    /// As for [`serve`](Self::serve). The error is also logged, in case nobody awaits the task.
+    ///
+    /// # Cancel safety
+    ///
+    /// See [`serve`](Self::serve).
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use std::sync::Arc;
+    ///
+    /// use leasehold::recipes::{Job, Schedule};
+    /// use tokio::task::JoinHandle;
+    ///
+    /// fn start(job: &Job, nightly: Schedule, db: Arc<Db>) -> JoinHandle<leasehold::Result<()>> {
+    ///     tokio::spawn(job.serve_owned(nightly, async move |_run| db.clean_up().await))
+    /// }
+    /// # struct Db;
+    /// # impl Db { async fn clean_up(&self) -> std::io::Result<()> { Ok(()) } }
+    /// ```
+    #[doc(alias = "spawn")]
+    pub fn serve_owned<E, W>(
+        &self,
+        schedule: Schedule,
+        work: W,
+    ) -> impl Future<Output = Result<()>> + use<E, W>
+    where
+        W: AsyncFnMut(JobRun) -> Result<(), E>,
+        E: Display,
+    {
+        let (job, work) = (self.clone(), Work::new(work));
+        async move { job.serve(schedule, |run| work.call(run)).await }
     }
 }
 

@@ -7,9 +7,11 @@
     reason = "a test fails by panicking"
 )]
 
+mod closures;
 mod large_sets;
 mod regressions;
 mod responses;
 mod serve;
+mod shutdown;
 mod single_runs;
 mod virtual_time;
