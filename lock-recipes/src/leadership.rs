@@ -80,12 +80,12 @@ impl Leadership {
 /// ```
 /// use std::time::Duration;
 ///
-/// use lock_core::LockClient;
-/// use lock_memory::MemoryProvider;
-/// use lock_recipes::observe;
+/// use leasehold::LockClient;
+/// use leasehold::memory::MemoryProvider;
+/// use leasehold::recipes::observe;
 ///
 /// # #[tokio::main(flavor = "current_thread")]
-/// # async fn main() -> lock_core::Result<()> {
+/// # async fn main() -> leasehold::Result<()> {
 /// let locks = LockClient::new(MemoryProvider::new());
 /// let leader = locks.lock("scheduler").metadata("host-3").acquire().await?;
 ///

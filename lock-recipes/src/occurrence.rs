@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime};
 /// ```
 /// use std::time::{Duration, SystemTime};
 ///
-/// use lock_recipes::Occurrence;
+/// use leasehold::recipes::Occurrence;
 ///
 /// let three_o_clock = SystemTime::UNIX_EPOCH + Duration::from_secs(3 * 60 * 60);
 /// assert_eq!(Occurrence::at(three_o_clock).to_string(), "1970-01-01T03:00:00Z");
@@ -63,7 +63,7 @@ impl Occurrence {
     /// ```
     /// use std::time::Duration;
     ///
-    /// use lock_recipes::Occurrence;
+    /// use leasehold::recipes::Occurrence;
     ///
     /// let hour = Occurrence::every(Duration::from_secs(60 * 60));
     /// assert!(hour.to_string().ends_with(":00:00Z"));

@@ -46,7 +46,7 @@ impl Job {
     /// ```
     /// use std::time::{Duration, SystemTime};
     ///
-    /// async fn begin_maintenance(job: &lock_recipes::Job) -> lock_core::Result<()> {
+    /// async fn begin_maintenance(job: &leasehold::recipes::Job) -> leasehold::Result<()> {
     ///     let until = SystemTime::now() + Duration::from_secs(2 * 60 * 60);
     ///     job.pause("the database is being upgraded", Some(until)).await
     /// }

@@ -48,7 +48,7 @@ impl Job {
     /// # Examples
     ///
     /// ```
-    /// async fn run_by_hand(job: &lock_recipes::Job) -> lock_core::Result<()> {
+    /// async fn run_by_hand(job: &leasehold::recipes::Job) -> leasehold::Result<()> {
     ///     let run = job.request_run().await?.finished().await?;
     ///     println!("{:?} on {:?}: {:?}", run.outcome, run.runner, run.error);
     ///     Ok(())

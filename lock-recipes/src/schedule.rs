@@ -18,7 +18,7 @@ use crate::occurrence::{Occurrence, WallClock, period_start};
 /// ```
 /// use std::time::{Duration, SystemTime};
 ///
-/// let hourly = lock_recipes::Schedule::every(Duration::from_secs(60 * 60));
+/// let hourly = leasehold::recipes::Schedule::every(Duration::from_secs(60 * 60));
 /// let half_past_midnight = SystemTime::UNIX_EPOCH + Duration::from_secs(30 * 60);
 /// let one_o_clock = SystemTime::UNIX_EPOCH + Duration::from_secs(60 * 60);
 /// assert_eq!(hourly.after(half_past_midnight), Some(one_o_clock));
@@ -112,11 +112,11 @@ impl Schedule {
     /// # Examples
     ///
     /// ```
-    /// use lock_recipes::Schedule;
+    /// use leasehold::recipes::Schedule;
     ///
     /// let nightly = Schedule::cron("30 2 * * *", "Europe/Berlin")?;
     /// let office_hours = Schedule::cron("*/15 9-17 * * MON-FRI", "America/New_York")?;
-    /// # Ok::<(), lock_core::Error>(())
+    /// # Ok::<(), leasehold::Error>(())
     /// ```
     #[cfg(feature = "cron")]
     pub fn cron(expression: &str, zone: &str) -> lock_core::Result<Self> {
@@ -146,12 +146,12 @@ impl Schedule {
     ///
     /// ```
     /// # #[cfg(feature = "cron")] {
-    /// use lock_recipes::Schedule;
+    /// use leasehold::recipes::Schedule;
     ///
     /// let weekdays = Schedule::cron("0 7 * * MON-FRI", "Europe/Paris")?;
     /// let mornings = weekdays.or(Schedule::cron("30 9 * * SAT,SUN", "Europe/Paris")?);
     /// # }
-    /// # Ok::<(), lock_core::Error>(())
+    /// # Ok::<(), leasehold::Error>(())
     /// ```
     #[must_use]
     pub fn or(mut self, other: Self) -> Self {
@@ -217,8 +217,8 @@ impl Schedule {
     /// ```no_run
     /// use std::time::Duration;
     ///
-    /// use lock_core::{Error, Result};
-    /// use lock_recipes::{Job, Schedule};
+    /// use leasehold::recipes::{Job, Schedule};
+    /// use leasehold::{Error, Result};
     ///
     /// async fn clean_up(job: Job) -> Result<()> {
     ///     let mut schedule = Schedule::every(Duration::from_secs(60)).skip_missed();

@@ -32,9 +32,11 @@ const STALL_TIMEOUT: Duration = Duration::from_millis(250);
 /// Every set waits for its keys in the same order, so sets cannot deadlock with each other. The
 /// keys acquired so far are renewed while the set waits for the rest, and released if it fails.
 ///
-/// A large set tries many keys concurrently, so thousands of free keys take only tens of round
-/// trips. If one of them is held, the set releases the later keys before it waits for that one.
-/// Observers and metrics see those attempts and releases too.
+/// After its first four keys, a set tries several concurrently, and doubles their number for as
+/// long as all are free. On stores that batch attempts, thousands of free keys therefore take only
+/// tens of round trips. If a key is held, the set releases the later keys that it got, and waits
+/// for that one in the usual queue. It never gives up an earlier key, and tries at most twice as
+/// many keys as it has. Observers and metrics see the extra attempts and releases too.
 ///
 /// **Do not hold another lock while a set waits.** Two processes could then deadlock until one of
 /// them times out.
@@ -42,12 +44,12 @@ const STALL_TIMEOUT: Duration = Duration::from_millis(250);
 /// # Examples
 ///
 /// ```
-/// use lock_core::LockClient;
-/// use lock_memory::MemoryProvider;
-/// use lock_recipes::LockSet;
+/// use leasehold::LockClient;
+/// use leasehold::memory::MemoryProvider;
+/// use leasehold::recipes::LockSet;
 ///
 /// # #[tokio::main(flavor = "current_thread")]
-/// # async fn main() -> lock_core::Result<()> {
+/// # async fn main() -> leasehold::Result<()> {
 /// let locks = LockClient::new(MemoryProvider::new());
 ///
 /// let accounts = LockSet::new(&locks, ["account/7", "account/3"]).acquire().await?;
@@ -86,12 +88,12 @@ impl LockSet {
     /// # Examples
     ///
     /// ```
-    /// use lock_core::LockClient;
-    /// use lock_memory::MemoryProvider;
-    /// use lock_recipes::LockSet;
+    /// use leasehold::LockClient;
+    /// use leasehold::memory::MemoryProvider;
+    /// use leasehold::recipes::LockSet;
     ///
     /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> lock_core::Result<()> {
+    /// # async fn main() -> leasehold::Result<()> {
     /// let carts = LockClient::builder(MemoryProvider::new()).name("carts").build()?;
     /// let stock = LockClient::builder(MemoryProvider::new()).name("stock").build()?;
     ///
@@ -137,13 +139,13 @@ impl LockSet {
     /// # Examples
     ///
     /// ```
-    /// # use lock_core::LockClient;
-    /// # use lock_memory::MemoryProvider;
-    /// # use lock_recipes::LockSet;
+    /// # use leasehold::LockClient;
+    /// # use leasehold::memory::MemoryProvider;
+    /// # use leasehold::recipes::LockSet;
     /// use std::time::Duration;
     ///
     /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> lock_core::Result<()> {
+    /// # async fn main() -> leasehold::Result<()> {
     /// # let locks = LockClient::new(MemoryProvider::new());
     /// let accounts = LockSet::new(&locks, ["account/7", "account/3"])
     ///     .each(|lock| lock.ttl(Duration::from_secs(10)).metadata("transfer 12"));

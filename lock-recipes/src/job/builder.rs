@@ -18,14 +18,24 @@ const LONG_DAY: Duration = Duration::from_secs(26 * 60 * 60);
 
 /// A builder for a [`Job`].
 ///
+/// Some options depend on how the job is run, and are ignored otherwise:
+///
+/// | affects | options |
+/// |---|---|
+/// | every run | [`at_most`](Self::at_most), [`at_least`](Self::at_least), [`cancelled_by`](Self::cancelled_by), [`ttl`](Self::ttl), [`note`](Self::note) |
+/// | every run of an occurrence | [`remember`](Self::remember) |
+/// | only [`serve`](Job::serve) and [`serve_owned`](Job::serve_owned) | [`attempts`](Self::attempts), [`backoff`](Self::backoff), [`catch_up`](Self::catch_up), [`start_within`](Self::start_within), [`starting_at`](Self::starting_at), [`accept_requests`](Self::accept_requests) |
+/// | only [`run`](Job::run) | [`wait_at_most`](Self::wait_at_most) |
+/// | only [`run`](Job::run) and [`run_now`](Job::run_now) | [`record_runs`](Self::record_runs) |
+///
 /// # Examples
 ///
 /// ```
 /// use std::time::Duration;
 ///
-/// use lock_core::LockClient;
-/// use lock_memory::MemoryProvider;
-/// use lock_recipes::Job;
+/// use leasehold::LockClient;
+/// use leasehold::memory::MemoryProvider;
+/// use leasehold::recipes::Job;
 ///
 /// const HOUR: Duration = Duration::from_secs(60 * 60);
 ///
@@ -35,7 +45,7 @@ const LONG_DAY: Duration = Duration::from_secs(26 * 60 * 60);
 ///     .at_most(2 * HOUR) // stop a run that hangs
 ///     .attempts(5)
 ///     .build()?;
-/// # Ok::<(), lock_core::Error>(())
+/// # Ok::<(), leasehold::Error>(())
 /// ```
 #[derive(Clone, Debug)]
 #[must_use = "builders do nothing until `build` is called"]
@@ -118,6 +128,7 @@ impl JobBuilder {
     ///
     /// **This does not stop tasks and threads that the work has spawned.** They must check the
     /// lease themselves.
+    #[doc(alias = "max_hold", alias = "timeout")]
     pub fn at_most(mut self, time: Duration) -> Self {
         self.at_most = Some(time);
         self
@@ -143,6 +154,7 @@ impl JobBuilder {
 
     /// Sets the [metadata](Acquire::metadata) of the job's lock, which also identifies this replica
     /// in the job's [status](Job::status).
+    #[doc(alias = "metadata")]
     pub fn note<M>(mut self, note: M) -> Self
     where
         M: TryInto<Metadata>,
@@ -154,6 +166,7 @@ impl JobBuilder {
 
     /// Stops the job on this replica when `token` is cancelled. Work that is running then has
     /// `grace` to finish before it is dropped.
+    #[doc(alias = "grace", alias = "shutdown")]
     pub fn cancelled_by(mut self, token: CancellationToken, grace: Duration) -> Self {
         (self.shutdown, self.grace) = (Some(token), grace);
         self
@@ -192,6 +205,7 @@ impl JobBuilder {
     ///
     /// After an outage, `min` is also the time that a replica has to record work that it finished
     /// in the meantime, before another one repeats it.
+    #[doc(alias = "retry")]
     pub fn backoff(mut self, min: Duration, max: Duration) -> Self {
         self.backoff = Some((min, max));
         self

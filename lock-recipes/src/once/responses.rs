@@ -18,12 +18,12 @@ use super::{Once, OnceRequest, header, record};
 /// ```
 /// use std::time::Duration;
 ///
-/// use lock_core::{Error, LockClient};
-/// use lock_memory::MemoryProvider;
-/// use lock_recipes::{Once, Rejection};
+/// use leasehold::memory::MemoryProvider;
+/// use leasehold::recipes::{Once, Rejection};
+/// use leasehold::{Error, LockClient};
 ///
 /// # #[tokio::main(flavor = "current_thread")]
-/// # async fn main() -> lock_core::Result<()> {
+/// # async fn main() -> leasehold::Result<()> {
 /// let locks = LockClient::new(MemoryProvider::new());
 /// let day = Duration::from_secs(24 * 60 * 60);
 /// let payments = Once::new(&locks, "payment", day)?.with_responses().await?; // at startup
