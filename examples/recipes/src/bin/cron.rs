@@ -8,13 +8,14 @@
 
 use std::time::Duration;
 
-use leasehold::CancellationToken;
 use leasehold::recipes::{Job, JobRun, Schedule};
+use leasehold::{CancellationToken, Capability};
 
 #[tokio::main]
 async fn main() -> leasehold::Result<()> {
     let url = std::env::var("LOCKS_URL").unwrap_or_else(|_| "redis://127.0.0.1:6379".into());
     let locks = leasehold::connect(&url).await?;
+    locks.require([Capability::CrossProcess])?; // rejects memory://, which replicas do not share
 
     let shutdown = CancellationToken::new();
     let report = Job::builder(&locks, "report")

@@ -8,12 +8,14 @@
 use std::error::Error;
 use std::time::Duration;
 
+use leasehold::Capability;
 use leasehold::recipes::{Job, Occurrence, Run};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let url = std::env::var("LOCKS_URL").unwrap_or_else(|_| "redis://127.0.0.1:6379".into());
     let locks = leasehold::connect(&url).await?;
+    locks.require([Capability::CrossProcess])?; // rejects memory://, which replicas do not share
     let invoices = Job::builder(&locks, "invoices").build()?;
 
     // Kubernetes derives a Job's name from the CronJob and the scheduled time, so all pods of a run

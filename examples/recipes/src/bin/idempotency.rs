@@ -14,6 +14,7 @@ use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
+use leasehold::Capability;
 use leasehold::recipes::{Once, Responses};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -22,6 +23,7 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 async fn main() -> Result<(), Box<dyn Error>> {
     let url = std::env::var("LOCKS_URL").unwrap_or_else(|_| "redis://127.0.0.1:6379".into());
     let locks = leasehold::connect(&url).await?;
+    locks.require([Capability::CrossProcess])?; // rejects memory://, which replicas do not share
     let payments = Once::new(&locks, "payment", DAY)?.with_responses().await?;
 
     let listener = tokio::net::TcpListener::bind("127.0.0.1:3000").await?;

@@ -8,12 +8,14 @@
 use std::error::Error;
 use std::time::Duration;
 
+use leasehold::Capability;
 use leasehold::recipes::{Election, Term};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let url = std::env::var("LOCKS_URL").unwrap_or_else(|_| "redis://127.0.0.1:6379".into());
     let locks = leasehold::connect(&url).await?;
+    locks.require([Capability::CrossProcess])?; // rejects memory://, which replicas do not share
     let name = std::env::args().nth(1).ok_or("give this replica a name")?;
     let candidate = Election::new(&locks, "scheduler").candidate(&name)?;
 
@@ -28,12 +30,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
         let _ = tokio::signal::ctrl_c().await;
         stop.cancel();
     });
-    candidate.run(work).await?;
+    candidate.lead(work).await?;
     Ok(())
 }
 
-/// Works until the term is over.
-async fn work(term: Term) {
+/// Works until the term is over. An error would end the program, and another replica would lead.
+async fn work(term: Term) -> std::io::Result<()> {
     while !term.is_over() {
         println!("working, with fencing token {}", term.number());
         tokio::select! {
@@ -41,4 +43,5 @@ async fn work(term: Term) {
             () = term.over() => {}
         }
     }
+    Ok(())
 }
