@@ -8,6 +8,9 @@ mod readme {}
 #[doc = include_str!("configuration.md")]
 mod configuration {}
 
+#[doc = include_str!("elections.md")]
+mod elections {}
+
 #[doc = include_str!("fencing.md")]
 mod fencing {}
 
