@@ -32,6 +32,7 @@ const MIN_STORED_PAUSE: Duration = Duration::from_secs(1);
 /// | you want | use |
 /// |---|---|
 /// | the job to follow a schedule, with catch-up and a limited number of attempts | [`serve`](Self::serve) |
+/// | the same in a spawned task, or with a closure that owns its data | [`serve_owned`](Self::serve_owned) |
 /// | to keep your own scheduler, or to use a store without fenced values | [`run`](Self::run) |
 /// | to run it immediately, outside the schedule | [`run_now`](Self::run_now) |
 /// | to have a serving replica run it, or retry a failure | [`request_run`](Self::request_run), [`request_retry`](Self::request_retry) |
@@ -50,14 +51,14 @@ const MIN_STORED_PAUSE: Duration = Duration::from_secs(1);
 /// ```
 /// use std::time::Duration;
 ///
-/// use lock_core::{Error, LockClient};
-/// use lock_memory::MemoryProvider;
-/// use lock_recipes::{Job, Occurrence, Run};
+/// use leasehold::memory::MemoryProvider;
+/// use leasehold::recipes::{Job, Occurrence, Run};
+/// use leasehold::{Error, LockClient};
 ///
 /// const HOUR: Duration = Duration::from_secs(60 * 60);
 ///
 /// # #[tokio::main(flavor = "current_thread")]
-/// # async fn main() -> lock_core::Result<()> {
+/// # async fn main() -> leasehold::Result<()> {
 /// let locks = LockClient::new(MemoryProvider::new());
 /// let report = Job::builder(&locks, "report").at_most(HOUR).build()?; // at startup
 ///

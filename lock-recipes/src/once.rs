@@ -34,12 +34,12 @@ use crate::outcome::{Finished, Run, Skipped, Success};
 /// ```
 /// use std::time::Duration;
 ///
-/// use lock_core::{Error, LockClient};
-/// use lock_memory::MemoryProvider;
-/// use lock_recipes::{Once, Run, Skipped};
+/// use leasehold::memory::MemoryProvider;
+/// use leasehold::recipes::{Once, Run, Skipped};
+/// use leasehold::{Error, LockClient};
 ///
 /// # #[tokio::main(flavor = "current_thread")]
-/// # async fn main() -> lock_core::Result<()> {
+/// # async fn main() -> leasehold::Result<()> {
 /// let locks = LockClient::new(MemoryProvider::new());
 /// let payments = Once::new(&locks, "payment", Duration::from_secs(24 * 60 * 60))?; // at startup
 ///
