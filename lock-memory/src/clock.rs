@@ -28,8 +28,8 @@ const ROUNDS: usize = 16;
 ///
 /// ```
 /// # tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(async {
-/// use lock_core::LockClient;
-/// use lock_memory::{ManualClock, MemoryProvider};
+/// use leasehold::LockClient;
+/// use leasehold::memory::{ManualClock, MemoryProvider};
 /// use std::time::Duration;
 ///
 /// let clock = ManualClock::new();
@@ -41,7 +41,7 @@ const ROUNDS: usize = 16;
 ///
 /// clock.jump(Duration::from_secs(61)); // the machine slept
 /// assert!(!guard.is_held());
-/// # Ok::<(), lock_core::Error>(()) }).unwrap();
+/// # Ok::<(), leasehold::Error>(()) }).unwrap();
 /// ```
 #[derive(Clone, Default)]
 pub struct ManualClock {
@@ -79,11 +79,11 @@ impl ManualClock {
     /// # Examples
     ///
     /// ```
-    /// # use lock_core::LockClient;
-    /// # use lock_memory::{ManualClock, MemoryProvider};
+    /// # use leasehold::LockClient;
+    /// # use leasehold::memory::{ManualClock, MemoryProvider};
     /// # use std::time::Duration;
     /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> lock_core::Result<()> {
+    /// # async fn main() -> leasehold::Result<()> {
     /// # let clock = ManualClock::new();
     /// # let locks = LockClient::new(MemoryProvider::builder().clock(clock.clone()).build());
     ///
@@ -109,11 +109,11 @@ impl ManualClock {
     /// # Examples
     ///
     /// ```
-    /// # use lock_core::LockClient;
-    /// # use lock_memory::{ManualClock, MemoryProvider};
+    /// # use leasehold::LockClient;
+    /// # use leasehold::memory::{ManualClock, MemoryProvider};
     /// # use std::time::Duration;
     /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> lock_core::Result<()> {
+    /// # async fn main() -> leasehold::Result<()> {
     /// # let clock = ManualClock::new();
     /// # let locks = LockClient::new(MemoryProvider::builder().clock(clock.clone()).build());
     ///

@@ -23,11 +23,11 @@ use crate::MemoryProvider;
 /// # Examples
 ///
 /// ```
-/// use lock_core::registry::ProviderRegistry;
+/// use leasehold::registry::ProviderRegistry;
 /// # #[tokio::main(flavor = "current_thread")]
-/// # async fn main() -> lock_core::Result<()> {
+/// # async fn main() -> leasehold::Result<()> {
 ///
-/// let registry = ProviderRegistry::new().register(lock_memory::factory())?;
+/// let registry = ProviderRegistry::new().register(leasehold::memory::factory())?;
 /// let one = registry.connect("memory://scratch").await?;
 /// let same = registry.connect("memory://scratch").await?;
 /// let _held = one.lock("report").acquire().await?;

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use lock_core::__private::locked;
@@ -35,8 +36,8 @@ use crate::waiters::Waiting;
 ///
 /// ```
 /// # tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap().block_on(async {
-/// use lock_core::LockClient;
-/// use lock_memory::MemoryProvider;
+/// use leasehold::LockClient;
+/// use leasehold::memory::MemoryProvider;
 ///
 /// let store = MemoryProvider::new();
 /// let locks = LockClient::new(store.clone());
@@ -44,7 +45,7 @@ use crate::waiters::Waiting;
 ///
 /// store.take_over(guard.key())?; // another owner has it now
 /// assert!(guard.renew_to(std::time::Duration::from_secs(5)).await.unwrap_err().is_lost());
-/// # Ok::<(), lock_core::Error>(()) }).unwrap();
+/// # Ok::<(), leasehold::Error>(()) }).unwrap();
 /// ```
 #[derive(Clone)]
 pub struct MemoryProvider {
@@ -66,7 +67,12 @@ impl MemoryProvider {
 
     /// Returns a [`MemoryBuilder`] for configuring a store.
     pub fn builder() -> MemoryBuilder {
-        MemoryBuilder { name: "memory".into(), clock: None, is_stand_in: false }
+        MemoryBuilder {
+            name: "memory".into(),
+            clock: None,
+            poll_interval: Duration::ZERO,
+            is_stand_in: false,
+        }
     }
 
     /// Expires all leases on a key immediately, as if their TTLs had run out.
@@ -76,10 +82,10 @@ impl MemoryProvider {
     /// # Examples
     ///
     /// ```
-    /// # use lock_core::LockClient;
-    /// # use lock_memory::MemoryProvider;
+    /// # use leasehold::LockClient;
+    /// # use leasehold::memory::MemoryProvider;
     /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> lock_core::Result<()> {
+    /// # async fn main() -> leasehold::Result<()> {
     /// let store = MemoryProvider::new();
     /// let guard = LockClient::new(store.clone()).lock("report").acquire().await?;
     /// store.expire_now("report");
@@ -104,10 +110,10 @@ impl MemoryProvider {
     /// # Examples
     ///
     /// ```
-    /// # use lock_core::LockClient;
-    /// # use lock_memory::MemoryProvider;
+    /// # use leasehold::LockClient;
+    /// # use leasehold::memory::MemoryProvider;
     /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> lock_core::Result<()> {
+    /// # async fn main() -> leasehold::Result<()> {
     /// let store = MemoryProvider::new();
     /// let locks = LockClient::new(store.clone());
     /// let other = store.take_over("report")?;
@@ -133,10 +139,10 @@ impl MemoryProvider {
     /// # Examples
     ///
     /// ```
-    /// # use lock_core::LockClient;
-    /// # use lock_memory::MemoryProvider;
+    /// # use leasehold::LockClient;
+    /// # use leasehold::memory::MemoryProvider;
     /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> lock_core::Result<()> {
+    /// # async fn main() -> leasehold::Result<()> {
     /// let store = MemoryProvider::new();
     /// store.take_over("report")?;
     /// let locks = LockClient::new(store.clone());
@@ -285,9 +291,9 @@ static BUILT: AtomicU64 = AtomicU64::new(1);
 /// # Examples
 ///
 /// ```
-/// # use lock_core::LockClient;
-/// # use lock_memory::MemoryProvider;
-/// use lock_memory::ManualClock;
+/// # use leasehold::LockClient;
+/// # use leasehold::memory::MemoryProvider;
+/// use leasehold::memory::ManualClock;
 ///
 /// let clock = ManualClock::new();
 /// let store = MemoryProvider::builder().name("scratch").clock(clock.clone()).build();
@@ -298,6 +304,7 @@ static BUILT: AtomicU64 = AtomicU64::new(1);
 pub struct MemoryBuilder {
     name: Arc<str>,
     clock: Option<Arc<dyn Clock>>,
+    poll_interval: Duration,
     is_stand_in: bool,
 }
 
@@ -314,6 +321,16 @@ impl MemoryBuilder {
         self
     }
 
+    /// Makes waiters and an election's followers poll at most this often, which speeds up a
+    /// simulation of many days. By default, each of them sends about one request per second.
+    ///
+    /// Waiters still react at once when a lock is released or reaches the end of its TTL. See
+    /// [`ProviderInfo::with_poll_interval`] for the details.
+    pub fn poll_interval(mut self, interval: Duration) -> Self {
+        self.poll_interval = interval;
+        self
+    }
+
     /// Makes the store claim to exclude other processes, **even though it does not**.
     ///
     /// Use this only to test a service that requires
@@ -322,8 +339,8 @@ impl MemoryBuilder {
     /// # Examples
     ///
     /// ```
-    /// use lock_core::{Capability, LockClient};
-    /// use lock_memory::MemoryProvider;
+    /// use leasehold::{Capability, LockClient};
+    /// use leasehold::memory::MemoryProvider;
     ///
     /// let needed = [Capability::CrossProcess];
     /// assert!(LockClient::new(MemoryProvider::new()).require(needed).is_err());
@@ -345,6 +362,7 @@ impl MemoryBuilder {
             .with_shared_locks(true)
             .with_semaphores(true)
             .with_process_local(!self.is_stand_in)
+            .with_poll_interval(self.poll_interval)
             .with_clock(Arc::clone(&clock))
             .with_store_id(format!("memory {}", BUILT.fetch_add(1, Ordering::Relaxed)));
         MemoryProvider {

@@ -6,8 +6,9 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use lock_core::backend::{
-    Attempt, Batch, Claim, FencingFloor, HandOver, Hints, Inspect, ProviderInfo, Queue, Release,
-    RenewBatch, Renewal, Revoke, Subscription, Transfer, Ttl, ValueWrite, Values, Verb,
+    Attempt, Batch, Claim, Examine, FencingFloor, Finding, HandOver, Hints, Inspect, List, Page,
+    ProviderInfo, Queue, Release, RenewBatch, Renewal, Revoke, Subscription, Transfer, Ttl,
+    ValueWrite, Values, Verb,
 };
 use lock_core::clock::{Clock, SystemClock};
 use lock_core::{
@@ -56,9 +57,27 @@ impl<P: LockProvider> LockProvider for Faulty<P> {
         None
     }
 
-    // Faults are scripted per key, and these two concern no single key.
-    forward!(|this| this.provider => List, Examine);
-    forward!(|this| this.provider => intercept Inspect, Revoke, Values);
+    // Intercept every optional trait, or it would keep responding while the store is down.
+    forward!(|this| this.provider => intercept Inspect, List, Revoke, Values, Examine);
+}
+
+// Calls are logged by key, and these two concern no single key. Only an outage affects them.
+#[async_trait]
+#[deny(clippy::missing_trait_methods)]
+impl<P: LockProvider> List for Faulty<P> {
+    async fn list(&self, prefix: &str, page: Option<&str>) -> Result<Page> {
+        self.faults.require_up()?;
+        self.provider.as_list().ok_or_else(missing_trait)?.list(prefix, page).await
+    }
+}
+
+#[async_trait]
+#[deny(clippy::missing_trait_methods)]
+impl<P: LockProvider> Examine for Faulty<P> {
+    async fn examine(&self) -> Result<Vec<Finding>> {
+        self.faults.require_up()?;
+        self.provider.as_examine().ok_or_else(missing_trait)?.examine().await
+    }
 }
 
 impl<P> Faulty<P> {

@@ -15,11 +15,11 @@ use lock_core::{Error, ErrorKind, LockKey, Result};
 /// # Examples
 ///
 /// ```
-/// # use lock_core::LockClient;
-/// # use lock_memory::{Fault, Faults, MemoryProvider, Verb};
+/// # use leasehold::LockClient;
+/// # use leasehold::memory::{Fault, Faults, MemoryProvider, Verb};
 /// # use std::time::Duration;
 /// # #[tokio::main(flavor = "current_thread")]
-/// # async fn main() -> lock_core::Result<()> {
+/// # async fn main() -> leasehold::Result<()> {
 /// # let faults = Faults::new();
 /// # let locks = LockClient::new(faults.around(MemoryProvider::new()));
 ///
@@ -56,9 +56,13 @@ impl Fault {
     ///
     /// The call has no effect and fails with [`ErrorKind::Unavailable`].
     pub fn unavailable() -> Self {
-        let error = Error::new(ErrorKind::Unavailable, "injected: the backend is unreachable");
-        Self::Fail(error.with_effect(Effect::NotApplied))
+        Self::Fail(unreachable_backend())
     }
+}
+
+fn unreachable_backend() -> Error {
+    Error::new(ErrorKind::Unavailable, "injected: the backend is unreachable")
+        .with_effect(Effect::NotApplied)
 }
 
 /// A recorded call to a [`Faulty`](super::Faulty) provider.
@@ -66,11 +70,11 @@ impl Fault {
 /// # Examples
 ///
 /// ```
-/// # use lock_core::LockClient;
-/// # use lock_memory::{Fault, Faults, MemoryProvider, Verb};
+/// # use leasehold::LockClient;
+/// # use leasehold::memory::{Fault, Faults, MemoryProvider, Verb};
 /// # use std::time::Duration;
 /// # #[tokio::main(flavor = "current_thread")]
-/// # async fn main() -> lock_core::Result<()> {
+/// # async fn main() -> leasehold::Result<()> {
 /// # let faults = Faults::new();
 /// # let locks = LockClient::new(faults.around(MemoryProvider::new()));
 ///
@@ -103,8 +107,8 @@ pub struct Call {
 ///
 /// ```
 /// # tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap().block_on(async {
-/// use lock_core::LockClient;
-/// use lock_memory::{Fault, Faults, MemoryProvider, Verb};
+/// use leasehold::LockClient;
+/// use leasehold::memory::{Fault, Faults, MemoryProvider, Verb};
 ///
 /// let faults = Faults::new();
 /// let locks = LockClient::new(faults.around(MemoryProvider::new()));
@@ -113,7 +117,7 @@ pub struct Call {
 /// assert!(locks.lock("report").try_acquire().await.unwrap_err().is_unavailable());
 /// assert!(locks.lock("report").try_acquire().await.is_ok());
 /// assert_eq!(faults.count(Verb::TryAcquire), 2);
-/// # Ok::<(), lock_core::Error>(()) }).unwrap();
+/// # Ok::<(), leasehold::Error>(()) }).unwrap();
 /// ```
 #[derive(Clone, Debug, Default)]
 pub struct Faults {
@@ -126,6 +130,8 @@ struct Script {
     faults: VecDeque<(Verb, Fault)>,
     /// Permanent faults, applied when `faults` has none for a call.
     permanent: Vec<(Verb, Fault)>,
+    /// While this is set, every call fails and the other faults wait.
+    is_down: bool,
     calls: Vec<Call>,
     /// Keeps muted subscriptions open.
     muted: Vec<SignalSender>,
@@ -143,11 +149,11 @@ impl Faults {
     /// # Examples
     ///
     /// ```
-    /// # use lock_core::LockClient;
-    /// # use lock_memory::{Fault, Faults, MemoryProvider, Verb};
+    /// # use leasehold::LockClient;
+    /// # use leasehold::memory::{Fault, Faults, MemoryProvider, Verb};
     /// # use std::time::Duration;
     /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> lock_core::Result<()> {
+    /// # async fn main() -> leasehold::Result<()> {
     /// # let faults = Faults::new();
     /// # let locks = LockClient::new(faults.around(MemoryProvider::new()));
     ///
@@ -167,11 +173,11 @@ impl Faults {
     /// # Examples
     ///
     /// ```
-    /// # use lock_core::LockClient;
-    /// # use lock_memory::{Fault, Faults, MemoryProvider, Verb};
+    /// # use leasehold::LockClient;
+    /// # use leasehold::memory::{Fault, Faults, MemoryProvider, Verb};
     /// # use std::time::Duration;
     /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> lock_core::Result<()> {
+    /// # async fn main() -> leasehold::Result<()> {
     /// # let faults = Faults::new();
     /// # let locks = LockClient::new(faults.around(MemoryProvider::new()));
     ///
@@ -185,9 +191,38 @@ impl Faults {
         self.script().permanent.push((verb, fault));
     }
 
-    /// Removes all faults.
+    /// Takes the store down (`true`), or brings it back with its data intact (`false`).
+    ///
+    /// While the store is down, every operation fails like [`Fault::unavailable`], including `list`
+    /// and `examine`, which have no [`Verb`]. Leases keep expiring, and other faults stay in the
+    /// script until the store is back. Only the providers that this script wraps are affected, so a
+    /// client with an unwrapped clone of the store can play a replica that still reaches it.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use leasehold::LockClient;
+    /// # use leasehold::memory::{Faults, MemoryProvider};
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> leasehold::Result<()> {
+    /// let faults = Faults::new();
+    /// let locks = LockClient::new(faults.around(MemoryProvider::new()));
+    ///
+    /// faults.set_down(true);
+    /// assert!(locks.inspect("report").await.unwrap_err().is_unavailable());
+    /// faults.set_down(false);
+    /// assert!(locks.inspect("report").await?.is_free());
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn set_down(&self, is_down: bool) {
+        self.script().is_down = is_down;
+    }
+
+    /// Removes all faults, and brings the store back if it is [down](Self::set_down).
     pub fn clear(&self) {
         let mut script = self.script();
+        script.is_down = false;
         script.faults.clear();
         script.permanent.clear();
     }
@@ -202,11 +237,11 @@ impl Faults {
     /// # Examples
     ///
     /// ```
-    /// # use lock_core::LockClient;
-    /// # use lock_memory::{Fault, Faults, MemoryProvider, Verb};
+    /// # use leasehold::LockClient;
+    /// # use leasehold::memory::{Fault, Faults, MemoryProvider, Verb};
     /// # use std::time::Duration;
     /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> lock_core::Result<()> {
+    /// # async fn main() -> leasehold::Result<()> {
     /// # let faults = Faults::new();
     /// # let locks = LockClient::new(faults.around(MemoryProvider::new()));
     ///
@@ -235,10 +270,18 @@ impl Faults {
         let mut script = self.script();
         script.calls.push(Call { at, verb, key: key.clone(), answer: None });
         let index = script.calls.len() - 1;
+        if script.is_down {
+            return (index, Some(Fault::unavailable()));
+        }
         let position = script.faults.iter().position(|(one, _)| *one == verb);
         let next = position.and_then(|at| script.faults.remove(at));
         let permanent = script.permanent.iter().find(|(one, _)| *one == verb).cloned();
         (index, next.or(permanent).map(|(_, fault)| fault))
+    }
+
+    /// Fails if the store is down. This is for operations that have no verb, and are not logged.
+    pub(super) fn require_up(&self) -> Result<()> {
+        if self.script().is_down { Err(unreachable_backend()) } else { Ok(()) }
     }
 
     pub(super) fn finish<T: fmt::Debug>(&self, index: usize, answer: &Result<T>) {
