@@ -29,6 +29,7 @@ mod model;
 mod pins;
 #[doc(hidden)]
 pub mod register;
+mod relay;
 mod resend;
 mod running;
 mod safety;
@@ -45,7 +46,8 @@ pub use client::ClientSubject;
 pub use factory::{FactorySubject, Rotation};
 pub use history::History;
 #[cfg(feature = "mocks")]
-pub use mock::{MockLock, MockLockProvider};
+pub use mock::{MockLock, MockLockProvider, with_mock};
+pub use relay::Relay;
 pub use running::Pace;
 #[doc(hidden)]
 pub use running::{CaseReport, Outcome, check, check_in_detail, run};
@@ -53,6 +55,6 @@ pub use running::{CaseReport, Outcome, check, check_in_detail, run};
 pub use skip::{Skip, SkipKind};
 pub use subject::{Foreign, Subject};
 
-/// The guide for backend authors is `docs/writing-a-backend.md` in the repository. It covers
-/// hooks, reruns, pinned skips and the report format.
+/// The guide for backend authors is `docs/writing-a-backend.md` in the repository. The
+/// [crate's documentation](crate) covers reruns, pinned skips and the report format.
 pub mod guide {}

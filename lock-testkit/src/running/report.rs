@@ -191,7 +191,7 @@ pub(super) fn one_line(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-/// Formats a line of the report file. `docs/writing-a-backend.md` documents the columns.
+/// Formats a line of the report file. The crate's README documents the columns.
 fn line(suite: &str, case: &str, report: &CaseReport, took: Duration) -> String {
     let (outcome, kind) = match &report.result {
         Ok(None) => ("shown".to_owned(), ""),

@@ -1,11 +1,13 @@
 //! The hooks of a `Subject`: actions on the store that the backend traits do not offer.
 
 use std::future::Future;
+use std::sync::Arc;
 
 use lock_core::LockKey;
 
 use super::Subject;
 use super::hook::{Foreign, Hook};
+use crate::relay::Relay;
 
 impl Subject {
     /// Sets a hook that expires a lease immediately, so that cases and schedules do not have to
@@ -66,6 +68,43 @@ impl Subject {
         self.hooks.plant = Some(Hook::new(move |(key, foreign)| plant(key, foreign)));
         self.hooks.read = Some(Hook::new(read));
         self
+    }
+
+    /// Sets [`cut_with`](Self::cut_with), [`mute_with`](Self::mute_with) and
+    /// [`refuse_with`](Self::refuse_with) to the faults of a relay, and keeps it running until the
+    /// case ends.
+    ///
+    /// All of the subject's providers must connect through this relay.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use lock_testkit::{Relay, Subject};
+    /// # use std::net::SocketAddr;
+    /// # async fn connect(_: SocketAddr) -> lock_memory::MemoryProvider { unimplemented!() }
+    ///
+    /// async fn subject(server: SocketAddr) -> Subject {
+    ///     let relay = Relay::start([server]);
+    ///     let address = relay.addresses()[0];
+    ///     Subject::new(connect(address).await).another(connect(address).await).relayed_by(relay)
+    /// }
+    /// ```
+    #[must_use]
+    pub fn relayed_by(self, relay: Relay) -> Self {
+        let relay = Arc::new(relay);
+        let (cutting, muting) = (Arc::clone(&relay), Arc::clone(&relay));
+        self.cut_with(move || {
+            let relay = Arc::clone(&cutting);
+            async move { relay.cut().await }
+        })
+        .mute_with(move |on| {
+            muting.mute(on);
+            async {}
+        })
+        .refuse_with(move |on| {
+            let relay = Arc::clone(&relay);
+            async move { relay.refuse(on).await }
+        })
     }
 
     /// Sets a hook that closes all connections between the provider and its store.

@@ -129,11 +129,12 @@ impl Subject {
     /// # Examples
     ///
     /// ```
-    /// use lock_core::Capability;
-    /// use lock_memory::MemoryProvider;
+    /// use lock_core::Capability::{Fencing, Inspect, ServerClock};
     /// use lock_testkit::Subject;
     ///
-    /// let subject = Subject::new(MemoryProvider::new()).expects(Capability::ALL.iter().copied());
+    /// fn subject(provider: impl lock_core::LockProvider) -> Subject {
+    ///     Subject::new(provider).expects([Fencing, Inspect, ServerClock])
+    /// }
     /// ```
     #[must_use]
     pub fn expects(mut self, capabilities: impl IntoIterator<Item = Capability>) -> Self {
@@ -153,8 +154,8 @@ impl Subject {
     /// In paused time, it pins every skipped case.
     ///
     /// A new version of this crate may add cases, so expect to update the list when you upgrade.
-    /// `docs/writing-a-backend.md` in the repository shows how to generate it as a file for
-    /// [`include_str!`].
+    /// The [crate's documentation](crate#pinning-skipped-cases) shows how to generate it as a file
+    /// for [`include_str!`].
     #[must_use]
     pub fn pin_skips(mut self, list: &str) -> Self {
         self.pins = Pins::parse(list);

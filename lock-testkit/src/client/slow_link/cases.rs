@@ -6,8 +6,8 @@ use lock_core::{LockClient, LockGuard};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::relay::{Relay, Shape};
 use crate::client::store::{SOON, Store, Verdict, builder, ms, needs, ttl};
+use crate::relay::{Relay, Shape};
 use crate::skip::Skip;
 
 /// The shortest TTL that a case uses, which leaves room for a busy machine.
@@ -30,8 +30,8 @@ impl<'a> Holder<'a> {
     async fn new(store: &'a Store, round_trip: Duration, keys: &[&str]) -> Result<Self, Skip> {
         let servers =
             store.server.addresses().ok_or_else(|| needs("`ClientSubject::relayed_with`"))?;
-        let relay = Relay::start(servers, &store.background);
-        let provider = store.prefixed(store.server.connect_through(&relay.addresses).await);
+        let relay = Relay::start_on(servers, &store.background);
+        let provider = store.prefixed(store.server.connect_through(relay.addresses()).await);
         let locks = builder(provider).build().unwrap();
         let renewal = round_trip * store.server.renewal_round_trips();
         let (ttl, mut guards) = (ttl(&locks, MIN_TTL.max(renewal * 13 / 4)), Vec::new());
@@ -111,7 +111,7 @@ pub(super) async fn staggered_locks_survive_a_slow_link(store: &Store) -> Verdic
 /// Covers G3, R-10.
 pub(super) async fn a_renewed_lock_survives_silent_connections(store: &Store) -> Verdict {
     let holder = Holder::new(store, Duration::ZERO, &["one", "other"]).await?;
-    holder.relay.silence();
+    holder.relay.blackhole();
     holder.keeps_its_locks().await
 }
 

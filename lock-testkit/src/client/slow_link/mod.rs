@@ -1,7 +1,6 @@
 //! The slow-link suite: a slow store costs time, but never a lock (guarantee G6).
 
 mod cases;
-mod relay;
 
 use super::cases::Body;
 
