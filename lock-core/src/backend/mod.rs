@@ -15,7 +15,7 @@
 //! | [`List`] | list held keys | `list` is unsupported |
 //! | [`Revoke`] | forcibly release a grant | `revoke` is unsupported |
 //! | [`Values`] | keep a small value per key | no fenced values, job records or stored responses |
-//! | [`Examine`] | check its server's configuration | `lockctl doctor` reports less |
+//! | [`Examine`] | check its server's configuration | `examine` and `lockctl doctor` report less |
 //! | [`RenewBatch`] | renew many leases in one request | one request per renewal |
 //! | [`Batch`] | also acquire and release many keys in one request | one request per operation |
 //! | [`Hints`] | notify waiters of releases | waiters poll |
@@ -34,6 +34,19 @@
 //!
 //! The backend is responsible for atomicity, expiry by the store's clock, and increasing fencing
 //! tokens.
+//!
+//! # Similar names
+//!
+//! A native backend implements the traits of this module. A compare-and-swap backend implements
+//! those of `lock-register`, whose provider builds this module's traits on them.
+//!
+//! | to | an application uses | a native backend implements | a compare-and-swap backend implements |
+//! |---|---|---|---|
+//! | see who holds one key | [`inspect`](crate::LockClient::inspect) | [`Inspect`] | nothing more |
+//! | list the held keys | [`list`](crate::LockClient::list), which returns a [`Listing`](crate::Listing) | [`List`], which returns a [`Page`] | `Records`, which returns `Listed` |
+//! | check the server's settings | [`examine`](crate::LockClient::examine) | [`Examine`] | the same [`Examine`] |
+//! | renew many leases in one request | nothing: the client batches by itself | [`RenewBatch`] | `Batches` |
+//! | also acquire and release in batches | nothing | [`Batch`], which extends [`RenewBatch`] | not available |
 //!
 //! # A complete backend
 //!
