@@ -11,6 +11,8 @@
 #[path = "behaviour/coalescing/store.rs"]
 #[allow(dead_code, reason = "its faults are for other tests")]
 mod batching;
+#[path = "logs/configuration.rs"]
+mod configuration;
 
 use std::io::Write;
 use std::sync::{Arc, Mutex};

@@ -21,10 +21,11 @@ use crate::value::OwnerToken;
 /// # Examples
 ///
 /// ```
-/// use lock_core::{Backoff, Capability, LockClient};
+/// # mod leasehold { pub use {lock_core::*, lock_memory as memory}; }
+/// use leasehold::{Backoff, Capability, LockClient};
 /// use std::time::Duration;
 ///
-/// let locks = LockClient::builder(lock_memory::MemoryProvider::new())
+/// let locks = LockClient::builder(leasehold::memory::MemoryProvider::new())
 ///     .require([Capability::Fencing])
 ///     .ttl(Duration::from_secs(10))
 ///     .wait_at_most(Duration::from_secs(20))
@@ -279,10 +280,11 @@ impl ClientBuilder {
     /// # Examples
     ///
     /// ```
+    /// # mod leasehold { pub use {lock_core::*, lock_memory as memory}; }
     /// # use lock_core::LockClient;
     /// # use lock_memory::MemoryProvider;
     /// use std::time::Duration;
-    /// use lock_memory::{Fault, Faults, Verb};
+    /// use leasehold::memory::{Fault, Faults, Verb};
     /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
     /// # async fn main() -> lock_core::Result<()> {
     ///
@@ -321,10 +323,11 @@ impl ClientBuilder {
     /// # Examples
     ///
     /// ```
+    /// # use lock_core as leasehold;
     /// # use lock_core::LockClient;
     /// # use lock_memory::MemoryProvider;
     /// use std::sync::atomic::{AtomicU8, Ordering};
-    /// use lock_core::OwnerToken;
+    /// use leasehold::OwnerToken;
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> lock_core::Result<()> {
     ///
@@ -358,9 +361,10 @@ impl ClientBuilder {
     /// # Examples
     ///
     /// ```
+    /// # use lock_core as leasehold;
     /// # use lock_core::LockClient;
     /// # use lock_memory::MemoryProvider;
-    /// use lock_core::observe::{Event, Observer};
+    /// use leasehold::observe::{Event, Observer};
     ///
     /// # let store = MemoryProvider::new();
     /// #[derive(Debug)]
@@ -378,6 +382,11 @@ impl ClientBuilder {
     pub fn observer(mut self, observer: impl Observer) -> Self {
         self.observer = Some(Arc::new(observer));
         self
+    }
+
+    /// Returns the default TTL and the request timeout, as they have been set so far.
+    pub(crate) fn ttl_and_timeout(&self) -> (Duration, Option<Duration>) {
+        (self.defaults.ttl, self.request_timeout)
     }
 
     /// Validates the settings and creates the client.

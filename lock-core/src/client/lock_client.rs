@@ -41,11 +41,12 @@ use crate::value::{LockKey, OwnerToken};
 /// # Examples
 ///
 /// ```
+/// # mod leasehold { pub use {lock_core::*, lock_memory as memory}; }
 /// # tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap().block_on(async {
-/// use lock_core::LockClient;
+/// use leasehold::LockClient;
 /// use std::time::Duration;
 ///
-/// let locks = LockClient::new(lock_memory::MemoryProvider::new());
+/// let locks = LockClient::new(leasehold::memory::MemoryProvider::new());
 ///
 /// let guard = locks
 ///     .lock("invoice/42")
@@ -96,7 +97,6 @@ impl LockClient {
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> lock_core::Result<()> {
     /// # let locks = LockClient::new(MemoryProvider::new());
-    ///
     /// let acquire = locks.lock("invoice/42"); // no request yet
     /// let guard = acquire.acquire().await?;
     ///
@@ -141,7 +141,6 @@ impl LockClient {
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> lock_core::Result<()> {
     /// # let locks = LockClient::new(MemoryProvider::new());
-    ///
     /// let first = locks.semaphore("uploads", 2).acquire().await?;
     /// let second = locks.semaphore("uploads", 2).acquire().await?;
     /// assert_eq!((first.seat(), second.seat()), (Some(0), Some(1)));
@@ -182,7 +181,6 @@ impl LockClient {
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> lock_core::Result<()> {
     /// # let locks = LockClient::new(MemoryProvider::new());
-    ///
     /// let token = locks.lock("upload/7").acquire().await?.detach().await;
     ///
     /// // In the process that takes over:
@@ -221,7 +219,6 @@ impl LockClient {
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> lock_core::Result<()> {
     /// # let locks = LockClient::new(MemoryProvider::new());
-    ///
     /// assert!(locks.inspect("invoice/42").await?.is_free());
     ///
     /// let guard = locks.lock("invoice/42").metadata("billing@host-3").acquire().await?;
@@ -245,7 +242,8 @@ impl LockClient {
 
     /// Checks that the provider has all of the given capabilities.
     ///
-    /// Call this at startup to detect an unsuitable store early.
+    /// Call this at startup to detect an unsuitable store early. A service with several replicas
+    /// should require [`Capability::CrossProcess`], which rules out `memory://`.
     ///
     /// # Errors
     ///
@@ -255,9 +253,10 @@ impl LockClient {
     /// # Examples
     ///
     /// ```
+    /// # use lock_core as leasehold;
     /// # use lock_core::LockClient;
     /// # use lock_memory::MemoryProvider;
-    /// use lock_core::Capability;
+    /// use leasehold::Capability;
     ///
     /// # let locks = LockClient::new(MemoryProvider::new());
     /// locks.require([Capability::Fencing, Capability::Queue])?; // at startup
@@ -294,7 +293,6 @@ impl LockClient {
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> lock_core::Result<()> {
     /// # let locks = LockClient::new(MemoryProvider::new());
-    ///
     /// let counts = locks.counts();
     /// println!("locks_held {}\nlocks_acquiring {}", counts.held, counts.acquiring);
     /// # Ok(())
@@ -326,7 +324,6 @@ impl LockClient {
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> lock_core::Result<()> {
     /// # let locks = LockClient::new(MemoryProvider::new());
-    ///
     /// drop(locks.lock("invoice/42").acquire().await?); // released in the background
     ///
     /// if tokio::time::timeout(Duration::from_secs(5), locks.drain()).await.is_err() {
@@ -359,7 +356,6 @@ impl LockClient {
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> lock_core::Result<()> {
     /// # let locks = LockClient::new(MemoryProvider::new());
-    ///
     /// let flushed = tokio::time::timeout(Duration::from_secs(1), locks.flush());
     /// if flushed.await.is_err() {
     ///     eprintln!("the observer did not receive the last events");
@@ -382,7 +378,6 @@ impl LockClient {
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> lock_core::Result<()> {
     /// # let locks = LockClient::new(MemoryProvider::new());
-    ///
     /// let guard = locks.lock("invoice/42").ttl(Duration::from_secs(30)).acquire().await?;
     /// let until = guard.held_until().expect("it is held");
     /// let left = until.since(locks.clock().now());
@@ -400,9 +395,19 @@ impl LockClient {
     /// metrics.
     pub fn report(&self, name: &LockKey, event: RecipeEvent) {
         let Engine { reporter, clock, source, .. } = &*self.engine;
+        source.local_store.check(name, &event);
         let kind = EventKind::Recipe(event);
         if reporter.is_listening(kind.level()) {
             reporter.report(Event::new(source, clock.now(), name, None, kind));
+        }
+    }
+
+    /// Records that a configuration chose this client's store, with the given setting.
+    ///
+    /// A process-local store may then be an accident, which it is not if the code has built it.
+    pub(crate) fn mark_as_configured(&self, provider: &str, setting: String) {
+        if self.info().is_process_local() {
+            self.engine.source.local_store.enable(provider, setting);
         }
     }
 }

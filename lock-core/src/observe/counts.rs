@@ -17,7 +17,6 @@ use tokio::sync::Notify;
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> lock_core::Result<()> {
 /// # let locks = LockClient::new(MemoryProvider::new());
-///
 /// let guard = locks.lock("invoice/42").acquire().await?;
 /// assert_eq!((locks.counts().held, locks.counts().acquiring), (1, 0));
 /// guard.release().await?;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use tracing::Level;
 
 use super::counts::{Counters, Counts};
+use super::local_store::LocalStoreWarning;
 use super::recipe::RecipeEvent;
 use super::request::RequestOutcome;
 use crate::backend::{Mode, Release, Verb};
@@ -24,7 +25,8 @@ use crate::value::{FencingToken, LockKey, OwnerFingerprint};
 /// # Examples
 ///
 /// ```
-/// use lock_core::observe::Event;
+/// # use lock_core as leasehold;
+/// use leasehold::observe::Event;
 ///
 /// fn line(event: &Event) -> String {
 ///     format!("lock_{}{{provider=\"{}\"}} 1", event.kind().name(), event.provider())
@@ -52,13 +54,14 @@ pub(crate) struct Source {
     pub(crate) counters: Counters,
     /// The client's id, unique within this process.
     pub(crate) id: u64,
+    pub(crate) local_store: LocalStoreWarning,
 }
 
 impl Source {
     pub(crate) fn new(provider: Arc<str>, client: Option<Arc<str>>) -> Self {
         static LAST: AtomicU64 = AtomicU64::new(0);
         let (counters, id) = (Counters::default(), LAST.fetch_add(1, Ordering::Relaxed) + 1);
-        Self { provider, client, counters, id }
+        Self { provider, client, counters, id, local_store: LocalStoreWarning::disabled() }
     }
 }
 
@@ -220,7 +223,8 @@ impl Event {
 /// # Examples
 ///
 /// ```
-/// use lock_core::observe::EventKind;
+/// # use lock_core as leasehold;
+/// use leasehold::observe::EventKind;
 ///
 /// /// The change to apply to a gauge of held locks.
 /// fn change(kind: &EventKind) -> i64 {

@@ -5,7 +5,7 @@
 //!
 //! | level | what is logged |
 //! |---|---|
-//! | `WARN` | lost locks, failed renewals and releases, and jobs that fail or miss a run |
+//! | `WARN` | lost locks, failed renewals and releases, jobs that fail or miss a run, and doubtful configuration |
 //! | `INFO` | successful runs of jobs, and changes of leadership |
 //! | `DEBUG` | acquisitions with their owner's fingerprint, waits and releases |
 //!
@@ -29,11 +29,13 @@
 //! Sharing one observer among all clients in a configuration:
 //!
 //! ```
+//! # mod leasehold { pub use lock_core::*; pub fn registry() -> registry::ProviderRegistry {
+//! #     registry::ProviderRegistry::new().replacing(lock_memory::factory()) } }
 //! use std::sync::Arc;
 //! use std::sync::atomic::{AtomicU64, Ordering};
 //!
-//! use lock_core::observe::{Event, EventKind, HoldOutcome, Observer};
-//! use lock_core::registry::{LocksConfig, ProviderRegistry};
+//! use leasehold::observe::{Event, EventKind, HoldOutcome, Observer};
+//! use leasehold::registry::LocksConfig;
 //! # #[tokio::main(flavor = "current_thread")]
 //! # async fn main() -> lock_core::Result<()> {
 //!
@@ -53,8 +55,8 @@
 //!
 //! let metrics = Arc::new(Metrics::default());
 //! let config = LocksConfig::from_vars([("LOCK_JOBS_URL", "memory://")])?;
-//! let registry = ProviderRegistry::new().register(lock_memory::factory())?;
-//! let setup = |_: &str, client: lock_core::ClientBuilder| client.observer(Arc::clone(&metrics));
+//! let registry = leasehold::registry();
+//! let setup = |_: &str, client: leasehold::ClientBuilder| client.observer(Arc::clone(&metrics));
 //! let clients = registry.connect_all_with(&config, setup).await?;
 //! println!("locks_held{{client=\"jobs\"}} {}", clients.get("jobs")?.counts().held);
 //! # Ok(())
@@ -65,6 +67,7 @@
 
 mod counts;
 mod event;
+mod local_store;
 mod observer;
 mod queue;
 mod recipe;

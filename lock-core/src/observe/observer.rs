@@ -32,7 +32,8 @@ use crate::error::{Error, ErrorKind, Result};
 /// # Examples
 ///
 /// ```
-/// use lock_core::observe::{Event, EventKind, HoldOutcome, Observer};
+/// # use lock_core as leasehold;
+/// use leasehold::observe::{Event, EventKind, HoldOutcome, Observer};
 /// use std::sync::atomic::{AtomicU64, Ordering};
 ///
 /// #[derive(Debug, Default)]
@@ -52,9 +53,10 @@ pub trait Observer: std::fmt::Debug + Send + Sync + 'static {
     /// # Examples
     ///
     /// ```
-    /// use lock_core::LockClient;
-    /// use lock_core::observe::{Event, Observer};
-    /// use lock_memory::MemoryProvider;
+    /// # mod leasehold { pub use {lock_core::*, lock_memory as memory}; }
+    /// use leasehold::LockClient;
+    /// use leasehold::observe::{Event, Observer};
+    /// use leasehold::memory::MemoryProvider;
     ///
     /// #[derive(Debug)]
     /// struct Print;

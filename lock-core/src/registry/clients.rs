@@ -12,14 +12,16 @@ use crate::text::listed;
 /// # Examples
 ///
 /// ```
+/// # mod leasehold { pub use lock_core::*; pub fn registry() -> registry::ProviderRegistry {
+/// #     registry::ProviderRegistry::new().replacing(lock_memory::factory()) } }
 /// # tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap().block_on(async {
-/// use lock_core::registry::{LocksConfig, ProviderConfig, ProviderRegistry};
+/// use leasehold::registry::{LocksConfig, ProviderConfig};
 ///
 /// let config = LocksConfig::new()
 ///     .with("jobs", ProviderConfig::new("memory://"))
 ///     .with("cache", ProviderConfig::new("memory://"))
 ///     .with_default("jobs");
-/// let registry = ProviderRegistry::new().register(lock_memory::factory())?;
+/// let registry = leasehold::registry();
 /// let clients = registry.connect_all(&config).await?;
 /// clients.get("cache")?.lock("k").acquire().await?.release().await?;
 /// let unknown = clients.get("jbos").unwrap_err();

@@ -5,6 +5,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use super::variables::variable_name;
 use crate::backend::ProviderUrl;
 use crate::client::ClientBuilder;
 use crate::connection::CredentialSource;
@@ -14,7 +15,8 @@ use crate::text::{listed, tidy};
 /// An application's named providers, and which of them is the default.
 ///
 /// With the `serde` feature, this can be deserialized from TOML, JSON and other formats. Unknown
-/// fields are rejected, and durations are strings such as `"30s"` or `"2m"`.
+/// fields are rejected, and durations are strings such as `"30s"` or `"2m"`. A provider may omit
+/// `url` and get it from [the environment](Self::with_env), which keeps passwords out of the file.
 ///
 /// **A parser's error may quote a line of the file**, including the password in a URL. Display only
 /// its message, for example with `toml::de::Error::message`.
@@ -22,8 +24,7 @@ use crate::text::{listed, tidy};
 /// ```toml
 /// default = "jobs"
 ///
-/// [providers.jobs]
-/// url = "redis://localhost/?prefix=jobs:"
+/// [providers.jobs] # the URL comes from LOCK_JOBS_URL
 /// ttl = "30s"
 ///
 /// [providers.scratch]
@@ -34,7 +35,8 @@ use crate::text::{listed, tidy};
 /// # Examples
 ///
 /// ```
-/// use lock_core::registry::LocksConfig;
+/// # use lock_core as leasehold;
+/// use leasehold::registry::LocksConfig;
 ///
 /// let vars = [("LOCK_JOBS_URL", "memory://"), ("LOCK_DEFAULT", "jobs"), ("HOME", "/root")];
 /// let config = LocksConfig::from_vars(vars)?;
@@ -44,9 +46,15 @@ use crate::text::{listed, tidy};
 #[derive(Clone, Debug, Default)]
 #[cfg_attr(feature = "serde", derive(serde::Deserialize), serde(deny_unknown_fields))]
 pub struct LocksConfig {
-    #[cfg_attr(feature = "serde", serde(default, deserialize_with = "read::name"))]
+    #[cfg_attr(
+        feature = "serde",
+        serde(default, deserialize_with = "super::deserialize::default")
+    )]
     pub(super) default: Option<String>,
-    #[cfg_attr(feature = "serde", serde(default))]
+    #[cfg_attr(
+        feature = "serde",
+        serde(default, deserialize_with = "super::deserialize::providers")
+    )]
     pub(super) providers: BTreeMap<String, ProviderConfig>,
 }
 
@@ -70,7 +78,8 @@ impl LocksConfig {
     /// # Examples
     ///
     /// ```
-    /// use lock_core::registry::{LocksConfig, ProviderConfig};
+    /// # use lock_core as leasehold;
+    /// use leasehold::registry::{LocksConfig, ProviderConfig};
     ///
     /// let config = LocksConfig::new()
     ///     .with("jobs", ProviderConfig::new("memory://jobs"))
@@ -134,39 +143,58 @@ impl LocksConfig {
     /// # Examples
     ///
     /// ```
-    /// use lock_core::registry::{LocksConfig, ProviderConfig};
+    /// # use lock_core as leasehold;
+    /// use leasehold::registry::{LocksConfig, ProviderConfig};
     ///
     /// let config = LocksConfig::new().with("jobs", ProviderConfig::new(""));
     /// assert!(config.check().unwrap_err().to_string().starts_with("the URL of `jobs` is empty"));
     /// ```
     pub fn check(&self) -> Result<()> {
+        self.check_with_advice(", or call `with_env` and set")
+    }
+
+    /// Like [`check`](Self::check). `or_set` introduces the variable that could supply a URL.
+    pub(super) fn check_with_advice(&self, or_set: &str) -> Result<()> {
         for (name, provider) in &self.providers {
-            check_name(name)?;
+            check_name(name, "the configuration")?;
             if tidy(&provider.url).is_empty() {
                 return Err(Error::misconfigured(format!(
-                    "the URL of `{name}` is empty; write one such as `redis://host`, or remove the \
-                     provider"
+                    "the URL of `{name}` is empty or missing; set `url` in the configuration to \
+                     one such as `redis://host`{or_set} the environment variable {}",
+                    variable_name(&format!("{name}_url"))
                 )));
             }
         }
-        match self.default_name() {
-            Some(name) if !self.providers.contains_key(name) => {
-                Err(unknown_name(name, self.providers.keys()))
-            }
-            _ => Ok(()),
+        self.default_name()
+            .map_or(Ok(()), |name| self.check_default(name, "`default` in the configuration"))
+    }
+
+    /// Checks that `name`, which `source` has chosen as the default, is that of a provider.
+    pub(super) fn check_default(&self, name: &str, source: &str) -> Result<()> {
+        if self.providers.contains_key(name) {
+            return Ok(());
         }
+        let advice = if name.contains(" #") {
+            "must not contain a comment"
+        } else if shown(name) != name {
+            "must be a name of letters, digits and `_`"
+        } else {
+            "must name a provider that the configuration or a `LOCK_<NAME>_URL` defines"
+        };
+        let unknown = unknown_name(name, self.providers.keys());
+        Err(Error::misconfigured(format!("{unknown}; {source} {advice}")))
     }
 }
 
-fn check_name(name: &str) -> Result<()> {
+/// Checks the name of a provider that `source` defines.
+pub(super) fn check_name(name: &str, source: &str) -> Result<()> {
     let fits = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_';
     if !name.is_empty() && name.bytes().all(fits) {
         return Ok(());
     }
-    let plain = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '-';
-    let shown = if name.chars().all(plain) { name } else { "…" };
     Err(Error::misconfigured(format!(
-        "`{shown}` is not a valid provider name; use lower-case letters, digits and `_`"
+        "`{}` is not a valid provider name; use lower-case letters, digits and `_` in {source}",
+        shown(name)
     )))
 }
 
@@ -175,7 +203,8 @@ fn check_name(name: &str) -> Result<()> {
 /// # Examples
 ///
 /// ```
-/// use lock_core::registry::ProviderConfig;
+/// # use lock_core as leasehold;
+/// use leasehold::registry::ProviderConfig;
 /// use std::time::Duration;
 ///
 /// let jobs = ProviderConfig::new("redis://app:s3cret@localhost/")
@@ -184,20 +213,16 @@ fn check_name(name: &str) -> Result<()> {
 /// assert!(!format!("{jobs:?}").contains("s3cret"));
 /// ```
 #[derive(Clone)]
-#[cfg_attr(feature = "serde", derive(serde::Deserialize), serde(deny_unknown_fields))]
 pub struct ProviderConfig {
     pub(super) url: String,
-    #[cfg_attr(feature = "serde", serde(default, deserialize_with = "read::time"))]
     pub(super) ttl: Option<Duration>,
-    #[cfg_attr(feature = "serde", serde(default, deserialize_with = "read::time"))]
     pub(super) wait: Option<Duration>,
-    #[cfg_attr(feature = "serde", serde(default, deserialize_with = "read::time"))]
     pub(super) request_timeout: Option<Duration>,
     /// The file that `url` was read from.
-    #[cfg_attr(feature = "serde", serde(skip))]
     pub(super) url_file: Option<PathBuf>,
-    #[cfg_attr(feature = "serde", serde(skip))]
     credentials: Option<CredentialSource>,
+    /// The environment variable behind each field that one has set, for use in messages.
+    pub(super) variables: BTreeMap<&'static str, String>,
 }
 
 impl ProviderConfig {
@@ -205,14 +230,18 @@ impl ProviderConfig {
     ///
     /// The URL is not parsed until the [registry](crate::registry::ProviderRegistry) connects.
     pub fn new(url: impl Into<String>) -> Self {
-        let (ttl, wait, request_timeout, url_file, credentials) = Default::default();
-        Self { url: url.into(), ttl, wait, request_timeout, url_file, credentials }
+        let (ttl, wait, request_timeout, url_file, credentials, variables) = Default::default();
+        Self { url: url.into(), ttl, wait, request_timeout, url_file, credentials, variables }
     }
 
     /// Replaces the URL, keeping all other settings and the source of credentials.
     #[must_use]
     pub fn with_url(mut self, url: impl Into<String>) -> Self {
-        self.url = url.into();
+        let url = url.into();
+        if url != self.url {
+            self.variables.remove("url");
+        }
+        self.url = url;
         self
     }
 
@@ -227,6 +256,7 @@ impl ProviderConfig {
     /// Sets the client's default TTL.
     #[must_use]
     pub fn with_ttl(mut self, ttl: Duration) -> Self {
+        self.variables.remove("ttl");
         self.ttl = Some(ttl);
         self
     }
@@ -234,6 +264,7 @@ impl ProviderConfig {
     /// Sets how long the client's acquisitions wait by default.
     #[must_use]
     pub fn with_wait(mut self, wait: Duration) -> Self {
+        self.variables.remove("wait");
         self.wait = Some(wait);
         self
     }
@@ -241,6 +272,7 @@ impl ProviderConfig {
     /// Sets the client's [request timeout](ClientBuilder::request_timeout).
     #[must_use]
     pub fn with_request_timeout(mut self, limit: Duration) -> Self {
+        self.variables.remove("request_timeout");
         self.request_timeout = Some(limit);
         self
     }
@@ -270,6 +302,14 @@ impl ProviderConfig {
     /// Returns the request timeout, if set.
     pub fn request_timeout(&self) -> Option<Duration> {
         self.request_timeout
+    }
+
+    /// Names a field and where its value came from.
+    pub(super) fn describe(&self, field: &str) -> String {
+        match self.variables.get(field) {
+            Some(variable) => format!("`{field}` from {variable}"),
+            None => format!("`{field}` in the configuration"),
+        }
     }
 
     /// Parses the URL, and attaches the source of its credentials.
@@ -312,41 +352,13 @@ pub(super) fn as_name(text: &str) -> String {
     tidy(text).to_lowercase()
 }
 
-/// Deserializers that parse file fields the same way as environment variables.
-#[cfg(feature = "serde")]
-mod read {
-    use std::fmt;
-    use std::time::Duration;
-
-    use serde::de::{Deserialize, Deserializer, Error, Visitor};
-
-    pub(super) fn name<'de, D: Deserializer<'de>>(source: D) -> Result<Option<String>, D::Error> {
-        let name = Option::<String>::deserialize(source)?;
-        Ok(name.map(|name| super::as_name(&name)).filter(|name| !name.is_empty()))
-    }
-
-    pub(super) fn time<'de, D: Deserializer<'de>>(source: D) -> Result<Option<Duration>, D::Error> {
-        source.deserialize_str(Time).map(Some)
-    }
-
-    struct Time;
-
-    impl Visitor<'_> for Time {
-        type Value = Duration;
-
-        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-            f.write_str("a duration with a unit, such as \"30s\"")
-        }
-
-        fn visit_str<E: Error>(self, text: &str) -> Result<Duration, E> {
-            crate::text::time("this", "`30s`", text).map_err(E::custom)
-        }
-    }
+/// Returns the text if it looks like a name. Anything else could be a URL with a password.
+pub(super) fn shown(name: &str) -> &str {
+    let plain = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '-';
+    if name.chars().all(plain) { name } else { "…" }
 }
 
 pub(super) fn unknown_name<'a>(name: &str, known: impl Iterator<Item = &'a String>) -> Error {
-    // Echo the value only if it looks like a name, because it could be a URL with a password.
-    let plain = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '-';
-    let shown = if name.chars().all(plain) { name } else { "…" };
-    Error::misconfigured(format!("no provider is named `{shown}`; available: {}", listed(known)))
+    let (name, known) = (shown(name), listed(known));
+    Error::misconfigured(format!("no provider is named `{name}`; available: {known}"))
 }

@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::config::{LocksConfig, ProviderConfig, as_name, unknown_name};
+use super::config::{LocksConfig, ProviderConfig, as_name, check_name, shown};
+use super::near_miss::Environment;
+use super::variables::{SETTINGS, is_from_kubernetes, provider_of, variable_name};
 use crate::error::{Error, Result};
 use crate::text::{self, tidy};
-
-/// The per-provider settings, as variable name suffixes.
-const SETTINGS: [&str; 5] = ["url", "url_file", "ttl", "wait", "request_timeout"];
 
 impl LocksConfig {
     /// Creates a configuration from the environment. See [`with_env`](LocksConfig::with_env) for
@@ -21,7 +20,8 @@ impl LocksConfig {
     /// # Examples
     ///
     /// ```
-    /// use lock_core::registry::LocksConfig;
+    /// # use lock_core as leasehold;
+    /// use leasehold::registry::LocksConfig;
     ///
     /// // LOCK_JOBS_URL=redis://localhost LOCK_DEFAULT=jobs
     /// let config = LocksConfig::from_env()?;
@@ -41,7 +41,8 @@ impl LocksConfig {
     /// # Examples
     ///
     /// ```
-    /// use lock_core::registry::LocksConfig;
+    /// # use lock_core as leasehold;
+    /// use leasehold::registry::LocksConfig;
     ///
     /// let config = LocksConfig::from_vars([("LOCK_JOBS_URL", "memory://")])?;
     /// assert!(config.names().eq(["jobs"]));
@@ -69,13 +70,20 @@ impl LocksConfig {
     /// | `LOCK_<NAME>_REQUEST_TIMEOUT`, such as `5s` | sets its [request timeout](crate::ClientBuilder::request_timeout) |
     /// | `LOCK_DEFAULT` | sets the default provider |
     /// | any other `LOCK_<NAME>_…` for a configured provider | is rejected |
-    /// | any other variable, even if it starts with `LOCK_` | is ignored |
+    /// | any other variable, even if it starts with `LOCK_` | is ignored, with a warning if it looks like a misspelling |
     ///
     /// Whitespace and quotes around a value are ignored. An empty variable counts as unset, except
     /// for an empty URL, which is rejected.
     ///
     /// If a Kubernetes cluster has a service named `lock-jobs`, it injects variables such as
     /// `LOCK_JOBS_SERVICE_HOST` into every container. These are ignored.
+    ///
+    /// # Warnings
+    ///
+    /// A misspelt variable leaves the file's setting in force, so this method logs a `tracing`
+    /// warning that suggests the right name for variables such as `LOCK_URL`, `LOCK_JOB_TTL` or
+    /// `locks_jobs_url`. It also warns if the configuration has providers and a variable adds
+    /// another, unless `LOCK_DEFAULT` selects that one. Install the subscriber first.
     ///
     /// # Errors
     ///
@@ -85,7 +93,8 @@ impl LocksConfig {
     /// # Examples
     ///
     /// ```
-    /// use lock_core::registry::{LocksConfig, ProviderConfig};
+    /// # use lock_core as leasehold;
+    /// use leasehold::registry::{LocksConfig, ProviderConfig};
     ///
     /// // Typically loaded from a file. LOCK_JOBS_URL=redis://localhost overrides it.
     /// let config = LocksConfig::new().with("jobs", ProviderConfig::new("memory://"));
@@ -124,7 +133,8 @@ impl LocksConfig {
     /// # Examples
     ///
     /// ```
-    /// use lock_core::registry::{LocksConfig, ProviderConfig};
+    /// # use lock_core as leasehold;
+    /// use leasehold::registry::{LocksConfig, ProviderConfig};
     /// use std::time::Duration;
     ///
     /// let file = LocksConfig::new().with("jobs", ProviderConfig::new("memory://"));
@@ -141,58 +151,48 @@ impl LocksConfig {
         N: AsRef<str>,
         V: Into<String>,
     {
-        let lock_vars = lock_vars(vars);
+        let vars = vars.into_iter().map(|(name, value)| (name.as_ref().to_owned(), value.into()));
+        let vars: Vec<(String, String)> = vars.collect();
+        let (lock_vars, named) = (lock_vars(&vars), self.providers.keys().cloned().collect());
         // Apply URLs first, because they define the providers that the other variables refer to.
         for (variable, values) in &lock_vars {
             let Some((name, url)) = url(variable, values, &lock_vars)? else { continue };
+            let source = variable_name(variable);
+            check_name(name, &format!("the environment variable {}", shown(&source)))?;
             let entry = self.providers.entry(name.to_owned());
             let provider = entry.or_insert_with(|| ProviderConfig::new(""));
             provider.url = url;
+            provider.variables.insert("url", source);
             // Absolute, because the process may change its directory before the file is reread.
             let file = variable.ends_with("_file").then(|| single_value(variable, values));
             provider.url_file = file.transpose()?.and_then(|file| std::path::absolute(file).ok());
         }
+        // This comes before the remaining checks, because a misspelling often explains their errors.
+        Environment { vars: &vars, config: &self, named: &named }.warn();
         for (variable, values) in &lock_vars {
             if variable != "default" {
                 self.set(variable, values)?;
             } else if let name = as_name(single_value(variable, values)?)
                 && !name.is_empty()
             {
-                if !self.providers.contains_key(&name) {
-                    let unknown = unknown_name(&name, self.providers.keys());
-                    let message = format!(
-                        "{unknown}; the environment variable LOCK_DEFAULT must be the `<NAME>` of a \
-                         `LOCK_<NAME>_URL`"
-                    );
-                    return Err(Error::misconfigured(message));
-                }
+                self.check_default(&name, "the environment variable LOCK_DEFAULT")?;
                 self.default = Some(name);
             }
         }
-        self.check()?;
+        self.check_with_advice(", or set")?;
         Ok(self)
     }
 
-    /// Applies a variable if it belongs to a provider. If two provider names match, the longer one
-    /// wins.
+    /// Applies a variable if it belongs to a provider.
     fn set(&mut self, variable: &str, values: &[String]) -> Result<()> {
-        let of_provider = |name: &String| {
-            let setting = variable.strip_prefix(name.as_str())?.strip_prefix('_')?;
-            Some((name.clone(), setting))
-        };
-        let fitting = self.providers.keys().filter_map(of_provider);
-        let Some((name, setting)) = fitting.max_by_key(|(name, _)| name.len()) else {
-            return Ok(());
-        };
-        let Some(provider) = self.providers.get_mut(&name) else { return Ok(()) };
-        match setting {
-            "url" | "url_file" => {}
-            "ttl" => provider.ttl = time(variable, values)?.or(provider.ttl),
-            "wait" => provider.wait = time(variable, values)?.or(provider.wait),
-            "request_timeout" => {
-                provider.request_timeout = time(variable, values)?.or(provider.request_timeout);
-            }
-            _ if is_from_kubernetes(setting, values) => {}
+        let Some((name, setting)) = provider_of(variable, self.names()) else { return Ok(()) };
+        let Some(provider) = self.providers.get_mut(name) else { return Ok(()) };
+        let (field, slot) = match setting {
+            "ttl" => ("ttl", &mut provider.ttl),
+            "wait" => ("wait", &mut provider.wait),
+            "request_timeout" => ("request_timeout", &mut provider.request_timeout),
+            "url" | "url_file" => return Ok(()),
+            _ if is_from_kubernetes(setting, values) => return Ok(()),
             _ => {
                 let known =
                     SETTINGS.map(|setting| variable_name(&format!("{name}_{setting}"))).join(", ");
@@ -201,6 +201,10 @@ impl LocksConfig {
                     variable_name(variable)
                 )));
             }
+        };
+        if let Some(time) = time(variable, values)? {
+            *slot = Some(time);
+            provider.variables.insert(field, variable_name(variable));
         }
         Ok(())
     }
@@ -208,15 +212,11 @@ impl LocksConfig {
 
 /// Collects the variables that start with `LOCK_`, keyed by the rest of the name in lower case.
 /// Variables that differ only in case end up under the same key.
-fn lock_vars<N, V>(vars: impl IntoIterator<Item = (N, V)>) -> BTreeMap<String, Vec<String>>
-where
-    N: AsRef<str>,
-    V: Into<String>,
-{
+fn lock_vars(vars: &[(String, String)]) -> BTreeMap<String, Vec<String>> {
     let mut lock_vars = BTreeMap::<_, Vec<_>>::new();
     for (variable, value) in vars {
-        if let Some(rest) = variable.as_ref().strip_prefix("LOCK_") {
-            lock_vars.entry(rest.to_lowercase()).or_default().push(value.into());
+        if let Some(rest) = variable.strip_prefix("LOCK_") {
+            lock_vars.entry(rest.to_lowercase()).or_default().push(value.clone());
         }
     }
     lock_vars
@@ -262,7 +262,7 @@ fn read(variable: &str, file: &str) -> Result<String> {
         return Err(Error::misconfigured(message));
     }
     let text = text::read_text(file.as_ref()).map_err(|source| {
-        let message = format!("failed to read `{file}`, named by {variable}: {source}");
+        let message = format!("failed to read `{file}`, named by {variable}");
         Error::misconfigured(message).with_source(source)
     })?;
     match tidy(&text) {
@@ -271,19 +271,6 @@ fn read(variable: &str, file: &str) -> Result<String> {
         }
         url => Ok(url.to_owned()),
     }
-}
-
-/// Returns whether Kubernetes injected this variable for a service whose name starts with a
-/// provider's name.
-fn is_from_kubernetes(setting: &str, values: &[String]) -> bool {
-    let words: Vec<_> = setting.split('_').collect();
-    (0..words.len()).any(|from| match words[from..] {
-        ["service", "host"] | ["service", "port", ..] => true,
-        // Check the value, since a user may instead have tried to set the store's port.
-        ["port"] => values.iter().all(|value| value.contains("://")),
-        ["port", number, "tcp" | "udp" | "sctp", ..] => number.bytes().all(|b| b.is_ascii_digit()),
-        _ => false,
-    })
 }
 
 fn single_value<'a>(variable: &str, values: &'a [String]) -> Result<&'a str> {
@@ -300,8 +287,4 @@ fn time(variable: &str, values: &[String]) -> Result<Option<Duration>> {
     let text = single_value(variable, values)?;
     let what = format!("the environment variable {}", variable_name(variable));
     (!text.is_empty()).then(|| text::time(&what, "`30s`", text)).transpose()
-}
-
-fn variable_name(variable: &str) -> String {
-    format!("LOCK_{}", variable.to_uppercase())
 }

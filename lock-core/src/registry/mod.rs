@@ -2,11 +2,16 @@
 
 mod clients;
 mod config;
+#[cfg(feature = "serde")]
+mod deserialize;
 mod env;
+mod near_miss;
+mod variables;
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
+use std::time::Duration;
 
 pub use self::clients::Clients;
 pub use self::config::{LocksConfig, ProviderConfig};
@@ -14,7 +19,7 @@ pub use self::config::{LocksConfig, ProviderConfig};
 use self::clients::no_default;
 use crate::backend::{Deferred, LockProvider, Prefixed, ProviderFactory, ProviderUrl};
 use crate::client::{ClientBuilder, LockClient};
-use crate::error::{Error, Operation, Result};
+use crate::error::{Error, ErrorKind, Operation, Result};
 use crate::text::listed;
 
 /// Connects to stores by URL, using the factories that the application has registered.
@@ -24,10 +29,10 @@ use crate::text::listed;
 /// # Examples
 ///
 /// ```
+/// # mod leasehold { pub use lock_core::*; pub fn registry() -> registry::ProviderRegistry {
+/// #     registry::ProviderRegistry::new().replacing(lock_memory::factory()) } }
 /// # tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap().block_on(async {
-/// use lock_core::registry::ProviderRegistry;
-///
-/// let registry = ProviderRegistry::new().register(lock_memory::factory())?;
+/// let registry = leasehold::registry();
 /// let locks = registry.connect("memory://").await?;
 /// let guard = locks.lock("invoice/42").acquire().await?;
 /// guard.release().await?;
@@ -60,10 +65,11 @@ impl ProviderRegistry {
     /// # Examples
     ///
     /// ```
-    /// use lock_core::registry::ProviderRegistry;
+    /// # mod leasehold { pub use {lock_core::*, lock_memory as memory}; }
+    /// use leasehold::registry::ProviderRegistry;
     ///
-    /// let registry = ProviderRegistry::new().register(lock_memory::factory())?;
-    /// let twice = registry.register(lock_memory::factory());
+    /// let registry = ProviderRegistry::new().register(leasehold::memory::factory())?;
+    /// let twice = registry.register(leasehold::memory::factory());
     /// assert!(twice.unwrap_err().to_string().contains("the scheme `memory` is registered twice"));
     /// # Ok::<(), lock_core::Error>(())
     /// ```
@@ -100,11 +106,11 @@ impl ProviderRegistry {
     /// # Examples
     ///
     /// ```
-    /// use lock_core::registry::ProviderRegistry;
+    /// # mod leasehold { pub use lock_core::*; pub fn registry() -> registry::ProviderRegistry {
+    /// #     registry::ProviderRegistry::new().replacing(lock_memory::factory()) } }
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> lock_core::Result<()> {
-    ///
-    /// let registry = ProviderRegistry::new().register(lock_memory::factory())?;
+    /// let registry = leasehold::registry();
     /// let production = registry.disable(&["memory"], "replicas must share a store");
     /// let error = production.connect("memory://").await.unwrap_err();
     /// assert!(error.to_string().contains("replicas must share a store"));
@@ -170,13 +176,14 @@ impl ProviderRegistry {
     /// # Examples
     ///
     /// ```
-    /// use lock_core::registry::ProviderRegistry;
-    /// use lock_core::{Capability, LockClient};
+    /// # mod leasehold { pub use lock_core::*; pub fn registry() -> registry::ProviderRegistry {
+    /// #     registry::ProviderRegistry::new().replacing(lock_memory::factory()) } }
+    /// use leasehold::{Capability, LockClient};
     /// use std::time::Duration;
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> lock_core::Result<()> {
     ///
-    /// let registry = ProviderRegistry::new().register(lock_memory::factory())?;
+    /// let registry = leasehold::registry();
     /// let provider = registry.provider("memory://").await?;
     /// let locks = LockClient::builder(provider)
     ///     .require([Capability::Fencing])
@@ -257,10 +264,16 @@ impl ProviderRegistry {
     /// This detects invalid providers at startup. An empty configuration yields no clients, and
     /// [`Clients`] reports the missing configuration when one is requested.
     ///
+    /// If a store is visible only to this process, as `memory://` is, its client logs one warning
+    /// when a job or an election uses it. To reject such a store instead, require
+    /// [`CrossProcess`](crate::Capability::CrossProcess) in
+    /// [`connect_all_with`](ProviderRegistry::connect_all_with).
+    ///
     /// # Errors
     ///
     /// Returns any error from [`LocksConfig::check`], or any error from
-    /// [`connect`](ProviderRegistry::connect) with the provider's name added.
+    /// [`connect`](ProviderRegistry::connect) as the source of an error that names the provider,
+    /// the field, and the variable that set it. Format it with `{:#}` to see both.
     ///
     /// # Cancel safety
     ///
@@ -269,12 +282,14 @@ impl ProviderRegistry {
     /// # Examples
     ///
     /// ```
-    /// use lock_core::registry::{LocksConfig, ProviderRegistry};
+    /// # mod leasehold { pub use lock_core::*; pub fn registry() -> registry::ProviderRegistry {
+    /// #     registry::ProviderRegistry::new().replacing(lock_memory::factory()) } }
+    /// use leasehold::registry::LocksConfig;
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> lock_core::Result<()> {
     ///
     /// let config = LocksConfig::from_vars([("LOCK_JOBS_URL", "memory://")])?;
-    /// let registry = ProviderRegistry::new().register(lock_memory::factory())?;
+    /// let registry = leasehold::registry();
     /// let clients = registry.connect_all(&config).await?;
     /// clients.get("jobs")?.lock("invoice/42").acquire().await?.release().await?;
     /// # Ok(())
@@ -300,9 +315,11 @@ impl ProviderRegistry {
     /// # Examples
     ///
     /// ```
-    /// use lock_core::Fairness;
-    /// use lock_core::observe::{Event, Observer};
-    /// use lock_core::registry::{LocksConfig, ProviderRegistry};
+    /// # mod leasehold { pub use lock_core::*; pub fn registry() -> registry::ProviderRegistry {
+    /// #     registry::ProviderRegistry::new().replacing(lock_memory::factory()) } }
+    /// use leasehold::Fairness;
+    /// use leasehold::observe::{Event, Observer};
+    /// use leasehold::registry::LocksConfig;
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> lock_core::Result<()> {
     ///
@@ -316,7 +333,7 @@ impl ProviderRegistry {
     /// }
     ///
     /// let config = LocksConfig::from_vars([("LOCK_JOBS_URL", "memory://")])?;
-    /// let registry = ProviderRegistry::new().register(lock_memory::factory())?;
+    /// let registry = leasehold::registry();
     /// let clients = registry.connect_all_with(&config, |name, builder| match name {
     ///     "jobs" => builder.observer(Print).fairness(Fairness::Fifo),
     ///     _ => builder.observer(Print),
@@ -346,13 +363,29 @@ impl ProviderRegistry {
         entry: &ProviderConfig,
         customize: impl FnOnce(ClientBuilder) -> ClientBuilder,
     ) -> Result<LockClient> {
-        let connected = self.provider_for(entry).await.and_then(|provider| {
-            customize(entry.apply(ClientBuilder::new(provider)).name(name)).build()
-        });
-        connected.map_err(|error| {
-            let message = format!("the provider named `{name}` cannot be used");
+        let unusable = |error: Error, field: Option<&str>| {
+            let setting = field.map(|field| format!(" ({})", entry.describe(field)));
+            let setting = setting.unwrap_or_default();
+            let message = format!("the provider named `{name}` cannot be used{setting}");
             Error::new(error.kind(), message).with_source(error)
-        })
+        };
+        let provider = self.provider_for(entry).await;
+        let provider = provider.map_err(|error| unusable(error, Some("url")))?;
+        let builder = customize(entry.apply(ClientBuilder::new(provider)).name(name));
+        let (ttl, timeout) = builder.ttl_and_timeout();
+        let client = builder.build().map_err(|error| {
+            // A field is to blame only if `customize` has left its value in place.
+            let is_zero = timeout == Some(Duration::ZERO) && entry.request_timeout == timeout;
+            let field = match error.kind() {
+                ErrorKind::Unsupported => Some("url"),
+                ErrorKind::Invalid if entry.ttl == Some(ttl) => Some("ttl"),
+                ErrorKind::Misconfigured if is_zero => Some("request_timeout"),
+                _ => None,
+            };
+            unusable(error, field)
+        })?;
+        client.mark_as_configured(name, entry.describe("url"));
+        Ok(client)
     }
 }
 

@@ -120,3 +120,104 @@ fn process_local_store_can_be_rejected() {
     let stand_in = MemoryProvider::builder().as_stand_in().build();
     LockClient::builder(stand_in).require(needed).build().unwrap();
 }
+
+/// Asserts that a message has each part exactly once, and no password.
+#[track_caller]
+fn assert_names_once(message: &str, parts: &[&str]) {
+    for part in parts {
+        assert_eq!(message.matches(part).count(), 1, "{part}: {message}");
+    }
+    assert!(!message.contains("hunter2"), "{message}");
+}
+
+#[cfg(feature = "serde")]
+#[test]
+fn file_may_leave_the_url_to_the_environment() {
+    let file: LocksConfig = toml::from_str("[providers.jobs]\nttl = '10s'").unwrap();
+    let config = file.clone().with_vars([("LOCK_JOBS_URL", "memory://")]).unwrap();
+    let jobs = config.get("jobs").unwrap();
+    assert_eq!((jobs.url(), jobs.ttl()), ("memory://", Some(Duration::from_secs(10))));
+
+    assert_names_once(&file.check().unwrap_err().to_string(), &["LOCK_JOBS_URL", "`with_env`"]);
+    let unset = file.with_vars([("LOCK_JOB_URL", "memory://")]).unwrap_err();
+    assert_names_once(&format!("{unset:#}"), &["`jobs`", "`url`", "LOCK_JOBS_URL"]);
+}
+
+#[cfg(feature = "serde")]
+#[test]
+fn parser_message_names_the_provider_and_the_field() {
+    for (line, field) in [
+        ("ttl = '30'", "`ttl`"),
+        ("wait = 30", "`wait`"),
+        ("request_timeout = '5M'", "`request_timeout`"),
+        ("url = 5", "`url`"),
+        ("uri = 'redis://:hunter2@host'", "`uri`"),
+    ] {
+        let file = format!("[providers.cache]\n[providers.jobs]\n{line}");
+        let error = toml::from_str::<LocksConfig>(&file).unwrap_err();
+        assert_names_once(error.message(), &["`jobs`", field, "in the configuration"]);
+        assert!(error.to_string().contains("line 3"), "{error}");
+    }
+    for (file, part) in [
+        ("[providers]\njobs = 'redis://:hunter2@host'", "`jobs`"),
+        ("default = 5", "`default`"),
+        ("providers = 5", "`providers`"),
+    ] {
+        assert_names_once(toml::from_str::<LocksConfig>(file).unwrap_err().message(), &[part]);
+    }
+    let twice = r#"{"providers": {"jobs": {"ttl": "1s", "ttl": "2s"}}}"#;
+    let error = serde_json::from_str::<LocksConfig>(twice).unwrap_err();
+    assert_names_once(&error.to_string(), &["`jobs`", "duplicate field `ttl`"]);
+}
+
+#[cfg(feature = "serde")]
+#[test]
+fn provider_can_be_deserialized_alone_or_from_a_sequence() {
+    for json in [r#"{"url": "memory://", "ttl": "2s"}"#, r#"["memory://", "2s"]"#] {
+        let config: ProviderConfig = serde_json::from_str(json).unwrap();
+        assert_eq!((config.url(), config.ttl()), ("memory://", Some(Duration::from_secs(2))));
+    }
+}
+
+#[test]
+fn wrong_name_is_reported_with_its_source() {
+    let jobs = ("LOCK_JOBS_URL", "memory://");
+    let comment = error_message(&[jobs, ("LOCK_DEFAULT", "jobs # hunter2")]);
+    assert_names_once(&comment, &["LOCK_DEFAULT must not contain a comment"]);
+    assert_names_once(&error_message(&[("LOCK_A-B_URL", "memory://")]), &["LOCK_A-B_URL"]);
+    let file = read(&[jobs]).unwrap().with_default("job").check().unwrap_err();
+    assert_names_once(&file.to_string(), &["`job`", "`default` in the configuration"]);
+}
+
+#[test]
+fn unreadable_url_file_reports_its_cause_once() {
+    let mut file = tempfile::NamedTempFile::new().unwrap();
+    file.write_all(b"\xff\xfe").unwrap();
+    let error = read(&[("LOCK_JOBS_URL_FILE", file.path().to_str().unwrap())]).unwrap_err();
+    assert_names_once(&format!("{error:#}"), &["LOCK_JOBS_URL_FILE", "it is not UTF-8 text"]);
+}
+
+#[tokio::test]
+async fn connect_error_names_the_field_and_its_source() {
+    let registry = ProviderRegistry::new().register(lock_memory::factory()).unwrap();
+    let file = LocksConfig::new().with("jobs", ProviderConfig::new("memory://"));
+    for (variable, value, field) in [
+        ("LOCK_JOBS_URL", "memroy://:hunter2@host", "`url`"),
+        ("LOCK_JOBS_URL", "memory://?colour=red", "`url`"),
+        ("LOCK_JOBS_TTL", "0s", "`ttl`"),
+        ("LOCK_JOBS_REQUEST_TIMEOUT", "0s", "`request_timeout`"),
+    ] {
+        let config = file.clone().with_vars([(variable, value)]).unwrap();
+        let error = registry.connect_all(&config).await.unwrap_err();
+        for message in [format!("{error}"), format!("{error:#}")] {
+            assert_names_once(&message, &["`jobs`", field, variable]);
+        }
+    }
+
+    let config = file.with_vars([("LOCK_JOBS_TTL", "10s")]).unwrap();
+    let shared = registry.connect_all_with(&config, |_, it| it.require([Capability::CrossProcess]));
+    assert_names_once(&shared.await.unwrap_err().to_string(), &["`url` in the configuration"]);
+    // The variable is not to blame for a value that the code has replaced.
+    let replaced = registry.connect_all_with(&config, |_, it| it.ttl(Duration::ZERO));
+    assert_eq!(replaced.await.unwrap_err().to_string(), "the provider named `jobs` cannot be used");
+}

@@ -136,7 +136,6 @@ async fn named_providers_come_from_toml_and_json() {
     for (bad, expected) in [
         ("[providers.a]\nurl = 'memory://'\nttl = 'soon'", "ttl"),
         ("[providers.a]\nurl = 'memory://'\ntll = '1s'", "unknown field `tll`"),
-        ("[providers.a]\n", "missing field `url`"),
         ("defualt = 'a'\n[providers]", "unknown field `defualt`"),
     ] {
         let error = toml::from_str::<LocksConfig>(bad).unwrap_err();
@@ -284,7 +283,8 @@ async fn invalid_entry_is_reported_by_name_at_startup() {
     let error = registry().connect_all(&config).await.unwrap_err();
     assert!(error.is_misconfigured());
     let message = format!("{error:#}");
-    assert!(message.starts_with("the provider named `bad` cannot be used: "), "{message}");
+    let start = "the provider named `bad` cannot be used (`url` in the configuration): ";
+    assert!(message.starts_with(start), "{message}");
     assert!(message.contains("no provider for the scheme `redis`; available: memory"), "{message}");
     let shown = format!("{error:?} {config:?}");
     assert!(!shown.contains("hunter2"), "{shown}");
