@@ -2,7 +2,7 @@
 
 use std::io::{self, Read};
 
-/// The size limit for a URL file or token file. A wrong path could be a device that never ends.
+/// The size limit for a token file. A wrong path could be a device that never ends.
 const MAX_FILE_SIZE: u64 = 64 * 1024;
 
 /// Reads a small text file, skipping a byte order mark.

@@ -11,7 +11,7 @@ use std::path::Path;
 use leasehold::registry::{LocksConfig, ProviderConfig};
 
 use crate::end::{Failure, Result};
-use crate::input::{read_small, tidy};
+use crate::input::tidy;
 use crate::say;
 
 /// Returns the variables that start with `LOCK_`, by the rest of their name in lower case.
@@ -77,10 +77,7 @@ pub(super) fn provider(given: &str, origin: &str) -> Result<(String, ProviderCon
     let names = provider_names();
     let config = LocksConfig::from_vars(variables_of(&name, &names)?)?;
     match config.get(&name) {
-        Some(provider) => {
-            let file = value_of(&format!("{name}_url_file"));
-            Ok((name, file.into_iter().fold(provider.clone(), ProviderConfig::with_url_file)))
-        }
+        Some(provider) => Ok((name, provider.clone())),
         None => Err(Failure::config(format!(
             "{origin} names the provider `{name}`, but LOCK_{}_URL is not set; available: {}",
             name.to_uppercase(),
@@ -89,7 +86,7 @@ pub(super) fn provider(given: &str, origin: &str) -> Result<(String, ProviderCon
     }
 }
 
-/// Returns the variables of one provider, with a URL file replaced by its contents.
+/// Returns the variables of one provider.
 fn variables_of(name: &str, names: &BTreeSet<String>) -> Result<Vec<(String, String)>> {
     // As in the library, `LOCK_A_B_URL` belongs to `a_b` rather than to `a`.
     let owner = |variable: &str| {
@@ -108,22 +105,6 @@ fn variables_of(name: &str, names: &BTreeSet<String>) -> Result<Vec<(String, Str
         } else if owner(&variable).is_some_and(|owner| owner == name) {
             own.push((spelled(&variable), value.to_string_lossy().into_owned()));
         }
-    }
-    // The library explains the other combinations, but would read a file of any size.
-    if let (None, Some(path)) = (value_of(&url), value_of(&url_file))
-        && !path.contains("://")
-    {
-        let (url, url_file) = (spelled(&url), spelled(&url_file));
-        let failure = |why: String| {
-            Failure::config(format!("failed to read `{path}`, named by {url_file}: {why}"))
-        };
-        let text = std::fs::File::open(&path).and_then(read_small);
-        let text = text.map_err(|error| failure(error.to_string()))?;
-        if tidy(&text).is_empty() {
-            return Err(failure("the file is empty".into()));
-        }
-        own.retain(|(variable, _)| *variable != url && *variable != url_file);
-        own.push((url, text));
     }
     Ok(own)
 }
