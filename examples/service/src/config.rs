@@ -16,8 +16,6 @@ use crate::metrics::Metrics;
 pub(crate) struct Config {
     pub(crate) address: String,
     pub(crate) database: PathBuf,
-    #[serde(default)]
-    only_replica: bool,
     pub(crate) locks: LocksConfig,
 }
 
@@ -27,7 +25,8 @@ impl Config {
     pub(crate) fn read(file: &Path) -> Result<Self, Box<dyn Error>> {
         // Keep only the message: the full error quotes the line, which may contain a password.
         let parsed = toml::from_str(&std::fs::read_to_string(file)?);
-        let mut config: Self = parsed.map_err(|error| error.message().to_owned())?;
+        let mut config: Self =
+            parsed.map_err(|error| format!("{}: {}", file.display(), error.message()))?;
         config.locks = config.locks.with_env()?;
         if let Ok(address) = std::env::var("SERVICE_ADDRESS") {
             config.address = address;
@@ -41,9 +40,9 @@ impl Config {
     /// Connects to the lock store, so that any misconfiguration is caught at startup.
     pub(crate) async fn connect(&self, metrics: &Arc<Metrics>) -> leasehold::Result<LockClient> {
         // The ledger needs fencing tokens, and multiple replicas need a store that they all share.
-        let replicas = (!self.only_replica).then_some(Capability::CrossProcess);
+        let needed = [Capability::Fencing, Capability::CrossProcess];
         let configure = |_: &str, client: leasehold::ClientBuilder| {
-            client.observer(Arc::clone(metrics)).require([Capability::Fencing]).require(replicas)
+            client.observer(Arc::clone(metrics)).require(needed)
         };
         let clients = leasehold::registry().connect_all_with(&self.locks, configure).await?;
         clients.default_client().cloned()

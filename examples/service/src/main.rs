@@ -26,6 +26,8 @@ const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/service.toml");
 
 #[tokio::main]
 async fn main() -> ExitCode {
+    // This comes first, so that warnings about the configuration are printed too.
+    tracing_subscriber::fmt().with_writer(std::io::stderr).init();
     match serve().await {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

@@ -145,3 +145,14 @@ fn a_misspelt_variable_is_found_at_start_up() {
     let error = String::from_utf8(refused.stderr).unwrap();
     assert!(error.contains("unknown environment variable LOCK_INVOICES_TLL"), "{error}");
 }
+
+#[test]
+fn a_store_that_replicas_cannot_share_is_rejected() {
+    let folder = directory();
+    let redis = Server::start();
+    let mut local = command(folder.path(), &redis, &[("LOCK_INVOICES_URL", "memory://")]);
+    // If the store were accepted, this address would still make the service exit.
+    let refused = local.env("SERVICE_ADDRESS", "none").stderr(Stdio::piped()).output().unwrap();
+    let error = String::from_utf8(refused.stderr).unwrap();
+    assert!(error.contains("only to this process"), "{error}");
+}
