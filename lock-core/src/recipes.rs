@@ -1,7 +1,9 @@
 //! Common patterns: running a job at most once per period, shutting down cleanly, and taking locks
 //! from synchronous code.
 //!
-//! This module contains only documentation. The examples are complete and compile as shown.
+//! This module contains only documentation, and its examples are complete and compile as shown. The
+//! types for jobs, elections and idempotency keys are in `leasehold::recipes`, which is the crate
+//! `lock-recipes`.
 //!
 //! # Only one of N replicas
 //!

@@ -28,10 +28,11 @@ pub(crate) struct Acquisition {
     pub(super) waiter: Option<Waiter>,
     pub(super) listener: Listener,
     pub(super) attempts: u32,
-    /// When the next attempt began, if a batch, a failed attempt or its own client's release has
-    /// held it up.
+    /// The time from which the next attempt's time limit counts, if that is earlier than its
+    /// request. This is the case after a batch that skipped the attempt, after a failure that ran
+    /// past the deadline, and after waiting for this client's own release of the key.
     pub(super) held_up_since: Option<Moment>,
-    /// How much of that was spent waiting for the release. This counts towards the attempt's
+    /// How long the attempt has waited for that release. This counts towards the attempt's
     /// timeout, since the key may be stuck.
     pub(super) stalled_for: Duration,
     /// When the acquisition started using its current owner token.

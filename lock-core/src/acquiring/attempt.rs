@@ -302,8 +302,9 @@ impl Acquisition {
     fn record_failure(&mut self, failure: Error) -> Result<()> {
         let now = self.now();
         let Engine { unavailable_after, request_timeout, .. } = *self.bound.engine;
-        // A password rotation is not an outage, and has a grace period of its own. This asks the
-        // engine, because requests also time out while they queue behind those that wait for it.
+        // A password rotation is not an outage, and has a grace period of its own. The error alone
+        // cannot tell the two apart, because a request may simply have timed out in the queue behind
+        // others that were waiting for the new password.
         if now.since(self.observed.record_failure(failure.clone(), now)) >= unavailable_after
             && !self.bound.engine.was_login_pending_within(unavailable_after)
         {

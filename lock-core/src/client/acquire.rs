@@ -27,7 +27,11 @@ use crate::value::{LockKey, Metadata, OwnerToken};
 /// | [`acquire`](Acquire::acquire) | acquires the lock, waiting if another owner holds it |
 /// | [`try_acquire`](Acquire::try_acquire) | acquires the lock if it is free |
 /// | [`run`](Acquire::run) | holds the lock while a future runs |
+/// | [`run_blocking`](Acquire::run_blocking) | holds the lock while blocking code runs |
 /// | [`resume`](Acquire::resume) | takes over a lock that is already held |
+///
+/// `run` and `run_blocking` renew the lease. The other methods return a guard whose lease expires
+/// after one TTL, unless you renew it or set [`auto_renew`](Acquire::auto_renew).
 ///
 /// Invalid settings are reported by these methods, before any request is sent.
 ///

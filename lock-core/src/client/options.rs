@@ -165,6 +165,7 @@ impl Acquire {
     /// # Ok(())
     /// # }
     /// ```
+    #[doc(alias = "backoff")]
     pub fn retry(mut self, strategy: impl RetryStrategy) -> Self {
         self.defaults.retry = Some(Arc::new(strategy));
         self
@@ -200,6 +201,7 @@ impl Acquire {
     /// # Ok(())
     /// # }
     /// ```
+    #[doc(alias = "note")]
     pub fn metadata<M>(mut self, metadata: M) -> Self
     where
         M: TryInto<Metadata>,
@@ -240,7 +242,10 @@ impl Acquire {
         self
     }
 
-    /// Returns whether an [owner token](Self::owner_token) is set, which a clone would not have.
+    /// Returns whether an [owner token](Self::owner_token) is set.
+    ///
+    /// A token is good for one acquisition, so a clone of this builder does not have it. Code that
+    /// accepts an `Acquire` and clones it, as the recipes do, can use this to reject such a builder.
     pub fn has_owner_token(&self) -> bool {
         self.owner.is_some()
     }
@@ -267,6 +272,7 @@ impl Acquire {
     /// # Ok(())
     /// # }
     /// ```
+    #[doc(alias = "at_most")]
     pub fn max_hold(mut self, limit: Duration) -> Self {
         self.holding.max_hold = Some(limit);
         self

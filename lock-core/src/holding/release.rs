@@ -111,7 +111,8 @@ impl Hold {
         let prepare = || {
             let hold = Arc::clone(self);
             Box::new(move || {
-                // An ended hold sends no renewals, so this need not outlast the call.
+                // The reservation keeps a renewal from starting before the hold has ended. After
+                // that none can start, so it need not be kept while the batch is in flight.
                 let Some(_change) = hold.try_begin_change() else { return false };
                 hold.end(HoldOutcome::GivenBack);
                 hold.begin_release_request();

@@ -238,7 +238,8 @@ impl<'a> Slot<'a> {
     fn new(caller: Caller<'a>, admission: Admission, timeout: Duration, now: Moment) -> Self {
         let (entry, last_response) = admission;
         let silence = now.since(last_response.max(caller.since));
-        // Retries have always waited in a backlog, and could never clear it with short timeouts.
+        // A retry gets the whole timeout. After an outage there is a long queue of them, and if their
+        // wait counted against them, they would all time out and join the queue again.
         let timeout = if caller.is_retry { timeout } else { rest_of(timeout, silence) };
         Self { taken: Some((caller, entry)), timeout, last_response, responded: false }
     }

@@ -160,7 +160,8 @@ async fn send(engine: &Engine, id: TrafficId, mut slot: Slot<'_>, entries: Vec<E
     let may_resend = engine.provider.info().may_resend();
     for (index, member) in members.into_iter().enumerate() {
         let stray = match &responses {
-            // A driver's own first copy may have applied what its second one skipped.
+            // If the driver resent the batch, the first copy may have applied an operation that the
+            // response to the second reports as skipped.
             Ok(all) => is_repeated || may_resend && all[index].is_none(),
             Err(error) => error.effect() != Effect::NotApplied,
         };
