@@ -6,7 +6,7 @@
 mod run;
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use http::HeaderValue;
 use kube::config::ExecConfig;
@@ -19,6 +19,9 @@ const REFRESH_LEAD: Duration = Duration::from_secs(120);
 
 /// The shortest pause between two runs.
 const MIN_PAUSE: Duration = Duration::from_secs(2);
+
+/// The shortest time after which a refresh counts as hung.
+const MIN_REFRESH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What a plugin has returned.
 pub(crate) struct Issued {
@@ -41,6 +44,8 @@ struct State {
     is_running: bool,
     /// When the last run ended, by the wall clock, since that is what tokens expire by.
     ended: Option<SystemTime>,
+    /// How long the last successful run took.
+    took: Duration,
     failure: Option<Error>,
 }
 
@@ -63,7 +68,13 @@ impl State {
         self.valid(now).is_none_or(|issued| issued.expires.is_some_and(is_expiring))
     }
 
-    fn finish(&mut self, result: Result<Issued>) {
+    /// Returns the timeout for a refresh that starts now, which leaves time for another if it hangs.
+    fn refresh_timeout(&self, now: SystemTime) -> Option<Duration> {
+        let left = self.valid(now)?.expires?.duration_since(now).ok()?;
+        Some((left / 2).max(self.took * 3).max(MIN_REFRESH_TIMEOUT))
+    }
+
+    fn finish(&mut self, result: Result<Issued>, took: Duration) {
         let now = SystemTime::now();
         (self.is_running, self.ended) = (false, Some(now));
         match result {
@@ -72,6 +83,7 @@ impl State {
                 issued.expires.take_if(|expires| *expires <= now);
                 (self.issued, self.is_rejected, self.failure) =
                     (Some(Arc::new(issued)), false, None);
+                self.took = took;
             }
             Err(error) => {
                 if self.failure.is_none() && self.valid(now).is_some() {
@@ -107,15 +119,18 @@ impl Plugin {
     /// Uses a thread of its own, because a runtime cannot shut down while a blocking task runs.
     fn start(&self, command: ExecConfig) {
         let states = Arc::downgrade(&self.0);
+        let timeout = self.0.borrow().refresh_timeout(SystemTime::now());
         let started = std::thread::Builder::new().name("lock-plugin".into()).spawn(move || {
-            let result = run::run(&command, || states.strong_count() > 0);
+            let began = Instant::now();
+            let result = run::run(&command, timeout, || states.strong_count() > 0);
             if let Some(states) = states.upgrade() {
-                states.send_modify(|state| state.finish(result));
+                states.send_modify(|state| state.finish(result, began.elapsed()));
             }
         });
         if let Err(error) = started {
             self.0.send_modify(|state| {
-                state.finish(Err(failed("could not be started").with_source(error)));
+                state
+                    .finish(Err(failed("could not be started").with_source(error)), Duration::ZERO);
             });
         }
     }

@@ -17,13 +17,20 @@ const TIMEOUT: Duration = Duration::from_secs(300);
 
 const MAX_OUTPUT: u64 = 1 << 20;
 
-/// Runs the plugin to its end, or until its result is no longer wanted.
-pub(super) fn run(config: &ExecConfig, is_wanted: impl Fn() -> bool) -> Result<Issued> {
+/// Runs the plugin to its end, or until its result is no longer wanted. `timeout` applies
+/// only if the plugin cannot be waiting for a person's input.
+pub(super) fn run(
+    config: &ExecConfig,
+    timeout: Option<Duration>,
+    is_wanted: impl Fn() -> bool,
+) -> Result<Issued> {
     let program = config.command.as_deref().ok_or_else(|| failed("has no `command`"))?;
     let mut child = command(program, config)
         .spawn()
         .map_err(|error| failed(&format!("`{program}` cannot be started: {error}")))?;
-    let output = read_output(&mut child, is_wanted);
+    let timeout =
+        timeout.filter(|_| !is_interactive(config)).map_or(TIMEOUT, |one| one.min(TIMEOUT));
+    let output = read_output(&mut child, timeout, is_wanted);
     if output.is_err() {
         let _ = child.kill();
     }
@@ -35,9 +42,16 @@ pub(super) fn run(config: &ExecConfig, is_wanted: impl Fn() -> bool) -> Result<I
     }
 }
 
+fn may_interact(config: &ExecConfig) -> bool {
+    config.interactive_mode != Some(ExecInteractiveMode::Never)
+}
+
+fn is_interactive(config: &ExecConfig) -> bool {
+    may_interact(config) && io::stdin().is_terminal()
+}
+
 fn command(program: &str, config: &ExecConfig) -> Command {
-    let may_interact = config.interactive_mode != Some(ExecInteractiveMode::Never);
-    let is_interactive = may_interact && io::stdin().is_terminal();
+    let is_interactive = is_interactive(config);
     let mut spec = json!({ "interactive": is_interactive });
     if config.provide_cluster_info {
         spec["cluster"] = json!(config.cluster);
@@ -55,11 +69,15 @@ fn command(program: &str, config: &ExecConfig) -> Command {
     command
         .stdin(inherit_if(is_interactive))
         .stdout(Stdio::piped())
-        .stderr(inherit_if(may_interact));
+        .stderr(inherit_if(may_interact(config)));
     command
 }
 
-fn read_output(child: &mut Child, is_wanted: impl Fn() -> bool) -> Result<String> {
+fn read_output(
+    child: &mut Child,
+    timeout: Duration,
+    is_wanted: impl Fn() -> bool,
+) -> Result<String> {
     let (stdout, (sender, output)) = (child.stdout.take(), mpsc::channel());
     let read = move || {
         let text = stdout.and_then(|stdout| io::read_to_string(stdout.take(MAX_OUTPUT)).ok());
@@ -71,7 +89,7 @@ fn read_output(child: &mut Child, is_wanted: impl Fn() -> bool) -> Result<String
     loop {
         match output.recv_timeout(Duration::from_millis(100)) {
             Ok(text) => return Ok(text),
-            Err(RecvTimeoutError::Timeout) if is_wanted() && began.elapsed() < TIMEOUT => {}
+            Err(RecvTimeoutError::Timeout) if is_wanted() && began.elapsed() < timeout => {}
             Err(_) => return Err(failed("did not finish in time")),
         }
     }

@@ -17,6 +17,7 @@ use crate::support::{Namespace, fail_once, patient, replace, until};
 /// A plugin beside its kubeconfig. It logs its input, and then runs a script that tests can change.
 struct Plugin {
     config: KubernetesConfig,
+    kubeconfig: PathBuf,
     path: PathBuf,
     proxy: Proxy,
 }
@@ -43,7 +44,8 @@ impl Plugin {
             namespace.name
         );
         replace(&file, "token: 'plugin'", &exec);
-        Self { config: namespace.config_at(proxy.port).kubeconfig(file), path, proxy }
+        let config = namespace.config_at(proxy.port).kubeconfig(file.clone());
+        Self { config, kubeconfig: file, path, proxy }
     }
 
     fn does(&self, script: &str) {
@@ -97,6 +99,29 @@ async fn a_plugin_refreshes_in_the_background_before_its_token_expires() {
     .await;
     guard.release().await.unwrap();
     std::fs::remove_file(&plugin.path).unwrap();
+}
+
+/// Covers G3.
+#[tokio::test]
+async fn a_refresh_that_hangs_is_killed_and_repeated() {
+    let namespace = Namespace::create().await;
+    let plugin = Plugin::new(&namespace);
+    // An interactive plugin may be waiting for a person, and gets five minutes.
+    replace(&plugin.kubeconfig, "command:", "interactiveMode: Never, command:");
+    plugin.returns(&namespace.server.token, 30);
+    let locks = patient(plugin.config.clone()).await;
+    plugin.does("touch $0.hung; exec sleep 600");
+    for runs in [2, 3] {
+        until(async || {
+            let _ = locks.inspect("k").await; // only a request starts a run
+            plugin.runs().len() == runs
+        })
+        .await;
+        // The run has logged its input, but may not have read its script yet.
+        until(async || plugin.path.with_extension("hung").exists()).await;
+        plugin.returns(&namespace.server.token, 3_600);
+    }
+    locks.inspect("k").await.unwrap();
 }
 
 #[tokio::test]
