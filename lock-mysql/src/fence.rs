@@ -39,8 +39,8 @@ const ABORT: &str = "ROLLBACK AND NO CHAIN NO RELEASE; START TRANSACTION READ ON
 /// between.
 ///
 /// `resource` is any name for the data that the lock protects. For a
-/// [semaphore](lock_core::LockClient::semaphore), append the [seat](lock_core::Lease::seat). The
-/// token can come from any store.
+/// [semaphore](lock_core::LockClient::semaphore), use `key#seat`, with the
+/// [seat](lock_core::Lease::seat), in every writer. The token can come from any store.
 ///
 /// # Errors
 ///

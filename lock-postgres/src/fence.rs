@@ -20,8 +20,8 @@ const STALE: &str = "LK002";
 /// between.
 ///
 /// `resource` is a name of your choice for everything that the lock protects. For a
-/// [semaphore](lock_core::LockClient::semaphore), append the [seat](lock_core::Lease::seat). The
-/// token may come from any store.
+/// [semaphore](lock_core::LockClient::semaphore), use `key#seat`, with the
+/// [seat](lock_core::Lease::seat), in every writer. The token may come from any store.
 ///
 /// This uses the schema `locks` in the transaction's database, which
 /// [`fence_sql`](crate::fence_sql) can create. For another schema, run `SELECT

@@ -150,7 +150,7 @@ impl Subject {
     /// it is skipped for such a reason without being listed, or if it passes although it is listed.
     /// Skips that vary between runs, such as those on a slow machine, are only reported.
     ///
-    /// The word `@strict` in the list also pins the cases for optional behavior, such as batching.
+    /// The word `@strict` in the list also pins the cases for optional behaviour, such as batching.
     /// In paused time, it pins every skipped case.
     ///
     /// A new version of this crate may add cases, so expect to update the list when you upgrade.
