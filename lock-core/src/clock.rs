@@ -22,7 +22,8 @@ pub type Sleep = Pin<Box<dyn Future<Output = ()> + Send>>;
 /// # Examples
 ///
 /// ```
-/// use lock_core::clock::{Clock, Moment, Sleep, SystemClock};
+/// # use lock_core as leasehold;
+/// use leasehold::clock::{Clock, Moment, Sleep, SystemClock};
 /// use std::time::Duration;
 ///
 /// /// A clock that runs one minute ahead of the system clock.
@@ -59,8 +60,9 @@ pub trait Clock: fmt::Debug + Send + Sync + 'static {
     /// # Examples
     ///
     /// ```
-    /// use lock_core::clock::Clock;
-    /// use lock_memory::ManualClock;
+    /// # mod leasehold { pub use lock_core::*; pub use lock_memory as memory; }
+    /// use leasehold::clock::Clock;
+    /// use leasehold::memory::ManualClock;
     /// use std::time::Duration;
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() {
@@ -110,7 +112,8 @@ impl<C: Clock + ?Sized> Clock for Arc<C> {
 /// # Examples
 ///
 /// ```
-/// use lock_core::clock::Moment;
+/// # use lock_core as leasehold;
+/// use leasehold::clock::Moment;
 /// use std::time::Duration;
 ///
 /// let minute = Duration::from_secs(60);
@@ -186,7 +189,8 @@ impl fmt::Debug for Moment {
 /// # Examples
 ///
 /// ```
-/// use lock_core::clock::{Clock, SystemClock};
+/// # use lock_core as leasehold;
+/// use leasehold::clock::{Clock, SystemClock};
 ///
 /// let began = SystemClock.now();
 /// // … work, or a suspended laptop …
@@ -242,7 +246,8 @@ fn system_time() -> Duration {
 /// # Examples
 ///
 /// ```
-/// use lock_core::clock::{Clock, TokioClock};
+/// # use lock_core as leasehold;
+/// use leasehold::clock::{Clock, TokioClock};
 /// use std::time::Duration;
 ///
 /// # #[tokio::main(flavor = "current_thread", start_paused = true)]

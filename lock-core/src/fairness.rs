@@ -21,9 +21,10 @@ use std::fmt;
 /// # Examples
 ///
 /// ```
+/// # use lock_core as leasehold;
 /// # use lock_core::LockClient;
 /// # use lock_memory::MemoryProvider;
-/// use lock_core::Fairness;
+/// use leasehold::Fairness;
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> lock_core::Result<()> {
 ///

@@ -63,8 +63,9 @@ use crate::value::{FencingToken, OwnerFingerprint};
 /// # Examples
 ///
 /// ```
-/// use lock_core::fencing::FencingGate;
-/// use lock_core::{FencingToken, OwnerToken};
+/// # use lock_core as leasehold;
+/// use leasehold::fencing::FencingGate;
+/// use leasehold::{FencingToken, OwnerToken};
 ///
 /// let gate = FencingGate::new();
 /// let paused = OwnerToken::mint()?.fingerprint();
@@ -124,8 +125,9 @@ impl FencingGate {
     /// # Examples
     ///
     /// ```
-    /// use lock_core::fencing::FencingGate;
-    /// use lock_core::{FencingToken, OwnerFingerprint};
+    /// # use lock_core as leasehold;
+    /// use leasehold::fencing::FencingGate;
+    /// use leasehold::{FencingToken, OwnerFingerprint};
     ///
     /// let (stored, owner) = (FencingToken::new(34).unwrap(), OwnerFingerprint::from_u64(7));
     /// let gate = FencingGate::reopen(stored, owner); // after a restart
@@ -147,8 +149,9 @@ impl FencingGate {
     /// # Examples
     ///
     /// ```
-    /// use lock_core::fencing::FencingGate;
-    /// use lock_core::{FencingToken, OwnerFingerprint};
+    /// # use lock_core as leasehold;
+    /// use leasehold::fencing::FencingGate;
+    /// use leasehold::{FencingToken, OwnerFingerprint};
     ///
     /// let gate = FencingGate::new();
     /// let writer = |n: u64| (FencingToken::new(n).unwrap(), OwnerFingerprint::from_u64(n));
@@ -183,8 +186,9 @@ impl FencingGate {
     /// # Examples
     ///
     /// ```
-    /// use lock_core::fencing::FencingGate;
-    /// use lock_core::{FencingToken, OwnerFingerprint};
+    /// # use lock_core as leasehold;
+    /// use leasehold::fencing::FencingGate;
+    /// use leasehold::{FencingToken, OwnerFingerprint};
     ///
     /// let gate = FencingGate::new();
     /// let holder = |n: u64| (FencingToken::new(n).unwrap(), OwnerFingerprint::from_u64(n));
@@ -212,8 +216,9 @@ impl FencingGate {
     /// # Examples
     ///
     /// ```
-    /// use lock_core::fencing::FencingGate;
-    /// use lock_core::{FencingToken, OwnerFingerprint};
+    /// # use lock_core as leasehold;
+    /// use leasehold::fencing::FencingGate;
+    /// use leasehold::{FencingToken, OwnerFingerprint};
     ///
     /// let holder = |n: u64| (FencingToken::new(n).unwrap(), OwnerFingerprint::from_u64(n));
     /// let before = FencingGate::new();
@@ -240,8 +245,9 @@ impl FencingGate {
     /// # Examples
     ///
     /// ```
-    /// use lock_core::fencing::FencingGate;
-    /// use lock_core::{FencingToken, OwnerFingerprint};
+    /// # use lock_core as leasehold;
+    /// use leasehold::fencing::FencingGate;
+    /// use leasehold::{FencingToken, OwnerFingerprint};
     ///
     /// let gate = FencingGate::new();
     /// let (token, owner) = (FencingToken::new(34).unwrap(), OwnerFingerprint::from_u64(7));

@@ -9,9 +9,10 @@ use crate::error::Error;
 /// # Examples
 ///
 /// ```
+/// # use lock_core as leasehold;
 /// # use lock_core::LockClient;
 /// # use lock_memory::MemoryProvider;
-/// use lock_core::loss::Loss;
+/// use leasehold::loss::Loss;
 /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
 /// # async fn main() -> lock_core::Result<()> {
 ///
@@ -74,10 +75,11 @@ impl Loss {
     /// # Examples
     ///
     /// ```
+    /// # mod leasehold { pub use lock_memory as memory; }
     /// # use lock_core::LockClient;
     /// # use lock_memory::MemoryProvider;
     /// # use std::time::Duration;
-    /// use lock_memory::{Fault, Faults, Verb};
+    /// use leasehold::memory::{Fault, Faults, Verb};
     /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
     /// # async fn main() -> lock_core::Result<()> {
     ///
@@ -127,10 +129,11 @@ impl fmt::Display for Loss {
 /// # Examples
 ///
 /// ```
+/// # mod leasehold { pub use lock_memory as memory; }
 /// # use lock_core::LockClient;
 /// # use lock_memory::MemoryProvider;
 /// # use std::time::Duration;
-/// use lock_memory::{Fault, Faults, Verb};
+/// use leasehold::memory::{Fault, Faults, Verb};
 /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
 /// # async fn main() -> lock_core::Result<()> {
 ///

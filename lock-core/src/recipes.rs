@@ -25,9 +25,10 @@
 //! * every call for a period comes within one TTL of the first.
 //!
 //! ```
+//! # use lock_core as leasehold;
 //! use std::time::Duration;
 //!
-//! use lock_core::{LockClient, Result};
+//! use leasehold::{LockClient, Result};
 //!
 //! async fn send_reminders(locks: &LockClient, day: &str) -> Result<()> {
 //!     let two_days = Duration::from_secs(2 * 24 * 60 * 60);
@@ -55,9 +56,10 @@
 //! | wait for background releases | [`drain`](crate::LockClient::drain), with a timeout |
 //!
 //! ```
+//! # use lock_core as leasehold;
 //! use std::time::Duration;
 //!
-//! use lock_core::{CancellationToken, LockClient, Result};
+//! use leasehold::{CancellationToken, LockClient, Result};
 //! # use lock_memory::MemoryProvider;
 //! # #[tokio::main(flavor = "current_thread", start_paused = true)]
 //! # async fn main() -> Result<()> {
@@ -90,12 +92,13 @@
 //! [`block_on`](tokio::runtime::Runtime::block_on):
 //!
 //! ```
-//! use lock_core::{LockClient, Result};
+//! # mod leasehold { pub use lock_core::*; pub use lock_memory as memory; }
+//! use leasehold::{LockClient, Result};
 //! use tokio::runtime::Builder;
 //!
 //! fn main() -> Result<()> {
 //!     let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
-//!     let locks = LockClient::new(lock_memory::MemoryProvider::new());
+//!     let locks = LockClient::new(leasehold::memory::MemoryProvider::new());
 //!
 //!     let guard = runtime.block_on(locks.lock("report").auto_renew().acquire())?;
 //!     // … blocking work, while the runtime's worker thread renews the lease …

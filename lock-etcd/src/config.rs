@@ -18,7 +18,8 @@ const MAX_REQUESTS: usize = 4_096;
 /// # Examples
 ///
 /// ```
-/// use lock_etcd::EtcdConfig;
+/// # mod leasehold { pub use lock_etcd as etcd; }
+/// use leasehold::etcd::EtcdConfig;
 ///
 /// let config = EtcdConfig::new(["etcd-1:2379", "etcd-2:2379", "etcd-3:2379"])
 ///     .prefix("locks/")
@@ -69,8 +70,9 @@ impl EtcdConfig {
     /// # Examples
     ///
     /// ```
-    /// use lock_core::backend::ProviderUrl;
-    /// use lock_etcd::EtcdConfig;
+    /// # mod leasehold { pub use lock_core::*; pub use lock_etcd as etcd; }
+    /// use leasehold::backend::ProviderUrl;
+    /// use leasehold::etcd::EtcdConfig;
     ///
     /// let url = ProviderUrl::parse("etcd://app:s3cret@etcd-1:2379,etcd-2:2379?prefix=locks/")?;
     /// let config = EtcdConfig::from_url(&url)?;

@@ -16,10 +16,11 @@ use crate::provider::{EtcdProvider, info};
 /// # Examples
 ///
 /// ```no_run
-/// use lock_core::registry::ProviderRegistry;
+/// # mod leasehold { pub use lock_core::*; pub use lock_etcd as etcd; }
+/// use leasehold::registry::ProviderRegistry;
 ///
 /// # async fn example() -> lock_core::Result<()> {
-/// let registry = ProviderRegistry::new().register(lock_etcd::factory())?;
+/// let registry = ProviderRegistry::new().register(leasehold::etcd::factory())?;
 /// let locks = registry.connect("etcd://etcd-1:2379,etcd-2:2379,etcd-3:2379?prefix=locks/").await?;
 /// # Ok(())
 /// # }

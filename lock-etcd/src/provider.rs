@@ -26,8 +26,9 @@ const MAX_PERMITS: u32 = 256;
 /// # Examples
 ///
 /// ```no_run
-/// use lock_core::LockClient;
-/// use lock_etcd::{EtcdConfig, EtcdProvider};
+/// # mod leasehold { pub use lock_core::*; pub use lock_etcd as etcd; }
+/// use leasehold::LockClient;
+/// use leasehold::etcd::{EtcdConfig, EtcdProvider};
 ///
 /// # async fn example() -> lock_core::Result<()> {
 /// let config = EtcdConfig::new(["etcd-1:2379", "etcd-2:2379", "etcd-3:2379"]).prefix("locks/");

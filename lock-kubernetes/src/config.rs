@@ -18,7 +18,8 @@ const OPTIONS: [&str; 5] = ["prefix", "skew", "kubeconfig", "context", "connect_
 /// # Examples
 ///
 /// ```
-/// use lock_kubernetes::KubernetesConfig;
+/// # mod leasehold { pub use lock_kubernetes as kubernetes; }
+/// use leasehold::kubernetes::KubernetesConfig;
 ///
 /// let config = KubernetesConfig::new().namespace("billing").prefix("worker-");
 /// ```

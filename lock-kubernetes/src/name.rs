@@ -12,7 +12,8 @@ const HASH_DIGITS: usize = 32;
 /// # Examples
 ///
 /// ```
-/// use lock_kubernetes::lease_name;
+/// # mod leasehold { pub use lock_kubernetes as kubernetes; }
+/// use leasehold::kubernetes::lease_name;
 ///
 /// assert_eq!(lease_name("billing-leader"), "billing-leader");
 /// assert!(lease_name("Invoice/42").starts_with("invoice-42--"));

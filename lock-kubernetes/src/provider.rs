@@ -21,8 +21,9 @@ use crate::register::{GROUP, Leases, limits};
 /// # Examples
 ///
 /// ```no_run
-/// use lock_core::LockClient;
-/// use lock_kubernetes::{KubernetesConfig, KubernetesProvider, kube};
+/// # mod leasehold { pub use lock_core::*; pub use lock_kubernetes as kubernetes; }
+/// use leasehold::LockClient;
+/// use leasehold::kubernetes::{KubernetesConfig, KubernetesProvider, kube};
 ///
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 /// let client = kube::Client::try_default().await?;
@@ -104,10 +105,11 @@ impl LockProvider for KubernetesProvider {
 /// # Examples
 ///
 /// ```no_run
-/// use lock_core::registry::ProviderRegistry;
+/// # mod leasehold { pub use lock_core::*; pub use lock_kubernetes as kubernetes; }
+/// use leasehold::registry::ProviderRegistry;
 ///
 /// # async fn example() -> lock_core::Result<()> {
-/// let registry = ProviderRegistry::new().register(lock_kubernetes::factory())?;
+/// let registry = ProviderRegistry::new().register(leasehold::kubernetes::factory())?;
 /// let locks = registry.connect("kubernetes://billing").await?;
 /// # Ok(())
 /// # }

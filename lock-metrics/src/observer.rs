@@ -24,9 +24,14 @@ use crate::recipes::Recipes;
 /// # Examples
 ///
 /// ```
-/// use lock_core::LockClient;
-/// use lock_memory::MemoryProvider;
-/// use lock_metrics::MetricsObserver;
+/// # mod leasehold {
+/// #     pub use lock_core::*;
+/// #     pub use lock_memory as memory;
+/// #     pub use lock_metrics as metrics;
+/// # }
+/// use leasehold::LockClient;
+/// use leasehold::memory::MemoryProvider;
+/// use leasehold::metrics::MetricsObserver;
 ///
 /// let locks = LockClient::builder(MemoryProvider::new())
 ///     .name("jobs")
@@ -97,7 +102,8 @@ impl MetricsObserver {
     /// # Examples
     ///
     /// ```
-    /// use lock_metrics::MetricsObserver;
+    /// # mod leasehold { pub use lock_metrics as metrics; }
+    /// use leasehold::metrics::MetricsObserver;
     ///
     /// let observer = MetricsObserver::new().classes(|key| match key.as_str().split('/').next() {
     ///     Some("invoice") => "invoice",

@@ -14,7 +14,8 @@ use crate::tls::Tls;
 /// # Examples
 ///
 /// ```
-/// use lock_mysql::{MysqlConfig, mysql_async::OptsBuilder};
+/// # mod leasehold { pub use lock_mysql as mysql; }
+/// use leasehold::mysql::{MysqlConfig, mysql_async::OptsBuilder};
 ///
 /// let server = OptsBuilder::default().ip_or_hostname("db-1").user(Some("app"));
 /// let config = MysqlConfig::new(server.db_name(Some("app"))).migrate(true);

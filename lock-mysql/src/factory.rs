@@ -19,10 +19,11 @@ use crate::provider::MysqlProvider;
 /// # Examples
 ///
 /// ```no_run
-/// use lock_core::registry::ProviderRegistry;
+/// # mod leasehold { pub use lock_core::*; pub use lock_mysql as mysql; }
+/// use leasehold::registry::ProviderRegistry;
 ///
 /// # async fn example() -> lock_core::Result<()> {
-/// let registry = ProviderRegistry::new().register(lock_mysql::factory())?;
+/// let registry = ProviderRegistry::new().register(leasehold::mysql::factory())?;
 /// let locks = registry.connect("mysql://app@db-1/app?migrate=on").await?;
 /// # Ok(())
 /// # }
@@ -36,9 +37,10 @@ pub fn factory() -> MysqlFactory {
 /// # Examples
 ///
 /// ```
-/// use lock_core::backend::ProviderFactory;
+/// # mod leasehold { pub use lock_core::*; pub use lock_mysql as mysql; }
+/// use leasehold::backend::ProviderFactory;
 ///
-/// assert_eq!(lock_mysql::factory().schemes(), ["mysql", "mariadb"]);
+/// assert_eq!(leasehold::mysql::factory().schemes(), ["mysql", "mariadb"]);
 /// ```
 #[derive(Clone, Copy, Debug, Default)]
 pub struct MysqlFactory;

@@ -60,12 +60,13 @@ const ABORT: &str = "ROLLBACK AND NO CHAIN NO RELEASE; START TRANSACTION READ ON
 /// # Examples
 ///
 /// ```no_run
+/// # mod leasehold { pub use lock_mysql as mysql; }
 /// # use lock_core::LockGuard;
 /// # use lock_mysql::mysql_async::{Conn, TxOpts, prelude::Queryable};
 /// async fn pay(db: &mut Conn, guard: &LockGuard) -> Result<(), Box<dyn std::error::Error>> {
 ///     let token = guard.fencing_token().ok_or("this store has no fencing tokens")?;
 ///     let mut transaction = db.start_transaction(TxOpts::default()).await?;
-///     lock_mysql::fence(&mut transaction, "invoice/42", token).await?;
+///     leasehold::mysql::fence(&mut transaction, "invoice/42", token).await?;
 ///     transaction.query_drop("UPDATE invoices SET paid = true WHERE id = 42").await?;
 ///     transaction.commit().await?;
 ///     Ok(())

@@ -24,8 +24,9 @@ use crate::statement::{Statement, select_if_writable};
 /// # Examples
 ///
 /// ```no_run
-/// use lock_core::LockClient;
-/// use lock_mysql::{MysqlConfig, MysqlProvider, mysql_async::Opts};
+/// # mod leasehold { pub use lock_core::*; pub use lock_mysql as mysql; }
+/// use leasehold::LockClient;
+/// use leasehold::mysql::{MysqlConfig, MysqlProvider, mysql_async::Opts};
 ///
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 /// let config = MysqlConfig::new(Opts::from_url("mysql://app@db-1/app")?).migrate(true);

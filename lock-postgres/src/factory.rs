@@ -18,10 +18,11 @@ use crate::provider::{PostgresProvider, info};
 /// # Examples
 ///
 /// ```no_run
-/// use lock_core::registry::ProviderRegistry;
+/// # mod leasehold { pub use lock_core::*; pub use lock_postgres as postgres; }
+/// use leasehold::registry::ProviderRegistry;
 ///
 /// # async fn example() -> lock_core::Result<()> {
-/// let registry = ProviderRegistry::new().register(lock_postgres::factory())?;
+/// let registry = ProviderRegistry::new().register(leasehold::postgres::factory())?;
 /// let locks = registry.connect("postgres://app@db-1/app?migrate=on").await?;
 /// # Ok(())
 /// # }
@@ -35,9 +36,10 @@ pub fn factory() -> PostgresFactory {
 /// # Examples
 ///
 /// ```
-/// use lock_core::backend::ProviderFactory;
+/// # mod leasehold { pub use lock_core::*; pub use lock_postgres as postgres; }
+/// use leasehold::backend::ProviderFactory;
 ///
-/// assert!(lock_postgres::factory().schemes().contains(&"postgres"));
+/// assert!(leasehold::postgres::factory().schemes().contains(&"postgres"));
 /// ```
 #[derive(Clone, Copy, Debug, Default)]
 pub struct PostgresFactory;

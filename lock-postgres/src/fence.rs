@@ -42,12 +42,13 @@ const STALE: &str = "LK002";
 /// # Examples
 ///
 /// ```no_run
+/// # mod leasehold { pub use lock_postgres as postgres; }
 /// # use lock_core::LockGuard;
 /// # use lock_postgres::tokio_postgres::Client;
 /// async fn pay(db: &mut Client, guard: &LockGuard) -> Result<(), Box<dyn std::error::Error>> {
 ///     let token = guard.fencing_token().ok_or("this store has no fencing")?;
 ///     let transaction = db.transaction().await?;
-///     lock_postgres::fence(&transaction, "invoice/42", token).await?;
+///     leasehold::postgres::fence(&transaction, "invoice/42", token).await?;
 ///     transaction.execute("UPDATE invoices SET paid = true WHERE id = 42", &[]).await?;
 ///     transaction.commit().await?;
 ///     Ok(())
@@ -77,10 +78,11 @@ pub async fn fence(
 /// # Examples
 ///
 /// ```no_run
+/// # mod leasehold { pub use lock_postgres as postgres; }
 /// # use lock_core::FencingToken;
 /// # use lock_postgres::tokio_postgres::Transaction;
 /// # async fn example(transaction: Transaction<'_>, token: FencingToken) -> lock_core::Result<()> {
-/// lock_postgres::fence_reader(&transaction, "ledger", token).await?;
+/// leasehold::postgres::fence_reader(&transaction, "ledger", token).await?;
 /// # Ok(())
 /// # }
 /// ```

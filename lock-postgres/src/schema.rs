@@ -51,7 +51,8 @@ const VERSION: usize = 1 + DEFECTS.len();
 /// # Examples
 ///
 /// ```
-/// let sql = lock_postgres::schema_sql("locks")?;
+/// # mod leasehold { pub use lock_postgres as postgres; }
+/// let sql = leasehold::postgres::schema_sql("locks")?;
 /// assert!(sql.contains("CREATE SCHEMA IF NOT EXISTS \"locks\""));
 /// # Ok::<(), lock_core::Error>(())
 /// ```
@@ -72,8 +73,9 @@ pub fn schema_sql(schema: &str) -> Result<String> {
 /// # Examples
 ///
 /// ```no_run
+/// # mod leasehold { pub use lock_postgres as postgres; }
 /// # async fn example(db: lock_postgres::tokio_postgres::Client) -> Result<(), Box<dyn std::error::Error>> {
-/// db.batch_execute(&lock_postgres::fence_sql("locks")?).await?;
+/// db.batch_execute(&leasehold::postgres::fence_sql("locks")?).await?;
 /// # Ok(())
 /// # }
 /// ```
@@ -107,8 +109,9 @@ END';
 /// # Examples
 ///
 /// ```
-/// let sql = lock_postgres::upgrade_sql("locks")?;
-/// assert!(lock_postgres::schema_sql("locks")?.ends_with(&sql));
+/// # mod leasehold { pub use lock_postgres as postgres; }
+/// let sql = leasehold::postgres::upgrade_sql("locks")?;
+/// assert!(leasehold::postgres::schema_sql("locks")?.ends_with(&sql));
 /// # Ok::<(), lock_core::Error>(())
 /// ```
 pub fn upgrade_sql(schema: &str) -> Result<String> {

@@ -30,10 +30,15 @@ use crate::node::Node;
 /// # Examples
 ///
 /// ```
+/// # mod leasehold {
+/// #     pub use lock_core::*;
+/// #     pub use lock_memory as memory;
+/// #     pub use lock_quorum as quorum;
+/// # }
 /// # tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap().block_on(async {
-/// use lock_core::LockClient;
-/// use lock_memory::MemoryProvider;
-/// use lock_quorum::Quorum;
+/// use leasehold::LockClient;
+/// use leasehold::memory::MemoryProvider;
+/// use leasehold::quorum::Quorum;
 ///
 /// let nodes = [MemoryProvider::new(), MemoryProvider::new(), MemoryProvider::new()];
 /// let locks = LockClient::new(Quorum::new(nodes)?);
@@ -75,8 +80,9 @@ impl Quorum {
     /// # Examples
     ///
     /// ```
-    /// use lock_memory::MemoryProvider;
-    /// use lock_quorum::Quorum;
+    /// # mod leasehold { pub use lock_memory as memory; pub use lock_quorum as quorum; }
+    /// use leasehold::memory::MemoryProvider;
+    /// use leasehold::quorum::Quorum;
     ///
     /// let nodes: Vec<_> = (0..5).map(|_| MemoryProvider::new()).collect();
     /// let same = [nodes[0].clone(), nodes[0].clone(), nodes[1].clone()];

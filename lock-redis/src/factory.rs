@@ -18,10 +18,11 @@ use crate::redlock::RedlockConfig;
 /// # Examples
 ///
 /// ```no_run
-/// use lock_core::registry::ProviderRegistry;
+/// # mod leasehold { pub use lock_core::*; pub use lock_redis as redis; }
+/// use leasehold::registry::ProviderRegistry;
 ///
 /// # async fn example() -> lock_core::Result<()> {
-/// let registry = ProviderRegistry::new().register(lock_redis::factory())?;
+/// let registry = ProviderRegistry::new().register(leasehold::redis::factory())?;
 /// let locks = registry.connect("redis://db-1/?prefix=app:").await?;
 /// # Ok(())
 /// # }

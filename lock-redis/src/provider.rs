@@ -41,9 +41,10 @@ use crate::wait::subscriber::Subscriber;
 /// # Examples
 ///
 /// ```no_run
+/// # mod leasehold { pub use lock_core::*; pub use lock_redis as redis; }
 /// # async fn example() -> lock_core::Result<()> {
-/// use lock_core::LockClient;
-/// use lock_redis::{RedisConfig, RedisProvider};
+/// use leasehold::LockClient;
+/// use leasehold::redis::{RedisConfig, RedisProvider};
 ///
 /// let config = RedisConfig::tcp("localhost", 6379).prefix("app:");
 /// let locks = LockClient::new(RedisProvider::connect(config).await?);
@@ -74,8 +75,9 @@ impl RedisProvider {
     /// # Examples
     ///
     /// ```no_run
+    /// # mod leasehold { pub use lock_redis as redis; }
     /// # async fn example() -> lock_core::Result<()> {
-    /// use lock_redis::{RedisConfig, RedisProvider};
+    /// use leasehold::redis::{RedisConfig, RedisProvider};
     ///
     /// let config = RedisConfig::tcp("db-1", 6379).user("locks").password("s3cret").prefix("app:");
     /// let provider = RedisProvider::connect(config).await?;
@@ -107,8 +109,9 @@ impl RedisProvider {
     /// # Examples
     ///
     /// ```no_run
+    /// # mod leasehold { pub use lock_redis as redis; }
     /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-    /// use lock_redis::{RedisOptions, RedisProvider, redis};
+    /// use leasehold::redis::{RedisOptions, RedisProvider, redis};
     ///
     /// let client = redis::Client::open("redis://db-1")?;
     /// let options = RedisOptions::new().prefix("app:");
@@ -174,8 +177,9 @@ impl RedisProvider {
     /// # Examples
     ///
     /// ```no_run
+    /// # mod leasehold { pub use lock_redis as redis; }
     /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-    /// use lock_redis::{RedisOptions, RedisProvider, deadpool_redis};
+    /// use leasehold::redis::{RedisOptions, RedisProvider, deadpool_redis};
     ///
     /// let pool = deadpool_redis::Config::from_url("redis://db-1").create_pool(None)?;
     /// let options = RedisOptions::new().prefix("app:");

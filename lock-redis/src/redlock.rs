@@ -43,9 +43,10 @@ const MARK_READ_INTERVAL: Duration = Duration::from_millis(100);
 /// # Examples
 ///
 /// ```no_run
+/// # mod leasehold { pub use lock_core::*; pub use lock_redis as redis; }
 /// # async fn example() -> lock_core::Result<()> {
-/// use lock_core::LockClient;
-/// use lock_redis::{RedisConfig, RedlockConfig};
+/// use leasehold::LockClient;
+/// use leasehold::redis::{RedisConfig, RedlockConfig};
 ///
 /// let nodes = ["db-1", "db-2", "db-3"].map(|host| RedisConfig::tcp(host, 6379));
 /// let locks = LockClient::new(RedlockConfig::new(nodes).connect().await?);
@@ -164,9 +165,10 @@ impl RedlockConfig {
     /// # Examples
     ///
     /// ```no_run
+    /// # mod leasehold { pub use lock_core::*; pub use lock_redis as redis; }
     /// # async fn example() -> lock_core::Result<()> {
-    /// use lock_core::LockClient;
-    /// use lock_redis::{RedisConfig, RedlockConfig};
+    /// use leasehold::LockClient;
+    /// use leasehold::redis::{RedisConfig, RedlockConfig};
     ///
     /// let nodes = ["db-1", "db-2", "db-3"].map(|host| RedisConfig::tcp(host, 6379));
     /// let quorum = RedlockConfig::new(nodes).connect().await?;

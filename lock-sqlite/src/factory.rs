@@ -18,10 +18,11 @@ use crate::provider::{SqliteProvider, info, store_name};
 /// # Examples
 ///
 /// ```no_run
-/// use lock_core::registry::ProviderRegistry;
+/// # mod leasehold { pub use lock_core::*; pub use lock_sqlite as sqlite; }
+/// use leasehold::registry::ProviderRegistry;
 ///
 /// # async fn example() -> lock_core::Result<()> {
-/// let registry = ProviderRegistry::new().register(lock_sqlite::factory())?;
+/// let registry = ProviderRegistry::new().register(leasehold::sqlite::factory())?;
 /// let locks = registry.connect("sqlite:///var/lib/app/locks.db").await?;
 /// # Ok(())
 /// # }
@@ -35,9 +36,10 @@ pub fn factory() -> SqliteFactory {
 /// # Examples
 ///
 /// ```
-/// use lock_core::backend::ProviderFactory;
+/// # mod leasehold { pub use lock_core::*; pub use lock_sqlite as sqlite; }
+/// use leasehold::backend::ProviderFactory;
 ///
-/// assert_eq!(lock_sqlite::factory().schemes(), ["sqlite"]);
+/// assert_eq!(leasehold::sqlite::factory().schemes(), ["sqlite"]);
 /// ```
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SqliteFactory;

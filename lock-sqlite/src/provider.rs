@@ -20,8 +20,9 @@ const MAX_REQUESTS: usize = 32;
 /// # Examples
 ///
 /// ```
-/// use lock_core::LockClient;
-/// use lock_sqlite::SqliteProvider;
+/// # mod leasehold { pub use lock_core::*; pub use lock_sqlite as sqlite; }
+/// use leasehold::LockClient;
+/// use leasehold::sqlite::SqliteProvider;
 ///
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> lock_core::Result<()> {
@@ -78,8 +79,9 @@ impl SqliteProvider {
     /// # Examples
     ///
     /// ```
-    /// use lock_core::{Capability, LockClient};
-    /// use lock_sqlite::SqliteProvider;
+    /// # mod leasehold { pub use lock_core::*; pub use lock_sqlite as sqlite; }
+    /// use leasehold::{Capability, LockClient};
+    /// use leasehold::sqlite::SqliteProvider;
     ///
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> lock_core::Result<()> {

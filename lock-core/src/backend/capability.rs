@@ -12,9 +12,10 @@ use crate::error::{Error, ErrorKind, Result};
 /// # Examples
 ///
 /// ```
-/// use lock_core::{Capability, LockClient};
+/// # mod leasehold { pub use lock_core::*; pub use lock_memory as memory; }
+/// use leasehold::{Capability, LockClient};
 ///
-/// let locks = LockClient::new(lock_memory::MemoryProvider::new());
+/// let locks = LockClient::new(leasehold::memory::MemoryProvider::new());
 /// locks.require([Capability::Fencing, Capability::Queue])?; // check once, at startup
 /// # Ok::<(), lock_core::Error>(())
 /// ```
@@ -63,9 +64,10 @@ impl Capability {
     /// # Examples
     ///
     /// ```
-    /// use lock_core::{Capability, LockClient};
+    /// # mod leasehold { pub use lock_core::*; pub use lock_memory as memory; }
+    /// use leasehold::{Capability, LockClient};
     ///
-    /// let locks = LockClient::new(lock_memory::MemoryProvider::new());
+    /// let locks = LockClient::new(leasehold::memory::MemoryProvider::new());
     /// locks.require(Capability::ALL.iter().copied())?;
     /// # Ok::<(), lock_core::Error>(())
     /// ```
@@ -79,9 +81,10 @@ impl Capability {
     /// # Examples
     ///
     /// ```
-    /// use lock_core::{Capabilities, Capability};
+    /// # mod leasehold { pub use lock_core::*; pub use lock_memory as memory; }
+    /// use leasehold::{Capabilities, Capability};
     ///
-    /// let store = lock_memory::MemoryProvider::new();
+    /// let store = leasehold::memory::MemoryProvider::new();
     /// for one in Capability::KNOWN {
     ///     println!("{one}: {}", Capabilities::of(&store).has(*one));
     /// }
@@ -136,7 +139,8 @@ impl fmt::Display for Capability {
 /// # Examples
 ///
 /// ```
-/// use lock_core::{Capabilities, Capability};
+/// # use lock_core as leasehold;
+/// use leasehold::{Capabilities, Capability};
 ///
 /// let some = Capabilities::from_iter([Capability::Fencing, Capability::Hints]);
 /// assert!(some.has(Capability::Fencing) && !some.has(Capability::Inspect));

@@ -14,12 +14,13 @@ use crate::value::{FencingToken, LockKey, Metadata, OwnerFingerprint};
 /// # Examples
 ///
 /// ```
-/// use lock_core::backend::Claim;
-/// use lock_core::{LockKey, LockProvider};
+/// # mod leasehold { pub use lock_core::*; pub use lock_memory as memory; }
+/// use leasehold::backend::Claim;
+/// use leasehold::{LockKey, LockProvider};
 /// use std::time::Duration;
 ///
 /// # tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap().block_on(async {
-/// let provider = lock_memory::MemoryProvider::new();
+/// let provider = leasehold::memory::MemoryProvider::new();
 /// let claim = Claim::mint("invoice/42", Duration::from_secs(30))?;
 /// let owner = claim.owner_token().fingerprint();
 /// let _ = provider.lock(claim).try_acquire().await?;
@@ -51,7 +52,8 @@ pub trait Inspect: Send + Sync {
 /// # Examples
 ///
 /// ```
-/// use lock_core::Occupancy;
+/// # use lock_core as leasehold;
+/// use leasehold::Occupancy;
 ///
 /// fn print(occupancy: &Occupancy) {
 ///     for holder in occupancy.holders() {
@@ -156,7 +158,8 @@ impl Occupancy {
 /// # Examples
 ///
 /// ```
-/// use lock_core::{Holder, Occupancy, OwnerFingerprint};
+/// # use lock_core as leasehold;
+/// use leasehold::{Holder, Occupancy, OwnerFingerprint};
 ///
 /// let readers = (0..100).map(|n| Holder::new(OwnerFingerprint::from_u64(n)));
 /// let occupancy: Occupancy = readers.collect();
@@ -175,7 +178,8 @@ impl FromIterator<Holder> for Occupancy {
 /// # Examples
 ///
 /// ```
-/// use lock_core::{FencingToken, Holder, Metadata, OwnerToken};
+/// # use lock_core as leasehold;
+/// use leasehold::{FencingToken, Holder, Metadata, OwnerToken};
 /// use std::time::Duration;
 ///
 /// let holder = Holder::new(OwnerToken::mint()?.fingerprint())

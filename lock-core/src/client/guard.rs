@@ -31,11 +31,12 @@ use crate::value::OwnerToken;
 /// # Examples
 ///
 /// ```
+/// # mod leasehold { pub use lock_core::*; pub use lock_memory as memory; }
 /// # tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap().block_on(async {
-/// use lock_core::LockClient;
+/// use leasehold::LockClient;
 /// use std::time::Duration;
 ///
-/// let locks = LockClient::new(lock_memory::MemoryProvider::new());
+/// let locks = LockClient::new(leasehold::memory::MemoryProvider::new());
 /// let guard = locks.lock("invoice/42").ttl(Duration::from_secs(30)).acquire().await?;
 /// guard.check(Duration::from_secs(1))?; // fails unless at least a second is left
 /// println!("writing with token {:?}", guard.fencing_token());
@@ -207,11 +208,12 @@ impl LockGuard {
     /// # Examples
     ///
     /// ```
-    /// use lock_core::LockClient;
+    /// # mod leasehold { pub use lock_core::*; pub use lock_memory as memory; }
+    /// use leasehold::LockClient;
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> lock_core::Result<()> {
     ///
-    /// let store = lock_memory::MemoryProvider::new();
+    /// let store = leasehold::memory::MemoryProvider::new();
     /// let guard = LockClient::new(store.clone()).lock("invoice/42").acquire().await?;
     /// store.expire_now(guard.key()); // as if the process had been paused
     /// assert!(guard.release().await.unwrap_err().is_lost());
@@ -363,7 +365,8 @@ impl Drop for LockGuard {
 /// # Examples
 ///
 /// ```
-/// use lock_core::{LockGuard, Result};
+/// # use lock_core as leasehold;
+/// use leasehold::{LockGuard, Result};
 ///
 /// async fn done(guard: LockGuard) -> Result<()> {
 ///     match guard.release_or_keep().await {
@@ -400,7 +403,8 @@ impl ReleaseError {
     /// # Examples
     ///
     /// ```
-    /// use lock_core::{LockGuard, ReleaseError};
+    /// # use lock_core as leasehold;
+    /// use leasehold::{LockGuard, ReleaseError};
     ///
     /// async fn release_twice(guard: LockGuard) -> Result<(), ReleaseError> {
     ///     let Err(failed) = guard.release_or_keep().await else { return Ok(()) };

@@ -325,10 +325,11 @@ impl Lease {
     /// # Examples
     ///
     /// ```
+    /// # mod leasehold { pub use lock_memory as memory; }
     /// # use lock_core::LockClient;
     /// # use lock_memory::MemoryProvider;
     /// # use std::time::{Duration, SystemTime};
-    /// use lock_memory::{Fault, Faults, Verb};
+    /// use leasehold::memory::{Fault, Faults, Verb};
     /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
     /// # async fn main() -> lock_core::Result<()> {
     ///

@@ -149,10 +149,11 @@ impl Acquire {
     /// # Examples
     ///
     /// ```
+    /// # use lock_core as leasehold;
     /// # use lock_core::LockClient;
     /// # use lock_memory::MemoryProvider;
     /// # use std::time::Duration;
-    /// use lock_core::Backoff;
+    /// use leasehold::Backoff;
     /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
     /// # async fn main() -> lock_core::Result<()> {
     ///
@@ -223,9 +224,10 @@ impl Acquire {
     /// # Examples
     ///
     /// ```
+    /// # use lock_core as leasehold;
     /// # use lock_core::LockClient;
     /// # use lock_memory::MemoryProvider;
-    /// use lock_core::OwnerToken;
+    /// use leasehold::OwnerToken;
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> lock_core::Result<()> {
     ///
@@ -257,10 +259,11 @@ impl Acquire {
     /// # Examples
     ///
     /// ```
+    /// # use lock_core as leasehold;
     /// # use lock_core::LockClient;
     /// # use lock_memory::MemoryProvider;
     /// # use std::time::Duration;
-    /// use lock_core::loss::Loss;
+    /// use leasehold::loss::Loss;
     /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
     /// # async fn main() -> lock_core::Result<()> {
     ///
@@ -362,11 +365,12 @@ impl Acquire {
     /// # Examples
     ///
     /// ```
+    /// # mod leasehold { pub use lock_core::*; pub use lock_memory as memory; }
     /// # use lock_core::LockClient;
     /// # use lock_memory::MemoryProvider;
     /// # use std::num::NonZeroU32;
-    /// use lock_core::loss::Loss;
-    /// use lock_memory::{Fault, Faults, Verb};
+    /// use leasehold::loss::Loss;
+    /// use leasehold::memory::{Fault, Faults, Verb};
     /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
     /// # async fn main() -> lock_core::Result<()> {
     ///
@@ -426,9 +430,10 @@ impl Acquire {
     /// # Examples
     ///
     /// ```
+    /// # use lock_core as leasehold;
     /// # use lock_core::LockClient;
     /// # use lock_memory::MemoryProvider;
-    /// use lock_core::CancellationToken;
+    /// use leasehold::CancellationToken;
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> lock_core::Result<()> {
     ///

@@ -38,10 +38,11 @@ impl Acquire {
     /// # Examples
     ///
     /// ```
+    /// # use lock_core as leasehold;
     /// # use lock_core::LockClient;
     /// # use lock_memory::MemoryProvider;
     /// # use std::time::Duration;
-    /// use lock_core::CancellationToken;
+    /// use leasehold::CancellationToken;
     /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
     /// # async fn main() -> lock_core::Result<()> {
     /// # let locks = LockClient::new(MemoryProvider::new());

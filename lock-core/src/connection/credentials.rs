@@ -75,8 +75,9 @@ impl CredentialRequest {
 /// # Examples
 ///
 /// ```
-/// use lock_core::connection::{CredentialSource, Credentials};
-/// use lock_core::registry::ProviderConfig;
+/// # use lock_core as leasehold;
+/// use leasehold::connection::{CredentialSource, Credentials};
+/// use leasehold::registry::ProviderConfig;
 /// # async fn sign_token(_: &str) -> std::io::Result<String> { Ok(String::new()) }
 ///
 /// let tokens = CredentialSource::from_fn(|request| async move {

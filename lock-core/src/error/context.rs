@@ -8,8 +8,9 @@ use std::time::Duration;
 /// # Examples
 ///
 /// ```
-/// use lock_core::backend::Effect;
-/// use lock_core::{Error, ErrorKind};
+/// # use lock_core as leasehold;
+/// use leasehold::backend::Effect;
+/// use leasehold::{Error, ErrorKind};
 ///
 /// let lost = Error::new(ErrorKind::Unavailable, "no response within 2s");
 /// assert_eq!(lost.effect(), Effect::Unknown);
@@ -32,9 +33,10 @@ pub enum Effect {
 /// # Examples
 ///
 /// ```
+/// # use lock_core as leasehold;
 /// # use lock_core::LockClient;
 /// # use lock_memory::MemoryProvider;
-/// use lock_core::observe::Operation;
+/// use leasehold::observe::Operation;
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> lock_core::Result<()> {
 ///

@@ -35,9 +35,10 @@ use std::fmt;
 /// # Examples
 ///
 /// ```
+/// # use lock_core as leasehold;
 /// # use lock_core::LockClient;
 /// # use lock_memory::MemoryProvider;
-/// use lock_core::ErrorKind;
+/// use leasehold::ErrorKind;
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> lock_core::Result<()> {
 ///

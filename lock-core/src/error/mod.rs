@@ -19,13 +19,14 @@ pub use tls::explain_tls;
 /// # Examples
 ///
 /// ```
+/// # use lock_core as leasehold;
 /// # use lock_core::LockClient;
 /// # use lock_memory::MemoryProvider;
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> lock_core::Result<()> {
 /// # let locks = LockClient::new(MemoryProvider::new());
 ///
-/// async fn charge(locks: &LockClient, invoice: &str) -> lock_core::Result<()> {
+/// async fn charge(locks: &LockClient, invoice: &str) -> leasehold::Result<()> {
 ///     let guard = locks.lock(format!("invoice/{invoice}")).acquire().await?;
 ///     // … charge the customer …
 ///     guard.release().await
@@ -98,7 +99,8 @@ impl Error {
     /// # Examples
     ///
     /// ```
-    /// use lock_core::{Error, ErrorKind};
+    /// # use lock_core as leasehold;
+    /// use leasehold::{Error, ErrorKind};
     ///
     /// let error = Error::new(ErrorKind::Denied, "the user `app` may not use the table `locks`");
     /// assert!(error.is_denied());
@@ -128,7 +130,8 @@ impl Error {
     /// # Examples
     ///
     /// ```
-    /// use lock_core::{Error, ErrorKind};
+    /// # use lock_core as leasehold;
+    /// use leasehold::{Error, ErrorKind};
     ///
     /// let cause = std::io::Error::other("connection reset");
     /// let error = Error::new(ErrorKind::Unavailable, "no response").with_source(cause);
@@ -146,8 +149,9 @@ impl Error {
     /// # Examples
     ///
     /// ```
-    /// use lock_core::backend::Effect;
-    /// use lock_core::{Error, ErrorKind};
+    /// # use lock_core as leasehold;
+    /// use leasehold::backend::Effect;
+    /// use leasehold::{Error, ErrorKind};
     ///
     /// // The request was never sent, so there is nothing to undo:
     /// let error = Error::new(ErrorKind::Unavailable, "no connection within 1s");

@@ -87,7 +87,8 @@ const EXPLANATIONS: [(&str, &str); 19] = [
 /// # Examples
 ///
 /// ```
-/// use lock_core::backend::explain_tls;
+/// # use lock_core as leasehold;
+/// use leasehold::backend::explain_tls;
 ///
 /// let cause = std::io::Error::other("invalid peer certificate: UnknownIssuer");
 /// let error = explain_tls(&cause).expect("it is about TLS").with_source(cause);

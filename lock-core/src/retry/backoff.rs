@@ -27,7 +27,8 @@ use super::{FromFn, Limits, RetryStrategy};
 /// # Examples
 ///
 /// ```
-/// use lock_core::{Backoff, RetryStrategy};
+/// # use lock_core as leasehold;
+/// use leasehold::{Backoff, RetryStrategy};
 /// use std::time::Duration;
 ///
 /// let ms = Duration::from_millis;
@@ -58,7 +59,8 @@ impl Backoff {
     /// # Examples
     ///
     /// ```
-    /// use lock_core::{Backoff, RetryStrategy};
+    /// # use lock_core as leasehold;
+    /// use leasehold::{Backoff, RetryStrategy};
     /// use std::time::Duration;
     ///
     /// let counting = Backoff::from_fn(|| (1..=3).map(Duration::from_secs));
@@ -100,7 +102,8 @@ impl Backoff {
     /// # Examples
     ///
     /// ```
-    /// use lock_core::{Backoff, RetryStrategy};
+    /// # use lock_core as leasehold;
+    /// use leasehold::{Backoff, RetryStrategy};
     /// # use std::time::Duration;
     ///
     /// let ms = Duration::from_millis;
@@ -117,7 +120,8 @@ impl Backoff {
     /// # Examples
     ///
     /// ```
-    /// use lock_core::{Backoff, RetryStrategy};
+    /// # use lock_core as leasehold;
+    /// use leasehold::{Backoff, RetryStrategy};
     /// # use std::time::Duration;
     ///
     /// let ms = Duration::from_millis;
@@ -132,7 +136,8 @@ impl Backoff {
     /// # Examples
     ///
     /// ```
-    /// use lock_core::{Backoff, RetryStrategy};
+    /// # use lock_core as leasehold;
+    /// use leasehold::{Backoff, RetryStrategy};
     /// # use std::time::Duration;
     ///
     /// let ms = Duration::from_millis;
@@ -150,7 +155,8 @@ impl Backoff {
     /// # Examples
     ///
     /// ```
-    /// use lock_core::{Backoff, RetryStrategy};
+    /// # use lock_core as leasehold;
+    /// use leasehold::{Backoff, RetryStrategy};
     /// # use std::time::Duration;
     ///
     /// let ms = Duration::from_millis;
@@ -185,7 +191,8 @@ impl Backoff {
     /// # Examples
     ///
     /// ```
-    /// use lock_core::{Backoff, RetryStrategy};
+    /// # use lock_core as leasehold;
+    /// use leasehold::{Backoff, RetryStrategy};
     /// # use std::time::Duration;
     ///
     /// let ms = Duration::from_millis;

@@ -22,7 +22,8 @@ pub use backoff::Backoff;
 /// # Examples
 ///
 /// ```
-/// use lock_core::{Backoff, RetryStrategy};
+/// # use lock_core as leasehold;
+/// use leasehold::{Backoff, RetryStrategy};
 /// use std::time::Duration;
 ///
 /// let ms = Duration::from_millis;
@@ -36,7 +37,8 @@ pub trait RetryStrategy: fmt::Debug + Send + Sync + 'static {
     /// # Examples
     ///
     /// ```
-    /// use lock_core::{Backoff, RetryStrategy};
+    /// # use lock_core as leasehold;
+    /// use leasehold::{Backoff, RetryStrategy};
     /// # use std::time::Duration;
     ///
     /// // A custom strategy whose delays are a prime number of milliseconds.
@@ -57,7 +59,8 @@ pub trait RetryStrategy: fmt::Debug + Send + Sync + 'static {
     /// # Examples
     ///
     /// ```
-    /// use lock_core::{Backoff, RetryStrategy};
+    /// # use lock_core as leasehold;
+    /// use leasehold::{Backoff, RetryStrategy};
     /// # use std::time::Duration;
     ///
     /// let counting = Backoff::from_fn(|| (1..).map(Duration::from_secs));
@@ -80,7 +83,8 @@ pub trait RetryStrategy: fmt::Debug + Send + Sync + 'static {
     /// # Examples
     ///
     /// ```
-    /// use lock_core::RetryStrategy;
+    /// # use lock_core as leasehold;
+    /// use leasehold::RetryStrategy;
     /// # use std::time::Duration;
     ///
     /// let ms = Duration::from_millis;

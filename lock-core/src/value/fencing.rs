@@ -43,7 +43,8 @@ use crate::error::{Error, ErrorKind};
 /// # Examples
 ///
 /// ```
-/// use lock_core::FencingToken;
+/// # use lock_core as leasehold;
+/// use leasehold::FencingToken;
 ///
 /// let (earlier, later) = (FencingToken::new(33).unwrap(), FencingToken::new(34).unwrap());
 /// assert!(later > earlier);

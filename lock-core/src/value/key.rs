@@ -17,7 +17,8 @@ use crate::error::{Error, ErrorKind, Result};
 /// # Examples
 ///
 /// ```
-/// use lock_core::LockKey;
+/// # use lock_core as leasehold;
+/// use leasehold::LockKey;
 ///
 /// assert_eq!(LockKey::new("invoice/{42}")?.as_str(), "invoice/{42}");
 /// assert!(LockKey::new("").unwrap_err().is_invalid());

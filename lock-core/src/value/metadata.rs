@@ -16,7 +16,8 @@ use crate::error::{Error, ErrorKind, Result};
 /// # Examples
 ///
 /// ```
-/// use lock_core::Metadata;
+/// # use lock_core as leasehold;
+/// use leasehold::Metadata;
 ///
 /// let metadata = Metadata::new("worker-7")?;
 /// println!("held by {metadata}");
@@ -53,7 +54,8 @@ impl Metadata {
     /// # Examples
     ///
     /// ```
-    /// use lock_core::Metadata;
+    /// # use lock_core as leasehold;
+    /// use leasehold::Metadata;
     ///
     /// let metadata = Metadata::from_stored(b"another library\x1b[31m");
     /// assert_eq!(metadata.to_string(), r"another library\u{1b}[31m"); // escaped

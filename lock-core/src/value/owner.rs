@@ -21,7 +21,8 @@ use crate::error::{Error, ErrorKind, Result};
 /// # Examples
 ///
 /// ```
-/// use lock_core::OwnerToken;
+/// # use lock_core as leasehold;
+/// use leasehold::OwnerToken;
 ///
 /// let token = OwnerToken::mint()?;
 /// let carried = token.expose().to_owned(); // to pass to another process
@@ -64,7 +65,8 @@ impl OwnerToken {
     /// # Examples
     ///
     /// ```
-    /// use lock_core::OwnerToken;
+    /// # use lock_core as leasehold;
+    /// use leasehold::OwnerToken;
     ///
     /// assert_eq!(OwnerToken::from_bits([1; 16]).expose(), "AQEBAQEBAQEBAQEBAQEBAQ");
     /// ```
@@ -93,9 +95,10 @@ impl OwnerToken {
     /// # Examples
     ///
     /// ```
+    /// # use lock_core as leasehold;
     /// # use lock_core::LockClient;
     /// # use lock_memory::MemoryProvider;
-    /// use lock_core::OwnerToken;
+    /// use leasehold::OwnerToken;
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> lock_core::Result<()> {
     /// # let locks = LockClient::new(MemoryProvider::new());
@@ -172,7 +175,8 @@ impl fmt::Display for OwnerToken {
 /// # Examples
 ///
 /// ```
-/// use lock_core::{OwnerFingerprint, OwnerToken};
+/// # use lock_core as leasehold;
+/// use leasehold::{OwnerFingerprint, OwnerToken};
 ///
 /// let owner = OwnerToken::from_bits([1; 16]).fingerprint();
 /// assert_eq!(owner.to_string(), format!("#{:016x}", owner.as_u64()));
@@ -187,7 +191,8 @@ impl OwnerFingerprint {
     /// # Examples
     ///
     /// ```
-    /// use lock_core::{OwnerFingerprint, OwnerToken};
+    /// # use lock_core as leasehold;
+    /// use leasehold::{OwnerFingerprint, OwnerToken};
     ///
     /// let token = OwnerToken::mint()?;
     /// let stored = token.expose().as_bytes(); // what the store holds

@@ -14,7 +14,8 @@ use crate::error::{Error, ErrorKind, Result};
 /// # Examples
 ///
 /// ```
-/// use lock_core::backend::Ttl;
+/// # use lock_core as leasehold;
+/// use leasehold::backend::Ttl;
 /// use std::time::Duration;
 ///
 /// let ttl = Ttl::new(Duration::from_micros(1)).unwrap(); // rounded up
@@ -74,7 +75,8 @@ impl Ttl {
     /// # Examples
     ///
     /// ```
-    /// use lock_core::backend::Ttl;
+    /// # use lock_core as leasehold;
+    /// use leasehold::backend::Ttl;
     /// use std::time::Duration;
     ///
     /// let ttl = Ttl::new(Duration::from_secs(30))?;

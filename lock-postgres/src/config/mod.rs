@@ -26,10 +26,11 @@ use crate::schema::check_name;
 /// # Examples
 ///
 /// ```no_run
+/// # mod leasehold { pub use lock_postgres as postgres; }
 /// use std::time::Duration;
 ///
-/// use lock_postgres::tokio_postgres::Config;
-/// use lock_postgres::{PostgresConfig, PostgresProvider};
+/// use leasehold::postgres::tokio_postgres::Config;
+/// use leasehold::postgres::{PostgresConfig, PostgresProvider};
 ///
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 /// let server: Config = "host=db-1,db-2 user=app password=secret dbname=app".parse()?;
@@ -82,8 +83,9 @@ impl PostgresConfig {
     /// # Examples
     ///
     /// ```
-    /// use lock_postgres::tokio_postgres::{Config, NoTls};
-    /// use lock_postgres::{PostgresConfig, deadpool_postgres};
+    /// # mod leasehold { pub use lock_postgres as postgres; }
+    /// use leasehold::postgres::tokio_postgres::{Config, NoTls};
+    /// use leasehold::postgres::{PostgresConfig, deadpool_postgres};
     ///
     /// let server: Config = "host=localhost user=app".parse()?;
     /// let manager = deadpool_postgres::Manager::new(server.clone(), NoTls);
@@ -159,8 +161,9 @@ impl PostgresConfig {
     /// # Examples
     ///
     /// ```
-    /// use lock_core::connection::{CredentialSource, Credentials};
-    /// use lock_postgres::PostgresConfig;
+    /// # mod leasehold { pub use lock_core::*; pub use lock_postgres as postgres; }
+    /// use leasehold::connection::{CredentialSource, Credentials};
+    /// use leasehold::postgres::PostgresConfig;
     ///
     /// let secret = CredentialSource::from_fn(|_| async {
     ///     std::fs::read_to_string("/run/secrets/db").map(Credentials::from_password)

@@ -31,8 +31,9 @@ const MIN_REQUESTS: usize = 2;
 /// # Examples
 ///
 /// ```no_run
-/// use lock_core::LockClient;
-/// use lock_postgres::{PostgresConfig, PostgresProvider};
+/// # mod leasehold { pub use lock_core::*; pub use lock_postgres as postgres; }
+/// use leasehold::LockClient;
+/// use leasehold::postgres::{PostgresConfig, PostgresProvider};
 ///
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 /// let config = PostgresConfig::new("host=localhost user=app dbname=app".parse()?);

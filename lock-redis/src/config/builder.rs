@@ -27,7 +27,8 @@ pub(super) const NO_PASSWORD: &str = "the user has no password, so the driver wo
 /// # Examples
 ///
 /// ```
-/// use lock_redis::RedisConfig;
+/// # mod leasehold { pub use lock_redis as redis; }
+/// use leasehold::redis::RedisConfig;
 ///
 /// let config = RedisConfig::tcp("db-1", 6379).user("locks").password("s3cret").prefix("app:");
 /// assert!(!format!("{config:?}").contains("s3cret"));

@@ -18,9 +18,10 @@ use crate::error::misconfigured;
 /// # Examples
 ///
 /// ```no_run
+/// # mod leasehold { pub use lock_redis as redis; }
 /// use std::time::Duration;
 ///
-/// use lock_redis::{RedisOptions, RedisProvider, redis};
+/// use leasehold::redis::{RedisOptions, RedisProvider, redis};
 ///
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 /// let client = redis::Client::open("redis://db-1")?;

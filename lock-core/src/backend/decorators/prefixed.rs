@@ -26,9 +26,10 @@ use crate::value::{FencedValue, FencingToken, LockKey, Ttl, ValueSnapshot, Value
 /// # Examples
 ///
 /// ```
-/// use lock_core::LockClient;
-/// use lock_core::backend::Prefixed;
-/// use lock_memory::MemoryProvider;
+/// # mod leasehold { pub use lock_core::*; pub use lock_memory as memory; }
+/// use leasehold::LockClient;
+/// use leasehold::backend::Prefixed;
+/// use leasehold::memory::MemoryProvider;
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> lock_core::Result<()> {
 ///
@@ -66,7 +67,8 @@ const MAX_LEN: usize = 256;
 /// # Examples
 ///
 /// ```
-/// use lock_core::backend::check_prefix;
+/// # use lock_core as leasehold;
+/// use leasehold::backend::check_prefix;
 ///
 /// assert!(check_prefix("billing:").is_ok() && check_prefix("").is_ok());
 /// assert!(check_prefix("two\nlines").unwrap_err().is_misconfigured());
@@ -101,8 +103,9 @@ impl<P: LockProvider> Prefixed<P> {
     /// # Examples
     ///
     /// ```
-    /// use lock_core::backend::Prefixed;
-    /// use lock_memory::MemoryProvider;
+    /// # mod leasehold { pub use lock_core::*; pub use lock_memory as memory; }
+    /// use leasehold::backend::Prefixed;
+    /// use leasehold::memory::MemoryProvider;
     ///
     /// assert!(Prefixed::new(MemoryProvider::new(), "billing:").is_ok());
     /// let wrong = Prefixed::new(MemoryProvider::new(), "two\nlines").unwrap_err();
