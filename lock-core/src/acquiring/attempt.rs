@@ -241,8 +241,7 @@ impl Acquisition {
             }
             Ok(Attempt::Undone) if self.settings.owner_is_minted => {
                 self.rotate_owner()?;
-                let message =
-                    "an earlier attempt had to be undone; continuing with a fresh owner token";
+                let message = "the attempt was undone or revoked before it was complete; try again";
                 let error = Error::new(ErrorKind::Unavailable, message);
                 Err(error.with_effect(Effect::NotApplied))
             }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{Facts, Rule, Violation};
-use crate::history::{Call, CallKind, Hold, Period, Sample, Stored, Time, meet};
+use crate::history::{Call, CallKind, Hold, Period, Revocation, Sample, Stored, Time, meet};
 use crate::scenario::{Fault, FaultKind, Mode, Store, Wait, ms};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -114,7 +114,15 @@ fn answered(facts: Facts<'_>, call: &Call) -> Option<Violation> {
     if matches!(call.kind, CallKind::Acquire { .. }) && !error.is_unavailable() && !is_denied {
         return Some(violation);
     }
+    let is_revoked =
+        |one: &Revocation| call.keys.contains(&one.key) && call.period().contains(&one.at);
     let limit = match call.kind {
+        // An operator can revoke a quorum's grant before its nodes have agreed on the token.
+        CallKind::Acquire { wait: Wait::No, .. }
+            if facts.setup.nodes() > 1 && facts.history.revocations.iter().any(is_revoked) =>
+        {
+            return None;
+        }
         // A key that has changed hands may be too busy for its former holder to write to it.
         CallKind::Release { .. } if has_changed_hands(facts, call) => return None,
         CallKind::Release { nodes, .. } if !error.is_lost() && nodes != Some(0) => REQUEST_TIMEOUT,
