@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use async_trait::async_trait;
 use http::Method;
-use lock_core::Result;
 use lock_core::backend::{Examine, Finding};
+use lock_core::{Error, ErrorKind, Result};
 use serde_json::{Value, json};
 
 use crate::api::Api;
@@ -24,13 +24,16 @@ const VERBS: [(&str, &str); 6] = [
 #[async_trait]
 impl Examine for Api {
     async fn examine(&self) -> Result<Vec<Finding>> {
+        let sent = now();
         let (namespace, reply) =
             (&self.namespace, self.call(Method::GET, "/version", Vec::new()).await?);
         let version: Value = self.decode(&reply, "get")?;
         let version = version["gitVersion"].as_str().unwrap_or("of an unknown version");
         let mut findings =
             vec![Finding::fine(format!("Kubernetes {version}, namespace `{namespace}`"))];
-        let distance = reply.time?.day().abs_diff(now()).as_secs();
+        // The server read its clock at some point during the request.
+        let time = reply.time?.day();
+        let distance = sent.saturating_sub(time).max(time.saturating_sub(now())).as_secs();
         if distance > 1 {
             findings.push(Finding::problem(
                 format!("this machine's clock is {distance} s away from the API server's"),
@@ -74,7 +77,16 @@ impl Api {
         });
         let status =
             self.review("selfsubjectaccessreviews", json!({ "resourceAttributes": resource }));
-        Ok(status.await?["allowed"] == true)
+        let status = status.await?;
+        let is_decided = status["allowed"] == true || status["denied"] == true;
+        match status["evaluationError"].as_str().filter(|_| !is_decided) {
+            // For example, an authorization webhook has timed out.
+            Some(cause) => Err(Error::new(
+                ErrorKind::Unavailable,
+                format!("the API server could not check the permission to `{verb}`: {cause}"),
+            )),
+            None => Ok(status["allowed"] == true),
+        }
     }
 
     /// Returns the Leases that the user's rules name.

@@ -291,8 +291,9 @@ fn is_rejected_login(error: &Error) -> bool {
 }
 
 fn pool_timed_out() -> Error {
-    let message = "timed out connecting; the server is overloaded or unreachable, or the \
-                   application's pool is exhausted";
+    let message = "timed out connecting; the server is overloaded or unreachable, the \
+                   application's pool is exhausted, or the link is slow and needs a larger \
+                   `connect_timeout`";
     Error::new(ErrorKind::Unavailable, message).with_effect(Effect::NotApplied)
 }
 

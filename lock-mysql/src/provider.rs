@@ -62,8 +62,9 @@ impl MysqlProvider {
         let limit = config.connect_timeout.saturating_add(source).saturating_add(PREPARE_TIMEOUT);
         let prepared = timeout(limit, preparing);
         prepared.await.map_err(|_| {
-            let message = "timed out checking the server; it is overloaded, or another session \
-                           has locked the lock tables";
+            let message = "timed out checking the server; it is overloaded, another session has \
+                           locked the lock tables, or the link is slow and needs a larger \
+                           `connect_timeout`";
             Error::new(ErrorKind::Unavailable, message)
         })??;
         let mut info = info(&config, connections.server());

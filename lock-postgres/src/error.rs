@@ -70,6 +70,8 @@ fn explain(error: &tokio_postgres::Error) -> Option<Error> {
         Error::misconfigured("the server's certificate is self-signed; set `ca` to its PEM file")
     } else if cause.contains("does not allow writes") {
         unavailable("none of the servers accepts writes, so there is currently no primary")
+    } else if cause == "connection timed out" {
+        connection::timed_out()
     } else if cause == "password missing" {
         Error::misconfigured("the server requires a password, and none was given")
     } else if ["invalid configuration", "authentication error"].contains(&&*error.to_string()) {
@@ -95,7 +97,9 @@ pub(crate) fn is_unreachable(error: &tokio_postgres::Error) -> bool {
 pub(crate) fn translate_pool<E>(error: PoolError<E>, backend: fn(E) -> Error) -> Error {
     let message = match error {
         PoolError::Backend(error) => return backend(error),
-        PoolError::Timeout(_) => return connection::timed_out(),
+        PoolError::Timeout(_) => {
+            "timed out waiting for a connection; the pool is exhausted or cannot reach the server"
+        }
         PoolError::Closed => "the pool is closed; release all locks before closing it",
         PoolError::NoRuntimeSpecified => "the pool has timeouts but no runtime; set its `runtime`",
         PoolError::PostCreateHook(_) => "the pool's `post_create` hook failed",

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::StreamExt as _;
+use futures_util::future::join_all;
 use lock_core::backend::{Effect, Finding, Page, Release, limited};
 use lock_core::{
     Error, ErrorKind, FencingToken, Holder, LockKey, LockProvider, OwnerFingerprint, Result,
@@ -15,6 +16,10 @@ use crate::node::{Pending, Requests};
 
 /// Multiplies the node timeout for these operations, which take several requests per node.
 const TIMEOUT_FACTOR: u32 = 5;
+
+/// How many node timeouts the examination of a node may take, since its checks are separate
+/// requests.
+const REQUESTS_PER_EXAMINATION: u32 = 15;
 
 /// How many keys a listing inspects concurrently.
 const CONCURRENT_INSPECTIONS: usize = 32;
@@ -91,13 +96,17 @@ pub(crate) async fn list(members: &Members, prefix: &str, page: Option<&str>) ->
     Ok(Page { held, next })
 }
 
-/// Collects the findings of every node.
+/// Collects the findings of every node, concurrently so that the silent ones share one timeout.
 pub(crate) async fn examine(members: &Members) -> Vec<Finding> {
+    let limit = members.node_timeout.saturating_mul(REQUESTS_PER_EXAMINATION);
+    let examinations = members.nodes.iter().map(|node| async move {
+        let Some(examine) = node.provider.as_examine() else { return Ok(Vec::new()) };
+        limited(&*members.clock, limit, examine.examine()).await
+    });
     let mut all = Vec::new();
-    for (number, node) in members.nodes.iter().enumerate() {
+    for (number, examined) in join_all(examinations).await.into_iter().enumerate() {
         let name = format!("node {}", number + 1);
-        let Some(examine) = node.provider.as_examine() else { continue };
-        match limited(&*members.clock, members.node_timeout, examine.examine()).await {
+        match examined {
             Ok(findings) => all.extend(findings.into_iter().map(|mut one| {
                 one.what = format!("{name}: {}", one.what);
                 one

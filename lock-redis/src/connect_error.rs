@@ -21,8 +21,13 @@ pub(crate) fn explain(error: RedisError, peer: Peer, over_tls: Option<bool>) -> 
     if over_tls == Some(true) && error.is_timeout() {
         // A plaintext server reads the TLS handshake as an incomplete command and waits for the
         // rest.
-        let message = "the server did not respond; check that it accepts TLS on this port";
+        let message = "the server did not respond; check that it accepts TLS on this port, or \
+            raise `connect_timeout` if the link is slow";
         return reject(ErrorKind::Unavailable, message.into()).with_source(error);
+    }
+    // With sentinels, the driver applies short timeouts of its own, which no option raises.
+    if peer == Peer::Server && error.is_timeout() {
+        return lock_core::connection::timed_out().with_source(error);
     }
     if over_tls == Some(false) && error.is_connection_dropped() && !error.is_connection_refusal() {
         let scheme = match peer {
@@ -47,7 +52,8 @@ pub(crate) fn explain(error: RedisError, peer: Peer, over_tls: Option<bool>) -> 
 pub(crate) fn explain_cluster(error: RedisError) -> Error {
     let text = error.to_string();
     let message = if text.contains("timed out") {
-        "the cluster nodes did not respond; if the URL enables TLS, check that they accept it"
+        "the cluster nodes did not respond; if the URL enables TLS, check that they accept it, or \
+         raise `connect_timeout` if the link is slow"
     } else if text.contains("reset by peer") {
         "the nodes closed the new connections; if they require TLS, write `rediss+cluster://`"
     } else {

@@ -1,10 +1,11 @@
 //! Checking a store's settings, and trying each operation that locks need.
 
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 use leasehold::backend::Finding;
 use leasehold::{Capability, Error, Holder, LockClient, OwnerToken};
 use serde_json::json;
+use tokio::time::Instant;
 
 use crate::end::{Failure, Result};
 use crate::show::is_marker;
@@ -17,8 +18,18 @@ const MAX_LATENCY: Duration = Duration::from_millis(50);
 /// A larger difference between the clocks makes the displayed times misleading.
 const MAX_SKEW: Duration = Duration::from_secs(5);
 
-/// A waiter that takes longer to get a released lock is polling rather than being notified.
+/// How long a notified waiter may take to get a released lock, on top of the time for its requests.
 const MAX_HAND_OVER: Duration = Duration::from_millis(500);
+
+/// The requests of a hand-over take at most as long as this many acquisitions.
+const HAND_OVER_REQUESTS: u32 = 4;
+
+/// How long a waiter gets to settle before the release, on top of the time for its requests.
+const SETTLE_FOR: Duration = Duration::from_millis(1_500);
+
+/// A waiter's first attempts and its subscription, which may need a new connection, take at most as
+/// long as this many acquisitions.
+const SETTLE_REQUESTS: u32 = 8;
 
 /// How long to spend counting locks. A page may be empty however many locks follow, because stores
 /// scan past idle keys and other data.
@@ -48,16 +59,15 @@ pub(crate) async fn doctor(store: &Store, json: bool) -> Result<u8> {
             "Replicas of a service exclude each other only on a store such as Redis or PostgreSQL.",
         )]);
     }
-    let settings = locks.examine().await.unwrap_or_else(failed("read the server's settings"));
-    // A Kubernetes Role that names its Leases allows no test lock.
-    let is_limited = settings.iter().any(|one| one.what.starts_with("this user is limited to"));
-    report(settings);
+    let settings = locks.examine().await;
+    let obstacle = obstacle(&settings);
+    report(settings.unwrap_or_else(failed("read the server's settings")));
     let key = format!("lockctl/doctor/{}", OwnerToken::mint()?.fingerprint());
     drain(&locks, async {
-        if is_limited {
-            return report(vec![Finding::fine(
-                "no test lock was tried, since it needs another key",
-            )]);
+        if let Some(obstacle) = obstacle {
+            return report(vec![Finding::fine(format!(
+                "no test lock was tried, since {obstacle}"
+            ))]);
         }
         report(try_lock(&locks, &key).await.unwrap_or_else(failed("use a test lock")));
         report(try_waiting(&locks, &other, &key).await.unwrap_or_else(failed("wait for a lock")));
@@ -65,6 +75,18 @@ pub(crate) async fn doctor(store: &Store, json: bool) -> Result<u8> {
     })
     .await;
     if problems == 0 { Ok(0) } else { Err(Failure::new(1, format!("problems found: {problems}"))) }
+}
+
+/// Returns the reason not to try a test lock, if there is one.
+///
+/// A Kubernetes Role that names its Leases allows no test lock. If the checks timed out, the user
+/// may have such a Role, so a denial would not show that a permission is missing.
+fn obstacle(settings: &leasehold::Result<Vec<Finding>>) -> Option<&'static str> {
+    let is_limit = |finding: &Finding| finding.what.starts_with("this user is limited to");
+    match settings {
+        Ok(findings) => findings.iter().any(is_limit).then_some("it needs another key"),
+        Err(error) => error.is_unavailable().then_some("the checks did not finish"),
+    }
 }
 
 fn print(finding: &Finding, json: bool) {
@@ -84,6 +106,8 @@ fn failed(action: &'static str) -> impl FnOnce(Error) -> Vec<Finding> {
     move |error| {
         let advice = if error.is_denied() {
             "The user lacks a permission. The store's page in the manual lists the required ones."
+        } else if error.is_unavailable() {
+            "The store is down, busy or distant. If the link is slow, raise `--request-timeout`."
         } else {
             "Features that depend on this will not work."
         };
@@ -94,17 +118,22 @@ fn failed(action: &'static str) -> impl FnOnce(Error) -> Vec<Finding> {
 /// Acquires, renews, inspects and releases a lock, and checks the latency and the store's clock.
 async fn try_lock(locks: &LockClient, key: &str) -> leasehold::Result<Vec<Finding>> {
     let mut times = Vec::new();
-    let mut store_time = None;
+    let mut skew = None;
+    let now =
+        || locks.clock().wall_time().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     for _ in 0..10 {
-        let started = Instant::now();
+        let (started, before) = (Instant::now(), now());
         let guard = locks.lock(key).try_acquire().await?;
+        let after = now();
         times.push(started.elapsed());
         guard.renew().await?;
         // A store that records the holder's time has none of its own to put into tokens.
         let has_no_time =
             locks.inspect(key).await?.holder().and_then(Holder::acquired_at).is_some();
         let timestamp = guard.fencing_token().filter(|_| !has_no_time);
-        store_time = timestamp.map(|token| Duration::from_micros(token.as_u64()));
+        let store_time = timestamp.map(|token| Duration::from_micros(token.as_u64()));
+        // The store read its clock at some point during the acquisition.
+        skew = store_time.map(|time| before.saturating_sub(time).max(time.saturating_sub(after)));
         guard.release().await?;
     }
     times.sort_unstable();
@@ -118,8 +147,7 @@ async fn try_lock(locks: &LockClient, key: &str) -> leasehold::Result<Vec<Findin
             Finding::problem(latency, "The store is distant or busy, which delays every hand-over.")
         },
     ];
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    if let Some(skew) = store_time.map(|time| time.abs_diff(now)) {
+    if let Some(skew) = skew {
         findings.push(if skew < MAX_SKEW {
             Finding::fine("the store's clock agrees with this host's")
         } else {
@@ -139,9 +167,12 @@ async fn try_waiting(
     other: &LockClient,
     key: &str,
 ) -> leasehold::Result<Vec<Finding>> {
+    let started = Instant::now();
     let guard = locks.lock(key).acquire().await?;
+    let latency = started.elapsed();
+    let hold = (SETTLE_FOR + latency * SETTLE_REQUESTS).min(guard.ttl() / 2);
     let holder = async {
-        tokio::time::sleep(Duration::from_millis(1_500)).await;
+        tokio::time::sleep(hold).await;
         let now = Instant::now();
         guard.release().await.map(|()| now)
     };
@@ -153,10 +184,16 @@ async fn try_waiting(
     let (released, acquired) = tokio::join!(holder, waiter);
     let delay = acquired?.saturating_duration_since(released?);
     let what = format!("a waiter gets a released lock after {delay:.1?}");
-    Ok(vec![if delay < MAX_HAND_OVER {
+    Ok(vec![if delay < MAX_HAND_OVER + latency * HAND_OVER_REQUESTS {
         Finding::fine(what)
+    } else if other.capabilities().has(Capability::Hints) {
+        Finding::problem(
+            what,
+            "The store has notifications, but none arrived in time. It may be busy, or this user \
+             may not be allowed to use them.",
+        )
     } else {
-        Finding::problem(what, "Waiters poll, because this store or user has no notifications.")
+        Finding::problem(what, "Waiters poll, because this store has no notifications.")
     }])
 }
 
@@ -191,16 +228,74 @@ async fn check_locks(locks: &LockClient, limit: Duration) -> leasehold::Result<V
 }
 
 #[cfg(test)]
-#[cfg(feature = "redis")]
 mod tests {
-    use lock_harness::redis::Server;
+    use leasehold::ErrorKind;
+    use leasehold::clock::TokioClock;
+    use leasehold::memory::{Fault, Faults, MemoryProvider, Verb};
 
     use super::*;
 
+    const SECOND: Duration = Duration::from_secs(1);
+
+    /// The memory store counts tokens from 1, so its clock seems to stand at the Unix epoch.
+    async fn clock_finding(ahead: Duration, faults: &Faults) -> String {
+        let clock = TokioClock::starting_at(SystemTime::UNIX_EPOCH + ahead);
+        let locks = LockClient::builder(faults.around(MemoryProvider::new())).clock(clock);
+        let locks = locks.request_timeout(10 * SECOND).build().unwrap();
+        try_lock(&locks, "k").await.unwrap().pop().unwrap().what
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_responses_are_not_clock_skew() {
+        for verb in [Verb::TryAcquire, Verb::Renew, Verb::Inspect, Verb::Release] {
+            let faults = Faults::new();
+            faults.next(verb, 9, Fault::DelayAnswer(Duration::ZERO));
+            faults.next(verb, 1, Fault::DelayAnswer(6 * SECOND));
+            let finding = clock_finding(Duration::ZERO, &faults).await;
+            assert!(finding.contains("clock agrees"), "{verb:?}: {finding}");
+        }
+        let finding = clock_finding(SECOND * 13 / 2, &Faults::new()).await;
+        assert!(finding.ends_with("differs from this host's by 6 s"), "{finding}");
+    }
+
+    async fn waiting_advice(faults: &Faults) -> Option<String> {
+        let store = MemoryProvider::builder().poll_interval(10 * SECOND).build();
+        let client = || LockClient::new(faults.around(store.clone()));
+        try_waiting(&client(), &client(), "k").await.unwrap().remove(0).advice
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_responses_are_not_polling() {
+        for latency in [300, 600, 1_000, 1_900].map(Duration::from_millis) {
+            let faults = Faults::new();
+            for verb in [Verb::TryAcquire, Verb::Subscribe, Verb::Release] {
+                faults.always(verb, Fault::Late(latency));
+            }
+            assert_eq!(waiting_advice(&faults).await, None, "{latency:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn missing_notifications_are_reported() {
+        let faults = Faults::new();
+        faults.always(Verb::Subscribe, Fault::MuteSubscription);
+        assert!(waiting_advice(&faults).await.unwrap().contains("none arrived in time"));
+    }
+
+    #[test]
+    fn checks_that_timed_out_lead_to_no_verdict_on_permissions() {
+        let error = |kind| Error::new(kind, "no findings");
+        assert!(obstacle(&Err(error(ErrorKind::Unavailable))).is_some());
+        assert_eq!(obstacle(&Err(error(ErrorKind::Denied))), None);
+        let advice = failed("check")(error(ErrorKind::Unavailable)).remove(0).advice.unwrap();
+        assert!(advice.contains("--request-timeout"), "{advice}");
+    }
+
     /// Redis returns a page per thousand keys, whether or not they are locks.
+    #[cfg(feature = "redis")]
     #[tokio::test]
     async fn counts_every_lock_or_says_that_it_stopped() {
-        let server = Server::start();
+        let server = lock_harness::redis::Server::start();
         server.send(&["EVAL", "for n = 1, 100000 do redis.call('SET', n, '') end", "0"]);
         let locks = leasehold::connect(&server.url()).await.unwrap();
         let mut guards = Vec::new();

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use leasehold::{Acquire, Error, Fairness, LockClient, LockGuard, OwnerToken};
+use leasehold::{Acquire, Error, Fairness, LockClient, LockGuard};
 use rustix::process::{Pid, getpid, getppid};
 use serde_json::json;
 
@@ -15,7 +15,7 @@ use crate::outage::Patience;
 use crate::signals::{Signals, ends, stop_waiting};
 use crate::store::Store;
 use crate::token_file::{Token, cluster};
-use crate::{LAST_REQUESTS, drain, say};
+use crate::{LAST_REQUESTS, drain, progress, say};
 
 impl WaitArgs {
     /// Returns the timeout, if the arguments set one.
@@ -76,7 +76,7 @@ pub(crate) fn describe(
 pub(crate) async fn acquire(store: &Store, args: &AcquireArgs, json: bool) -> Result<u8> {
     let patience = Patience::start(&args.wait, Duration::ZERO);
     let locks = patience.retry(async || store.connect().await).await?;
-    let owner = OwnerToken::mint()?;
+    let owner = progress::mint()?;
     let acquire = describe(&locks, &args.key, &args.lock, &args.wait)?.owner_token(owner);
     let acquire = patience.shorten(&args.wait, acquire);
     // This process is about to exit, so the note names the script that called it.
@@ -138,8 +138,7 @@ async fn show_progress(locks: &LockClient, key: &str) -> Infallible {
     let started = Instant::now();
     loop {
         tokio::time::sleep(Duration::from_secs(1)).await;
-        if say::wants_progress()
-            && let Ok(occupancy) = locks.inspect(key).await
+        if let Some(occupancy) = progress::held_by_others(locks, key).await
             && let Some(holder) = occupancy.holder()
         {
             say::progress(started.elapsed(), holder, occupancy.waiting());

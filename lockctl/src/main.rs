@@ -17,6 +17,7 @@ mod job;
 mod lock;
 mod log;
 mod outage;
+mod progress;
 mod revoke;
 mod run;
 mod run_args;

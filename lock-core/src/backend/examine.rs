@@ -9,6 +9,8 @@ use crate::error::Result;
 pub trait Examine: Send + Sync {
     /// Reports on the server settings that matter for locking, without changing anything.
     ///
+    /// This may make several requests. The client allows 15 request timeouts for all of them.
+    ///
     /// # Errors
     ///
     /// Returns any error from the store.

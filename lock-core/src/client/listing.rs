@@ -43,7 +43,8 @@ impl LockClient {
     ///
     /// # Errors
     ///
-    /// Returns any error from the store.
+    /// Returns any error from the store. The checks take several requests, so they time out only
+    /// after 15 times the [request timeout](crate::ClientBuilder::request_timeout).
     pub async fn examine(&self) -> Result<Vec<Finding>> {
         self.engine.examine().await
     }

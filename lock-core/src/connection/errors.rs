@@ -49,8 +49,13 @@ fn explain_network(cause: &(dyn StdError + 'static)) -> Option<&'static str> {
 }
 
 /// Returns the error for a connection that did not open within the connect timeout.
+///
+/// The message suggests raising the `connect_timeout` option.
 pub fn timed_out() -> Error {
-    unavailable("timed out connecting; the server is overloaded or unreachable")
+    unavailable(
+        "timed out connecting; the server is overloaded or unreachable, or the link is slow and \
+         needs a larger `connect_timeout`",
+    )
 }
 
 /// Returns the error for a peer that does not speak the protocol of `store`, such as `"MySQL"`.

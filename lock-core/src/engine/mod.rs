@@ -27,8 +27,12 @@ use crate::backend::{
 };
 use crate::clock::Clock;
 use crate::error::{Effect, Error, ErrorKind, Operation, Result};
+use crate::limiter::{Demand, Priority};
 use crate::observe::{Reporter, Source};
 use crate::value::{FencingToken, LockKey, OwnerToken};
+
+/// How many request timeouts an examination may take, since its checks are separate requests.
+const REQUESTS_PER_EXAMINATION: u32 = 15;
 
 /// A client's backend, clock, waiters and limits. It outlives all of the client's locks.
 pub(crate) struct Engine {
@@ -109,13 +113,13 @@ impl Engine {
     /// Asks the backend to check its server's configuration.
     pub(crate) async fn examine(&self) -> Result<Vec<Finding>> {
         let name = self.provider.info().name_arc();
-        match self.provider.as_examine() {
-            Some(examine) => self
-                .request_read_only(|_| examine.examine())
-                .await
-                .map_err(|error| error.in_operation(Operation::Inspect, None, name)),
-            None => Ok(Vec::new()),
-        }
+        let explain = |error: Error| error.in_operation(Operation::Inspect, None, name);
+        let Some(examine) = self.provider.as_examine() else { return Ok(Vec::new()) };
+        let mut slot = self.enter(Demand::new(Priority::Other, None)).await.map_err(explain)?;
+        let limit = slot.timeout().saturating_mul(REQUESTS_PER_EXAMINATION);
+        let response = self.send(limit, |_| examine.examine()).await;
+        slot.record(&response);
+        response.map_err(explain)
     }
 
     /// Revokes the grant with this fencing token.

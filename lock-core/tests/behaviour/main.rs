@@ -17,6 +17,7 @@ mod containment;
 mod credentials;
 mod deferred;
 mod engine;
+mod examine;
 mod foreign_lockers;
 mod gauges;
 mod observer;

@@ -74,21 +74,29 @@ pub(crate) async fn connect(config: &PostgresConfig) -> Result<Connections> {
     // Up to three logins precede the first that works: with and without settings, and for `listen`.
     let source = config.credentials.as_ref().map_or(Duration::ZERO, CredentialSource::timeout);
     let first = limit.saturating_mul(CHECKS).saturating_add(source.saturating_mul(3));
-    let connections = in_time(first, open_checked(config)).await?;
+    let connections = in_time(config, first, open_checked(config)).await?;
     let (pool, schema) = (&*connections.driver, &*config.schema);
-    let installed = in_time(limit.saturating_mul(CHECKS), installed(pool, schema)).await?;
+    let installed = in_time(config, limit.saturating_mul(CHECKS), installed(pool, schema)).await?;
     let version =
         prepare(pool, schema, installed, config.migrate, limit.saturating_mul(MIGRATION)).await?;
-    in_time(limit.saturating_mul(CHECKS), check_privileges(pool, schema)).await?;
+    in_time(config, limit.saturating_mul(CHECKS), check_privileges(pool, schema)).await?;
     let store_id = timeout(limit, store_id(pool, schema)).await.ok().flatten();
     Ok(Connections { version, store_id, ..connections })
 }
 
-async fn in_time<T>(limit: Duration, checks: impl Future<Output = Result<T>>) -> Result<T> {
+async fn in_time<T>(
+    config: &PostgresConfig,
+    limit: Duration,
+    checks: impl Future<Output = Result<T>>,
+) -> Result<T> {
     timeout(limit, checks).await.unwrap_or_else(|_| {
+        let slow_link = match config.source {
+            Source::Server(_) => ", or the link is slow and needs a larger `connect_timeout`",
+            Source::Pool(_) => "",
+        };
         let message = format!(
             "the startup checks timed out after {limit:?}; a pooler or the application's pool may \
-             have no free connection"
+             have no free connection{slow_link}"
         );
         Err(Error::new(ErrorKind::Unavailable, message))
     })

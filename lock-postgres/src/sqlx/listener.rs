@@ -1,7 +1,8 @@
 //! The listening connection, which is separate from the application's pool.
 
 use async_trait::async_trait;
-use lock_core::{Error, Result, connection};
+use lock_core::backend::Effect;
+use lock_core::{Error, ErrorKind, Result};
 use sqlx_core::connection::Connection as _;
 use sqlx_core::executor::Executor as _;
 use sqlx_core::row::Row as _;
@@ -29,7 +30,11 @@ pub(super) struct SqlxListener {
 impl Listen for SqlxListener {
     async fn listen(&self, inbox: Inbox) -> Result<(i64, Box<dyn Send>)> {
         let opened = timeout(CONNECT_TIMEOUT, self.open()).await;
-        let (number, listener) = opened.map_err(|_| connection::timed_out())??;
+        let (number, listener) = opened.map_err(|_| {
+            // `connect_timeout` does not apply to this connection.
+            let message = "timed out connecting; the server is overloaded or unreachable";
+            Error::new(ErrorKind::Unavailable, message).with_effect(Effect::NotApplied)
+        })??;
         let (handle, dropped) = oneshot::channel::<()>();
         tokio::spawn(forward(listener, inbox, dropped, self.pool.pool.clone()));
         Ok((number, Box::new(handle)))

@@ -9,6 +9,7 @@
 
 mod batches;
 mod duplicates;
+mod examine;
 mod quorum;
 mod slow_nodes;
 #[path = "../support/mod.rs"]

@@ -22,7 +22,7 @@ use crate::outage::Patience;
 use crate::run_args::CommandArgs;
 use crate::signals::{self, Delivery, Signals, stop_waiting};
 use crate::store::Store;
-use crate::{drain, say, terminal};
+use crate::{drain, progress, say, terminal};
 
 /// The grace period to give to the library. The supervisor enforces `--grace` itself, so the
 /// library should drop the work only when the lease runs out.
@@ -94,7 +94,9 @@ impl<'a> Supervisor<'a> {
         patience: Patience,
         body: impl AsyncFnOnce(&LockClient) -> Result<T>,
     ) -> Result<T> {
-        let locks = self.handle_signals(patience.retry(async || store.connect().await)).await?;
+        let connect =
+            async || store.connect_with(|client| client.owner_tokens(progress::mint)).await;
+        let locks = self.handle_signals(patience.retry(connect)).await?;
         drain(&locks, body(&locks)).await
     }
 
@@ -211,8 +213,7 @@ impl<'a> Supervisor<'a> {
         while is_waiting() {
             tokio::time::sleep(Duration::from_secs(1)).await;
             if is_waiting()
-                && say::wants_progress()
-                && let Ok(occupancy) = locks.inspect(self.key).await
+                && let Some(occupancy) = progress::held_by_others(locks, self.key).await
                 && is_waiting()
                 && let Some(holder) = occupancy.holder()
             {

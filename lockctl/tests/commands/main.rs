@@ -13,6 +13,7 @@ mod migrate;
 mod printing;
 mod released;
 mod run;
+mod slow_links;
 mod store_selection;
 mod support;
 mod token_files;
