@@ -58,7 +58,7 @@ impl ProviderRegistry {
     ///
     /// # Errors
     ///
-    /// Returns [`ErrorKind::Misconfigured`](crate::ErrorKind::Misconfigured) if one of its schemes
+    /// Returns [`ErrorKind::Misconfigured`] if one of its schemes
     /// is already registered. Use [`replacing`](ProviderRegistry::replacing) to override an
     /// existing factory.
     ///
@@ -148,8 +148,8 @@ impl ProviderRegistry {
     ///
     /// | kind | when |
     /// |---|---|
-    /// | [`ErrorKind::Misconfigured`](crate::ErrorKind::Misconfigured) | the URL is malformed, or its scheme or an option is unknown; the message lists the known ones |
-    /// | [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) | the store does not support the [default TTL](LockClient::DEFAULT_TTL) |
+    /// | [`ErrorKind::Misconfigured`] | the URL is malformed, or its scheme or an option is unknown; the message lists the known ones |
+    /// | [`ErrorKind::Invalid`] | the store does not support the [default TTL](LockClient::DEFAULT_TTL) |
     /// | any other | the factory failed to connect |
     ///
     /// # Cancel safety
@@ -247,7 +247,7 @@ impl ProviderRegistry {
     /// # Errors
     ///
     /// Fails like [`connect_all`](ProviderRegistry::connect_all), or with
-    /// [`ErrorKind::Misconfigured`](crate::ErrorKind::Misconfigured) if there is no default.
+    /// [`ErrorKind::Misconfigured`] if there is no default.
     ///
     /// # Cancel safety
     ///
