@@ -32,7 +32,7 @@ pub(crate) struct Store {
 #[derive(Clone)]
 enum Source {
     Url(Url),
-    Provider { name: String, url: Url, config: ProviderConfig },
+    Provider { name: String, url: Url, config: Box<ProviderConfig> },
     Local { path: PathBuf, is_fallback: bool },
 }
 
@@ -105,6 +105,7 @@ impl Store {
         let (name, config) = env::provider(given, origin)?;
         let url = Url::parse(config.url(), &format!("the provider `{name}`"))?;
         let label = format!("provider {}", given.to_lowercase());
+        let config = Box::new(config);
         Ok(Self { source: Source::Provider { name, url, config }, label, request_timeout: None })
     }
 
