@@ -28,7 +28,7 @@ pub(crate) struct Acquisition {
     pub(super) waiter: Option<Waiter>,
     pub(super) listener: Listener,
     pub(super) attempts: u32,
-    /// The time from which the next attempt's time limit counts, if that is earlier than its
+    /// The time from which the next attempt's timeout counts, if that is earlier than its
     /// request. This is the case after a batch that skipped the attempt, after a failure that ran
     /// past the deadline, and after waiting for this client's own release of the key.
     pub(super) held_up_since: Option<Moment>,
