@@ -31,6 +31,9 @@ const MAX_HISTORY_TEXT: usize = 200;
 /// How many attempts the history has.
 const MAX_HISTORY: usize = 20;
 
+/// How many schedules a record remembers.
+pub(crate) const MAX_SCHEDULES: usize = 32;
+
 /// The error of an attempt that was found running after its lock had gone.
 const CRASHED: &str = "the replica crashed or lost the lock";
 
@@ -303,6 +306,26 @@ impl Record {
         self.history.retain(|other| !other.is_same_attempt(&run));
         self.history.push(run);
         self.history.drain(..self.history.len().saturating_sub(MAX_HISTORY));
+    }
+
+    /// Copies the successes that `other` has for occurrences which have only failed here. That
+    /// happens when a replica continues from a record that the store has lost changes to.
+    pub(crate) fn restore_successes(&mut self, other: &Self) {
+        for run in other.history.iter().filter(|run| run.is_success()) {
+            let Some(name) = run.occurrence.as_deref() else { continue };
+            let last = self.history.iter().rposition(|one| one.occurrence == run.occurrence);
+            if let Some(last) = last.filter(|_| !self.has_succeeded(name)) {
+                self.history.insert(last + 1, run.clone());
+            }
+        }
+        self.history.drain(..self.history.len().saturating_sub(MAX_HISTORY));
+    }
+
+    /// Adds the schedules that this record lacks.
+    pub(crate) fn add_schedules(&mut self, mut schedules: Vec<Served>) {
+        schedules.retain(|new| self.schedules.iter().all(|old| old.schedule != new.schedule));
+        self.schedules.extend(schedules);
+        self.schedules.truncate(MAX_SCHEDULES);
     }
 
     /// Returns the attempts of an occurrence that the history has.

@@ -62,13 +62,18 @@ impl Memory {
         let answered =
             stored.as_ref().map_or(0, |stored| stored.answered).max(self.record.answered);
         let comparison = match stored.take_if(|stored| !self.is_ahead_of(stored, token, now)) {
-            Some(stored) => {
+            Some(mut stored) => {
+                stored.restore_successes(&self.record);
                 self.keep(stored, version);
                 Stored::Newer
             }
             None if self.version.is_some() || token < self.token => Stored::Lost,
             None => Stored::Incomplete,
         };
+        if let Some(stored) = stored.filter(|_| comparison == Stored::Incomplete) {
+            // Replicas that find their schedule gone take that for a reset, and owe nothing more.
+            self.record.add_schedules(stored.schedules);
+        }
         self.record.answered = answered;
         Ok(comparison)
     }

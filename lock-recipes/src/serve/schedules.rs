@@ -8,11 +8,8 @@ use std::time::Duration;
 
 use super::plan::{Now, Plan, Unattempted};
 use crate::control::Control;
-use crate::record::{Behind, Gap, Millis, Record, Served};
+use crate::record::{Behind, Gap, MAX_SCHEDULES, Millis, Record, Served};
 use crate::schedule::Schedule;
-
-/// How many schedules a record remembers.
-const MAX_SCHEDULES: usize = 32;
 
 /// How many gaps a record remembers. A replica sees each within a minute.
 const MAX_GAPS: usize = 20;
