@@ -86,6 +86,7 @@ impl Bound {
         let mut last = Error::new(ErrorKind::Unavailable, "ran out of time to release the key");
         let (mut denials, mut pending_release) = (0, Some(pending_release));
         for delay in pause.delays() {
+            let sent = clock.now();
             let response = request(pending_release.is_none()).await;
             drop(pending_release.take());
             match response {
@@ -96,11 +97,11 @@ impl Bound {
                 }
                 response => return response,
             }
-            let again = clock.now().after(delay);
-            if again > give_up {
+            // A process that was paused during its last try has not tried for long enough.
+            if sent.after(delay) > give_up {
                 break;
             }
-            clock.sleep_until(again).await;
+            clock.sleep(delay).await;
         }
         Err(last)
     }
