@@ -40,11 +40,12 @@ pub(super) fn check(facts: Facts<'_>, found: &mut Vec<Violation>) {
 fn kept(facts: Facts<'_>, hold: &Hold) -> Option<Violation> {
     let (ttl, (at, loss), process) = (hold.renewed_for?, hold.loss.clone()?, hold.process);
     let last_lease = at.saturating_sub(ttl)..=at;
-    // A grant can take so long that no time is left to renew it.
-    let trusted = hold.samples.first().map_or(hold.received, |sample| sample.trusted_until);
-    let was_too_late = at <= trusted && trusted - hold.received < ttl / 2;
     let response = facts.setup.round_trip(process) + slowdown(facts, process, &last_lease);
     let renewal = response * facts.setup.round_trips() * races(facts, hold, &last_lease);
+    // A grant can take so long that no time is left to renew it. The last quarter of a lease is for
+    // stopping, and for replacing a dead connection.
+    let trusted = hold.samples.first().map_or(hold.received, |sample| sample.trusted_until);
+    let was_too_late = at <= trusted && trusted - hold.received < ttl / 4 + renewal.max(ttl / 4);
     let is_out = facts.hits(process, last_lease.clone()).any(|hit| !hit.is_slow)
         // The retry may come just too early, and may have to connect.
         && facts.outage(process, at, ttl) + 4 * renewal > ttl / 2
