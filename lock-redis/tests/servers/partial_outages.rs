@@ -81,6 +81,9 @@ async fn silent_subscription_is_replaced_along_with_the_other_connections() {
     let waiter = locks.lock("k").wait_forever().retry(lock_core::Backoff::fixed(TTL));
     let waiter = tokio::spawn(waiter.acquire());
     until(|| server.send(&["EXISTS", "k\u{1f}queue{k}"]) == ":1\r\n").await;
+    // A waiter whose response is lost sleeps for its retry delay instead of listening. Responses on
+    // a connection arrive in order, so the waiter has its own once this one is here.
+    locks.inspect("k").await.unwrap();
     proxy.blackhole();
     released(soon(locks.lock("other").wait_forever().acquire()).await.unwrap()).await;
     released(guard).await;
