@@ -10,13 +10,17 @@ use futures_util::StreamExt as _;
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 
-use crate::campaign::{Campaign, Command, Request, Response};
+use crate::campaign::{Campaign, Command, Outcome, Request, Response};
+use crate::coalesce::Share;
 use crate::members::{Members, Orphan};
-use crate::node::{Pending, Replies, Reply};
+use crate::node::{Node, Pending, Replies, Reply};
 use crate::strays::{self, Sent};
 use lock_core::__private::{Silence, locked};
-use lock_core::backend::{Attempt, Busy, Claim, Effect, Release, Renewal, Ttl, limited};
-use lock_core::{Error, ErrorKind, Result};
+use lock_core::backend::{
+    Attempt, BatchResponse, Busy, Claim, Effect, Release, Renewal, Ttl, limited,
+};
+use lock_core::clock::Moment;
+use lock_core::{Error, ErrorKind, FencingToken, Result};
 
 /// How long to keep waiting for a response after the node timeout.
 ///
@@ -57,6 +61,33 @@ pub(crate) struct Coordinator {
 pub(crate) struct Outstanding<'a> {
     pub(crate) coordinator: &'a Arc<Coordinator>,
     pub(crate) responses: Replies,
+}
+
+impl Outstanding<'_> {
+    /// Processes responses until the operation has an outcome.
+    pub(crate) async fn outcome(mut self) -> Result<Outcome<Error>> {
+        let coordinator = self.coordinator;
+        loop {
+            // A listener from an earlier operation may receive the response that completes this
+            // one, for example if it sent the release that this operation is waiting for.
+            let mut listener_progress = pin!(coordinator.listener_progress());
+            listener_progress.as_mut().enable();
+            let awaits_responses = !self.responses.is_empty() || coordinator.has_listeners();
+            if let Some(outcome) = coordinator.campaign().take_outcome() {
+                return Ok(outcome);
+            }
+            if !awaits_responses {
+                let message = "the quorum reached no decision and has no requests in flight";
+                return Err(Error::new(ErrorKind::Unavailable, message));
+            }
+            tokio::select! {
+                biased;
+                _ = coordinator.process_next(&mut self.responses),
+                    if !self.responses.is_empty() => {}
+                () = listener_progress => {}
+            }
+        }
+    }
 }
 
 impl Drop for Outstanding<'_> {
@@ -213,27 +244,31 @@ impl Coordinator {
             let listener = Listener::new(Arc::clone(self));
             let requests = self.campaign().release_again();
             // Nobody is waiting, and a slow node would otherwise be asked for the whole TTL.
-            let send = |request| self.send_within(request, Silence::LONGEST_RESPONSE);
+            let send = |request| self.send_within(request, Silence::LONGEST_RESPONSE, None);
             responses.extend(requests.into_iter().map(send));
             listener.process_all(&mut responses).await;
         }
+    }
+
+    /// Whether an attempt should wait for the responses to earlier requests.
+    pub(crate) fn must_wait(&self) -> bool {
+        let is_healthy = |node: usize| self.members.nodes[node].is_healthy();
+        self.has_listeners() && self.campaign().must_wait(is_healthy)
     }
 
     /// Waits until a majority is ready for an attempt, since releases from earlier attempts may
     /// still be in flight. After the node timeout, it waits only while the attempt would have no
     /// chance.
     pub(crate) async fn wait_until_ready(&self) {
-        let Members { nodes, clock, node_timeout, .. } = &*self.members;
-        let is_healthy = |node: usize| nodes[node].is_healthy();
-        let must_wait = || self.has_listeners() && self.campaign().must_wait(is_healthy);
-        if !must_wait() {
+        let Members { clock, node_timeout, .. } = &*self.members;
+        if !self.must_wait() {
             return;
         }
         let (mut time_is_up, mut is_late) = (pin!(clock.sleep(*node_timeout)), false);
         loop {
             let mut progress = pin!(self.progress.notified());
             progress.as_mut().enable();
-            if !must_wait() || is_late && !self.campaign().is_barred_for_now() {
+            if !self.must_wait() || is_late && !self.campaign().is_barred_for_now() {
                 return;
             }
             tokio::select! {
@@ -255,6 +290,36 @@ impl Coordinator {
         }
     }
 
+    /// Returns whether a failed attempt has certainly left no grant on any node. If all nodes are
+    /// healthy, it waits up to the node timeout for the responses that would show that.
+    pub(crate) async fn wait_until_clear(&self) -> bool {
+        let Members { nodes, clock, node_timeout, .. } = &*self.members;
+        let mut time_is_up = pin!(clock.sleep(*node_timeout));
+        loop {
+            let progress = self.progress.notified();
+            let may_clear = self.has_listeners() && nodes.iter().all(Node::is_healthy);
+            if !self.campaign().may_hold() {
+                return true;
+            }
+            tokio::select! {
+                biased;
+                () = progress, if may_clear => {}
+                () = &mut time_is_up, if may_clear => return false,
+                else => return false,
+            }
+        }
+    }
+
+    /// Like [`send`](Self::send), for a request that travels in a node's batch. If the node skips
+    /// it, it is sent individually.
+    pub(crate) fn send_in_batch(
+        self: &Arc<Self>,
+        request: Request,
+        share: Share,
+    ) -> Pending<(Request, Reply)> {
+        self.send_within(request, LATE_RESPONSE_TIMEOUT, Some(share))
+    }
+
     /// Sends a request to one node.
     pub(crate) fn send(self: &Arc<Self>, request: Request) -> Pending<(Request, Reply)> {
         let late = match request.command {
@@ -266,7 +331,7 @@ impl Coordinator {
             }
             _ => LATE_RESPONSE_TIMEOUT,
         };
-        self.send_within(request, late)
+        self.send_within(request, late, None)
     }
 
     /// Sends a request, and waits for `late` beyond the node timeout.
@@ -274,6 +339,7 @@ impl Coordinator {
         self: &Arc<Self>,
         request: Request,
         late: Duration,
+        share: Option<Share>,
     ) -> Pending<(Request, Reply)> {
         let (this, Members { strays, clock, .. }) = (Arc::clone(self), &*self.members);
         let sent = match request.command {
@@ -285,7 +351,12 @@ impl Coordinator {
             let asking = Arc::clone(&this);
             let mut call = Box::pin(async move {
                 let limit = asking.members.node_timeout.saturating_add(late);
-                limited(&*asking.members.clock, limit, asking.execute(request, sent)).await
+                match share {
+                    Some(share) => asking.execute_in_batch(request, share, limit).await,
+                    None => {
+                        limited(&*asking.members.clock, limit, asking.execute(request, sent)).await
+                    }
+                }
             });
             let mut is_over = false;
             let in_time = async {
@@ -316,6 +387,65 @@ impl Coordinator {
         })
     }
 
+    /// The batch has a timeout of its own, so `limit` applies only to a request that it skips.
+    async fn execute_in_batch(
+        &self,
+        request: Request,
+        share: Share,
+        limit: Duration,
+    ) -> Result<Response<Error>> {
+        let sent = self.members.clock.now();
+        Ok(match (request.command, share.response().await?) {
+            (Command::Acquire { floor }, Some(BatchResponse::Granted(grant))) => {
+                self.record_attempt(request, floor, sent, Attempt::Granted(grant))
+            }
+            (Command::Acquire { floor }, Some(BatchResponse::Held(busy))) => {
+                self.record_attempt(request, floor, sent, Attempt::Held(busy))
+            }
+            (Command::Release, Some(BatchResponse::Released)) => Response::Yes(None),
+            _ => {
+                let alone = limited(&*self.members.clock, limit, self.execute(request, None));
+                match Box::pin(alone).await {
+                    // The batch's first copy may have applied what its second one skipped.
+                    Err(error) if self.members.info.may_resend() => {
+                        return Err(error.with_effect(Effect::Unknown));
+                    }
+                    response => response?,
+                }
+            }
+        })
+    }
+
+    /// Notes what a node's response to an attempt reveals about the key's holder or its own clock.
+    fn record_attempt(
+        &self,
+        request: Request,
+        floor: Option<FencingToken>,
+        sent: Moment,
+        attempt: Attempt,
+    ) -> Response<Error> {
+        let mut holders = locked(&self.holders);
+        match attempt {
+            Attempt::Held(busy) => drop(holders.insert(request.node, busy)),
+            _ => drop(holders.remove(&request.node)),
+        }
+        drop(holders);
+        match attempt {
+            Attempt::Granted(grant) => {
+                let in_time = sent.after(self.members.node_timeout);
+                if let Some(token) = grant.fencing
+                    && Campaign::<Error>::is_first(request)
+                    && self.members.clock.now() <= in_time
+                {
+                    self.members.learn(sent, floor, token);
+                }
+                Response::Yes(grant.fencing)
+            }
+            Attempt::Held(busy) => Response::No(busy.remaining),
+            Attempt::Undone => Response::Undone,
+        }
+    }
+
     async fn execute(&self, request: Request, sent: Option<Sent>) -> Result<Response<Error>> {
         let node = &self.members.nodes[request.node];
         let lock = || node.provider.lock(self.claim.clone());
@@ -326,26 +456,7 @@ impl Coordinator {
                     (Some(floor), Some(node)) => node.try_acquire_above(floor).await?,
                     _ => (*lock).try_acquire().await?,
                 };
-                let mut holders = locked(&self.holders);
-                match attempt {
-                    Attempt::Held(busy) => drop(holders.insert(request.node, busy)),
-                    _ => drop(holders.remove(&request.node)),
-                }
-                drop(holders);
-                match attempt {
-                    Attempt::Granted(grant) => {
-                        let in_time = sent.after(self.members.node_timeout);
-                        if let Some(token) = grant.fencing
-                            && Campaign::<Error>::is_first(request)
-                            && self.members.clock.now() <= in_time
-                        {
-                            self.members.learn(sent, floor, token);
-                        }
-                        Response::Yes(grant.fencing)
-                    }
-                    Attempt::Held(busy) => Response::No(busy.remaining),
-                    Attempt::Undone => Response::Undone,
-                }
+                self.record_attempt(request, floor, sent, attempt)
             }
             Command::Raise(to) => match lock().as_fencing_floor() {
                 Some(node) => match node.raise(to).await? {

@@ -2,6 +2,7 @@
 
 mod batch;
 mod campaign;
+mod coalesce;
 mod coordinator;
 mod divergent;
 mod inspect;
@@ -17,4 +18,6 @@ mod renewal;
 mod strays;
 mod unconfirmed;
 
+#[doc(hidden)]
+pub use coalesce::NodeBatch;
 pub use quorum::Quorum;

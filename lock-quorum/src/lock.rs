@@ -1,11 +1,11 @@
 //! The [`Lock`] implementation for a quorum.
 
 use std::fmt;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use tokio::sync::MutexGuard;
 
 use lock_core::backend::{
     Attempt, Claim, Effect, FencingFloor, HandOver, Hints, Mode, Queue, Release, Renewal, Ttl,
@@ -72,27 +72,20 @@ impl QuorumLock {
         let requests =
             coordinator.campaign().start(operation, &coordinator.members.decide_participation());
         let responses = requests.into_iter().map(|request| coordinator.send(request)).collect();
-        let mut outstanding = Outstanding { coordinator, responses };
-        loop {
-            // A listener from an earlier operation may receive the response that completes this
-            // one, for example if it sent the release that this operation is waiting for.
-            let mut listener_progress = pin!(coordinator.listener_progress());
-            listener_progress.as_mut().enable();
-            let awaits_responses = !outstanding.responses.is_empty() || coordinator.has_listeners();
-            if let Some(outcome) = coordinator.campaign().take_outcome() {
-                return Ok(outcome);
-            }
-            if !awaits_responses {
-                let message = "the quorum reached no decision and has no requests in flight";
-                return Err(Error::new(ErrorKind::Unavailable, message));
-            }
-            tokio::select! {
-                biased;
-                _ = coordinator.process_next(&mut outstanding.responses),
-                    if !outstanding.responses.is_empty() => {}
-                () = listener_progress => {}
-            }
+        Outstanding { coordinator, responses }.outcome().await
+    }
+
+    /// Prepares for an acquisition or release in a batch. Returns `None` if it would have to wait.
+    pub(crate) fn try_begin(&self, operation: Operation) -> Option<MutexGuard<'_, ()>> {
+        let (serial, coordinator) = (self.serial.try_lock().ok()?, &self.coordinator);
+        if operation == Operation::Release {
+            coordinator.record_release();
+        } else if coordinator.must_wait() {
+            return None;
+        } else {
+            coordinator.members.remove_orphan(&coordinator.user);
         }
+        Some(serial)
     }
 
     /// Tries to acquire the key. A new grant's fencing token is at least `min_token`.
@@ -107,42 +100,64 @@ impl QuorumLock {
         let last_round = clock.now().after(node_timeout.saturating_mul(SPLIT_TIMEOUTS));
         for longest in SPLIT_BACKOFF {
             let floor = min_token.max(self.coordinator.members.proposal());
-            match self.start(Operation::Acquire { floor }).await? {
-                Outcome::Accepted(fencing) => {
-                    // Even the first renewal may be part of a batch, which must not count them.
-                    if self.coordinator.campaign().has_barred_nodes() {
-                        self.divergent.record(&self.coordinator);
-                    }
-                    return Ok(Attempt::granted(fencing));
-                }
-                // This owner can never get the key again, but a new owner token can.
-                Outcome::Failed(_) | Outcome::Split(_)
-                    if self.coordinator.campaign().is_exhausted() =>
-                {
-                    return Ok(Attempt::Undone);
-                }
-                Outcome::Split(remaining) if longest.is_zero() || clock.now() > last_round => {
-                    return Ok(Attempt::Held(self.coordinator.busy(remaining)));
-                }
-                Outcome::Split(_) => {
-                    let pause = longest.mul_f64(fastrand::f64());
-                    clock.sleep(pause).await;
-                }
-                Outcome::Rejected(remaining) => {
-                    return Ok(Attempt::Held(self.coordinator.busy(remaining)));
-                }
-                Outcome::Undone => return Ok(Attempt::Undone),
-                Outcome::Failed(errors) => return Err(self.coordinator.members.failure(errors)),
+            let outcome = self.start(Operation::Acquire { floor }).await?;
+            let is_last = longest.is_zero() || clock.now() > last_round;
+            if !matches!(outcome, Outcome::Split(_))
+                || is_last
+                || self.coordinator.campaign().is_exhausted()
+            {
+                return self.conclude_attempt(outcome);
             }
+            clock.sleep(longest.mul_f64(fastrand::f64())).await;
         }
         Ok(Attempt::Held(self.coordinator.busy(None)))
+    }
+
+    /// Turns the outcome of an attempt's last round into its response.
+    pub(crate) fn conclude_attempt(&self, outcome: Outcome<Error>) -> Result<Attempt> {
+        match outcome {
+            Outcome::Accepted(fencing) => {
+                // Even the first renewal may be part of a batch, which must not count them.
+                if self.coordinator.campaign().has_barred_nodes() {
+                    self.divergent.record(&self.coordinator);
+                }
+                Ok(Attempt::granted(fencing))
+            }
+            // This owner can never get the key again, but a new owner token can.
+            Outcome::Failed(_) | Outcome::Split(_)
+                if self.coordinator.campaign().is_exhausted() =>
+            {
+                Ok(Attempt::Undone)
+            }
+            Outcome::Split(remaining) | Outcome::Rejected(remaining) => {
+                Ok(Attempt::Held(self.coordinator.busy(remaining)))
+            }
+            Outcome::Undone => Ok(Attempt::Undone),
+            Outcome::Failed(errors) => Err(self.coordinator.members.failure(errors)),
+        }
+    }
+
+    pub(crate) fn conclude_release(&self, outcome: Outcome<Error>) -> Result<Release> {
+        match outcome {
+            Outcome::Accepted(_) => Ok(Release::Released),
+            Outcome::Rejected(_) | Outcome::Split(_) | Outcome::Undone => Ok(Release::NotHeld),
+            // The release is retried in the background, so it may apply even if no node has
+            // received it yet.
+            Outcome::Failed(errors) => {
+                Err(self.coordinator.members.failure(errors).with_effect(Effect::Unknown))
+            }
+        }
     }
 }
 
 impl Drop for QuorumLock {
     /// Releases any grant that a failed acquisition may have left on an unresponsive node.
     fn drop(&mut self) {
-        self.divergent.remove(&self.coordinator.claim);
+        let Coordinator { members, claim, .. } = &*self.coordinator;
+        self.divergent.remove(claim);
+        if members.coalesces() {
+            members.locks.prune(claim);
+        }
         if !self.coordinator.campaign().may_have_stray_grants() {
             return;
         }
@@ -188,15 +203,7 @@ impl Lock for QuorumLock {
 
     async fn release(&self) -> Result<Release> {
         self.coordinator.record_release();
-        match self.start(Operation::Release).await? {
-            Outcome::Accepted(_) => Ok(Release::Released),
-            Outcome::Rejected(_) | Outcome::Split(_) | Outcome::Undone => Ok(Release::NotHeld),
-            // The release is retried in the background, so it may apply even if no node has
-            // received it yet.
-            Outcome::Failed(errors) => {
-                Err(self.coordinator.members.failure(errors).with_effect(Effect::Unknown))
-            }
-        }
+        self.conclude_release(self.start(Operation::Release).await?)
     }
 
     /// Waiters poll, because the nodes' notifications would arrive at different times.

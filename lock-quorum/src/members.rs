@@ -10,6 +10,7 @@ use lock_core::clock::{Clock, Moment, SystemClock};
 use lock_core::{Capabilities, Capability, Error, ErrorKind, FencingToken, Result};
 
 use crate::campaign::{Campaign, Participation};
+use crate::coalesce::Locks;
 use crate::node::Node;
 use crate::strays::Strays;
 use crate::unconfirmed::Unconfirmed;
@@ -46,6 +47,8 @@ pub(crate) struct Members {
     orphans: Mutex<Vec<Orphan>>,
     pub(crate) unconfirmed: Unconfirmed,
     pub(crate) strays: Strays,
+    /// Empty unless the quorum [coalesces](Self::coalesces).
+    pub(crate) locks: Locks,
 }
 
 /// A claim that no task is cleaning up. It can be released only once `user` has been dropped,
@@ -127,7 +130,7 @@ impl Members {
         let ours = i64::try_from(ours.as_micros()).unwrap_or_default();
         let lead = ours.saturating_sub(micros(clock.now()));
         let lead = AtomicI64::new(lead);
-        let (orphans, unconfirmed, strays) = Default::default();
+        let (orphans, unconfirmed, strays, locks) = Default::default();
         Ok(Self {
             info,
             clock,
@@ -141,6 +144,7 @@ impl Members {
             orphans,
             unconfirmed,
             strays,
+            locks,
         })
     }
 
@@ -167,6 +171,11 @@ impl Members {
     /// Whether the quorum issues fencing tokens.
     pub(crate) fn fences(&self) -> bool {
         self.fences
+    }
+
+    /// Whether acquisitions and releases can share a request on every node.
+    pub(crate) fn coalesces(&self) -> bool {
+        self.nodes.iter().all(|node| node.batches.is_some())
     }
 
     pub(crate) fn inspects(&self) -> bool {

@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures_util::stream::FuturesUnordered;
 
 use crate::campaign::{Participation, Request, Response};
+use crate::coalesce::NodeBatch;
 use lock_core::clock::Moment;
 use lock_core::{Error, LockProvider};
 
@@ -16,6 +17,8 @@ use lock_core::{Error, LockProvider};
 #[derive(Debug)]
 pub(crate) struct Node {
     pub(crate) provider: Arc<dyn LockProvider>,
+    /// The same provider, if the quorum coalesces acquisitions and releases.
+    pub(crate) batches: Option<Arc<dyn NodeBatch>>,
     /// When to next probe a failed node, in nanoseconds, or zero if it is healthy. Only the request
     /// that advances this value is sent, so a frozen node gets one probe per node timeout
     /// regardless of the number of locks.
@@ -23,13 +26,16 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    pub(crate) fn new(provider: Arc<dyn LockProvider>) -> Self {
-        Self { provider, next_probe: AtomicU64::new(0) }
+    pub(crate) fn new(
+        provider: Arc<dyn LockProvider>,
+        batches: Option<Arc<dyn NodeBatch>>,
+    ) -> Self {
+        Self { provider, batches, next_probe: AtomicU64::new(0) }
     }
 
     /// Returns the same node with its health reset.
     pub(crate) fn reset(&self) -> Self {
-        Self::new(Arc::clone(&self.provider))
+        Self::new(Arc::clone(&self.provider), self.batches.clone())
     }
 
     /// Decides how the node takes part in the next operation. After a failure, one request per

@@ -6,11 +6,13 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use lock_core::backend::{
-    Claim, Examine, Finding, Grant, Inspect, List, Page, ProviderInfo, Release, RenewBatch, Revoke,
+    Batch, BatchOperation, BatchResponse, Claim, Examine, Finding, Grant, Inspect, List, Page,
+    ProviderInfo, Release, RenewBatch, Revoke,
 };
 use lock_core::{Error, ErrorKind, FencingToken, Lock, LockKey, LockProvider, Occupancy, Result};
 
 use crate::batch;
+use crate::coalesce::{self, NodeBatch};
 use crate::divergent::Divergent;
 use crate::inspect::inspect;
 use crate::lock::QuorumLock;
@@ -26,6 +28,9 @@ use crate::node::Node;
 /// Fencing requires nodes that implement [`FencingFloor`](lock_core::backend::FencingFloor). As
 /// long as the nodes keep their data, token order does not depend on any clock. The project's
 /// `docs/design.md` in the repository describes the protocol and how it is model-checked.
+///
+/// Renewals share requests if every node implements [`RenewBatch`]. Acquisitions and releases do so
+/// only in a Redlock quorum from `lock-redis`.
 ///
 /// # Examples
 ///
@@ -90,7 +95,20 @@ impl Quorum {
     /// assert!(Quorum::new(same).unwrap_err().is_misconfigured());
     /// ```
     pub fn new<P: LockProvider>(nodes: impl IntoIterator<Item = P>) -> Result<Self> {
-        let nodes = nodes.into_iter().map(|node| Node::new(Arc::new(node))).collect();
+        Self::of(nodes.into_iter().map(|node| Node::new(Arc::new(node), None)).collect())
+    }
+
+    /// Like [`new`](Self::new), for a quorum that coalesces acquisitions and releases. This is not
+    /// public API.
+    #[doc(hidden)]
+    pub fn coalescing<P: LockProvider + NodeBatch>(
+        nodes: impl IntoIterator<Item = P>,
+    ) -> Result<Self> {
+        let node = |node: Arc<P>| Node::new(Arc::clone(&node) as _, Some(node));
+        Self::of(nodes.into_iter().map(Arc::new).map(node).collect())
+    }
+
+    fn of(nodes: Box<[Node]>) -> Result<Self> {
         let members = Arc::new(Members::new(nodes, Self::DEFAULT_NODE_TIMEOUT)?);
         Ok(Self { members, divergent: Arc::default() })
     }
@@ -122,7 +140,12 @@ impl LockProvider for Quorum {
     }
 
     fn lock(&self, claim: Claim) -> Arc<dyn Lock> {
-        Arc::new(QuorumLock::new(Arc::clone(&self.members), Arc::clone(&self.divergent), claim))
+        let (members, divergent) = (Arc::clone(&self.members), Arc::clone(&self.divergent));
+        let lock = Arc::new(QuorumLock::new(members, divergent, claim));
+        if self.members.coalesces() {
+            self.members.locks.add(&lock);
+        }
+        lock
     }
 
     fn as_inspect(&self) -> Option<&dyn Inspect> {
@@ -138,9 +161,8 @@ impl LockProvider for Quorum {
         nodes.all(|node| node.provider.as_renew_batch().is_some()).then_some(self as _)
     }
 
-    /// Each acquisition needs its own majority and its own undo on the nodes that fall short.
-    fn as_batch(&self) -> Option<&dyn lock_core::backend::Batch> {
-        None
+    fn as_batch(&self) -> Option<&dyn Batch> {
+        (self.members.coalesces() && self.as_renew_batch().is_some()).then_some(self as _)
     }
 
     fn as_values(&self) -> Option<&dyn lock_core::backend::Values> {
@@ -206,6 +228,17 @@ impl RenewBatch for Quorum {
     /// A quorum does not wait for a node that hangs, so there is nothing to isolate.
     fn shard(&self, _: &LockKey) -> u64 {
         0
+    }
+}
+
+#[async_trait]
+impl Batch for Quorum {
+    /// Skips every operation unless [`as_batch`](LockProvider::as_batch) returns this quorum.
+    async fn apply_batch(&self, batch: &[BatchOperation]) -> Result<Vec<Option<BatchResponse>>> {
+        match self.members.coalesces() {
+            true => coalesce::apply(&self.members, &self.divergent, batch).await,
+            false => Ok(vec![None; batch.len()]),
+        }
     }
 }
 

@@ -71,9 +71,9 @@ caught! {
         by t4_u1_a_late_batch_does_not_grant_an_undone_member;
     batch_releases_for_any_owner: "held and string.sub(held, 1, 22) == ARGV[argument]" => "held"
         by t4_e1_e3_f1_each_operation_of_a_batch_has_its_own_result;
-    batch_uses_its_first_ttl: "if ttl ~= ARGV[2 * n + 1] then" => "if not ttl then"
+    batch_uses_its_first_ttl: "if ttl ~= ARGV[2 * n + 2] then" => "if not ttl then"
         by t4_t1_each_grant_of_a_batch_gets_its_own_lease;
-    batch_ignores_a_raised_token: "token and last < now()" => "token"
+    batch_ignores_a_raised_token: "token and last < number" => "token"
         by t4_f1_a_batch_grants_above_a_raised_token;
     one_permit_too_many: "holders.count() < tonumber(limit)" => "holders.count() <= tonumber(limit)"
         by p1_no_more_permits_are_granted_than_the_limit;

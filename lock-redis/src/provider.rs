@@ -250,7 +250,7 @@ impl RedisProvider {
             prefix,
             node_mark,
             has_slots: false.into(),
-            // A node must check its mark before each grant.
+            // The quorum sends its batches through `NodeBatch`.
             coalesces: false,
             migrations: Migrations::default(),
         };
@@ -357,7 +357,7 @@ impl RenewBatch for RedisProvider {
 impl Batch for RedisProvider {
     async fn apply_batch(&self, batch: &[BatchOperation]) -> Result<Vec<Option<BatchResponse>>> {
         match self.store.coalesces {
-            true => self.store.apply_batch(batch).await,
+            true => self.store.apply_batch(batch, None).await,
             false => Ok(vec![None; batch.len()]),
         }
     }

@@ -4,10 +4,13 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lock_core::backend::{ProviderInfo, ProviderUrl, Ttl, require_runtime};
+use async_trait::async_trait;
+use lock_core::backend::{
+    BatchOperation, BatchResponse, ProviderInfo, ProviderUrl, Ttl, require_runtime,
+};
 use lock_core::connection::CredentialSource;
-use lock_core::{Capabilities, Error, ErrorKind, LockProvider, Result};
-use lock_quorum::Quorum;
+use lock_core::{Capabilities, Error, ErrorKind, FencingToken, LockProvider, Result};
+use lock_quorum::{NodeBatch, Quorum};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -15,6 +18,7 @@ use crate::config::RedisConfig;
 use crate::config::url::{OPTION_ALIASES, TLS_OPTIONS, URL_OPTIONS};
 use crate::error::{at, misconfigured};
 use crate::net::checks::{NodeProcesses, ServerChecks};
+use crate::ops::batch::may_coalesce;
 use crate::provider::RedisProvider;
 
 /// The default settle period, during which a node without a mark grants nothing.
@@ -178,17 +182,25 @@ impl RedlockConfig {
     /// ```
     pub async fn connect(self) -> Result<Quorum> {
         require_runtime()?;
+        let coalesces = self.coalesces();
         let (nodes, node_timeout) = self.prepare()?;
         let reached = connect_majority(&nodes, node_timeout).await?;
         mark_if_new(&reached, nodes.len()).await?;
-        quorum(nodes, node_timeout)
+        quorum(nodes, node_timeout, coalesces)
     }
 
     /// Describes this quorum's provider without connecting.
     pub(crate) fn describe(self) -> Result<(ProviderInfo, Capabilities)> {
+        let coalesces = self.coalesces();
         let (nodes, node_timeout) = self.prepare()?;
-        let quorum = quorum(nodes, node_timeout)?;
+        let quorum = quorum(nodes, node_timeout, coalesces)?;
         Ok((quorum.info().clone(), Capabilities::of(&quorum)))
+    }
+
+    /// Whether acquisitions and releases may share a script call. An unchecked server may be a
+    /// sharding proxy.
+    fn coalesces(&self) -> bool {
+        self.nodes.iter().all(|node| node.options().checks.server)
     }
 
     /// Creates the nodes, which connect on their first request, and returns them with the node
@@ -208,9 +220,26 @@ impl RedlockConfig {
     }
 }
 
-fn quorum(nodes: Vec<RedisProvider>, node_timeout: Duration) -> Result<Quorum> {
-    let nodes = nodes.into_iter().map(|node| Arc::new(node.identified()) as Arc<dyn LockProvider>);
-    Quorum::new(nodes)?.node_timeout(node_timeout)
+fn quorum(nodes: Vec<RedisProvider>, node_timeout: Duration, coalesces: bool) -> Result<Quorum> {
+    let nodes = nodes.into_iter().map(RedisProvider::identified);
+    let quorum = if coalesces { Quorum::coalescing(nodes) } else { Quorum::new(nodes) };
+    quorum?.node_timeout(node_timeout)
+}
+
+#[doc(hidden)]
+#[async_trait]
+impl NodeBatch for RedisProvider {
+    async fn apply_batch_above(
+        &self,
+        operations: &[BatchOperation],
+        floor: Option<FencingToken>,
+    ) -> Result<Vec<Option<BatchResponse>>> {
+        // A node that was down at first has not identified itself until a request has reached it.
+        match may_coalesce(&self.store.links) {
+            true => self.store.apply_batch(operations, floor).await,
+            false => Ok(vec![None; operations.len()]),
+        }
+    }
 }
 
 /// Connects to a majority of the nodes, plus any that respond within one more node timeout. If the

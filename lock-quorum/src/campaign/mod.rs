@@ -279,7 +279,12 @@ impl<E: Clone> Campaign<E> {
 
     /// Whether a claim that neither holds nor has released the key may have a grant on some node.
     pub(crate) fn may_have_stray_grants(&self) -> bool {
-        self.operation != Operation::Release && !self.holds && self.peers.iter().any(Peer::may_hold)
+        self.operation != Operation::Release && !self.holds && self.may_hold()
+    }
+
+    /// Whether any node may hold the key for this claim.
+    pub(crate) fn may_hold(&self) -> bool {
+        self.peers.iter().any(Peer::may_hold)
     }
 
     /// Permutes the peers, for the model checker's symmetry reduction.

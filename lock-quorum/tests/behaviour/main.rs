@@ -8,6 +8,7 @@
 )]
 
 mod batches;
+mod coalescing;
 mod duplicates;
 mod examine;
 mod quorum;

@@ -198,6 +198,13 @@ impl Links {
         self.masters.iter().cloned().chain(single).collect()
     }
 
+    /// Whether a single server has identified itself on either connection.
+    pub(crate) fn is_identified(&self) -> bool {
+        [&self.hold, &self.acquire].into_iter().any(|transport| {
+            matches!(transport, Transport::Connection(connection) if connection.database().is_some())
+        })
+    }
+
     /// Identifies the cluster master that owns a slot. The slot is computed only in a cluster.
     #[cfg_attr(not(feature = "cluster"), expect(unused_variables, reason = "there is one master"))]
     pub(crate) fn shard(&self, slot: impl FnOnce() -> u16) -> u64 {

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use lock_core::backend::{BatchOperation, BatchResponse, Busy, Claim, Effect, Grant, Mode};
-use lock_core::{Error, LockKey, Result};
+use lock_core::{Error, FencingToken, LockKey, Result};
 use redis::{RedisError, Value};
 
 use super::reply::{fencing, grant, remaining, split_tag, unexpected, value};
@@ -21,7 +21,7 @@ use crate::wait::waiters::letter;
 /// identified itself, unless it is a cluster. With `replicas`, a batch would have to wait for them
 /// and fail without them, which a release must never do.
 pub(crate) fn may_coalesce(links: &Links) -> bool {
-    (links.is_cluster() || !links.databases().is_empty()) && links.replicas() == 0
+    (links.is_cluster() || links.is_identified()) && links.replicas() == 0
 }
 
 /// An operation that is sent to `apply_batch.lua`.
@@ -52,9 +52,11 @@ impl Store {
         Some(completed)
     }
 
+    /// Acquires and releases. A new fencing token is at least `floor`.
     pub(crate) async fn apply_batch(
         &self,
         operations: &[BatchOperation],
+        floor: Option<FencingToken>,
     ) -> Result<Vec<Option<BatchResponse>>> {
         let (mut acquisitions, mut releases) = (Vec::new(), Vec::new());
         for (index, operation) in operations.iter().enumerate() {
@@ -76,7 +78,7 @@ impl Store {
         let Some(any) = acquisitions.first().or(releases.first()) else { return Ok(responses) };
         // A release must not wait for a busy connection or an exhausted pool.
         let purpose = if releases.is_empty() { Purpose::Acquire } else { Purpose::Release };
-        let request = self.links.invoke(purpose, self.batch_call(&acquisitions, &releases));
+        let request = self.links.invoke(purpose, self.batch_call(&acquisitions, &releases, floor));
         let Some(reply) = self.unless_scattered(any.claim.key(), request).await.transpose()? else {
             return Ok(responses);
         };
@@ -87,8 +89,13 @@ impl Store {
         Ok(responses)
     }
 
-    fn batch_call(&self, acquisitions: &[Member<'_>], releases: &[Member<'_>]) -> Call<'_> {
-        let mut all = Vec::with_capacity(4 * acquisitions.len() + 2 * releases.len());
+    fn batch_call(
+        &self,
+        acquisitions: &[Member<'_>],
+        releases: &[Member<'_>],
+        floor: Option<FencingToken>,
+    ) -> Call<'_> {
+        let mut all = Vec::with_capacity(4 * acquisitions.len() + 2 * releases.len() + 1);
         for Member { keys, .. } in acquisitions {
             all.extend([keys.lock(), keys.fence(), keys.tombstone()]);
         }
@@ -96,13 +103,19 @@ impl Store {
             all.extend([keys.lock(), keys.fence()]);
         }
         all.extend(acquisitions.iter().map(|member| member.keys.queue()));
+        let node_mark = self.node_mark.as_ref().filter(|_| !acquisitions.is_empty());
+        all.extend(node_mark.map(|(mark, _)| mark.as_str()));
         let mut call = Call::with_keys(&self.scripts.apply_batch, &all);
-        call.arg(acquisitions.len());
+        call.arg(acquisitions.len()).arg(releases.len());
         for Member { claim, .. } in acquisitions {
             call.arg(value(claim)).arg(claim.ttl().as_millis());
         }
         for Member { claim, .. } in releases {
             call.arg(claim.owner_token().expose());
+        }
+        call.arg(floor.map_or(0, FencingToken::as_u64));
+        if let Some((_, time)) = node_mark {
+            call.arg(time.as_millis()).name_process();
         }
         call
     }

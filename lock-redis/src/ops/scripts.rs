@@ -70,7 +70,7 @@ impl Scripts {
                 &function("joint_renew", &JOINT_RENEW),
                 include_str!("scripts/renew_batch.lua"),
             ]),
-            apply_batch: script(&[FENCE, include_str!("scripts/apply_batch.lua")]),
+            apply_batch: script(&[FENCE, MARK, include_str!("scripts/apply_batch.lua")]),
             mark_node: script(&[FENCE, MARK, include_str!("scripts/mark_node.lua")]),
             raise: script(&[FENCE, include_str!("scripts/raise.lua")]),
             release: script(&[FENCE, QUEUE, include_str!("scripts/release.lua")]),

@@ -26,6 +26,7 @@ mod outages;
 mod partial_outages;
 mod planned_failover;
 mod redlock;
+mod redlock_batches;
 mod replicas;
 mod rotation;
 mod sentinel;

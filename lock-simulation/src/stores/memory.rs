@@ -16,6 +16,7 @@ use lock_core::{
     ValueSnapshot, ValueVersion,
 };
 use lock_memory::MemoryProvider;
+use lock_quorum::NodeBatch;
 use tokio::time::{Instant, timeout};
 
 use super::{Quiet, at_once};
@@ -180,11 +181,6 @@ impl RenewBatch for Remote {
 impl Batch for Remote {
     async fn apply_batch(&self, batch: &[BatchOperation]) -> Result<Vec<Option<BatchResponse>>> {
         self.link.world().count("coalesced batch");
-        let name = |one: &BatchOperation| match one {
-            BatchOperation::Acquire(claim) => format!("acquire {}", describe(claim)),
-            BatchOperation::Release(claim) => format!("release {}", describe(claim)),
-        };
-        let label = || format!("{:?}", batch.iter().map(name).collect::<Vec<_>>());
         let (owned, skips) = (batch.to_vec(), self.features.skips);
         let apply = move |link: &Link| {
             let store = store(link);
@@ -199,8 +195,49 @@ impl Batch for Remote {
             };
             owned.iter().map(apply_one).collect()
         };
-        self.link.call(label, apply).await
+        self.link.call(|| describe_batch(batch), apply).await
     }
+}
+
+#[async_trait]
+impl NodeBatch for Remote {
+    async fn apply_batch_above(
+        &self,
+        batch: &[BatchOperation],
+        floor: Option<FencingToken>,
+    ) -> Result<Vec<Option<BatchResponse>>> {
+        self.link.world().count("batch on a quorum's node");
+        let (owned, floor) = (batch.to_vec(), floor.expect("these nodes have fencing tokens"));
+        let apply = move |link: &Link| {
+            let store = store(link);
+            let apply_one = |one: &BatchOperation| {
+                let BatchOperation::Acquire(claim) = one else {
+                    return at_once(store.apply_batch(std::slice::from_ref(one)))[0];
+                };
+                // Like Redis, skip an owner that holds the key already.
+                let (occupancy, owner) = (at_once(store.inspect(claim.key())), claim.owner_token());
+                if occupancy.holders().iter().any(|holder| holder.owner() == owner.fingerprint()) {
+                    return None;
+                }
+                let lock = store.lock(claim.clone());
+                match at_once(lock.as_fencing_floor().unwrap().try_acquire_above(floor)) {
+                    Attempt::Granted(grant) => Some(BatchResponse::Granted(grant)),
+                    Attempt::Held(busy) => Some(BatchResponse::Held(busy)),
+                    Attempt::Undone => None,
+                }
+            };
+            owned.iter().map(apply_one).collect()
+        };
+        self.link.call(|| describe_batch(batch), apply).await
+    }
+}
+
+fn describe_batch(batch: &[BatchOperation]) -> String {
+    let name = |one: &BatchOperation| match one {
+        BatchOperation::Acquire(claim) => format!("acquire {}", describe(claim)),
+        BatchOperation::Release(claim) => format!("release {}", describe(claim)),
+    };
+    format!("{:?}", batch.iter().map(name).collect::<Vec<_>>())
 }
 
 #[derive(Debug)]

@@ -91,7 +91,8 @@ pub(crate) fn provider(process: &Process) -> Arc<dyn LockProvider> {
         Store::Memory(features) => Arc::new(remote(0, features)),
         Store::Quorum { batches, .. } => {
             let features = Features { renew_batch: batches, batch: batches, ..Features::default() };
-            Arc::new(Quorum::new((0..setup.nodes()).map(|node| remote(node, features))).unwrap())
+            let nodes = (0..setup.nodes()).map(|node| remote(node, features));
+            Arc::new(if batches { Quorum::coalescing(nodes) } else { Quorum::new(nodes) }.unwrap())
         }
         Store::Register(setup) => {
             Arc::new(register::provider(Link::new(process, 0), setup, info()))

@@ -4,15 +4,18 @@
 -- KEYS  for each acquisition: lock, fence, tombstone
 --       for each release: lock, fence
 --       for each acquisition: queue
--- ARGV  the number of acquisitions
+--       the node mark, if a node of a quorum has one and there are acquisitions
+-- ARGV  the number of acquisitions, the number of releases
 --       for each acquisition: the value of the lock, TTL in ms
 --       for each release: owner token
+--       the minimum for a new fencing token, or 0
+--       with a node mark: the last two arguments of `acquire.lua`
 -- No lock appears twice. Returns
 --   for each acquisition: the fencing token | the ms left to another owner of ours | nil if skipped
 --   for each release: 1 | nil if skipped
 
-local acquisitions = tonumber(ARGV[1])
-local queues = #KEYS - acquisitions
+local acquisitions, releases = tonumber(ARGV[1]), tonumber(ARGV[2])
+local queues, rest = 3 * acquisitions + 2 * releases, 2 * acquisitions + releases + 3
 local stored = call('MGET', unpack(KEYS, 1, queues)) -- another type reads as absent
 local replies = {}
 
@@ -27,12 +30,24 @@ for n = 1, acquisitions do
 end
 local all_new = #unknown == 0 or call('EXISTS', unpack(unknown)) == 0
 
+-- A node without its mark may have forgotten its grants. Writing the mark fails if the server is out
+-- of memory, which must not stop the releases.
+local node, may_grant = KEYS[queues + acquisitions + 1], acquisitions > 0
+if node then
+  local ok, left = pcall(left_out, node, call('MGET', node)[1], ARGV[rest + 1], ARGV[rest + 2])
+  may_grant = ok and left <= 0
+end
+
 -- Tokens only have to increase per key, so all grants share one. Formatting numbers is slow.
-local token = acquisitions > 0 and mint(0)
+local token, ahead
+if may_grant then
+  token, ahead = mint(0, ARGV[rest])
+end
+local number = tonumber(token)
 local ttl, fence_ttl
 
 for n = 1, acquisitions do
-  local at, value = 3 * n - 2, ARGV[2 * n]
+  local at, value = 3 * n - 2, ARGV[2 * n + 1]
   local held, fence, reply = stored[at], stored[at + 1], false
   local last, mark
   if fence then
@@ -44,13 +59,13 @@ for n = 1, acquisitions do
     if held then
       local is_ours = string.byte(held, 23) == 31
       local is_contested = string.find(mark, '^%*%d')
-      if is_ours and not is_contested and string.sub(held, 1, 22) ~= string.sub(value, 1, 22) then
+      if may_grant and is_ours and not is_contested and string.sub(held, 1, 22) ~= string.sub(value, 1, 22) then
         reply = call('PTTL', KEYS[at])
       end
-    elseif mark == '' and token and last < now() then
-      if ttl ~= ARGV[2 * n + 1] then
-        ttl = ARGV[2 * n + 1]
-        fence_ttl = string.format('%.0f', ttl + FENCE_OUTLIVES)
+    elseif mark == '' and token and last < number then
+      if ttl ~= ARGV[2 * n + 2] then
+        ttl = ARGV[2 * n + 2]
+        fence_ttl = string.format('%.0f', ttl + FENCE_OUTLIVES + ahead)
       end
       -- A server that is out of memory rejects this, but must still run the releases.
       local set = redis.pcall('SET', KEYS[at], value, 'NX', 'PX', ttl)
@@ -64,7 +79,7 @@ for n = 1, acquisitions do
 end
 
 -- Releases come last, because a script that has written anything is exempt from the memory limit.
-local released, argument = {}, 2 * acquisitions + 2
+local released, argument = {}, 2 * acquisitions + 3
 for at = 3 * acquisitions + 1, queues, 2 do
   local held, reply = stored[at], false
   -- A fence that is only a number has no mark, so there are no waiters.

@@ -1,0 +1,143 @@
+//! Acquires and releases many keys with one request per node (guarantees Q1, T4).
+//!
+//! A batch adds nothing to the protocol. Each operation runs in the campaign of its own lock, as it
+//! would alone, and only the first request to each node is shared. Raises, rollbacks and whatever a
+//! node skips are sent individually.
+
+mod locks;
+mod share;
+
+use std::sync::Arc;
+
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _};
+use lock_core::backend::{Attempt, BatchOperation, BatchResponse, Effect, Mode, Release};
+use lock_core::{Error, ErrorKind, Result};
+use tokio::sync::MutexGuard;
+
+pub(crate) use self::locks::Locks;
+pub use self::share::NodeBatch;
+pub(crate) use self::share::Share;
+use self::share::{Answer, Batches};
+use crate::campaign::{Operation, Outcome};
+use crate::coordinator::Outstanding;
+use crate::divergent::Divergent;
+use crate::lock::QuorumLock;
+use crate::members::Members;
+use crate::orphans::release_orphans;
+
+pub(crate) async fn apply(
+    members: &Arc<Members>,
+    divergent: &Arc<Divergent>,
+    operations: &[BatchOperation],
+) -> Result<Vec<Option<BatchResponse>>> {
+    release_orphans(members);
+    let find = |(index, operation): (usize, &BatchOperation)| {
+        let claim = operation.claim();
+        let repeats = operations[..index].iter().any(|one| one.claim().key() == claim.key());
+        if repeats || claim.mode() != Mode::Exclusive {
+            return None;
+        }
+        let create = || QuorumLock::new(Arc::clone(members), Arc::clone(divergent), claim.clone());
+        members.locks.find_or(claim, create)
+    };
+    let locks: Vec<_> = operations.iter().enumerate().map(find).collect();
+
+    let (floor, participation) = (members.proposal(), members.decide_participation());
+    let mut batches = Batches::new(members.nodes.len());
+    let mut started = Vec::with_capacity(operations.len());
+    for (lock, operation) in locks.iter().zip(operations) {
+        let own = match operation {
+            BatchOperation::Acquire(_) => Operation::Acquire { floor },
+            BatchOperation::Release(_) => Operation::Release,
+        };
+        started.push(lock.as_deref().and_then(|lock| {
+            let (serial, coordinator) = (lock.try_begin(own)?, &lock.coordinator);
+            let requests = coordinator.campaign().start(own, &participation);
+            let responses = requests.into_iter().map(|request| {
+                coordinator.send_in_batch(request, batches.add(request.node, operation))
+            });
+            let outstanding = Outstanding { coordinator, responses: responses.collect() };
+            Some(Member { lock, operation: own, outstanding, _serial: serial })
+        }));
+    }
+    batches.send(members, floor);
+    combine(finish(members, started).await)
+}
+
+/// Returns the result of each operation, or gives up on it one node timeout after the first result.
+///
+/// Otherwise a key that needs a slow node or a second round could make the others time out.
+async fn finish(members: &Members, started: Vec<Option<Member<'_>>>) -> Vec<Answer> {
+    let mut results: Vec<_> = started.iter().map(|one| one.is_none().then_some(Ok(None))).collect();
+    let started = started.into_iter().enumerate().filter_map(|(index, one)| Some((index, one?)));
+    let mut running: FuturesUnordered<_> =
+        started.map(|(index, member)| member.finish().map(move |result| (index, result))).collect();
+    if let Some((index, result)) = running.next().await {
+        results[index] = Some(result);
+        let mut rest = running.take_until(members.clock.sleep(members.node_timeout));
+        while let Some((index, result)) = rest.next().await {
+            results[index] = Some(result);
+        }
+    }
+    let too_slow = || Err(incomplete("some operations of a batch took longer than the others"));
+    results.into_iter().map(|result| result.unwrap_or_else(too_slow)).collect()
+}
+
+/// An operation whose campaign has started.
+struct Member<'a> {
+    lock: &'a QuorumLock,
+    operation: Operation,
+    outstanding: Outstanding<'a>,
+    _serial: MutexGuard<'a, ()>,
+}
+
+impl Member<'_> {
+    async fn finish(self) -> Answer {
+        let (lock, _serial) = (self.lock, self._serial);
+        let outcome = self.outstanding.outcome().await?;
+        if self.operation == Operation::Release {
+            // The client learns of a lost lock from the release that it then sends alone. An error
+            // would make it assume that this batch had freed the key (guarantee G4).
+            let is_released = lock.conclude_release(outcome)? == Release::Released;
+            return Ok(is_released.then_some(BatchResponse::Released));
+        }
+        // Another round after a split vote would hold up the other members.
+        let attempt = match outcome {
+            Outcome::Split(_) => None,
+            outcome => Some(lock.conclude_attempt(outcome)),
+        };
+        match attempt {
+            Some(Ok(Attempt::Granted(grant))) => Ok(Some(BatchResponse::Granted(grant))),
+            Some(Ok(Attempt::Held(busy))) => Ok(Some(BatchResponse::Held(busy))),
+            Some(Err(error)) if error.is_unavailable() => Err(error),
+            _ if lock.coordinator.wait_until_clear().await => Ok(None),
+            _ => Err(incomplete("a node may still hold a key that the quorum did not grant")),
+        }
+    }
+}
+
+/// Returns the members' responses, or an error if the effect of any operation is in doubt.
+///
+/// The client fails every operation of an unavailable batch, so that kind is reported only if no
+/// member had another result. After any other error, it sends each operation individually.
+fn combine(results: Vec<Answer>) -> Result<Vec<Option<BatchResponse>>> {
+    let is_outage = results.iter().all(|one| one.as_ref().is_err_and(Error::is_unavailable));
+    let is_untouched = |one: &Result<_>| {
+        one.as_ref().is_err_and(|error: &Error| error.effect() == Effect::NotApplied)
+    };
+    let effect =
+        if results.iter().all(is_untouched) { Effect::NotApplied } else { Effect::Unknown };
+    results.into_iter().collect::<Result<_>>().map_err(|error| {
+        if error.is_unavailable() && !is_outage {
+            incomplete("some operations of a batch did not reach a majority").with_source(error)
+        } else {
+            error.with_effect(effect)
+        }
+    })
+}
+
+/// Builds the error for operations that cannot be completed as a batch.
+fn incomplete(message: &'static str) -> Error {
+    Error::new(ErrorKind::Unsupported, message).with_effect(Effect::Unknown)
+}
