@@ -9,12 +9,12 @@ use async_trait::async_trait;
 use lock_core::backend::{Effect, Examine};
 use lock_core::{Error, Result};
 use lock_register::{
-    Batches, Change, Found, Limits, Listed, Records, Register, Replacement, Scanned, Sweep, Time,
-    VALUE_SUFFIX, Write,
+    Batches, Change, Coalesce, Found, Limits, Listed, NewRecord, Records, Register, Replacement,
+    Scanned, Sweep, Time, VALUE_SUFFIX, Write,
 };
 
 use crate::connections::Connections;
-use crate::error::{UNEXPECTED_COLUMNS, is_conflict, is_duplicate};
+use crate::error::{UNEXPECTED_COLUMNS, is_conflict, is_duplicate, is_lock_timeout};
 use crate::session::TIMEOUT_SECONDS;
 use crate::statement::{Parameter, Response, Statement, select_if_writable};
 
@@ -58,8 +58,13 @@ impl Snapshot {
         type Row = (u64, Option<Vec<u8>>, Option<u64>, Option<Vec<u8>>);
         let (mut rows, mut now) = (BTreeMap::new(), 0);
         for (time, name, version, record) in response.decode::<Row>()? {
-            now = time;
-            rows.extend(name.zip(version).map(|(name, version)| (name, (version, record))));
+            now = now.max(time);
+            // If a query lists a row twice, the copy with the record counts.
+            if let Some((name, version)) = name.zip(version)
+                && (record.is_some() || !rows.contains_key(&name))
+            {
+                rows.insert(name, (version, record));
+            }
         }
         Ok(Self { rows, time: Time::of_day(Duration::from_micros(now)) })
     }
@@ -263,6 +268,59 @@ impl Batches<u64> for Table {
         let statement =
             Statement::checked_write(sql, lists.into_iter().flatten().collect()).frequent();
         self.write(None, statement, replacements.len()).await
+    }
+
+    fn as_coalesce(&self) -> Option<&dyn Coalesce<u64>> {
+        Some(self)
+    }
+}
+
+#[async_trait]
+impl Coalesce<u64> for Table {
+    async fn read_unlocked(&self, names: &[&str]) -> Result<Vec<Option<Found<u64>>>> {
+        // The second part lists every row without its record, and the third the unlocked ones.
+        let list: Vec<_> = padded(names).map(|&name| Parameter::from(name)).collect();
+        let rows = format!(
+            "FROM lock_records FORCE INDEX (PRIMARY) WHERE name IN ({})",
+            vec!["?"; list.len()].join(", ")
+        );
+        let sql = format!(
+            "{}, NULL, NULL, NULL UNION ALL (SELECT 0, name, version, NULL {rows}) \
+             UNION ALL (SELECT 0, name, version, record {rows} FOR UPDATE SKIP LOCKED)",
+            select_if_writable(NOW)
+        );
+        let statement = Statement::checked_read(sql, [list.clone(), list].concat());
+        let mut snapshot = self.select(statement.frequent()).await?;
+        let find = |name: &&str| {
+            let is_locked = matches!(snapshot.rows.get(name.as_bytes()), Some((_, None)));
+            (!is_locked).then(|| snapshot.take(name))
+        };
+        Ok(names.iter().map(find).collect())
+    }
+
+    async fn create_all(&self, records: Vec<(String, NewRecord)>) -> Result<bool> {
+        // Padding would insert a name twice, so this statement is not prepared.
+        let count = records.len();
+        let sql = format!(
+            "INSERT INTO lock_records (version, record, idle_from, name) \
+             SELECT v, r, {NOW} + k, n FROM (SELECT ? AS v, ? AS r, ? AS k, ? AS n{}) AS created \
+             WHERE TRUE",
+            " UNION ALL SELECT ?, ?, ?, ?".repeat(count.saturating_sub(1))
+        );
+        let parameters = records.iter().flat_map(|(name, new)| {
+            columns(new.as_write()).into_iter().chain([name.as_str().into()])
+        });
+        let statement = Statement::checked_write(sql, parameters.collect());
+        let creating = self.connections.run(None, move |session| {
+            Box::pin(async move {
+                match session.execute(statement).await {
+                    // No read reveals a locked gap, and it must not fail the keys outside it.
+                    Err(error) if is_lock_timeout(&error) => Ok(false),
+                    outcome => has_changed(outcome, count),
+                }
+            })
+        });
+        creating.await
     }
 }
 

@@ -10,6 +10,7 @@ mod provider;
 mod record;
 mod wait;
 
+pub use contract::coalesce::Coalesce;
 pub use contract::foreign::{ForeignHolder, ForeignLocks, HolderSummary};
 pub use contract::http_clock::HttpClock;
 pub use contract::limits::Limits;

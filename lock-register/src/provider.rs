@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use async_trait::async_trait;
 use lock_core::backend::{
-    Claim, Examine, Grant, Inspect, List, Page, ProviderInfo, Release, RenewBatch, Revoke, Ttl,
-    ValueWrite, Values,
+    Batch, BatchOperation, BatchResponse, Claim, Examine, Grant, Inspect, List, Page, ProviderInfo,
+    Release, RenewBatch, Revoke, Ttl, ValueWrite, Values,
 };
 use lock_core::{
     Capabilities, Capability, Error, ErrorKind, FencedValue, FencingToken, Lock, LockKey,
@@ -17,7 +17,7 @@ use crate::contract::limits::Limits;
 use crate::contract::register::Register;
 use crate::ops::lock::{RegisterLock, Shared};
 use crate::record::Record;
-use crate::{contract::name, ops::batch, ops::values};
+use crate::{contract::name, ops::batch, ops::coalesce, ops::values};
 
 /// A lock provider that keeps one record per key in a [`Register`].
 ///
@@ -27,7 +27,8 @@ use crate::{contract::name, ops::batch, ops::values};
 ///
 /// * An uncontended acquisition, renewal or release takes one read and one conditional write, and
 ///   an attempt on a held key only reads. With [`Batches`](crate::Batches), up to 64 renewals share
-///   the two requests.
+///   the two requests. With [`Coalesce`](crate::Coalesce), so do concurrent acquisitions and
+///   releases of exclusive locks.
 /// * Concurrent renewals of one key's readers or permits in a process share a write.
 /// * By default, waiters poll and the fastest one gets the key. See [`with_queue`](Self::with_queue)
 ///   and [`Watch`](crate::Watch).
@@ -228,6 +229,10 @@ impl<R: Register> LockProvider for RegisterProvider<R> {
         self.register.as_batches().is_some().then_some(self)
     }
 
+    fn as_batch(&self) -> Option<&dyn Batch> {
+        coalesce::store(&*self.register).is_some().then_some(self)
+    }
+
     fn as_revoke(&self) -> Option<&dyn Revoke> {
         Some(self)
     }
@@ -288,6 +293,16 @@ impl<R: Register> Inspect for RegisterProvider<R> {
 impl<R: Register> RenewBatch for RegisterProvider<R> {
     async fn renew_batch(&self, claims: &[Claim]) -> Result<Vec<Option<Grant>>> {
         batch::renew(&*self.register, &self.shared.keys, claims).await
+    }
+}
+
+#[async_trait]
+impl<R: Register> Batch for RegisterProvider<R> {
+    async fn apply_batch(
+        &self,
+        operations: &[BatchOperation],
+    ) -> Result<Vec<Option<BatchResponse>>> {
+        coalesce::apply(&self.register, &self.shared, operations).await
     }
 }
 

@@ -14,7 +14,7 @@ use crate::shrink::shrink;
 const CONTEXT: usize = 80;
 
 /// The faults and rare paths that a campaign of any size should reach.
-const EXPECTED: [&str; 29] = [
+const EXPECTED: [&str; 30] = [
     "attempt stopped by a tombstone",
     "backend panic",
     "batch of renewals",
@@ -22,6 +22,7 @@ const EXPECTED: [&str; 29] = [
     "changed schedule",
     "closed connection",
     "coalesced batch",
+    "coalesced batch on a register",
     "crash",
     "data loss",
     "duplicated request",

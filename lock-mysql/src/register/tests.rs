@@ -3,7 +3,6 @@
 use std::sync::{Barrier, LazyLock, mpsc};
 
 use lock_harness::mysql::Server;
-use lock_register::NewRecord;
 use lock_testkit::register_conformance;
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Opts, OptsBuilder, Pool};
@@ -101,6 +100,7 @@ async fn privileged_writes_do_not_reach_a_demoted_server() {
         assert!(!table.swap("old", Some(&original), record(DAY).as_write()).await.unwrap());
         let batch = vec![Replacement::new("old", original, record(DAY))];
         assert!(!table.swap_all(batch).await.unwrap());
+        assert!(!table.create_all(vec![("new".to_owned(), record(DAY))]).await.unwrap());
         table.delete(vec![("old".to_owned(), original)]).await.unwrap();
     }
     assert_eq!(

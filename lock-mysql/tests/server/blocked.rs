@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use lock_core::LockProvider as _;
-use lock_core::backend::{Attempt, Claim, Effect};
+use lock_core::backend::{Attempt, BatchOperation, BatchResponse, Claim, Effect};
 use lock_harness::mysql::Server;
 use lock_mysql::MysqlProvider;
 use lock_mysql::mysql_async::Conn;
@@ -97,4 +97,42 @@ async fn batch_renewal_skips_locked_rows() {
     let grants = provider.as_renew_batch().unwrap().renew_batch(&claims).await.unwrap();
     operator.query_drop("ROLLBACK").await.unwrap();
     assert!(matches!(grants[..], [Some(_), None, Some(_)]), "{grants:?}");
+}
+
+/// Covers T4.
+#[tokio::test]
+async fn coalesced_batch_skips_locked_rows_and_creates_missing_ones() {
+    let server = start().await;
+    for (number, config) in server.configs().into_iter().enumerate() {
+        let (store, held) = (provider(config).await, claim(&format!("held-{number}")));
+        let _ = store.lock(held.clone()).try_acquire().await.unwrap();
+        let mut operator = Conn::new(server.opts()).await.unwrap();
+        operator.query_drop(LOCK_ROW).await.unwrap();
+        let batch = [
+            BatchOperation::Acquire(claim("blocked")),
+            BatchOperation::Acquire(claim(&format!("new-{number}"))),
+            BatchOperation::Release(held),
+        ];
+        let responses = store.as_batch().unwrap().apply_batch(&batch).await.unwrap();
+        operator.query_drop("ROLLBACK").await.unwrap();
+        assert!(
+            matches!(
+                responses[..],
+                [None, Some(BatchResponse::Granted(_)), Some(BatchResponse::Released)]
+            ),
+            "{responses:?}"
+        );
+    }
+}
+
+/// Covers T4.
+#[tokio::test]
+async fn locked_gap_does_not_fail_the_rest_of_a_coalesced_batch() {
+    let server = start().await;
+    let store = provider(server.config()).await;
+    let mut operator = Conn::new(server.opts()).await.unwrap();
+    operator.query_drop("BEGIN; DELETE FROM lock_records WHERE name = 'missing'").await.unwrap();
+    let batch = ["blocked", "new"].map(|key| BatchOperation::Acquire(claim(key)));
+    let responses = store.as_batch().unwrap().apply_batch(&batch).await.unwrap();
+    assert!(matches!(responses[..], [Some(BatchResponse::Granted(_)), None]), "{responses:?}");
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use lock_core::backend::{Renewal, Ttl};
+use lock_core::backend::{BatchOperation, Renewal, Ttl};
 use lock_core::{ErrorKind, LockProvider as _};
 use lock_harness::Proxy;
 use lock_harness::mysql::Server;
@@ -38,6 +38,8 @@ async fn no_read_trusts_a_server_that_became_read_only() {
             assert_read_only("list", store.as_list().unwrap().list("nothing", None).await);
             let batch = std::slice::from_ref(&held);
             assert_read_only("a batch", store.as_renew_batch().unwrap().renew_batch(batch).await);
+            let attempts = [BatchOperation::Acquire(claim("held"))];
+            assert_read_only("attempts", store.as_batch().unwrap().apply_batch(&attempts).await);
             server.run(promote);
         }
     }
@@ -96,8 +98,12 @@ async fn writes_reach_a_read_only_replica_in_every_binlog_format() {
         primary.run(&format!("SET GLOBAL binlog_format = {format}"));
         replica.run(&format!("STOP REPLICA; SET GLOBAL binlog_format = {format}; START REPLICA"));
         for (number, config) in primary.configs().into_iter().enumerate() {
-            let lock = grant(&provider(config).await, &format!("{format}/{number}")).await;
-            let _ = lock.release().await.unwrap();
+            let store = provider(config).await;
+            let _ = grant(&store, &format!("{format}/{number}")).await.release().await.unwrap();
+            let batch = ["", "/new", "/newer"]
+                .map(|end| BatchOperation::Acquire(claim(&format!("{format}/{number}{end}"))));
+            let responses = store.as_batch().unwrap().apply_batch(&batch).await.unwrap();
+            assert!(responses.iter().all(Option::is_some), "{responses:?}");
         }
         replica.catch_up_with(&primary);
         let rows = "SELECT name, version, idle_from FROM app.lock_records ORDER BY name";

@@ -1,5 +1,6 @@
 //! What a store implements and declares.
 
+pub(crate) mod coalesce;
 pub(crate) mod foreign;
 pub(crate) mod http_clock;
 pub(crate) mod limits;

@@ -8,6 +8,7 @@ use async_trait::async_trait;
 use lock_core::Result;
 use lock_core::backend::Examine;
 
+use crate::contract::coalesce::Coalesce;
 use crate::contract::foreign::{ForeignLocks, HolderSummary};
 use crate::contract::limits::Limits;
 use crate::contract::name::Names;
@@ -189,6 +190,12 @@ pub trait Batches<V>: Send + Sync {
     ///
     /// Returns any error from the store. Its effect is treated as unknown.
     async fn swap_all(&self, replacements: Vec<Replacement<V>>) -> Result<bool>;
+
+    /// Returns the store's [`Coalesce`] implementation, if acquisitions and releases may share
+    /// requests too. The answer must never change.
+    fn as_coalesce(&self) -> Option<&dyn Coalesce<V>> {
+        None
+    }
 }
 
 /// One write in a call to [`Batches::swap_all`].

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use lock_core::backend::{
-    Attempt, Claim, Effect, FencingFloor, Hints, ProviderInfo, Queue, Release, Renewal, Ttl,
+    Attempt, Claim, Effect, FencingFloor, Hints, Mode, ProviderInfo, Queue, Release, Renewal, Ttl,
     check_raise,
 };
 use lock_core::{Error, ErrorKind, FencingToken, Lock, Result};
@@ -18,6 +18,7 @@ use crate::contract::name;
 use crate::contract::register::{Change, Found, NewRecord, Register};
 use crate::contract::time::Time;
 use crate::contract::watch::State;
+use crate::ops::coalesce;
 use crate::ops::pending::{Next, PendingWrite, Swap};
 use crate::ops::queues::{KeyQueues, QueueMap, Renewing, STALL_TIMEOUT};
 use crate::ops::sweeper::Sweeper;
@@ -338,8 +339,11 @@ impl<R: Register> Lock for RegisterLock<R> {
 
     async fn release(&self) -> Result<Release> {
         self.stop_waiting();
-        // The client makes all attempts of an owner that it has generated through one object.
-        if self.claim.has_new_owner() && self.traces.has_only_read() {
+        // The client makes all attempts of an owner that it has generated through one object,
+        // except that the first of an exclusive claim may be part of a batch.
+        let may_be_batched =
+            self.claim.mode() == Mode::Exclusive && coalesce::store(&*self.register).is_some();
+        if self.claim.has_new_owner() && self.traces.has_only_read() && !may_be_batched {
             return Ok(Release::NotHeld);
         }
         let max_holders = self.register.limits().holders();

@@ -9,9 +9,10 @@
 //! uncertainty can block a key but never grant it twice. MySQL uses `UTC_TIMESTAMP`, because local
 //! time repeats an hour each year.
 //!
-//! SQLite does not batch renewals, because it has no round trips to save.
+//! SQLite has no batches, because it has no round trips to save.
 
 pub(crate) mod batch;
+pub(crate) mod coalesce;
 pub(crate) mod combine;
 pub(crate) mod lock;
 pub(crate) mod pending;

@@ -71,6 +71,11 @@ impl Record {
             .position(|lease| lease.owner == owner && lease.mode().is_kind_of(claim.mode()))
     }
 
+    /// Returns when a claim's lease expires, if the record has one.
+    pub(crate) fn expiry_of(&self, claim: &Claim) -> Option<u64> {
+        self.position(claim).map(|index| self.holders[index].ends)
+    }
+
     /// Finds a claim's lease for its holder, which confirms a grant by the queue.
     fn confirm(&mut self, claim: &Claim) -> Option<&mut Lease> {
         let index = self.position(claim)?;

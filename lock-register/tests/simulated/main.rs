@@ -4,6 +4,7 @@
 
 mod api;
 mod cleanup;
+mod coalescing;
 mod contention;
 mod eras;
 mod foreign;

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use lock_core::backend::{Attempt, Claim, Mode, ProviderInfo};
-use lock_core::{Lock, LockProvider, Result};
+use lock_core::{Error, ErrorKind, Lock, LockProvider, Result};
 use lock_register::{
-    Batches, Change, Found, Limits, Register, RegisterProvider, Replacement, Scanned, Sweep, Time,
-    Write,
+    Batches, Change, Coalesce, Found, Limits, NewRecord, Register, RegisterProvider, Replacement,
+    Scanned, Sweep, Time, Write,
 };
 use tokio::time::{Instant, sleep};
 
@@ -34,6 +34,12 @@ pub(crate) struct State {
     pub(crate) wall_at_boot: Duration,
     pub(crate) limits: Limits,
     pub(crate) scans_hang: bool,
+    /// Whether the store offers [`Coalesce`].
+    pub(crate) coalesces: bool,
+    /// The names that [`Coalesce::read_unlocked`] reports as locked.
+    pub(crate) locked: Vec<&'static str>,
+    /// Whether [`Coalesce::create_all`] fails after it has taken effect.
+    pub(crate) garbles_creations: bool,
 }
 
 impl State {
@@ -81,6 +87,9 @@ impl Server {
             wall_at_boot: 20_000 * DAY,
             limits: Limits::default(),
             scans_hang: false,
+            coalesces: false,
+            locked: Vec::new(),
+            garbles_creations: false,
         };
         Self { state: Arc::new(Mutex::new(state)), row_lock: Arc::default() }
     }
@@ -217,6 +226,36 @@ impl Batches<u64> for Link {
             all
         })
         .await
+    }
+
+    fn as_coalesce(&self) -> Option<&dyn Coalesce<u64>> {
+        self.server.state().coalesces.then_some(self)
+    }
+}
+
+#[async_trait]
+impl Coalesce<u64> for Link {
+    async fn read_unlocked(&self, names: &[&str]) -> Result<Vec<Option<Found<u64>>>> {
+        self.request("read_unlocked", |state| {
+            let read = |name: &&str| (!state.locked.contains(name)).then(|| state.read(name));
+            names.iter().map(read).collect()
+        })
+        .await
+    }
+
+    async fn create_all(&self, records: Vec<(String, NewRecord)>) -> Result<bool> {
+        self.request("create_all", |state| {
+            let mut all = true;
+            for (name, new) in records {
+                all &= state.swap(&name, None, new.as_write());
+            }
+            if state.garbles_creations {
+                Err(Error::new(ErrorKind::Corrupt, "garbled"))
+            } else {
+                Ok(all)
+            }
+        })
+        .await?
     }
 }
 

@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex};
 use lock_core::backend::{Inspect as _, ProviderInfo, async_trait};
 use lock_core::{Error, ErrorKind, LockKey, Occupancy, Result};
 use lock_register::{
-    Batches, Change, Changes, Found, HttpClock, Limits, Register, RegisterProvider, Replacement,
-    Time, Watch, Write,
+    Batches, Change, Changes, Coalesce, Found, HttpClock, Limits, NewRecord, Register,
+    RegisterProvider, Replacement, Time, Watch, Write,
 };
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -195,6 +195,36 @@ impl Batches<u64> for Remote {
             replacements.iter().map(write).collect::<Vec<_>>()
         };
         let written = self.link.call(|| format!("write {}", names.join(" ")), apply).await?;
+        Ok(written.iter().all(|one| one.0.is_some()))
+    }
+
+    fn as_coalesce(&self) -> Option<&dyn Coalesce<u64>> {
+        Some(self)
+    }
+}
+
+#[async_trait]
+impl Coalesce<u64> for Remote {
+    /// Reports about one record in eight as locked, depending on when it is read.
+    async fn read_unlocked(&self, names: &[&str]) -> Result<Vec<Option<Found<u64>>>> {
+        self.link.world().count("coalesced batch on a register");
+        let found =
+            self.read_all(names).await?.into_iter().zip(self.link.world().now().as_millis()..);
+        Ok(found
+            .map(|(found, tick)| (found.record.is_none() || tick % 8 != 7).then_some(found))
+            .collect())
+    }
+
+    async fn create_all(&self, records: Vec<(String, NewRecord)>) -> Result<bool> {
+        let names: Vec<_> = records.iter().map(|(name, _)| name.clone()).collect();
+        let apply = move |link: &Link| {
+            let write = |(name, new): &(String, NewRecord)| {
+                let Write { record, nonce, .. } = new.as_write();
+                link.node().register().write(name, None, record, nonce)
+            };
+            records.iter().map(write).collect::<Vec<_>>()
+        };
+        let written = self.link.call(|| format!("create {}", names.join(" ")), apply).await?;
         Ok(written.iter().all(|one| one.0.is_some()))
     }
 }
