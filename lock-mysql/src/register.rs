@@ -197,6 +197,10 @@ impl Register for Table {
         updating.await?
     }
 
+    fn version_of(&self, write: Write<'_>) -> Option<u64> {
+        Some(write.nonce)
+    }
+
     fn limits(&self) -> Limits {
         Limits::default().with_record_locks(true)
     }

@@ -125,7 +125,7 @@ async fn statements_do_not_leak_without_a_statement_cache() {
 }
 
 #[tokio::test]
-async fn uncontended_cycle_takes_four_requests() {
+async fn uncontended_cycle_takes_three_requests() {
     let (server, requests) = (Server::common(), Arc::new(AtomicUsize::new(0)));
     let counter = Arc::clone(&requests);
     let proxy = Proxy::with_filter(Some(server.port), move |_| {
@@ -148,7 +148,7 @@ async fn uncontended_cycle_takes_four_requests() {
         let (before, connections) = (requests.load(Ordering::Relaxed), proxy.accepted());
         cycle(&store, "counted").await;
         let sent = requests.load(Ordering::Relaxed) - before;
-        assert_eq!((sent, proxy.accepted()), (4, connections));
+        assert_eq!((sent, proxy.accepted()), (3, connections));
     }
 }
 

@@ -4,7 +4,8 @@
 //! give up or be too slow to confirm its grant, and a third client checks the order. The
 //! transitions and `PendingWrite` are the real ones, and only the store and the network are
 //! modelled. An exclusive update is a read and a write with nothing in between, which is one of
-//! these interleavings. Mutants show that the checks catch bugs.
+//! these interleavings. A release may build on its owner's last write in place of a read. Mutants
+//! show that the checks catch bugs.
 
 mod checks;
 mod steps;
@@ -36,6 +37,8 @@ enum Mutant {
     GrantIsNotConfirmed,
     /// A claim that fits alongside the holders does not look at the queue.
     QueueIsIgnored,
+    /// A release that has skipped its read counts as done even if its swap fails.
+    FailedSwapReleases,
 }
 
 /// Which faults can occur, and how often.
@@ -76,6 +79,8 @@ struct Client {
     pending: PendingWrite<Outcome, ()>,
     /// The write whose response the client is waiting for.
     awaits: Option<Flight>,
+    /// The version and content of the acknowledged write that granted the key, until the release.
+    last_write: Option<(u8, Record)>,
     timeouts: u8,
     /// The lease expired before the client learned of the grant.
     is_late: bool,
@@ -100,6 +105,7 @@ struct Flight {
     expected: Option<u8>,
     record: Record,
     result: Outcome,
+    is_unread: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -125,6 +131,8 @@ enum Event {
     TimeOut(usize),
     /// A holder starts to release.
     Release(usize),
+    /// A holder sends its release without reading the record, if it may.
+    ReleaseUnread(usize),
     /// A waiter gives up.
     GiveUp(usize),
     /// A confirmation window passes.
@@ -183,6 +191,7 @@ impl Model for World {
             stage: Stage::Acquiring,
             pending: PendingWrite::new(),
             awaits: None,
+            last_write: None,
             timeouts,
             is_late: false,
         };
@@ -208,7 +217,9 @@ impl Model for World {
             let is_unsure = client.pending.has_sent();
             match client.stage {
                 Stage::Gone => {}
-                Stage::Holding => events.push(Event::Release(number)),
+                Stage::Holding => {
+                    events.extend([Event::Release(number), Event::ReleaseUnread(number)]);
+                }
                 Stage::Waiting => events.extend([Event::Read(number), Event::GiveUp(number)]),
                 _ if client.awaits.is_none() || is_unsure => events.push(Event::Read(number)),
                 _ if client.timeouts > 0 => events.push(Event::TimeOut(number)),
@@ -251,7 +262,11 @@ impl Model for World {
                 self.arrive(&mut state, flight, acknowledged, repeated);
             }
             Event::TimeOut(number) => self.time_out(&mut state, number),
-            Event::Release(number) => state.clients[number].stage = Stage::Releasing,
+            Event::Release(number) => {
+                let client = &mut state.clients[number];
+                (client.stage, client.last_write) = (Stage::Releasing, None);
+            }
+            Event::ReleaseUnread(number) => self.release_unread(&mut state, number)?,
             Event::GiveUp(number) => state.clients[number].stage = Stage::Undoing,
             Event::Wait => state.windows -= 1,
             Event::Delete => {

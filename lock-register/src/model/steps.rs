@@ -1,5 +1,7 @@
 //! What a client and the store do at each event.
 
+use std::time::Duration;
+
 use lock_core::backend::{Attempt, Limit, Mode, Release};
 
 use super::{
@@ -66,11 +68,19 @@ impl World {
         if !writes {
             return self.complete(state, number, result);
         }
-        state.sent += 1;
-        record.nonce = u64::from(state.sent);
-        let flight = Flight { client: number, expected: version, record, result };
-        state.clients[number].awaits = Some(flight.clone());
-        state.flights.push(flight);
+        send(state, Flight { client: number, expected: version, record, result, is_unread: false });
+    }
+
+    /// Returns `None` if the holder has to read the record.
+    pub(super) fn release_unread(&self, state: &mut State, number: usize) -> Option<()> {
+        let (time, claim) = (self.time(state), claim(number).with_mode(self.clients[number].0));
+        let (version, mut record) = state.clients[number].last_write.take()?;
+        record.allows_unread_release(&claim, &time, Duration::ZERO).then_some(())?;
+        assert_eq!(record.release(&claim, Limit::MAX, &time).result, Release::Released);
+        state.clients[number].stage = Stage::Releasing;
+        let (expected, result) = (Some(version), Outcome::Released);
+        send(state, Flight { client: number, expected, record, result, is_unread: true });
+        Some(())
     }
 
     pub(super) fn arrive(
@@ -106,12 +116,15 @@ impl World {
             }
         }
         if acknowledged {
-            let swap = if is_unchanged { Swap::Written } else { Swap::Changed };
+            let trusts = flight.is_unread && self.has(Mutant::FailedSwapReleases);
+            let swap = if is_unchanged || trusts { Swap::Written } else { Swap::Changed };
             let client = &mut state.clients[flight.client];
             client.awaits = None;
             let nonce = flight.record.nonce;
             if let Some(result) = client.pending.swapped(nonce, flight.result, swap) {
                 self.complete(state, flight.client, result);
+                let client = &mut state.clients[flight.client];
+                client.last_write = state.record.clone().filter(|_| client.stage == Stage::Holding);
             }
         }
     }
@@ -169,6 +182,14 @@ impl World {
             _ => self.fail_unknown(state, number),
         }
     }
+}
+
+/// Gives a write its nonce, and puts it in flight.
+fn send(state: &mut State, mut flight: Flight) {
+    state.sent += 1;
+    flight.record.nonce = u64::from(state.sent);
+    state.clients[flight.client].awaits = Some(flight.clone());
+    state.flights.push(flight);
 }
 
 fn joiner(client: usize) -> Joiner {

@@ -9,6 +9,8 @@ use lock_core::backend::{Claim, Effect, Grant, Renewal};
 
 use crate::contract::name;
 use crate::contract::register::{Batches, Register, Replacement};
+use crate::ops::last_write::Written;
+use crate::ops::lock::Shared;
 use crate::ops::queues::{QueueMap, Renewing};
 use crate::record::Record;
 
@@ -20,13 +22,15 @@ struct Sent {
     renewing: Option<Renewing>,
     /// The index and grant of each claim that the write renews.
     renewed: Vec<(usize, Grant)>,
+    written: Option<Written>,
 }
 
 pub(crate) async fn renew<R: Register>(
     register: &R,
-    keys: &QueueMap,
+    shared: &Shared,
     claims: &[Claim],
 ) -> Result<Vec<Option<Grant>>> {
+    let (keys, since) = (&shared.keys, shared.clock.now());
     let (limits, mut grants) = (register.limits(), vec![None; claims.len()]);
     // Readers and permits of one key share a record, and therefore a write.
     let mut indexes = BTreeMap::<_, Vec<_>>::new();
@@ -64,16 +68,21 @@ pub(crate) async fn renew<R: Register>(
         {
             room = room.saturating_sub(new.as_write().record.len());
             let new_nonce = new.as_write().nonce;
+            let written = Written::new(register, first, &new, &found.time, since);
+            keys.set_last_write(&name, None);
             replacements.push(Replacement::new(name.clone(), version, new));
-            sent.push(Sent { name, old_nonce, new_nonce, renewing, renewed });
+            sent.push(Sent { name, old_nonce, new_nonce, renewing, renewed, written });
         }
     }
     let unknown = |error: lock_core::Error| error.with_effect(Effect::Unknown);
     if !replacements.is_empty() && !batches.swap_all(replacements).await.map_err(unknown)? {
         sent = confirm(batches, keys, sent).await;
     }
-    for (index, grant) in sent.into_iter().flat_map(|one| one.renewed) {
-        grants[index] = Some(grant);
+    for one in sent {
+        keys.set_last_write(&one.name, one.written);
+        for (index, grant) in one.renewed {
+            grants[index] = Some(grant);
+        }
     }
     Ok(grants)
 }

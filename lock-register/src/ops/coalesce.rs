@@ -15,6 +15,7 @@ use crate::contract::coalesce::Coalesce;
 use crate::contract::name;
 use crate::contract::register::{Batches, Found, Register, Replacement};
 use crate::contract::time::Time;
+use crate::ops::last_write::Written;
 use crate::ops::lock::Shared;
 use crate::record::Record;
 use crate::record::transition::{Request, Step};
@@ -40,6 +41,7 @@ struct Sent<'a> {
     /// When the lease that the write grants or releases expires, by the clock that was read.
     ends: u64,
     time: Time,
+    written: Option<Written>,
 }
 
 pub(crate) async fn apply<R: Register>(
@@ -47,8 +49,8 @@ pub(crate) async fn apply<R: Register>(
     shared: &Shared,
     operations: &[BatchOperation],
 ) -> Result<Vec<Option<BatchResponse>>> {
-    let (started, mut responses) = (Instant::now(), vec![None; operations.len()]);
-    let mut indexes = BTreeMap::new();
+    let (started, since) = (Instant::now(), shared.clock.now());
+    let (mut responses, mut indexes) = (vec![None; operations.len()], BTreeMap::new());
     for (index, operation) in operations.iter().enumerate() {
         indexes.entry(name::of_lock(register, operation.claim().key().as_str())).or_insert(index);
     }
@@ -83,7 +85,9 @@ pub(crate) async fn apply<R: Register>(
         let Ok(new) = record.seal(Some(claim.owner_token()), room, &time) else { continue };
         room -= new.as_write().record.len();
         let new_nonce = new.as_write().nonce;
-        sent.push(Sent { index, name, claim, response, old_nonce, new_nonce, ends, time });
+        let written = Written::new(&**register, claim, &new, &time, since);
+        shared.keys.set_last_write(name, None);
+        sent.push(Sent { index, name, claim, response, old_nonce, new_nonce, ends, time, written });
         match found {
             Some((version, _)) => replacements.push(Replacement::new(name, version, new)),
             None => creations.push((name.clone(), new)),
@@ -104,6 +108,7 @@ pub(crate) async fn apply<R: Register>(
     for one in writing.await.map_err(|error: Error| error.with_effect(Effect::Unknown))? {
         responses[one.index] = Some(one.response);
         if let Some(key) = shared.keys.get(one.name) {
+            key.last_write.set(one.written);
             key.record_latency(started.elapsed());
             key.waiters.changed.notify_waiters();
         }

@@ -10,6 +10,7 @@ use lock_core::backend::{
     Attempt, Claim, Effect, FencingFloor, Hints, Mode, ProviderInfo, Queue, Release, Renewal, Ttl,
     check_raise,
 };
+use lock_core::clock::{Clock, Moment, SystemClock};
 use lock_core::{Error, ErrorKind, FencingToken, Lock, Result};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
@@ -19,6 +20,7 @@ use crate::contract::register::{Change, Found, NewRecord, Register};
 use crate::contract::time::Time;
 use crate::contract::watch::State;
 use crate::ops::coalesce;
+use crate::ops::last_write::Written;
 use crate::ops::pending::{Next, PendingWrite, Swap};
 use crate::ops::queues::{KeyQueues, QueueMap, Renewing, STALL_TIMEOUT};
 use crate::ops::sweeper::Sweeper;
@@ -66,13 +68,16 @@ pub(crate) struct Shared {
     pub(crate) following: Following,
     /// Marks this provider's places in the queues. A collision only costs some waiters their place.
     pub(crate) client: u32,
+    /// The clock that the client measures its leases by.
+    pub(crate) clock: Arc<dyn Clock>,
 }
 
 impl Shared {
     pub(crate) fn new(info: &ProviderInfo) -> Self {
         let (keys, sweeper) = Default::default();
         let client = getrandom::u32().unwrap_or_else(|_| fastrand::u32(..));
-        Self { keys, sweeper, following: Following::new(info), client }
+        let clock = info.clock().cloned().unwrap_or_else(|| Arc::new(SystemClock));
+        Self { keys, sweeper, following: Following::new(info), client, clock }
     }
 }
 
@@ -127,20 +132,23 @@ impl<R: Register> RegisterLock<R> {
             Priority::Acquire => &self.queues.acquisitions,
         };
         let _turn = queue.wait(STALL_TIMEOUT).await;
-        self.apply(priority, step).await
+        self.apply(priority, None, step).await
     }
 
     /// Applies a transition to the current record, and retries for as long as other writers win.
+    ///
+    /// The first try uses `remembered` in place of a read, unless it has to lock the record.
     async fn apply<T: Clone + Send + 'static>(
         &self,
         priority: Priority,
+        mut remembered: Option<Found<R::Version>>,
         step: impl Fn(&Claim, &mut Record, &Time) -> Result<Step<T>> + Clone + Send + 'static,
     ) -> Result<T> {
         let mut exclusive = priority != Priority::Acquire && self.queues.take_exclusive_write();
         let mut pending = PendingWrite::new();
         let mut races = 0;
         loop {
-            let started = Instant::now();
+            let (started, since) = (Instant::now(), self.shared.clock.now());
             let renewing = (priority == Priority::Renewal).then(|| Renewing::begin(&self.queues));
             let (sender, receiver) = oneshot::channel();
             let mut planned = Planned { receiver, traces: &self.traces };
@@ -152,18 +160,17 @@ impl<R: Register> RegisterLock<R> {
                 if sender.is_closed() {
                     return None;
                 }
-                let planned = plan(&*register, earlier, &claim, priority, found, step);
+                let planned = plan(&*register, earlier, &claim, priority, found, since, step);
                 let (plan, new) = planned.unwrap_or_else(|error| (Plan::Return(Err(error)), None));
+                if new.is_some() {
+                    queues.last_write.set(None);
+                }
                 sender.send(plan).ok().and(new)
             });
-            let updated = if exclusive {
-                self.register.update_exclusive(&self.name, change).await
-            } else {
-                self.register.update(&self.name, change).await
-            };
+            let updated = self.update(exclusive, remembered.take(), change).await;
             match (planned.take(), updated) {
                 (Some(Plan::Return(result)), _) => return result,
-                (Some(Plan::Write { nonce, result, creates }), updated) => {
+                (Some(Plan::Write { nonce, result, creates, written }), updated) => {
                     let swap = match updated {
                         Ok(true) => Swap::Written,
                         Ok(false) => Swap::Changed,
@@ -173,6 +180,7 @@ impl<R: Register> RegisterLock<R> {
                     let is_unknown = matches!(swap, Swap::Unknown(_));
                     pending = PendingWrite::new();
                     if let Some(result) = pending.swapped(nonce, result, swap) {
+                        self.queues.last_write.set(written.map(|written| *written));
                         self.queues.record_latency(started.elapsed());
                         self.queues.waiters.changed.notify_waiters();
                         if creates {
@@ -207,6 +215,25 @@ impl<R: Register> RegisterLock<R> {
             sleep(priority.backoff(races, started.elapsed())).await;
             races += 1;
             exclusive = has_rival || races >= ACQUIRE_RACES;
+        }
+    }
+
+    /// Makes one try at changing the record.
+    async fn update(
+        &self,
+        exclusive: bool,
+        remembered: Option<Found<R::Version>>,
+        change: Change<R::Version>,
+    ) -> Result<bool> {
+        if exclusive {
+            return self.register.update_exclusive(&self.name, change).await;
+        }
+        let Some(found) = remembered else { return self.register.update(&self.name, change).await };
+        match change.apply(found) {
+            (version, Some(new)) => {
+                self.register.swap(&self.name, version.as_ref(), new.as_write()).await
+            }
+            (_, None) => Ok(true),
         }
     }
 
@@ -250,6 +277,7 @@ enum Plan<T> {
         nonce: u64,
         result: T,
         creates: bool,
+        written: Option<Box<Written>>,
     },
 }
 
@@ -283,6 +311,7 @@ fn plan<R: Register, T: Clone>(
     claim: &Claim,
     priority: Priority,
     found: Found<R::Version>,
+    since: Moment,
     step: impl Fn(&Claim, &mut Record, &Time) -> Result<Step<T>>,
 ) -> Result<(Plan<T>, Option<NewRecord>)> {
     let (Found { record: found, time }, max_size) = (found, register.limits().record());
@@ -307,7 +336,12 @@ fn plan<R: Register, T: Clone>(
         _ => 0,
     };
     let new = record.seal(Some(claim.owner_token()), max_size - reserved, &time)?;
-    Ok((Plan::Write { nonce: new.as_write().nonce, result, creates: found.is_none() }, Some(new)))
+    let (nonce, written) =
+        (new.as_write().nonce, Written::new(register, claim, &new, &time, since));
+    Ok((
+        Plan::Write { nonce, result, creates: found.is_none(), written: written.map(Box::new) },
+        Some(new),
+    ))
 }
 
 #[async_trait]
@@ -325,7 +359,7 @@ impl<R: Register> Lock for RegisterLock<R> {
                 let _turn = self.queues.renewals.wait(stall_timeout).await;
                 let group = member.close();
                 let renew = move |_: &_, record: &mut _, time: &_| Ok(group.renew(record, time));
-                member.deliver(&self.apply(Priority::Renewal, renew).await);
+                member.deliver(&self.apply(Priority::Renewal, None, renew).await);
             }
             // The leader needs time both to get its turn and to write.
             match member.result(2 * stall_timeout).await {
@@ -347,10 +381,16 @@ impl<R: Register> Lock for RegisterLock<R> {
             return Ok(Release::NotHeld);
         }
         let max_holders = self.register.limits().holders();
-        let release = self.step(Priority::Holder, move |claim, record, time| {
+        let turn = self.queues.releases.wait(STALL_TIMEOUT).await;
+        let now = self.shared.clock.now();
+        let remembered = self.queues.last_write.take(&*self.register, &self.claim, now);
+        // A waiter that has joined the queue would make the swap fail, and delay its own turn.
+        let remembered = remembered.filter(|_| !self.has_queue);
+        let release = self.apply(Priority::Holder, remembered, move |claim, record, time| {
             Ok(record.release(claim, max_holders, time))
         });
         let released = release.await?;
+        drop(turn);
         self.shared.sweeper.after_release().await;
         Ok(released)
     }

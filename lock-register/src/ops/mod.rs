@@ -14,6 +14,7 @@
 pub(crate) mod batch;
 pub(crate) mod coalesce;
 pub(crate) mod combine;
+pub(crate) mod last_write;
 pub(crate) mod lock;
 pub(crate) mod pending;
 pub(crate) mod queues;

@@ -12,6 +12,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::contract::time::micros;
 use crate::ops::combine::Combiner;
+use crate::ops::last_write::{LastWrite, Written};
 use crate::wait::waiters::Waiters;
 
 /// Smaller maps are not pruned, because that would cost more than it frees.
@@ -48,6 +49,7 @@ pub(crate) struct KeyQueues {
     pub(crate) releases: Queue,
     pub(crate) acquisitions: Queue,
     pub(crate) waiters: Waiters,
+    pub(crate) last_write: LastWrite,
     /// How many more renewals and releases lock the record from the start.
     exclusive_writes: AtomicUsize,
     /// How long the last successful read and write took together, in microseconds.
@@ -132,6 +134,13 @@ impl QueueMap {
     /// Returns a key's queues, if it has a lock object.
     pub(crate) fn get(&self, name: &str) -> Option<Arc<KeyQueues>> {
         locked(&self.0).queues.get(name)?.upgrade()
+    }
+
+    /// Remembers or forgets the last write to a key, if it has a lock object.
+    pub(crate) fn set_last_write(&self, name: &str, written: Option<Written>) {
+        if let Some(queues) = self.get(name) {
+            queues.last_write.set(written);
+        }
     }
 
     /// Returns the queues that all locks on a key share.

@@ -13,6 +13,7 @@ mod names;
 mod queue;
 mod reboots;
 mod reference;
+mod releases;
 mod renewals;
 mod server;
 #[path = "../support/mod.rs"]

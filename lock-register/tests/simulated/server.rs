@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use lock_core::backend::{Attempt, Claim, Mode, ProviderInfo};
+use lock_core::clock::TokioClock;
 use lock_core::{Error, ErrorKind, Lock, LockProvider, Result};
 use lock_register::{
     Batches, Change, Coalesce, Found, Limits, NewRecord, Register, RegisterProvider, Replacement,
@@ -34,6 +35,8 @@ pub(crate) struct State {
     pub(crate) wall_at_boot: Duration,
     pub(crate) limits: Limits,
     pub(crate) scans_hang: bool,
+    /// Whether the store implements [`Register::version_of`].
+    pub(crate) tells_versions: bool,
     /// Whether the store offers [`Coalesce`].
     pub(crate) coalesces: bool,
     /// The names that [`Coalesce::read_unlocked`] reports as locked.
@@ -87,6 +90,7 @@ impl Server {
             wall_at_boot: 20_000 * DAY,
             limits: Limits::default(),
             scans_hang: false,
+            tells_versions: false,
             coalesces: false,
             locked: Vec::new(),
             garbles_creations: false,
@@ -102,7 +106,8 @@ impl Server {
     pub(crate) fn connect(&self, round_trip_ms: u64) -> Client {
         let round_trip = Duration::from_millis(round_trip_ms);
         let link = Arc::new(Link { server: self.clone(), round_trip, calls: Mutex::default() });
-        let provider = RegisterProvider::new(Arc::clone(&link), ProviderInfo::new("simulated"));
+        let info = ProviderInfo::new("simulated").with_clock(Arc::new(TokioClock::new()));
+        let provider = RegisterProvider::new(Arc::clone(&link), info);
         Client { provider: provider.with_values(), link }
     }
 }
@@ -196,6 +201,10 @@ impl Register for Link {
         drop(row);
         self.travel().await;
         Ok(written)
+    }
+
+    fn version_of(&self, write: Write<'_>) -> Option<u64> {
+        self.server.state().tells_versions.then_some(write.nonce)
     }
 
     fn limits(&self) -> Limits {

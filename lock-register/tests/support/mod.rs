@@ -46,6 +46,10 @@ impl Register for Memory {
         Ok(is_unchanged)
     }
 
+    fn version_of(&self, write: Write<'_>) -> Option<u64> {
+        Some(write.nonce)
+    }
+
     fn as_batches(&self) -> Option<&dyn Batches<u64>> {
         Some(self)
     }

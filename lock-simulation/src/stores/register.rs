@@ -157,6 +157,11 @@ impl Register for Remote {
         self.link.call(|| format!("update {name}"), apply).await.map(|_| true)
     }
 
+    /// Stores with a watch stand for those that choose their own versions.
+    fn version_of(&self, write: Write<'_>) -> Option<u64> {
+        (!self.setup.watch).then_some(write.nonce)
+    }
+
     fn limits(&self) -> Limits {
         Limits::default().with_record_locks(self.setup.exclusive)
     }
