@@ -9,7 +9,7 @@ use kube::Client;
 use kube::client::Body;
 use lock_core::__private::{Health, Link, Linked, Silence};
 use lock_core::backend::Effect;
-use lock_core::connection::{Credentials, Login, Secrets, timed_out};
+use lock_core::connection::{Credentials, Login, Secrets};
 use lock_core::{Error, ErrorKind, Result};
 use tokio::task::{JoinError, spawn_blocking};
 use tokio::time::{sleep, timeout};
@@ -129,7 +129,11 @@ impl Builder {
         let client = spawn_blocking(build).await.map_err(interrupted)??;
         if needs_response && let Ok(request) = Request::get("/version").body(Body::empty()) {
             let response = timeout(Silence::LONGEST_RESPONSE, send(&client, request)).await;
-            match response.map_err(|_| timed_out())? {
+            let silent = |_| {
+                let error = Error::new(ErrorKind::Unavailable, "the API server did not respond");
+                error.with_effect(Effect::NotApplied)
+            };
+            match response.map_err(silent)? {
                 // A probe has no token, and any response will do.
                 Err(error) if secrets.is_some() || !error.is_denied() => return Err(error),
                 _ => {}
