@@ -14,10 +14,11 @@ use crate::shrink::shrink;
 const CONTEXT: usize = 80;
 
 /// The faults and rare paths that a campaign of any size should reach.
-const EXPECTED: [&str; 30] = [
+const EXPECTED: [&str; 31] = [
     "attempt stopped by a tombstone",
     "backend panic",
     "batch of renewals",
+    "batch on a quorum's node",
     "cancellation",
     "changed schedule",
     "closed connection",
