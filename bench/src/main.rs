@@ -1,13 +1,16 @@
 //! The benchmarks' command line. `docs/benchmarks.md` describes the method and has the results.
 
 mod burst;
+mod clean_build;
 #[cfg(feature = "etcd")]
 mod etcd;
 mod instructions;
 mod interop;
 mod library;
+mod lockctl;
 mod machine;
 mod one_key;
+mod process;
 mod relay;
 mod scenario;
 mod stats;
@@ -32,6 +35,8 @@ commands:
   one-key          how PostgreSQL slows down with the readers and processes of one key
   instructions     client instructions per cycle on memory://, counted by callgrind
   burst            the time for 5,000 simultaneous jobs on Redis and PostgreSQL
+  lockctl          the time, memory and size of `lockctl run`, next to `flock`
+  clean-build      the build time and size of the README's program, next to rslock
   interop          shares a key with other libraries; run it as `cargo xtask interop`
 
 options:
@@ -83,6 +88,11 @@ fn main() -> Result<()> {
         ["one-key"] => one_key::run(&options),
         ["instructions"] => instructions::run(&options),
         ["burst"] => burst::run(&options),
+        ["lockctl" | "clean-build"] if options.builds.len() > 1 => {
+            bail!("this command builds the checkout, so it takes no `--baseline`")
+        }
+        ["lockctl"] => lockctl::run(&options),
+        ["clean-build"] => clean_build::run(&options),
         ["interop"] => interop::run(&options),
         // These two run in child processes.
         ["worker", job] => worker::run(&serde_json::from_str(job)?),

@@ -64,6 +64,10 @@ pub(crate) fn rounded(value: f64) -> String {
     }
 }
 
+pub(crate) fn megabytes(bytes: u64) -> String {
+    format!("{} MB", rounded(bytes as f64 / 1e6))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
