@@ -51,6 +51,8 @@ const MAX_BACKLOG_WAITS: u32 = 30;
 #[derive(Clone, Copy)]
 pub(crate) struct Lease {
     pub(crate) id: i64,
+    /// The TTL that was asked for.
+    pub(crate) seconds: i64,
     /// A Raft term that was seen before the lease existed.
     pub(crate) term: u64,
 }
@@ -94,7 +96,7 @@ impl Client {
     pub(crate) async fn grant(&self, seconds: i64) -> Result<Lease> {
         let term = self.term();
         let granted = self.call(&LeaseGrant { ttl: seconds }).await.map_err(harmless)?;
-        Ok(Lease { id: granted.id, term })
+        Ok(Lease { id: granted.id, seconds, term })
     }
 
     /// Restarts the TTLs of leases, and returns the ids of those that the leader still has.

@@ -4,7 +4,6 @@
 //! decision is still right. A failed write returns a fresh view. The first view may therefore be a
 //! guess, and each repetition means that another claim has made progress.
 
-use lock_core::__private::locked;
 use lock_core::backend::{Attempt, Busy, Effect, Grant, Mode};
 use lock_core::{Error, ErrorKind, Result};
 
@@ -229,19 +228,8 @@ impl EtcdLock {
         self.view(response)
     }
 
-    /// Runs a transaction that attaches the claim to `lease`, which counts as a stray until there
-    /// is a response.
     async fn write(&self, lease: Lease, txn: Txn) -> Result<TxnResponse> {
-        locked(&self.strays).push(lease.id);
-        let response = self.store.client.txn(txn).await;
-        let is_unused = response.as_ref().is_err_and(|error| error.effect() == Effect::NotApplied);
-        if response.is_ok() || is_unused {
-            locked(&self.strays).retain(|stray| *stray != lease.id);
-        }
-        if is_unused {
-            self.store.client.discard(lease.id);
-        }
-        response
+        self.store.attach(&[(&self.key, lease)], txn).await
     }
 
     /// Describes the holder. A subscriber does not need the remaining time, which costs a request,

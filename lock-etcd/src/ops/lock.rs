@@ -1,7 +1,7 @@
 //! One claim's handle, which implements the backend traits.
 
 use std::fmt;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use lock_core::backend::{
     Attempt, Claim, Hints, Queue, Release, Renewal, Subscription, Ttl, async_trait, require_runtime,
@@ -18,15 +18,12 @@ pub(crate) struct EtcdLock {
     pub(super) line: Span,
     /// The key of this claim.
     pub(super) key: Span,
-    /// The leases of writes whose outcome is unknown. A release revokes them, so that such a write
-    /// fails however late it arrives.
-    pub(super) strays: Mutex<Vec<i64>>,
 }
 
 impl EtcdLock {
     pub(crate) fn new(store: Arc<Store>, claim: Claim) -> Self {
         let (line, key) = (store.keys.line(claim.key()), store.keys.claim(&claim));
-        Self { store, claim, line, key, strays: Mutex::default() }
+        Self { store, claim, line, key }
     }
 }
 

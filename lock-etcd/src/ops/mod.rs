@@ -3,6 +3,7 @@
 mod acquire;
 mod lock;
 mod manage;
+mod pending;
 mod release;
 mod renew;
 mod store;

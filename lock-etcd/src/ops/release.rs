@@ -30,17 +30,11 @@ impl EtcdLock {
         if !response.succeeded {
             return self.undo().await;
         }
-        self.discard_strays();
+        store.discard_strays(key);
         if let Some(own) = response.read().pop() {
             store.dispose_of(&Entry::new(own)).await;
         }
         Ok(Release::Released)
-    }
-
-    /// Makes sure that no earlier copy of an acquisition can still take effect.
-    fn discard_strays(&self) {
-        let strays = std::mem::take(&mut *locked(&self.strays));
-        strays.into_iter().for_each(|lease| self.store.client.discard(lease));
     }
 
     /// Leaves a tombstone, and removes the claim if it is waiting or has only just been granted.
@@ -51,7 +45,7 @@ impl EtcdLock {
             Txn::when(key.starts_with(FORMAT), remove, tombstone)
         };
         let response = store.bury(key, txn).await?;
-        self.discard_strays();
+        store.discard_strays(key);
         let line = Line::new(&self.line, response.header.revision, response.read());
         let Some(index) = line.position(key) else { return Ok(Release::NotHeld) };
         store.dispose_of(&line.entries[index]).await;
@@ -61,6 +55,11 @@ impl EtcdLock {
 }
 
 impl Store {
+    /// Makes sure that no earlier copy of a claim's acquisition can still take effect.
+    pub(super) fn discard_strays(&self, claim: &Span) {
+        self.strays.take(claim).into_iter().for_each(|lease| self.client.discard(lease));
+    }
+
     /// Runs a transaction that includes the write of a claim's tombstone.
     ///
     /// If the quota is full, it runs without that write. etcd then rejects late acquisitions too.

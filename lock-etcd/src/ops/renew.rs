@@ -5,13 +5,10 @@
 //! successor has just confirmed. A keep-alive therefore counts only if the Raft term is the same
 //! afterwards as before the lease was granted. Otherwise the claim *moves* to a new lease.
 
-use std::collections::HashMap;
 use std::future::pending;
-use std::sync::Mutex;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::future::join_all;
-use lock_core::__private::locked;
 use lock_core::Result;
 use lock_core::backend::{Claim, Effect, Grant, Mode, RenewBatch, Renewal, async_trait};
 use tokio::time::sleep;
@@ -50,7 +47,7 @@ impl Store {
         let term = self.client.term();
         let may_stay = |(entry, ttl): &&(&Entry, i64)| {
             entry.hold().is_some_and(|hold| hold.ttl == *ttl && is_same_term(hold, term))
-                && !self.moves.is_pending(entry.modified)
+                && !self.moves.is_pending(entry)
         };
         let staying: Vec<_> = holders.iter().filter(may_stay).map(|(entry, _)| *entry).collect();
         if staying.is_empty() {
@@ -110,15 +107,15 @@ impl Store {
         if kept.contains(&entry.lease) {
             return Ok(Some(grant));
         }
-        self.moves.begin(entry.modified, ttl);
+        self.moves.begin(entry, ttl);
         let lease = self.client.grant(ttl).await;
-        let lease = lease.inspect_err(|_| self.moves.cancel(entry.modified))?;
+        let lease = lease.inspect_err(|_| self.moves.cancel(entry))?;
         let token = Token::Fixed(hold.token.at(entry.modified));
         let hold = Some(Hold { ttl, term: lease.term, token, ..hold });
         let (key, value) = (entry.span(), Record { hold, ..record.clone() }.encode());
         let txn = Txn::when([key.was_written_at(entry.modified)], [key.put(value, lease.id)], []);
         let has_moved = self.client.txn(txn).await?.succeeded;
-        self.moves.settle(entry.modified);
+        self.moves.settle(entry);
         match has_moved {
             true => self.dispose_of(entry).await,
             false => self.client.discard(lease.id),
@@ -170,48 +167,5 @@ impl RenewBatch for Store {
             });
         }
         Ok(join_all(renewals).await)
-    }
-}
-
-/// The moves that may still take effect, by the revision of the entry that they replace.
-///
-/// A move that arrives late would put the key on a lease that is older than the last keep-alive.
-/// While one is pending, renewals move too, which makes its condition fail.
-#[derive(Default)]
-pub(super) struct Moves(Mutex<HashMap<i64, PendingMoves>>);
-
-struct PendingMoves {
-    count: u32,
-    /// By this time their leases have expired, so the writes would fail.
-    until: Instant,
-}
-
-impl Moves {
-    fn begin(&self, revision: i64, ttl: i64) {
-        /// Allows for a delayed grant, and for elections, which restart all leases.
-        const MARGIN: Duration = Duration::from_secs(60 * 60);
-        let now = Instant::now();
-        let ttl = Duration::from_secs(u32::try_from(ttl).unwrap_or(u32::MAX).into());
-        let mut moves = locked(&self.0);
-        moves.retain(|_, pending| pending.until > now);
-        let pending = moves.entry(revision).or_insert(PendingMoves { count: 0, until: now });
-        pending.count = pending.count.saturating_add(1);
-        pending.until = pending.until.max(now + ttl + MARGIN);
-    }
-
-    /// Records that one move failed before its write was sent.
-    fn cancel(&self, revision: i64) {
-        if let Some(pending) = locked(&self.0).get_mut(&revision) {
-            pending.count = pending.count.saturating_sub(1);
-        }
-    }
-
-    /// Records that the entry has changed, so that no move can replace it any more.
-    fn settle(&self, revision: i64) {
-        locked(&self.0).remove(&revision);
-    }
-
-    fn is_pending(&self, revision: i64) -> bool {
-        locked(&self.0).get(&revision).is_some_and(|pending| pending.count > 0)
     }
 }

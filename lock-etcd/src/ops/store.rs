@@ -5,17 +5,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Instant, SystemTime};
 
-use lock_core::backend::Ttl;
+use lock_core::backend::{Effect, Ttl};
 use lock_core::{Error, ErrorKind, Result};
 use tokio::sync::Semaphore;
 
-use super::renew::Moves;
+use super::pending::{Moves, Strays};
 use crate::config::EtcdConfig;
 use crate::keys::Keys;
 use crate::line::{Entry, Line};
-use crate::net::Client;
-use crate::net::proto::{Header, KeyValue};
+use crate::net::proto::{Header, KeyValue, Txn, TxnResponse};
 use crate::net::txn::Span;
+use crate::net::{Client, Lease};
 use crate::waiters::{PLACE_TTL, Waiters};
 
 /// Leaves room for more revisions than a cluster can ever reach.
@@ -26,6 +26,7 @@ pub(crate) struct Store {
     pub(crate) keys: Keys,
     pub(super) waiters: Arc<Waiters>,
     pub(super) busy: BusyLocks,
+    pub(super) strays: Strays,
     pub(super) moves: Moves,
     /// Limits the moves of batches. After a leader change, thousands would otherwise run at once,
     /// and time out with their leases granted but their keys not yet written.
@@ -44,6 +45,7 @@ impl Store {
             keys,
             waiters: Arc::default(),
             busy: BusyLocks::new(),
+            strays: Strays::default(),
             moves: Moves::default(),
             move_slots: Semaphore::new(config.max_requests),
             tombstone_lease: Mutex::default(),
@@ -61,6 +63,23 @@ impl Store {
     pub(super) async fn read_line(&self, span: &Span) -> Result<Line> {
         let response = self.client.read(span.range()).await?;
         Ok(Line::new(span, response.header.revision, response.kvs))
+    }
+
+    /// Runs a transaction that attaches claims to new leases, which count as strays until there is
+    /// a response.
+    pub(super) async fn attach(&self, claims: &[(&Span, Lease)], txn: Txn) -> Result<TxnResponse> {
+        claims.iter().for_each(|(claim, lease)| self.strays.add(claim, lease.id, lease.seconds));
+        let response = self.client.txn(txn).await;
+        let is_unused = response.as_ref().is_err_and(|error| error.effect() == Effect::NotApplied);
+        for (_, lease) in claims {
+            if response.is_ok() || is_unused {
+                self.strays.settle(lease.id);
+            }
+            if is_unused {
+                self.client.discard(lease.id);
+            }
+        }
+        response
     }
 
     /// Revokes the lease of an entry whose key has been deleted, or has moved to another lease.
