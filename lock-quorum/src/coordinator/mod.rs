@@ -1,5 +1,7 @@
 //! Drives a claim's campaign by sending its requests and feeding it the responses.
 
+mod requests;
+
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -10,33 +12,13 @@ use futures_util::StreamExt as _;
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 
-use crate::campaign::{Campaign, Command, Outcome, Request, Response};
-use crate::coalesce::Share;
+pub(crate) use self::requests::{LATE_RESPONSE_TIMEOUT, late_renewal_timeout};
+use crate::campaign::{Campaign, Outcome};
 use crate::members::{Members, Orphan};
-use crate::node::{Node, Pending, Replies, Reply};
-use crate::strays::{self, Sent};
+use crate::node::{Node, Replies, Reply};
 use lock_core::__private::{Silence, locked};
-use lock_core::backend::{
-    Attempt, BatchResponse, Busy, Claim, Effect, Release, Renewal, Ttl, limited,
-};
-use lock_core::clock::Moment;
-use lock_core::{Error, ErrorKind, FencingToken, Result};
-
-/// How long to keep waiting for a response after the node timeout.
-///
-/// A request with no response could take effect at any time. Without this extra wait, one slow
-/// release would stop the claim from ever acquiring on that node again. If a second node out of
-/// three were unreachable, the claim could then never be granted. An operation that lacks a
-/// majority waits for these responses too.
-///
-/// It ends before the client's default timeout, so that the error can say which nodes are missing.
-pub(crate) const LATE_RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Returns the same for a renewal, which may take a third of the TTL (guarantee G6). The request is
-/// dropped soon after that, which is how some backends notice a dead connection.
-pub(crate) fn late_renewal_timeout(ttl: Ttl) -> Duration {
-    (ttl.as_duration() / 5 * 2).clamp(LATE_RESPONSE_TIMEOUT, Release::TOMBSTONE)
-}
+use lock_core::backend::{Busy, Claim, Ttl};
+use lock_core::{Error, ErrorKind, Result};
 
 /// A claim and its campaign, shared by the current operation and the listeners of earlier ones.
 pub(crate) struct Coordinator {
@@ -308,177 +290,5 @@ impl Coordinator {
                 else => return false,
             }
         }
-    }
-
-    /// Like [`send`](Self::send), for a request that travels in a node's batch. If the node skips
-    /// it, it is sent individually.
-    pub(crate) fn send_in_batch(
-        self: &Arc<Self>,
-        request: Request,
-        share: Share,
-    ) -> Pending<(Request, Reply)> {
-        self.send_within(request, LATE_RESPONSE_TIMEOUT, Some(share))
-    }
-
-    /// Sends a request to one node.
-    pub(crate) fn send(self: &Arc<Self>, request: Request) -> Pending<(Request, Reply)> {
-        let late = match request.command {
-            Command::Renew(ttl) => late_renewal_timeout(ttl),
-            // On a slow link, every retry would otherwise fail as the first try did, and together
-            // they would hold up the releases of other owners.
-            Command::Release if self.releases.load(Ordering::Relaxed) > 1 => {
-                Silence::LONGEST_RESPONSE
-            }
-            _ => LATE_RESPONSE_TIMEOUT,
-        };
-        self.send_within(request, late, None)
-    }
-
-    /// Sends a request, and waits for `late` beyond the node timeout.
-    fn send_within(
-        self: &Arc<Self>,
-        request: Request,
-        late: Duration,
-        share: Option<Share>,
-    ) -> Pending<(Request, Reply)> {
-        let (this, Members { strays, clock, .. }) = (Arc::clone(self), &*self.members);
-        let sent = match request.command {
-            Command::Renew(ttl) => Some(strays.send(&self.claim, ttl, request.node, clock)),
-            _ => None,
-        };
-        Box::pin(async move {
-            let Members { clock, node_timeout, .. } = &*this.members;
-            let asking = Arc::clone(&this);
-            let mut call = Box::pin(async move {
-                let limit = asking.members.node_timeout.saturating_add(late);
-                match share {
-                    Some(share) => asking.execute_in_batch(request, share, limit).await,
-                    None => {
-                        limited(&*asking.members.clock, limit, asking.execute(request, sent)).await
-                    }
-                }
-            });
-            let mut is_over = false;
-            let in_time = async {
-                let response = call.as_mut().await;
-                is_over = true;
-                response
-            };
-            let response = limited(&**clock, *node_timeout, in_time).await;
-            let response = this.record(request, response);
-            match response {
-                Response::Failed { error, .. } if !is_over => {
-                    let rest = Box::pin(async move {
-                        (request, Reply::Response(this.record(request, call.await)))
-                    });
-                    (request, Reply::Late(error, rest))
-                }
-                response => (request, Reply::Response(response)),
-            }
-        })
-    }
-
-    /// Updates the node's health, and converts an error into a failure response.
-    fn record(&self, request: Request, response: Result<Response<Error>>) -> Response<Error> {
-        self.members.record_health(request.node, &response);
-        response.unwrap_or_else(|error| {
-            let applied = error.effect() != Effect::NotApplied;
-            Response::Failed { error, applied }
-        })
-    }
-
-    /// The batch has a timeout of its own, so `limit` applies only to a request that it skips.
-    async fn execute_in_batch(
-        &self,
-        request: Request,
-        share: Share,
-        limit: Duration,
-    ) -> Result<Response<Error>> {
-        let sent = self.members.clock.now();
-        Ok(match (request.command, share.response().await?) {
-            (Command::Acquire { floor }, Some(BatchResponse::Granted(grant))) => {
-                self.record_attempt(request, floor, sent, Attempt::Granted(grant))
-            }
-            (Command::Acquire { floor }, Some(BatchResponse::Held(busy))) => {
-                self.record_attempt(request, floor, sent, Attempt::Held(busy))
-            }
-            (Command::Release, Some(BatchResponse::Released)) => Response::Yes(None),
-            _ => {
-                let alone = limited(&*self.members.clock, limit, self.execute(request, None));
-                match Box::pin(alone).await {
-                    // The batch's first copy may have applied what its second one skipped.
-                    Err(error) if self.members.info.may_resend() => {
-                        return Err(error.with_effect(Effect::Unknown));
-                    }
-                    response => response?,
-                }
-            }
-        })
-    }
-
-    /// Notes what a node's response to an attempt reveals about the key's holder or its own clock.
-    fn record_attempt(
-        &self,
-        request: Request,
-        floor: Option<FencingToken>,
-        sent: Moment,
-        attempt: Attempt,
-    ) -> Response<Error> {
-        let mut holders = locked(&self.holders);
-        match attempt {
-            Attempt::Held(busy) => drop(holders.insert(request.node, busy)),
-            _ => drop(holders.remove(&request.node)),
-        }
-        drop(holders);
-        match attempt {
-            Attempt::Granted(grant) => {
-                let in_time = sent.after(self.members.node_timeout);
-                if let Some(token) = grant.fencing
-                    && Campaign::<Error>::is_first(request)
-                    && self.members.clock.now() <= in_time
-                {
-                    self.members.learn(sent, floor, token);
-                }
-                Response::Yes(grant.fencing)
-            }
-            Attempt::Held(busy) => Response::No(busy.remaining),
-            Attempt::Undone => Response::Undone,
-        }
-    }
-
-    async fn execute(&self, request: Request, sent: Option<Sent>) -> Result<Response<Error>> {
-        let node = &self.members.nodes[request.node];
-        let lock = || node.provider.lock(self.claim.clone());
-        Ok(match request.command {
-            Command::Acquire { floor } => {
-                let (sent, lock) = (self.members.clock.now(), lock());
-                let attempt = match (floor, lock.as_fencing_floor()) {
-                    (Some(floor), Some(node)) => node.try_acquire_above(floor).await?,
-                    _ => (*lock).try_acquire().await?,
-                };
-                self.record_attempt(request, floor, sent, attempt)
-            }
-            Command::Raise(to) => match lock().as_fencing_floor() {
-                Some(node) => match node.raise(to).await? {
-                    Some(token) => Response::Yes(Some(token)),
-                    None => Response::No(None),
-                },
-                None => {
-                    let message = "a node cannot raise its fencing tokens";
-                    return Err(Error::new(ErrorKind::Unsupported, message));
-                }
-            },
-            Command::Renew(ttl) => {
-                match self.members.renew_on(request.node, &self.claim, ttl, sent).await? {
-                    Some(Renewal::Renewed(grant)) => Response::Yes(grant.fencing),
-                    Some(Renewal::Lost) => Response::No(None),
-                    None => Response::Failed { error: strays::undercut(), applied: true },
-                }
-            }
-            Command::Release => match lock().release().await? {
-                Release::Released | Release::Contested => Response::Yes(None),
-                Release::NotHeld => Response::No(None),
-            },
-        })
     }
 }
