@@ -10,6 +10,7 @@ use tokio::task::JoinSet;
 use crate::failure::Cause;
 
 mod cycles;
+mod optional;
 mod requests;
 mod runner;
 mod versions;
@@ -135,6 +136,7 @@ pub async fn a_record_is_replaced_only_if_it_is_unchanged<R: Register>(one: R, o
     expect_record(&one, &name, "2").await;
     let absent = write(&one, &record_name(&one), Some(&first), "4").await.unwrap();
     assert!(!absent, "`swap` with a version should return `false` if there is no record");
+    optional::check_predicted_version(&one, &other).await;
 }
 
 pub async fn if_there_are_batches_they_replace_only_what_is_unchanged<R: Register>(
@@ -184,6 +186,9 @@ pub async fn if_there_are_batches_they_replace_only_what_is_unchanged<R: Registe
         "`swap_all` should return `false` if any of the records has changed"
     );
     expect_record(&one, present[7], "faster").await;
+    if let Some(coalesce) = batches.as_coalesce() {
+        optional::check_coalesce(coalesce, &other).await;
+    }
 }
 
 pub async fn the_largest_record_comes_back_byte_by_byte<R: Register>(one: R, other: R) {

@@ -8,7 +8,10 @@ use std::time::{Duration, Instant, SystemTime};
 use async_trait::async_trait;
 use lock_core::backend::ProviderInfo;
 use lock_core::{Error, ErrorKind, Result};
-use lock_register::{Found, Register, RegisterProvider, Scanned, Sweep, Time, Write};
+use lock_register::{
+    Batches, Coalesce, Found, NewRecord, Register, RegisterProvider, Replacement, Scanned, Sweep,
+    Time, Write,
+};
 use lock_testkit::{Pace, Subject, check, register};
 
 use super::stores::case;
@@ -33,6 +36,14 @@ enum Quirk {
     TimeZones,
     /// Each connection's clock stops at its first read, as `now()` does in a transaction.
     FrozenClock,
+    /// `version_of` returns a number that the record does not get.
+    WrongPrediction,
+    /// Batches are supported. This is correct.
+    Coalesces,
+    /// `create_all` replaces the records that exist, although it reports them.
+    CreateOverwrites,
+    /// `read_unlocked` reports missing records as locked.
+    MissingIsLocked,
 }
 
 type Record = (u64, Vec<u8>);
@@ -117,6 +128,62 @@ impl Register for Store {
     fn as_sweep(&self) -> Option<&dyn Sweep<u64>> {
         matches!(self.quirk, Quirk::CounterWithSweep | Quirk::Disconnects).then_some(self)
     }
+
+    fn version_of(&self, write: Write<'_>) -> Option<u64> {
+        match self.quirk {
+            Quirk::Coalesces => Some(write.nonce),
+            Quirk::WrongPrediction => Some(write.nonce ^ 1),
+            _ => None,
+        }
+    }
+
+    fn as_batches(&self) -> Option<&dyn Batches<u64>> {
+        use Quirk::{Coalesces, CreateOverwrites, MissingIsLocked};
+        matches!(self.quirk, Coalesces | CreateOverwrites | MissingIsLocked).then_some(self)
+    }
+}
+
+#[async_trait]
+impl Batches<u64> for Store {
+    async fn read_all(&self, names: &[&str]) -> Result<Vec<Found<u64>>> {
+        let mut found = Vec::new();
+        for name in names {
+            found.push(self.read(name).await?);
+        }
+        Ok(found)
+    }
+
+    async fn swap_all(&self, replacements: Vec<Replacement<u64>>) -> Result<bool> {
+        let mut are_all_written = true;
+        for Replacement { name, expected, new, .. } in replacements {
+            are_all_written &= self.swap(&name, Some(&expected), new.as_write()).await?;
+        }
+        Ok(are_all_written)
+    }
+
+    fn as_coalesce(&self) -> Option<&dyn Coalesce<u64>> {
+        Some(self)
+    }
+}
+
+#[async_trait]
+impl Coalesce<u64> for Store {
+    async fn read_unlocked(&self, names: &[&str]) -> Result<Vec<Option<Found<u64>>>> {
+        let is_shown =
+            |one: &Found<u64>| one.record.is_some() || self.quirk != Quirk::MissingIsLocked;
+        Ok(self.read_all(names).await?.into_iter().map(|one| Some(one).filter(is_shown)).collect())
+    }
+
+    async fn create_all(&self, records: Vec<(String, NewRecord)>) -> Result<bool> {
+        let mut are_all_new = true;
+        for (name, new) in records {
+            let version = self.read(&name).await?.record.map(|(version, _)| version);
+            are_all_new &= version.is_none();
+            let expected = version.filter(|_| self.quirk == Quirk::CreateOverwrites);
+            self.swap(&name, expected.as_ref(), new.as_write()).await?;
+        }
+        Ok(are_all_new)
+    }
 }
 
 #[async_trait]
@@ -138,7 +205,9 @@ impl Sweep<u64> for Store {
 fn failure<F: Future<Output = ()>>(quirk: Quirk, case: fn(Store, Store) -> F) -> String {
     let [one, other] = Store::connect_twice(quirk);
     let outcome = catch_unwind(|| register::run(case(one, other)));
-    *outcome.expect_err("the case should fail").downcast::<String>().unwrap()
+    let panic = outcome.expect_err("the case should fail");
+    let literal = panic.downcast_ref::<&str>().map(ToString::to_string);
+    literal.unwrap_or_else(|| *panic.downcast::<String>().unwrap())
 }
 
 #[test]
@@ -172,6 +241,22 @@ fn register_suite_names_the_likely_cause() {
     ] {
         let message = failure(quirk, register::a_record_is_replaced_only_if_it_is_unchanged);
         assert!(message.contains(cause), "{message}");
+    }
+}
+
+#[test]
+fn mistakes_in_the_optional_methods_are_caught() {
+    let replaced = register::a_record_is_replaced_only_if_it_is_unchanged;
+    let batches = register::if_there_are_batches_they_replace_only_what_is_unchanged;
+    let [one, other] = Store::connect_twice(Quirk::Coalesces);
+    register::run(replaced(one.clone(), other.clone()));
+    register::run(batches(one, other));
+    for (message, start) in [
+        (failure(Quirk::WrongPrediction, replaced), "`version_of` should"),
+        (failure(Quirk::MissingIsLocked, batches), "`read_unlocked` should"),
+        (failure(Quirk::CreateOverwrites, batches), "`read` should return the last value"),
+    ] {
+        assert!(message.starts_with(start), "{message}");
     }
 }
 
