@@ -33,6 +33,18 @@ pub(crate) fn is_lock_timeout(error: &mysql_async::Error) -> bool {
     code(error) == Some(1205)
 }
 
+/// Returns `true` if the server has reached `max_prepared_stmt_count`, which all its clients share.
+pub(crate) fn is_out_of_statements(error: &mysql_async::Error) -> bool {
+    code(error) == Some(1461)
+}
+
+/// Returns `true` if the server or the driver rejected a packet because of `max_allowed_packet`.
+fn is_too_large(error: &mysql_async::Error) -> bool {
+    // The driver does not export the type of its own error.
+    let is_io = matches!(error, mysql_async::Error::Io(_));
+    code(error) == Some(1153) || is_io && error.to_string().contains("max_allowed_packet")
+}
+
 /// Returns `true` if a table is missing, or if the user lacks the privileges to find out.
 pub(crate) fn is_table_inaccessible(error: &mysql_async::Error) -> bool {
     matches!(code(error), Some(1142 | 1146))
@@ -62,6 +74,12 @@ pub(crate) fn is_broken(error: &mysql_async::Error) -> bool {
 /// Translates an error that occurred after a statement was sent.
 pub(crate) fn translate(error: mysql_async::Error) -> Error {
     let (translated, disconnected) = match &error {
+        // `Unavailable` would fail all members of a batch, although each may fit on its own.
+        _ if is_too_large(&error) => {
+            let message =
+                "a request exceeds the server's `max_allowed_packet`; set it to 4 MiB or more";
+            (Error::misconfigured(message), false)
+        }
         mysql_async::Error::Server(server) => match classify(server) {
             // The server has rolled the statement back.
             Some((kind, message)) => {

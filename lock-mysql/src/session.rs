@@ -11,7 +11,9 @@ use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Opts, Pool, Row, Value};
 use tokio::task::unconstrained;
 
-use crate::error::{is_broken, login_panicked, read_only_error, translate_connecting};
+use crate::error::{
+    is_broken, is_out_of_statements, login_panicked, read_only_error, translate_connecting,
+};
 use crate::statement::{IS_WRITABLE, Proof, Response, Statement};
 
 /// The timeouts for row locks, and for table, metadata and backup locks. The server does not
@@ -38,7 +40,8 @@ pub(crate) struct Session {
     is_clean: bool,
     /// The [frequent](Statement::frequent) statements, which stay prepared until the connection
     /// closes. Looking them up in the driver's cache would parse their SQL on every request.
-    prepared: Vec<(Cow<'static, str>, mysql_async::Statement)>,
+    /// `None` marks one for which the server had no room.
+    prepared: Vec<(Cow<'static, str>, Option<mysql_async::Statement>)>,
     /// Whether the link is fast enough to use them.
     pub(crate) may_prepare: bool,
     /// What a dedicated connection logged in with.
@@ -111,34 +114,43 @@ impl Session {
             let (before, after) = (shorten(&LOCK_TIMEOUTS), restore(&LOCK_TIMEOUTS));
             return self.script(&[&before], Some(&statement), &[], Some(&after)).await;
         }
-        if !statement.is_frequent
-            || !self.may_prepare
-            || (self.may_log_statements && statement.proof == Proof::Condition)
-        {
-            let response = self.script(&[], Some(&statement), &[], None).await;
-            self.is_clean = !response.as_ref().is_err_and(is_broken);
-            return response;
-        }
         self.is_clean = false;
-        let response = self.execute_prepared(statement).await;
+        let response = match self.prepare(&statement).await {
+            Ok(Some(prepared)) => self.execute_prepared(prepared, statement).await,
+            Ok(None) => self.script(&[], Some(&statement), &[], None).await,
+            Err(error) => Err(error),
+        };
         self.is_clean = !response.as_ref().is_err_and(is_broken);
         response
     }
 
-    async fn execute_prepared(&mut self, statement: Statement) -> mysql_async::Result<Response> {
-        let Statement { sql, parameters, proof, .. } = statement;
-        let prepared = match self.prepared.iter().find(|(known, _)| *known == sql) {
-            Some((_, prepared)) => prepared.clone(),
-            None => {
-                let checked = match proof {
-                    Proof::Condition => format!("{sql} AND {IS_WRITABLE}"),
-                    _ => sql.to_string(),
-                };
-                let prepared = self.connection.prep(checked).await?;
-                self.prepared.push((sql, prepared.clone()));
-                prepared
-            }
+    /// Returns the prepared form of a statement, or `None` if it should be sent as text.
+    async fn prepare(
+        &mut self,
+        Statement { sql, proof, is_frequent, .. }: &Statement,
+    ) -> mysql_async::Result<Option<mysql_async::Statement>> {
+        let has_condition = *proof == Proof::Condition;
+        if !is_frequent || !self.may_prepare || (self.may_log_statements && has_condition) {
+            return Ok(None);
+        }
+        if let Some((_, prepared)) = self.prepared.iter().find(|(known, _)| known == sql) {
+            return Ok(prepared.clone());
+        }
+        let checked =
+            if has_condition { format!("{sql} AND {IS_WRITABLE}") } else { sql.to_string() };
+        let prepared = match self.connection.prep(checked).await {
+            Err(error) if is_out_of_statements(&error) => None,
+            prepared => Some(prepared?),
         };
+        self.prepared.push((sql.clone(), prepared.clone()));
+        Ok(prepared)
+    }
+
+    async fn execute_prepared(
+        &mut self,
+        prepared: mysql_async::Statement,
+        Statement { parameters, proof, .. }: Statement,
+    ) -> mysql_async::Result<Response> {
         let values: Vec<_> = parameters.into_iter().map(Value::from).collect();
         let rows = self.connection.exec(prepared, values).await?;
         check_writable(proof, Response { rows, affected: self.connection.affected_rows() })
