@@ -26,6 +26,8 @@
 //! |---|--:|--:|--:|
 //! | Acquire a free lock | 2 | 2 | 1 |
 //! | Release | 1, and 1 in the background | 2 | 1 |
+//! | Acquire *n* free locks, up to 32 | 2 | *n* + 1 | 1 |
+//! | Release *n* locks, up to 32 | 1, and 1 in the background | *n* + 1 | 1 |
 //! | Renew one lock | 4 | 1 | 0 |
 //! | Renew up to 64 locks | 4 | 3 | 0 |
 //! | Move a lock to a new lease | 3, and 1 in the background | 3 | 1 |

@@ -45,6 +45,10 @@ impl Entry {
         self.record.as_ref()?.hold
     }
 
+    pub(crate) fn holds(&self, mode: Mode) -> bool {
+        self.hold().is_some() && self.mode().is_some_and(|own| own.is_kind_of(mode))
+    }
+
     pub(crate) fn is_waiting(&self) -> bool {
         self.record.as_ref().is_some_and(|record| record.hold.is_none())
     }

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lock_core::backend::{
-    Claim, Examine, Inspect, Limit, List, ProviderInfo, RenewBatch, Revoke, Values, require_runtime,
+    Batch, Claim, Examine, Inspect, Limit, List, ProviderInfo, RenewBatch, Revoke, Values,
+    require_runtime,
 };
 use lock_core::connection::timed_out;
 use lock_core::{Lock, LockProvider, Result};
@@ -129,6 +130,10 @@ impl LockProvider for EtcdProvider {
     }
 
     fn as_examine(&self) -> Option<&dyn Examine> {
+        Some(&*self.store)
+    }
+
+    fn as_batch(&self) -> Option<&dyn Batch> {
         Some(&*self.store)
     }
 

@@ -43,6 +43,11 @@ impl Span {
         Op { range: Some(self.range()), ..Op::default() }
     }
 
+    /// Reads only the first key of a range.
+    pub(crate) fn get_first(&self) -> Op {
+        Op { range: Some(Range { limit: 1, ..self.range() }), ..Op::default() }
+    }
+
     /// Writes the key, and attaches it to a lease unless that is zero.
     pub(crate) fn put(&self, value: impl Into<Bytes>, lease: i64) -> Op {
         Op {

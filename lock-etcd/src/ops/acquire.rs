@@ -8,12 +8,12 @@ use lock_core::backend::{Attempt, Busy, Effect, Grant, Mode};
 use lock_core::{Error, ErrorKind, Result};
 
 use super::lock::EtcdLock;
-use super::store::{new_base, seconds, wall_micros};
+use super::store::{Spare, new_hold, seconds};
 use crate::line::Line;
 use crate::net::Lease;
 use crate::net::proto::{Compare, KeyValue, Op, Txn, TxnResponse};
 use crate::net::txn::Span;
-use crate::record::{self, Hold, Record, Token};
+use crate::record::{self, Hold, Record};
 use crate::waiters::PLACE_TTL;
 
 /// Everything that an attempt depends on.
@@ -23,20 +23,9 @@ struct View {
     base: Option<u64>,
 }
 
-/// A lease that no key is attached to, which is revoked unless a write uses it.
-struct Spare<'a>(&'a EtcdLock, Option<Lease>);
-
-impl Drop for Spare<'_> {
-    fn drop(&mut self) {
-        if let Some(lease) = self.1 {
-            self.0.store.client.discard(lease.id);
-        }
-    }
-}
-
 impl EtcdLock {
     pub(super) async fn attempt(&self, may_queue: bool) -> Result<Attempt> {
-        let (mut has_joined, mut spare) = (false, Spare(self, None));
+        let (mut has_joined, mut spare) = (false, Spare(&self.store, None));
         let attempt = self.decide(may_queue, &mut has_joined, &mut spare).await;
         if let Some(lease) = spare.1.take() {
             self.store.client.dispose_of(lease.id, seconds(self.claim.ttl())).await;
@@ -171,20 +160,13 @@ impl EtcdLock {
         // The claims behind a waiter were admitted by the limit that it joined with.
         let mode = place.and_then(|place| place.mode()).unwrap_or(self.claim.mode());
         let seat = mode.limit().and_then(|_| line.seat(position.unwrap_or(line.entries.len())));
-        let base = view.base.unwrap_or_else(|| new_base(line.revision));
-        let since = Some(wall_micros() / 1_000);
-        let hold = Hold { ttl, term: lease.term, seat, token: Token::Base(base), since };
-
-        let mut conditions = self.conditions(line, position, mode);
+        let (base, mut txn) = store.on_base(view.base, line.revision);
+        let hold = Hold { seat, ..new_hold(lease, base) };
         let record = Record::new(&self.claim, mode, Some(hold));
-        let mut writes = vec![self.key.put(record.encode(), lease.id)];
-        if view.base.is_some() {
-            conditions.push(store.keys.base().has_value(base.to_string()));
-        } else {
-            conditions.push(store.keys.base().is_absent());
-            writes.push(store.keys.base().put(base.to_string(), 0));
-        }
-        let response = self.write(lease, Txn::when(conditions, writes, self.reads())).await?;
+        txn.compare.extend(self.conditions(line, position, mode));
+        txn.success.push(self.key.put(record.encode(), lease.id));
+        txn.failure.extend(self.reads());
+        let response = self.write(lease, txn).await?;
         if !response.succeeded {
             spare.1 = Some(lease);
             return self.view(response).map(Err);

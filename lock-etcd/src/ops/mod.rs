@@ -1,6 +1,7 @@
 //! The operations on locks and values, each a few etcd requests.
 
 mod acquire;
+mod batch;
 mod lock;
 mod manage;
 mod pending;

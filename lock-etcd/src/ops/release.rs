@@ -3,14 +3,14 @@
 use std::time::{Duration, Instant};
 
 use lock_core::__private::locked;
-use lock_core::backend::{Release, Revoke, async_trait};
+use lock_core::backend::{Mode, Release, Revoke, async_trait};
 use lock_core::{FencingToken, LockKey, Result};
 
 use super::lock::EtcdLock;
 use super::store::Store;
 use crate::line::{Entry, Line};
 use crate::net::Reason;
-use crate::net::proto::{Op, Txn, TxnResponse};
+use crate::net::proto::{Compare, Op, Txn, TxnResponse};
 use crate::net::txn::Span;
 use crate::record::{self, FORMAT};
 
@@ -20,12 +20,17 @@ const TOMBSTONE_TTL: i64 = 120;
 /// How long that lease is used for new tombstones, so that each lasts for [`Release::TOMBSTONE`].
 const TOMBSTONE_LEASE_USE: Duration = Duration::from_secs(45);
 
+/// Returns the conditions under which a claim holds its lock in this mode.
+pub(super) fn is_held(claim: &Span, mode: Mode) -> [Compare; 2] {
+    claim.starts_with(&format!("{} held", record::tag(mode)))
+}
+
 impl EtcdLock {
     pub(super) async fn leave(&self) -> Result<Release> {
         let (store, key) = (&self.store, &self.key);
         store.waiters.unsubscribe(&self.line, key);
         // A transaction without a put is accepted even if the quota is full.
-        let is_held = key.starts_with(&format!("{} held", record::tag(self.claim.mode())));
+        let is_held = is_held(key, self.claim.mode());
         let response = store.client.txn(Txn::when(is_held, [key.get(), key.delete()], [])).await?;
         if !response.succeeded {
             return self.undo().await;

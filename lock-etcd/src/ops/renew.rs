@@ -25,7 +25,7 @@ impl Store {
     pub(super) async fn renew(&self, key: &Span, mode: Mode, ttl: i64) -> Result<Renewal> {
         loop {
             let (_, mut entries) = self.read_entries(std::slice::from_ref(key)).await?;
-            let Some(entry) = entries.pop().flatten().filter(|entry| holds(entry, mode)) else {
+            let Some(entry) = entries.pop().flatten().filter(|entry| entry.holds(mode)) else {
                 return Ok(Renewal::Lost);
             };
             if let Some(grant) = self.prolong(&entry, ttl).await? {
@@ -140,10 +140,6 @@ fn is_same_term(hold: Hold, term: u64) -> bool {
     hold.term == term
 }
 
-fn holds(entry: &Entry, mode: Mode) -> bool {
-    entry.hold().is_some() && entry.mode().is_some_and(|own| own.is_kind_of(mode))
-}
-
 #[async_trait]
 impl RenewBatch for Store {
     async fn renew_batch(&self, claims: &[Claim]) -> Result<Vec<Option<Grant>>> {
@@ -151,7 +147,7 @@ impl RenewBatch for Store {
         let (_, entries) = self.read_entries(&keys).await?;
         let mut holders = Vec::new();
         for (claim, entry) in claims.iter().zip(&entries) {
-            let entry = entry.as_ref().filter(|entry| holds(entry, claim.mode()));
+            let entry = entry.as_ref().filter(|entry| entry.holds(claim.mode()));
             holders.push(entry.map(|entry| (entry, seconds(claim.ttl()))));
         }
         let present: Vec<_> = holders.iter().flatten().copied().collect();

@@ -16,6 +16,7 @@ use crate::line::{Entry, Line};
 use crate::net::proto::{Header, KeyValue, Txn, TxnResponse};
 use crate::net::txn::Span;
 use crate::net::{Client, Lease};
+use crate::record::{Hold, Token};
 use crate::waiters::{PLACE_TTL, Waiters};
 
 /// Leaves room for more revisions than a cluster can ever reach.
@@ -95,6 +96,17 @@ impl Store {
         self.base.store(base.unwrap_or(0), Ordering::Relaxed);
     }
 
+    /// Returns the base for new grants, and a transaction that succeeds only with that base. If
+    /// none was `stored` at `revision`, the transaction creates it.
+    pub(super) fn on_base(&self, stored: Option<u64>, revision: i64) -> (u64, Txn) {
+        let (key, base) = (self.keys.base(), stored.unwrap_or_else(|| new_base(revision)));
+        let txn = match stored {
+            Some(_) => Txn::when([key.has_value(base.to_string())], [], []),
+            None => Txn::when([key.is_absent()], [key.put(base.to_string(), 0)], []),
+        };
+        (base, txn)
+    }
+
     /// Parses and remembers the stored base.
     pub(super) fn learn_base(&self, stored: Option<&KeyValue>) -> Result<Option<u64>> {
         let parse = |stored: &KeyValue| {
@@ -114,10 +126,27 @@ impl Store {
     }
 }
 
+/// A lease that no key is attached to, which is revoked unless a write uses it.
+pub(super) struct Spare<'a>(pub(super) &'a Store, pub(super) Option<Lease>);
+
+impl Drop for Spare<'_> {
+    fn drop(&mut self) {
+        if let Some(lease) = self.1 {
+            self.0.client.discard(lease.id);
+        }
+    }
+}
+
+/// Describes a grant that is about to be written on a new lease.
+pub(super) fn new_hold(lease: Lease, base: u64) -> Hold {
+    let since = Some(wall_micros() / 1_000);
+    Hold { ttl: lease.seconds, term: lease.term, seat: None, token: Token::Base(base), since }
+}
+
 /// Returns a base with which tokens continue from the current time in microseconds.
 ///
 /// Revisions advance more slowly than that, so the tokens exceed those from before a data loss.
-pub(super) fn new_base(revision: i64) -> u64 {
+fn new_base(revision: i64) -> u64 {
     wall_micros().saturating_sub(revision.unsigned_abs()).clamp(1, MAX_BASE - 1)
 }
 

@@ -3,7 +3,7 @@
 use std::process::Command;
 use std::time::{Duration, SystemTime};
 
-use lock_core::backend::{Attempt, Mode, Release, Renewal, Ttl};
+use lock_core::backend::{Attempt, BatchOperation, BatchResponse, Mode, Release, Renewal, Ttl};
 use lock_core::{FencedValue, FencingToken, LockClient, LockProvider as _, ValueVersion};
 use lock_harness::etcd::{Cluster, PREFIX};
 use lock_harness::{Proxy, directory};
@@ -23,6 +23,8 @@ async fn locks_are_renewed_and_released_while_the_quota_is_full() {
     let (store, admin) = (provider(&[port], PREFIX).await, Admin::new(port));
     let (holder, granted) = grant(&store, "k").await;
     let (_revoked, stuck) = grant(&store, "stuck").await;
+    let batched = claim("batched");
+    when_available(async || store.lock(batched.clone()).try_acquire().await.map(drop)).await;
     let waiter = store.lock(claim("k"));
     let queue = waiter.as_queue().unwrap();
     let _subscription = queue.subscribe().await.unwrap();
@@ -50,6 +52,9 @@ async fn locks_are_renewed_and_released_while_the_quota_is_full() {
     assert_eq!(renew(&*holder).await, Renewal::Renewed(granted));
     assert_eq!(when_available(async || waiter.release().await).await, Release::NotHeld);
     release(&*holder).await;
+    let mixed = [BatchOperation::Acquire(claim("other")), BatchOperation::Release(batched)];
+    let responses = store.as_batch().unwrap().apply_batch(&mixed).await.unwrap();
+    assert_eq!(responses, [None, Some(BatchResponse::Released)]);
     let key = "stuck".try_into().unwrap();
     let revoke = async || store.as_revoke().unwrap().revoke(&key, stuck.fencing.unwrap()).await;
     when_available(async || revoke().await.map(drop)).await;

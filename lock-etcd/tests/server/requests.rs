@@ -16,7 +16,7 @@ use crate::support::{
 
 /// Returns a proxy that closes the connection in place of each request that contains `text`, and
 /// counts those requests.
-fn losing(port: u16, text: &'static str) -> (Proxy, Arc<AtomicUsize>) {
+pub(crate) fn losing(port: u16, text: &'static str) -> (Proxy, Arc<AtomicUsize>) {
     let lost = Arc::new(AtomicUsize::new(0));
     let count = Arc::clone(&lost);
     let proxy = Proxy::with_filter(Some(port), move |_| {
