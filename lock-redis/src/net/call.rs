@@ -1,20 +1,47 @@
 //! Script calls: `EVALSHA`, with a fallback to `EVAL` if the server has not cached the script.
+//!
+//! A script can exceed 20 kB, and after a failover every call in flight finds it missing. If each
+//! of them uploaded it, a narrow link would be blocked for seconds. Only the first does, and the
+//! others repeat their `EVALSHA` behind it, which normally takes no additional round trip.
 
+use std::collections::HashMap;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use lock_core::__private::locked;
 use redis::aio::ConnectionLike;
 use redis::{Arg, Cmd, ErrorKind, RedisError, RedisResult, ServerErrorKind, ToRedisArgs, Value};
+
+/// How often a call sends the digest before it stops relying on other calls' uploads. It can
+/// overtake one that is made by another thread or on another connection.
+const MAX_DIGESTS: usize = 3;
 
 /// A Lua script and its SHA-1 digest.
 pub(crate) struct Script {
     text: String,
     sha: String,
+    /// How often the text has been uploaded.
+    uploads: AtomicU64,
+    /// The value of `uploads` after the latest upload to each shard.
+    last_uploads: Mutex<HashMap<u64, u64>>,
 }
 
 impl Script {
     pub(crate) fn new(text: String) -> Self {
         let sha = redis::Script::new(&text).get_hash().to_owned();
-        Self { text, sha }
+        Self { text, sha, uploads: AtomicU64::new(0), last_uploads: Mutex::default() }
+    }
+
+    /// Records an upload to a shard. Returns `false` if there has been one since `uploads` was `seen`.
+    fn begin_upload(&self, shard: u64, seen: u64) -> bool {
+        let mut last_uploads = locked(&self.last_uploads);
+        let last = last_uploads.entry(shard).or_default();
+        let is_first = *last <= seen;
+        if is_first {
+            *last = self.uploads.fetch_add(1, Ordering::Relaxed) + 1;
+        }
+        is_first
     }
 }
 
@@ -83,14 +110,28 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// Runs the script, resending it in full on `NOSCRIPT`.
+    /// Runs the script on a single server.
     pub(crate) async fn run(&self, connection: &mut impl ConnectionLike) -> RedisResult<Value> {
-        match self.send(&self.command, connection).await {
-            Err(error) if error.kind() == ErrorKind::Server(ServerErrorKind::NoScript) => {
-                self.send(&self.in_full(), connection).await
+        self.run_on_shard(connection, || 0).await
+    }
+
+    /// Runs the script. `shard` identifies the server that the connection routes it to.
+    pub(crate) async fn run_on_shard(
+        &self,
+        connection: &mut impl ConnectionLike,
+        shard: impl Fn() -> u64,
+    ) -> RedisResult<Value> {
+        for _ in 0..MAX_DIGESTS {
+            let seen = self.script.uploads.load(Ordering::Relaxed);
+            let reply = self.send(&self.command, connection).await;
+            if !reply.as_ref().is_err_and(is_script_missing) {
+                return reply;
             }
-            reply => reply,
+            if self.script.begin_upload(shard(), seen) {
+                break;
+            }
         }
+        self.send(&self.in_full(), connection).await
     }
 
     async fn send(
@@ -122,12 +163,17 @@ impl<'a> Call<'a> {
             pipeline.add_command(command).cmd("WAIT").arg(replicas).arg(limit.as_millis());
             pipeline
         };
-        match both(self.command.clone()).query_async(connection).await.map_err(first) {
-            Err(error) if error.kind() == ErrorKind::Server(ServerErrorKind::NoScript) => {
-                both(self.in_full()).query_async(connection).await.map_err(first)
+        for _ in 0..MAX_DIGESTS {
+            let seen = self.script.uploads.load(Ordering::Relaxed);
+            let reply = both(self.command.clone()).query_async(connection).await.map_err(first);
+            if !reply.as_ref().is_err_and(is_script_missing) {
+                return reply;
             }
-            reply => reply,
+            if self.script.begin_upload(0, seen) {
+                break;
+            }
         }
+        both(self.in_full()).query_async(connection).await.map_err(first)
     }
 
     /// Returns the same call as an `EVAL`. `SCRIPT LOAD` would go to every cluster node and fail if
@@ -143,6 +189,10 @@ impl<'a> Call<'a> {
         }
         command
     }
+}
+
+fn is_script_missing(error: &RedisError) -> bool {
+    error.kind() == ErrorKind::Server(ServerErrorKind::NoScript)
 }
 
 /// Extracts the first server error from a failed pipeline.

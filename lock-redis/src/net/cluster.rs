@@ -132,7 +132,9 @@ impl Nodes {
 
     /// Runs a script on the node that owns its keys.
     pub(crate) async fn run(&self, call: &Call<'_>) -> Result<Value> {
-        let request = async |connection: &mut ClusterConnection| call.run(connection).await;
+        let shard = || self.shard(slot(call.first_key()));
+        let request =
+            async |connection: &mut ClusterConnection| call.run_on_shard(connection, shard).await;
         self.send(call.first_key(), request).await
     }
 

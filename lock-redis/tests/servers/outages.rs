@@ -92,6 +92,21 @@ async fn flushed_scripts_are_reloaded_and_run_once() {
     }
 }
 
+/// Covers G6, R-7.
+#[tokio::test]
+async fn concurrent_calls_upload_a_missing_script_once() {
+    let server = Server::start();
+    let (locks, mut calls) = (server.client().await, tokio::task::JoinSet::new());
+    server.ok(&["CONFIG", "RESETSTAT"]);
+    for number in 0..100 {
+        let locks = locks.clone();
+        calls.spawn(async move { locks.inspect(format!("k{number}")).await.unwrap() });
+    }
+    calls.join_all().await;
+    let statistics = server.command("INFO commandstats");
+    assert!(statistics.contains("cmdstat_eval:calls=1,"), "{statistics}");
+}
+
 /// Covers U1, R-13.
 #[tokio::test]
 async fn a_frozen_server_leaves_no_key_locked() {
