@@ -54,11 +54,11 @@ pub trait Batch: RenewBatch {
     /// | `None` | the operation was skipped, and **this call did not grant or release its claim** |
     ///
     /// A store must confirm the exclusive acquisition of a free key and the release of a held one,
-    /// as long as the key has no waiters. It may skip anything else, and must skip an operation
-    /// that would fail, would block the others, or has no matching [`BatchResponse`]: for example
-    /// an owner with a tombstone, a release by an owner that does not hold the key, or a locked
-    /// row. A skipped operation costs a second round trip, so confirm held keys and releases that
-    /// serve a waiter too, if that is cheap.
+    /// as long as the key has no waiters and this provider has not recently found it contended. It
+    /// may skip anything else, and must skip an operation that would fail, would block the others,
+    /// or has no matching [`BatchResponse`]: for example an owner with a tombstone, a release by an
+    /// owner that does not hold the key, or a locked row. A skipped operation costs a second round
+    /// trip, so confirm held keys and releases that serve a waiter too, if that is cheap.
     ///
     /// * **Atomicity.** Each operation must be atomic, but the batch as a whole need not be.
     /// * **The same key twice.** The confirmed operations must behave as if they ran one after
@@ -84,10 +84,10 @@ pub trait Batch: RenewBatch {
         operations: &[BatchOperation],
     ) -> Result<Vec<Option<BatchResponse>>>;
 
-    /// Returns whether grants wait for a replica, in which case the client sends releases in
-    /// separate batches. This is not public API.
+    /// Returns whether grants take longer than releases, for example because they wait for a
+    /// replica. The client then sends releases in separate batches. This is not public API.
     #[doc(hidden)]
-    fn waits_for_replicas(&self) -> bool {
+    fn has_slow_grants(&self) -> bool {
         false
     }
 }

@@ -78,7 +78,7 @@ impl Batch for Store {
     }
 
     /// A release takes one round trip, and should not wait for the two of an acquisition.
-    fn waits_for_replicas(&self) -> bool {
+    fn has_slow_grants(&self) -> bool {
         true
     }
 }

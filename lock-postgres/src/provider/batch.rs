@@ -41,7 +41,7 @@ impl RenewBatch for PostgresProvider {
 
 #[async_trait]
 impl Batch for PostgresProvider {
-    fn waits_for_replicas(&self) -> bool {
+    fn has_slow_grants(&self) -> bool {
         self.store.has_standby.load(Ordering::Relaxed)
     }
 

@@ -103,8 +103,8 @@ impl RenewBatch for Monitored {
 #[async_trait]
 #[deny(clippy::missing_trait_methods)]
 impl Batch for Monitored {
-    fn waits_for_replicas(&self) -> bool {
-        self.provider.as_batch().is_some_and(Batch::waits_for_replicas)
+    fn has_slow_grants(&self) -> bool {
+        self.provider.as_batch().is_some_and(Batch::has_slow_grants)
     }
 
     async fn apply_batch(&self, batch: &[BatchOperation]) -> Result<Vec<Option<BatchResponse>>> {

@@ -234,8 +234,8 @@ impl<P: LockProvider> RenewBatch for Prefixed<P> {
 #[async_trait]
 #[deny(clippy::missing_trait_methods)]
 impl<P: LockProvider> Batch for Prefixed<P> {
-    fn waits_for_replicas(&self) -> bool {
-        self.provider.as_batch().is_some_and(Batch::waits_for_replicas)
+    fn has_slow_grants(&self) -> bool {
+        self.provider.as_batch().is_some_and(Batch::has_slow_grants)
     }
 
     async fn apply_batch(

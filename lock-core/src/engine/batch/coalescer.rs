@@ -43,7 +43,7 @@ pub(crate) struct Coalescer {
 }
 
 /// Releases gather separately because they have priority for a slot. Whichever gathering gets one
-/// first takes the other along, unless the releases would then have to wait for replication.
+/// first takes the other along, unless the releases would then have to wait for slow grants.
 #[derive(Clone, Copy)]
 pub(super) enum Kind {
     Acquire,

@@ -80,7 +80,7 @@ impl Sender {
         };
         let Ok(slot) = slot else { return };
         self.is_open = false;
-        let may_mix = engine.provider.as_batch().is_some_and(|store| !store.waits_for_replicas());
+        let may_mix = engine.provider.as_batch().is_some_and(|store| !store.has_slow_grants());
         let entries = engine.coalescer.with(id, |traffic| {
             let mut entries = traffic.close(kind);
             if may_mix {
