@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use lock_core::LockProvider as _;
+use lock_core::backend::Renewal::Lost;
 use lock_core::backend::{Attempt, BatchOperation, BatchResponse, Claim, Effect};
 use lock_harness::mysql::Server;
 use lock_mysql::MysqlProvider;
@@ -135,4 +136,41 @@ async fn locked_gap_does_not_fail_the_rest_of_a_coalesced_batch() {
     let batch = ["blocked", "new"].map(|key| BatchOperation::Acquire(claim(key)));
     let responses = store.as_batch().unwrap().apply_batch(&batch).await.unwrap();
     assert!(matches!(responses[..], [Some(BatchResponse::Granted(_)), None]), "{responses:?}");
+}
+
+/// Sessions that wait to insert the same row deadlock if the one ahead of them rolls back.
+///
+/// Covers E1, T4.
+#[tokio::test]
+async fn batches_that_deadlock_on_a_new_row_report_exactly_their_grants() {
+    let server = Server::start();
+    let stores = [provider(server.config()).await, provider(server.config()).await];
+    let (mut operator, mut monitor) = (server.root().await, server.root().await);
+    let insert = "BEGIN; INSERT INTO lock_records (name, version, record, idle_from) \
+                  VALUES ('shared', 1, '', 0)";
+    operator.query_drop(insert).await.unwrap();
+    let send = async |store: &MysqlProvider, own: &str| {
+        let batch = [own, "shared"].map(|key| BatchOperation::Acquire(claim(key)));
+        let responses = store.as_batch().unwrap().apply_batch(&batch).await.unwrap();
+        for (operation, response) in batch.iter().zip(&responses) {
+            let claim = operation.claim();
+            let is_held = store.lock(claim.clone()).renew(claim.ttl()).await.unwrap() != Lost;
+            assert_eq!(is_held, matches!(response, Some(BatchResponse::Granted(_))), "{claim:?}");
+        }
+        matches!(responses[1], Some(BatchResponse::Granted(_)))
+    };
+    let roll_back = async {
+        let inserts = "SELECT COUNT(*) FROM information_schema.processlist \
+                       WHERE user = 'app' AND info LIKE 'INSERT%'";
+        while monitor.query_first(inserts).await.unwrap() != Some(2) {
+            sleep(Duration::from_millis(20)).await;
+        }
+        operator.query_drop("ROLLBACK").await.unwrap();
+        std::future::pending().await
+    };
+    let granted = tokio::select! {
+        both = async { tokio::join!(send(&stores[0], "a"), send(&stores[1], "b")) } => both,
+        never = roll_back => never,
+    };
+    assert_ne!(granted, (true, true));
 }

@@ -38,3 +38,14 @@ async fn burst_succeeds_if_its_batches_exceed_the_largest_packet() {
     server.run("SET GLOBAL max_allowed_packet = 65536");
     burst(&server, &"m".repeat(4_096)).await;
 }
+
+#[tokio::test]
+async fn request_that_exceeds_the_largest_packet_names_the_setting() {
+    let server = Server::start();
+    server.run("SET GLOBAL net_buffer_length = 1024, GLOBAL max_allowed_packet = 2048");
+    let store = provider(MysqlConfig::new(server.opts())).await;
+    let locks = LockClient::builder(store).request_timeout(TIMEOUT).build().unwrap();
+    let error = locks.lock("k").metadata("m".repeat(4_096)).no_wait().acquire().await.unwrap_err();
+    assert!(error.is_misconfigured(), "{error:#}");
+    assert!(error.to_string().contains("`max_allowed_packet`; set it to"), "{error}");
+}
