@@ -4,7 +4,9 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use lock_core::__private::{Busy, Health, Probes, Sessions, Silence, lasting, locked};
+use lock_core::__private::{
+    Busy, Health, Probes, Sessions, Silence, lasting, locked, renewing_since,
+};
 use lock_core::backend::Effect;
 use lock_core::{Error, ErrorKind, Result};
 use mysql_async::{Opts, Pool};
@@ -14,6 +16,7 @@ use tokio::time::{Instant, timeout};
 use crate::config::{MysqlConfig, Source};
 use crate::dial::Dialer;
 use crate::error::{is_broken, is_read_only, translate};
+use crate::renewals::Renewals;
 use crate::session::Session;
 use crate::statement::{Response, Statement};
 
@@ -42,6 +45,7 @@ pub(crate) struct Connections {
     /// Whether the pool may have replaced its TCP connections with a local socket.
     pool_prefers_socket: OnceLock<bool>,
     sessions: Arc<Sessions>,
+    renewals: Renewals<Checkout>,
     state: Mutex<State>,
     silence: Silence,
     probes: Probes,
@@ -74,6 +78,7 @@ impl Connections {
             dialer: dialer.map_or_else(OnceLock::new, OnceLock::from),
             pool_prefers_socket: OnceLock::new(),
             sessions: Sessions::new(config.connections),
+            renewals: Renewals::new(),
             state: Mutex::default(),
             silence: Silence::default(),
             probes: Probes::default(),
@@ -110,23 +115,31 @@ impl Connections {
         row: Option<&str>,
         work: impl FnOnce(&mut Session) -> BoxFuture<'_, mysql_async::Result<T>> + Send + 'static,
     ) -> Result<T> {
+        let since = renewing_since();
+        let mut checkout = tokio::select! {
+            biased;
+            checkout = self.find_or_open(row) => checkout?,
+            Some(passed) = async { self.renewals.wait(since?, row).await } => passed,
+        };
+        checkout.is_renewing = since.is_some();
+        self.finish_even_if_dropped(MAX_ABANDONED, Box::pin(checkout.run(work))).await
+    }
+
+    async fn find_or_open(self: &Arc<Self>, row: Option<&str>) -> Result<Checkout> {
         let busy = self.sessions.take(row, SERVER_TIMEOUT).await;
         if self.silence.health() != Health::Responsive {
             Box::pin(self.probes.run(|| self.silence.health(), || Arc::clone(self).probe())).await;
         }
-        let checkout = match self.take_idle() {
-            Some(session) => self.check_out(session, busy, true),
-            None => {
-                let opening = Box::pin(Arc::clone(self).open(busy));
-                let opening = self.finish_even_if_dropped(self.config.connect_timeout, opening);
-                tokio::select! {
-                    biased;
-                    opened = self.silence.open_patiently(opening) => opened?,
-                    returned = self.next_idle(row) => returned,
-                }
-            }
-        };
-        self.finish_even_if_dropped(MAX_ABANDONED, Box::pin(checkout.run(work))).await
+        if let Some(session) = self.take_idle() {
+            return Ok(self.check_out(session, busy, true));
+        }
+        let opening = Box::pin(Arc::clone(self).open(busy));
+        let opening = self.finish_even_if_dropped(self.config.connect_timeout, opening);
+        tokio::select! {
+            biased;
+            opened = self.silence.open_patiently(opening) => opened,
+            returned = self.next_idle(row) => Ok(returned),
+        }
     }
 
     /// Waits for another request to return its connection, which may be sooner than a new one
@@ -268,7 +281,8 @@ impl Connections {
     }
 
     fn check_out(self: &Arc<Self>, session: Session, busy: Busy, is_reused: bool) -> Checkout {
-        Checkout { connections: Arc::clone(self), session: Some(session), is_reused, _busy: busy }
+        let (connections, session) = (Arc::clone(self), Some(session));
+        Checkout { connections, session, is_reused, is_renewing: false, busy }
     }
 
     /// Makes the next request use a new connection, because whatever went wrong with one connection
@@ -303,7 +317,9 @@ struct Checkout {
     session: Option<Session>,
     /// Whether the connection may predate a switchover.
     is_reused: bool,
-    _busy: Busy,
+    /// A renewal does not pass its connection to another, because its own write may come next.
+    is_renewing: bool,
+    busy: Busy,
 }
 
 impl Checkout {
@@ -372,6 +388,13 @@ impl Drop for Checkout {
             // The pool resets it as usual.
             (Some(session), _) if session.is_clean() && session.is_borrowed() => drop(session),
             (Some(session), Ok(runtime)) if session.is_clean() => {
+                if !self.is_renewing
+                    && let Some((renewal, busy)) =
+                        self.connections.renewals.next(runtime.id(), &self.busy, SERVER_TIMEOUT)
+                {
+                    // If the renewal has just left, dropping the checkout passes it on again.
+                    return drop(renewal.send(self.connections.check_out(session, busy, true)));
+                }
                 let mut state = self.connections.state();
                 state.idle.push((runtime.id(), session));
                 if state.idle.len() > self.connections.config.connections {

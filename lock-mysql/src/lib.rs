@@ -11,6 +11,7 @@ mod fence;
 mod identity;
 mod provider;
 mod register;
+mod renewals;
 mod schema;
 mod session;
 mod statement;

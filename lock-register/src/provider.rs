@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use async_trait::async_trait;
+use lock_core::__private::as_renewal;
 use lock_core::backend::{
     Batch, BatchOperation, BatchResponse, Claim, Examine, Grant, Inspect, List, Page, ProviderInfo,
     Release, RenewBatch, Revoke, Ttl, ValueWrite, Values,
@@ -293,7 +294,7 @@ impl<R: Register> Inspect for RegisterProvider<R> {
 #[async_trait]
 impl<R: Register> RenewBatch for RegisterProvider<R> {
     async fn renew_batch(&self, claims: &[Claim]) -> Result<Vec<Option<Grant>>> {
-        batch::renew(&*self.register, &self.shared, claims).await
+        as_renewal(batch::renew(&*self.register, &self.shared, claims)).await
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod lasting;
 mod link;
+mod renewing;
 mod sessions;
 mod silence;
 #[cfg(feature = "__tls")]
@@ -10,5 +11,6 @@ pub mod tls;
 pub use crate::mutex::lock as locked;
 pub use lasting::{Work, lasting};
 pub use link::{Link, Linked};
+pub use renewing::{as_renewal, renewing_since};
 pub use sessions::{Busy, Sessions};
 pub use silence::{Health, Probes, Silence, Waiting};

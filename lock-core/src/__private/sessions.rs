@@ -92,12 +92,15 @@ impl Sessions {
 impl State {
     /// Returns when the next entry expires, unless there is room.
     fn full_until(&mut self, max: usize, row: Option<&str>) -> Option<Instant> {
-        // Only one write to a row can win. A second session lets a retry overtake a silent request.
-        let max_per_row = (max / 2).clamp(1, 2);
         self.busy.retain(|entry| entry.expires > Instant::now());
-        let writers = self.busy.iter().filter(|entry| row.is_some() && entry.row.as_deref() == row);
-        let is_full = self.busy.len() >= max || writers.count() >= max_per_row;
+        let is_full = self.busy.len() >= max || self.is_row_full(max, row);
         self.busy.iter().filter(|_| is_full).map(|entry| entry.expires).min()
+    }
+
+    fn is_row_full(&self, max: usize, row: Option<&str>) -> bool {
+        let writers = self.busy.iter().filter(|entry| row.is_some() && entry.row.as_deref() == row);
+        // Only one write to a row can win. A second session lets a retry overtake a silent request.
+        writers.count() >= (max / 2).clamp(1, 2)
     }
 }
 
@@ -115,6 +118,14 @@ impl Busy {
         let mut state = lock(&self.sessions.state);
         state.busy.retain(|entry| entry.id != self.id);
         state.busy.push(self.entry(limit));
+    }
+
+    /// Counts this session for its next request, unless that one's `row` has no room. The caller
+    /// must then drop `self`.
+    pub fn pass_on(&self, row: Option<&str>, limit: Duration) -> Option<Self> {
+        let (sessions, mut state) = (&self.sessions, lock(&self.sessions.state));
+        state.busy.retain(|entry| entry.expires > Instant::now());
+        (!state.is_row_full(sessions.max, row)).then(|| sessions.add(&mut state, row, limit))
     }
 
     fn entry(&self, limit: Duration) -> Entry {

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use lock_core::backend::{Attempt, BatchOperation, BatchResponse, Claim, Effect, Release};
 use lock_core::{Error, ErrorKind, Result};
@@ -49,6 +50,7 @@ pub(crate) async fn apply<R: Register>(
     shared: &Shared,
     operations: &[BatchOperation],
 ) -> Result<Vec<Option<BatchResponse>>> {
+    shared.has_coalesced.store(true, Ordering::SeqCst);
     let (started, since) = (Instant::now(), shared.clock.now());
     let (mut responses, mut indexes) = (vec![None; operations.len()], BTreeMap::new());
     for (index, operation) in operations.iter().enumerate() {

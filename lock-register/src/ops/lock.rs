@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use lock_core::__private::as_renewal;
 use lock_core::backend::{
     Attempt, Claim, Effect, FencingFloor, Hints, Mode, ProviderInfo, Queue, Release, Renewal, Ttl,
     check_raise,
@@ -19,7 +20,6 @@ use crate::contract::name;
 use crate::contract::register::{Change, Found, NewRecord, Register};
 use crate::contract::time::Time;
 use crate::contract::watch::State;
-use crate::ops::coalesce;
 use crate::ops::last_write::Written;
 use crate::ops::pending::{Next, PendingWrite, Swap};
 use crate::ops::queues::{KeyQueues, QueueMap, Renewing, STALL_TIMEOUT};
@@ -66,6 +66,8 @@ pub(crate) struct Shared {
     pub(crate) keys: QueueMap,
     pub(crate) sweeper: Sweeper,
     pub(crate) following: Following,
+    /// Whether any acquisition may have been sent in a batch, and so not by its lock object.
+    pub(crate) has_coalesced: AtomicBool,
     /// Marks this provider's places in the queues. A collision only costs some waiters their place.
     pub(crate) client: u32,
     /// The clock that the client measures its leases by.
@@ -74,10 +76,10 @@ pub(crate) struct Shared {
 
 impl Shared {
     pub(crate) fn new(info: &ProviderInfo) -> Self {
-        let (keys, sweeper) = Default::default();
+        let (keys, sweeper, has_coalesced) = Default::default();
         let client = getrandom::u32().unwrap_or_else(|_| fastrand::u32(..));
         let clock = info.clock().cloned().unwrap_or_else(|| Arc::new(SystemClock));
-        Self { keys, sweeper, following: Following::new(info), client, clock }
+        Self { keys, sweeper, following: Following::new(info), has_coalesced, client, clock }
     }
 }
 
@@ -359,7 +361,7 @@ impl<R: Register> Lock for RegisterLock<R> {
                 let _turn = self.queues.renewals.wait(stall_timeout).await;
                 let group = member.close();
                 let renew = move |_: &_, record: &mut _, time: &_| Ok(group.renew(record, time));
-                member.deliver(&self.apply(Priority::Renewal, None, renew).await);
+                member.deliver(&as_renewal(self.apply(Priority::Renewal, None, renew)).await);
             }
             // The leader needs time both to get its turn and to write.
             match member.result(2 * stall_timeout).await {
@@ -375,8 +377,8 @@ impl<R: Register> Lock for RegisterLock<R> {
         self.stop_waiting();
         // The client makes all attempts of an owner that it has generated through one object,
         // except that the first of an exclusive claim may be part of a batch.
-        let may_be_batched =
-            self.claim.mode() == Mode::Exclusive && coalesce::store(&*self.register).is_some();
+        let may_be_batched = self.claim.mode() == Mode::Exclusive
+            && self.shared.has_coalesced.load(Ordering::SeqCst);
         if self.claim.has_new_owner() && self.traces.has_only_read() && !may_be_batched {
             return Ok(Release::NotHeld);
         }

@@ -152,6 +152,16 @@ async fn grant_that_ends_before_it_is_read_back_has_an_unknown_effect() {
     }
 }
 
+/// Covers U1.
+#[tokio::test(start_paused = true)]
+async fn client_that_has_sent_no_batch_does_not_undo_a_cancelled_read() {
+    let server = start();
+    let locks = LockClient::new(server.connect(ROUND_TRIP).provider);
+    tokio::time::timeout(ms(5), locks.lock("k").try_acquire()).await.unwrap_err();
+    locks.drain().await;
+    assert!(server.state().rows.is_empty());
+}
+
 /// The batch fails after granting the keys, and the individual attempts that follow only read.
 ///
 /// Covers T4, U1.

@@ -134,6 +134,27 @@ pub(super) async fn cancellations_on_a_slow_link_cost_no_lock(store: &Store) -> 
     }
 }
 
+/// The attempts and their undos compete with the renewal for a connection, and the link may be too
+/// slow to open another.
+///
+/// Covers G2, G6.
+pub(super) async fn other_attempts_on_a_slow_link_cost_no_lock(store: &Store) -> Verdict {
+    let holder = Holder::new(store, BEYOND_THE_TIMEOUT, &["one"]).await?;
+    holder.relay.shape(late_responses(ms(1_500)));
+    let attempt = async {
+        let mut attempts = JoinSet::new();
+        for number in 0.. {
+            let lock = holder.locks.lock(format!("job/{number}"));
+            attempts.spawn(async { drop(lock.try_acquire().await) });
+            sleep(ms(250)).await;
+        }
+    };
+    tokio::select! {
+        verdict = holder.keeps_its_locks() => verdict,
+        () = attempt => unreachable!("the loop has no end"),
+    }
+}
+
 /// On a store with compare-and-swap, each write by a waiter can cost the holder a race.
 ///
 /// Covers G4, G6.

@@ -75,6 +75,7 @@ macro_rules! __slow_link_cases {
                 latency_spikes_cost_no_lock,
                 staggered_locks_survive_a_slow_link,
                 cancellations_on_a_slow_link_cost_no_lock,
+                other_attempts_on_a_slow_link_cost_no_lock,
                 a_burst_on_a_narrow_link_costs_no_lock,
             }
         }

@@ -1,0 +1,82 @@
+//! The renewals that wait for a connection.
+//!
+//! A link can be too slow to open another connection, so that all requests take turns on one. The
+//! client's request limiter cannot order those, because it has admitted them all.
+
+use std::sync::Mutex;
+use std::time::Duration;
+
+use lock_core::__private::{Busy, locked};
+use tokio::runtime::{Handle, Id};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+/// A queue of renewals, oldest first, so that a renewal's write precedes the read of its own retry.
+pub(crate) struct Renewals<T>(Mutex<Vec<Waiter<T>>>);
+
+struct Waiter<T> {
+    since: Instant,
+    runtime: Id,
+    row: Option<String>,
+    sender: oneshot::Sender<T>,
+}
+
+impl<T> Renewals<T> {
+    pub(crate) fn new() -> Self {
+        Self(Mutex::default())
+    }
+
+    /// Waits for a connection. `row` names the row that the request writes, if there is exactly one.
+    pub(crate) async fn wait(&self, since: Instant, row: Option<&str>) -> Option<T> {
+        let ((sender, receiver), runtime) = (oneshot::channel(), Handle::current().id());
+        {
+            let mut waiters = locked(&self.0);
+            waiters.retain(|waiter| !waiter.sender.is_closed());
+            let index = waiters.partition_point(|waiter| waiter.since <= since);
+            waiters.insert(index, Waiter { since, runtime, row: row.map(str::to_owned), sender });
+        }
+        receiver.await.ok()
+    }
+
+    /// Removes the first renewal that can take over a session of this runtime, and counts the
+    /// session as busy with it for at most `limit`.
+    pub(crate) fn next(
+        &self,
+        runtime: Id,
+        session: &Busy,
+        limit: Duration,
+    ) -> Option<(oneshot::Sender<T>, Busy)> {
+        let mut waiters = locked(&self.0);
+        waiters.retain(|waiter| !waiter.sender.is_closed());
+        let (index, busy) = (waiters.iter().enumerate())
+            .filter(|(_, waiter)| waiter.runtime == runtime)
+            .find_map(|(index, one)| Some((index, session.pass_on(one.row.as_deref(), limit)?)))?;
+        Some((waiters.remove(index).sender, busy))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+    use lock_core::__private::Sessions;
+
+    use super::*;
+
+    /// Covers G6.
+    #[tokio::test(start_paused = true)]
+    async fn oldest_renewal_whose_row_has_room_gets_the_connection() {
+        let (sessions, limit) = (Sessions::new(2), Duration::from_secs(3));
+        let (_blocked, ending) = (sessions.count(Some("full"), limit), sessions.count(None, limit));
+        let (renewals, start) = (Renewals::new(), Instant::now());
+        let mut waiters = [(0, Some("full")), (2, None), (1, Some("free"))]
+            .map(|(began, row)| Box::pin(renewals.wait(start + limit * began, row)));
+        let mut served = || waiters.each_mut().map(|waiter| waiter.now_or_never().is_some());
+        assert_eq!(served(), [false; 3]);
+
+        let (sender, _busy) = renewals.next(Handle::current().id(), &ending, limit).unwrap();
+        sender.send(()).unwrap();
+        assert_eq!(served(), [false, false, true]);
+        drop(ending);
+        assert_eq!(sessions.available(), 0, "the session still counts");
+    }
+}
