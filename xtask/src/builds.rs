@@ -11,7 +11,7 @@ use crate::{
 const TARGETS: [&str; 2] = ["x86_64-pc-windows-msvc", "aarch64-apple-darwin"];
 
 /// Features that compile C code, which would need a cross-compiler.
-const NEED_C: [&str; 3] = ["bundled", "sqlite", "tls"];
+const NEED_C: [&str; 4] = ["__ring", "bundled", "sqlite", "tls"];
 
 /// Checks each crate alone. In a workspace build, one crate can enable a feature that another
 /// forgot to ask for.
