@@ -125,7 +125,8 @@ impl<'a> Executor<'a> {
                 self.send_and_check(number, key, op).await?;
                 if self.inspects { self.inspect(key).await } else { Ok(()) }
             }
-            Step::Drop(number, key, op, polls) => {
+            Step::Drop(who, key, op, polls) => {
+                let Some(number) = self.number(who, key) else { return Ok(()) };
                 if let Some(op) = self.make_deterministic(number, key, op) {
                     self.subscribe_for(number, key, op).await?;
                     let request = self.request(number, key, op);

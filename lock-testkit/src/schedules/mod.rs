@@ -138,7 +138,7 @@ mod tests {
         async fn body(subject: &Subject) {
             let enqueue = |owner| Step::Send(Who::Owner(owner), 0, Op::Enqueue);
             let queue = [enqueue(0), enqueue(1), enqueue(2)];
-            let hand_over = [Step::Drop(0, 0, Op::HandOver(2), 100), Step::Expire(0)];
+            let hand_over = [Step::Drop(Who::Owner(0), 0, Op::HandOver(2), 100), Step::Expire(0)];
             let steps = [&queue[..], &hand_over, &[enqueue(2), Step::Inspect(0)]].concat();
             let played = play(subject, &Generator::of(subject, 2), (0, 0), &steps).await;
             assert_eq!(played.err().map(|failed| failed.why), None);

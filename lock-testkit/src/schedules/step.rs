@@ -27,7 +27,7 @@ pub(super) enum Step {
     Send(Who, usize, Op),
     /// A request is polled this many times, then dropped and undone. A fresh owner then takes over
     /// the slot.
-    Drop(usize, usize, Op, usize),
+    Drop(Who, usize, Op, usize),
     /// A fresh owner in this mode takes over a slot. The old owner does not release its keys.
     Replace(usize, Mode),
     /// Every owner renews a key, which shows who holds it.
@@ -142,12 +142,8 @@ impl Generator {
                 Step::Send(Who::for_op(op, rng), generator.key(rng), op)
             }),
             (true, 2, |generator, rng| {
-                Step::Drop(
-                    rng.usize(..OWNERS),
-                    generator.key(rng),
-                    generator.op(rng),
-                    rng.usize(1..5),
-                )
+                let op = generator.op(rng);
+                Step::Drop(Who::for_op(op, rng), generator.key(rng), op, rng.usize(1..5))
             }),
             (true, 5, |generator, rng| Step::RenewAll(generator.key(rng))),
             (has(Capability::Inspect), 3, |generator, rng| Step::Inspect(generator.key(rng))),
