@@ -94,13 +94,13 @@ pub async fn e2_a_lock_can_be_bound_on_any_thread(subject: &Subject) {
     let (provider, claim) = (subject.provider(), subject.claim(&subject.key("k"), subject.long()));
     let lock = std::thread::scope(|scope| scope.spawn(|| provider.lock(claim)).join());
     let lock = lock.expect("guarantee E2: `LockProvider::lock` should not need a runtime");
-    let response = lock.try_acquire().await;
+    let response = subject.resends().send(|| lock.try_acquire()).await;
     assert!(
         matches!(response, Ok(Attempt::Granted(_))),
         "guarantee E2: a lock bound on another thread should be granted a free key, but got \
          {response:?}"
     );
-    let _ = lock.release().await.unwrap();
+    let _ = subject.resends().send(|| lock.release()).await.unwrap();
 }
 
 /// Exactly one of many copies of a release frees the key, and none takes it from the next holder.
