@@ -26,7 +26,7 @@ impl<T> Renewals<T> {
         Self(Mutex::default())
     }
 
-    /// Waits for a connection. `row` names the row that the request writes, if there is exactly one.
+    /// Waits for a connection. `row` is the row that the request writes, if there is exactly one.
     pub(crate) async fn wait(&self, since: Instant, row: Option<&str>) -> Option<T> {
         let ((sender, receiver), runtime) = (oneshot::channel(), Handle::current().id());
         {

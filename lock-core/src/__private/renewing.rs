@@ -1,6 +1,6 @@
 //! Tells a store's connections which requests belong to a renewal.
 //!
-//! A register sees only reads and writes, but must serve renewals first when connections are scarce.
+//! A register sees only reads and writes, but must serve renewals first if connections are scarce.
 
 use tokio::time::Instant;
 

@@ -13,7 +13,7 @@ use lock_core::__private::locked;
 use redis::aio::ConnectionLike;
 use redis::{Arg, Cmd, ErrorKind, RedisError, RedisResult, ServerErrorKind, ToRedisArgs, Value};
 
-/// How often a call sends the digest before it stops relying on other calls' uploads. It can
+/// How many times a call sends the digest before it stops relying on other calls' uploads. It can
 /// overtake one that is made by another thread or on another connection.
 const MAX_DIGESTS: usize = 3;
 
@@ -21,7 +21,7 @@ const MAX_DIGESTS: usize = 3;
 pub(crate) struct Script {
     text: String,
     sha: String,
-    /// How often the text has been uploaded.
+    /// How many times the text has been uploaded.
     uploads: AtomicU64,
     /// The value of `uploads` after the latest upload to each shard.
     last_uploads: Mutex<HashMap<u64, u64>>,
@@ -33,7 +33,8 @@ impl Script {
         Self { text, sha, uploads: AtomicU64::new(0), last_uploads: Mutex::default() }
     }
 
-    /// Records an upload to a shard. Returns `false` if there has been one since `uploads` was `seen`.
+    /// Records an upload to a shard, or returns `false` if another call has begun one. `seen` is
+    /// the value of `uploads` from before the caller sent its digest.
     fn begin_upload(&self, shard: u64, seen: u64) -> bool {
         let mut last_uploads = locked(&self.last_uploads);
         let last = last_uploads.entry(shard).or_default();
