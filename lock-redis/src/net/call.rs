@@ -122,31 +122,7 @@ impl<'a> Call<'a> {
         connection: &mut impl ConnectionLike,
         shard: impl Fn() -> u64,
     ) -> RedisResult<Value> {
-        for _ in 0..MAX_DIGESTS {
-            let seen = self.script.uploads.load(Ordering::Relaxed);
-            let reply = self.send(&self.command, connection).await;
-            if !reply.as_ref().is_err_and(is_script_missing) {
-                return reply;
-            }
-            if self.script.begin_upload(shard(), seen) {
-                break;
-            }
-        }
-        self.send(&self.in_full(), connection).await
-    }
-
-    async fn send(
-        &self,
-        command: &Cmd,
-        connection: &mut impl ConnectionLike,
-    ) -> RedisResult<Value> {
-        if !self.is_asking {
-            return command.query_async(connection).await;
-        }
-        let mut pipeline = redis::pipe();
-        pipeline.cmd("ASKING").ignore().add_command(command.clone());
-        let (reply,) = pipeline.query_async(connection).await.map_err(first)?;
-        Ok(reply)
+        Ok(self.send_or_upload(connection, shard, None).await?.0)
     }
 
     /// Runs the script, then waits up to `limit` for `replicas` replicas to acknowledge its writes.
@@ -159,22 +135,49 @@ impl<'a> Call<'a> {
         replicas: u32,
         limit: Duration,
     ) -> RedisResult<(Value, u32)> {
-        let both = |command: Cmd| {
-            let mut pipeline = redis::pipe();
-            pipeline.add_command(command).cmd("WAIT").arg(replicas).arg(limit.as_millis());
-            pipeline
-        };
+        let mut wait = redis::cmd("WAIT");
+        wait.arg(replicas).arg(limit.as_millis());
+        self.send_or_upload(connection, || 0, Some(&wait)).await
+    }
+
+    async fn send_or_upload(
+        &self,
+        connection: &mut impl ConnectionLike,
+        shard: impl Fn() -> u64,
+        wait: Option<&Cmd>,
+    ) -> RedisResult<(Value, u32)> {
         for _ in 0..MAX_DIGESTS {
             let seen = self.script.uploads.load(Ordering::Relaxed);
-            let reply = both(self.command.clone()).query_async(connection).await.map_err(first);
+            let reply = self.send(connection, &self.command, wait).await;
             if !reply.as_ref().is_err_and(is_script_missing) {
                 return reply;
             }
-            if self.script.begin_upload(0, seen) {
+            if self.script.begin_upload(shard(), seen) {
                 break;
             }
         }
-        both(self.in_full()).query_async(connection).await.map_err(first)
+        self.send(connection, &self.in_full(), wait).await
+    }
+
+    /// Returns the replies to `command` and to `wait`. The latter is 0 if there is no `wait`.
+    async fn send(
+        &self,
+        connection: &mut impl ConnectionLike,
+        command: &Cmd,
+        wait: Option<&Cmd>,
+    ) -> RedisResult<(Value, u32)> {
+        if let Some(wait) = wait {
+            let mut pipeline = redis::pipe();
+            pipeline.add_command(command.clone()).add_command(wait.clone());
+            pipeline.query_async(connection).await.map_err(first)
+        } else if self.is_asking {
+            let mut pipeline = redis::pipe();
+            pipeline.cmd("ASKING").ignore().add_command(command.clone());
+            let (reply,) = pipeline.query_async(connection).await.map_err(first)?;
+            Ok((reply, 0))
+        } else {
+            Ok((command.query_async(connection).await?, 0))
+        }
     }
 
     /// Returns the same call as an `EVAL`. `SCRIPT LOAD` would go to every cluster node and fail if
