@@ -146,6 +146,10 @@ async fn batches_that_deadlock_on_a_new_row_report_exactly_their_grants() {
     let server = Server::start();
     let stores = [provider(server.config()).await, provider(server.config()).await];
     let (mut operator, mut monitor) = (server.root().await, server.root().await);
+    // Otherwise the first batch could give up before the second one arrives.
+    let wait_longer = "CREATE TRIGGER wait_longer BEFORE INSERT ON lock_records FOR EACH ROW \
+                       SET SESSION innodb_lock_wait_timeout = 60";
+    operator.query_drop(wait_longer).await.unwrap();
     let insert = "BEGIN; INSERT INTO lock_records (name, version, record, idle_from) \
                   VALUES ('shared', 1, '', 0)";
     operator.query_drop(insert).await.unwrap();
@@ -160,9 +164,7 @@ async fn batches_that_deadlock_on_a_new_row_report_exactly_their_grants() {
         matches!(responses[1], Some(BatchResponse::Granted(_)))
     };
     let roll_back = async {
-        let inserts = "SELECT COUNT(*) FROM information_schema.processlist \
-                       WHERE user = 'app' AND info LIKE 'INSERT%'";
-        while monitor.query_first(inserts).await.unwrap() != Some(2) {
+        while innodb_metric(&mut monitor, "lock_row_lock_current_waits").await < 2 {
             sleep(Duration::from_millis(20)).await;
         }
         operator.query_drop("ROLLBACK").await.unwrap();
@@ -173,4 +175,10 @@ async fn batches_that_deadlock_on_a_new_row_report_exactly_their_grants() {
         never = roll_back => never,
     };
     assert_ne!(granted, (true, true));
+    assert_ne!(innodb_metric(&mut monitor, "lock_deadlocks").await, 0);
+}
+
+async fn innodb_metric(monitor: &mut Conn, name: &str) -> u64 {
+    let count = "SELECT count FROM information_schema.innodb_metrics WHERE name = ?";
+    monitor.exec_first(count, (name,)).await.unwrap().unwrap()
 }
