@@ -11,7 +11,7 @@ use lock_core::backend::Effect;
 use lock_core::{Error, ErrorKind, Result};
 use mysql_async::{Opts, Pool};
 use tokio::runtime::{Handle, Id};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::config::{MysqlConfig, Source};
 use crate::dial::Dialer;
@@ -20,7 +20,7 @@ use crate::renewals::Renewals;
 use crate::session::Session;
 use crate::statement::{Response, Statement};
 
-/// How long to wait for the application's pool before using a dedicated connection.
+/// How long to wait for the application's pool before also opening a dedicated connection.
 const POOL_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long to avoid the application's pool after a problem. Its idle connections may have the same
@@ -122,7 +122,7 @@ impl Connections {
             Some(passed) = async { self.renewals.wait(since?, row).await } => passed,
         };
         checkout.is_renewing = since.is_some();
-        self.finish_even_if_dropped(MAX_ABANDONED, Box::pin(checkout.run(work))).await
+        self.finish_even_if_dropped(Box::pin(checkout.run(work))).await
     }
 
     async fn find_or_open(self: &Arc<Self>, row: Option<&str>) -> Result<Checkout> {
@@ -133,8 +133,9 @@ impl Connections {
         if let Some(session) = self.take_idle() {
             return Ok(self.check_out(session, busy, true));
         }
+        // If this request leaves, a later one can use the connection. Opening has its own timeouts.
         let opening = Box::pin(Arc::clone(self).open(busy));
-        let opening = self.finish_even_if_dropped(self.config.connect_timeout, opening);
+        let opening = lasting(opening, |rest| async { drop(rest.await) });
         tokio::select! {
             biased;
             opened = self.silence.open_patiently(opening) => opened,
@@ -176,14 +177,13 @@ impl Connections {
 
     async fn finish_even_if_dropped<T: Send + 'static>(
         self: &Arc<Self>,
-        max_duration: Duration,
         future: BoxFuture<'static, T>,
     ) -> T {
         let started = Instant::now();
         let finish = |rest| {
             let connections = Arc::clone(self);
             async move {
-                if timeout(max_duration.saturating_sub(started.elapsed()), rest).await.is_err() {
+                if timeout(MAX_ABANDONED.saturating_sub(started.elapsed()), rest).await.is_err() {
                     connections.distrust_idle();
                 }
             }
@@ -223,27 +223,29 @@ impl Connections {
     async fn borrow_or_connect(&self) -> Result<Session> {
         let pool = self.usable_pool();
         let (dialer, borrowed) = match (self.dialer.get(), pool) {
-            (Some(dialer), Some(pool)) => {
-                (dialer, timeout(POOL_TIMEOUT, Session::borrow(pool)).await.ok())
-            }
+            (Some(dialer), Some(pool)) => tokio::select! {
+                biased;
+                borrowed = Session::borrow(pool) => (dialer, borrowed),
+                dedicated = Box::pin(self.overtake_pool(dialer)) => return dedicated,
+            },
             (Some(dialer), None) => return self.dial(dialer).await,
             (None, Some(pool)) => {
                 let first = timeout(self.config.connect_timeout, Session::borrow(pool)).await;
                 let first = first.map_err(|_| pool_timed_out())??;
-                (self.adopt(first.options())?, Some(Ok(first)))
+                (self.adopt(first.options())?, Ok(first))
             }
             (None, None) => unreachable!("a pool is never bypassed before it has a dialer"),
         };
         match borrowed {
             // A different socket means that the driver has switched to one by itself.
-            Some(Ok(session))
+            Ok(session)
                 if session.autocommits() == Some(true)
                     && session.options().socket() == dialer.server().socket() =>
             {
                 self.state().close_idle();
                 Ok(session)
             }
-            Some(Err(error)) if !is_rejected_login(&error) => Err(error),
+            Err(error) if !is_rejected_login(&error) => Err(error),
             // Held locks must not depend on what the application does with its pool, or on the
             // password that the pool was created with.
             unusable => {
@@ -252,6 +254,17 @@ impl Connections {
                 self.dial(dialer).await
             }
         }
+    }
+
+    /// Opens a dedicated connection for a request that the pool keeps waiting.
+    ///
+    /// The pool is bypassed only if that succeeds. If the link is slow or the server is full, its
+    /// connections may be the only ones that are available.
+    async fn overtake_pool(&self, dialer: &Dialer) -> Result<Session> {
+        sleep(POOL_TIMEOUT).await;
+        let session = self.silence.open_patiently(self.dial(dialer)).await?;
+        self.state().bypass_pool_until = Some(Instant::now() + POOL_BYPASS);
+        Ok(session)
     }
 
     async fn dial(&self, dialer: &Dialer) -> Result<Session> {
@@ -385,8 +398,6 @@ impl Drop for Checkout {
     fn drop(&mut self) {
         match (self.session.take(), Handle::try_current()) {
             (None, _) => {}
-            // The pool resets it as usual.
-            (Some(session), _) if session.is_clean() && session.is_borrowed() => drop(session),
             (Some(session), Ok(runtime)) if session.is_clean() => {
                 if !self.is_renewing
                     && let Some((renewal, busy)) =
@@ -394,6 +405,9 @@ impl Drop for Checkout {
                 {
                     // If the renewal has just left, dropping the checkout passes it on again.
                     return drop(renewal.send(self.connections.check_out(session, busy, true)));
+                }
+                if session.is_borrowed() {
+                    return; // the pool resets it as usual
                 }
                 let mut state = self.connections.state();
                 state.idle.push((runtime.id(), session));

@@ -9,3 +9,7 @@ conformance!(mariadb, || async {
 client_conformance!(mariadb_clients, crate::subjects::client_subject(false));
 
 slow_link_conformance!(mariadb_links, crate::subjects::client_subject(false));
+
+slow_link_conformance!(mariadb_pool_links, crate::subjects::pool_subject(10));
+
+slow_link_conformance!(mariadb_small_pool_links, crate::subjects::pool_subject(1));

@@ -71,6 +71,20 @@ async fn connection_that_starts_inside_a_transaction_is_rejected() {
     assert!(error.is_misconfigured() && error.to_string().contains("committed"), "{error}");
 }
 
+/// Covers G3.
+#[tokio::test]
+async fn pool_stays_in_use_if_no_dedicated_connection_can_be_opened() {
+    let server = Server::start();
+    let pool = pool_without_reset(&server);
+    server.run("ALTER USER app WITH MAX_USER_CONNECTIONS 1");
+    let store = provider(MysqlConfig::pool(pool.clone())).await;
+    let in_use = pool.get_conn().await.unwrap();
+    let error = store.lock(claim("k")).try_acquire().await.unwrap_err();
+    assert!(error.is_unavailable(), "{error}");
+    drop(in_use);
+    grant(&store, "k").await;
+}
+
 #[tokio::test]
 async fn borrowed_connection_is_returned_with_its_settings() {
     let server = Server::common();

@@ -7,7 +7,7 @@ use lock_core::{Capability, LockKey};
 use lock_harness::Proxy;
 use lock_harness::mysql::Server;
 use lock_mysql::mysql_async::prelude::Queryable as _;
-use lock_mysql::mysql_async::{Conn, OptsBuilder, Params};
+use lock_mysql::mysql_async::{Conn, OptsBuilder, Params, Pool, PoolConstraints, PoolOpts};
 use lock_mysql::{MysqlConfig, MysqlProvider};
 use lock_testkit::internals::record_name;
 use lock_testkit::{ClientSubject, Foreign, Subject};
@@ -41,10 +41,14 @@ impl Database {
         format!("{command} SELECT, INSERT, UPDATE, DELETE ON {name}.* {to} {name}")
     }
 
-    async fn connect(&self, port: u16) -> lock_core::Result<MysqlProvider> {
+    fn options(&self, port: u16) -> OptsBuilder {
         let server = OptsBuilder::from_opts(self.server.opts()).tcp_port(port);
-        let server = server.user(Some(&self.name)).db_name(Some(&self.name));
-        MysqlProvider::connect(MysqlConfig::new(server).migrate(true).queue(self.queue)).await
+        server.user(Some(&self.name)).db_name(Some(&self.name))
+    }
+
+    async fn connect(&self, port: u16) -> lock_core::Result<MysqlProvider> {
+        let config = MysqlConfig::new(self.options(port));
+        MysqlProvider::connect(config.migrate(true).queue(self.queue)).await
     }
 
     async fn provider(&self) -> MysqlProvider {
@@ -214,4 +218,18 @@ pub(crate) fn client_subject(queue: bool) -> ClientSubject<Proxied> {
         format!("mysql://{0}:s3cret@127.0.0.1:{1}/{0}{options}", it.db.name, it.db.server.port)
     })
     .pin_skips("")
+}
+
+/// The client behind the relay borrows from an application's pool of at most `size` connections.
+#[allow(dead_code, reason = "the queue's suites have no slow link")]
+pub(crate) fn pool_subject(size: usize) -> ClientSubject<Proxied> {
+    client_subject(false).relayed_with(
+        |it| vec![lock_harness::loopback(it.db.server.port)],
+        async move |it, relays| {
+            let size = PoolConstraints::new(size, size).unwrap();
+            let options = it.db.options(relays[0].port());
+            let pool = Pool::new(options.pool_opts(PoolOpts::default().with_constraints(size)));
+            MysqlProvider::connect(MysqlConfig::pool(pool).migrate(true)).await
+        },
+    )
 }
