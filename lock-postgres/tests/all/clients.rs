@@ -14,6 +14,12 @@ async fn with_own_pool(server: Config) -> Result<PostgresProvider> {
     PostgresProvider::connect(PostgresConfig::new(server).migrate(true)).await
 }
 
+async fn with_shared_pool(server: Config, recycling: RecyclingMethod) -> Result<PostgresProvider> {
+    let config = ManagerConfig { recycling_method: recycling };
+    let pool = Pool::builder(Manager::from_config(server, NO_TLS, config)).max_size(10);
+    PostgresProvider::connect(PostgresConfig::pool(pool.build().unwrap()).migrate(true)).await
+}
+
 client_conformance!(
     postgres,
     subject(with_own_pool)
@@ -27,14 +33,17 @@ slow_link_conformance!(postgres_links, subject(with_own_pool).renewal_round_trip
 
 slow_link_conformance!(pooler_links, pooled_subject(with_own_pool).pin_skips(""));
 
+slow_link_conformance!(
+    shared_pool_links,
+    subject(async |server| with_shared_pool(server, RecyclingMethod::Fast).await)
+        .renewal_round_trips(2)
+        .pin_skips("")
+);
+
 /// Runs one case on an application's pool, whose sessions lack the provider's own settings.
 #[allow(clippy::print_stderr, reason = "a skip must not be silent")]
 fn check_with_a_shared_pool(case: &'static str, recycling: fn() -> RecyclingMethod) {
-    let connect = async move |server| {
-        let config = ManagerConfig { recycling_method: recycling() };
-        let pool = Pool::builder(Manager::from_config(server, NO_TLS, config)).max_size(10);
-        PostgresProvider::connect(PostgresConfig::pool(pool.build().unwrap()).migrate(true)).await
-    };
+    let connect = async move |server| with_shared_pool(server, recycling()).await;
     if let Outcome::NotShown(why) = check("", Pace::Real, case, subject(connect)).unwrap() {
         assert!(why.contains("stalled"), "{why}");
         eprintln!("`{case}` was skipped because {why}");
