@@ -5,7 +5,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use deadpool::managed::{Manager, Metrics, Object, Pool, PoolError, RecycleError, RecycleResult};
+use deadpool::managed::{
+    Manager, Metrics, Object, Pool, PoolError, QueueMode, RecycleError, RecycleResult,
+};
 use deadpool_postgres::ClientWrapper;
 use lock_core::backend::Effect;
 use lock_core::connection::{Credentials, Login, Secrets};
@@ -110,7 +112,9 @@ struct Inner<M: Manager> {
 impl NativePool<OwnManager> {
     pub(crate) fn own(dialer: Dialer, size: usize) -> Result<Self> {
         let manager = OwnManager { dialer, retirements: AtomicU64::new(0) };
-        let pool = Pool::builder(manager).max_size(size).build().map_err(|error| {
+        // A few busy sessions are measurably faster than many that take turns.
+        let pool = Pool::builder(manager).max_size(size).queue_mode(QueueMode::Lifo);
+        let pool = pool.build().map_err(|error| {
             Error::misconfigured("failed to create the connection pool").with_source(error)
         })?;
         Ok(Self(Arc::new(Inner { pool, login: None })))
