@@ -3,6 +3,10 @@
 //! An operation is sent individually unless two others on its route are outstanding. Otherwise it
 //! joins a *gathering*, which a task sends when it is full, or as soon as the route has fewer than
 //! two recent requests in flight and a request slot is free.
+//!
+//! A gathering also waits while the members of a finished batch resume, because their next
+//! operations often follow at once. Otherwise the first few would leave without the rest, and each
+//! batch would break up into several small ones.
 
 use std::collections::HashMap;
 use std::future::poll_fn;
@@ -27,7 +31,8 @@ use crate::value::LockKey;
 /// gathering back. Two keep the store busy while the client handles a response.
 const OVERLAP: usize = 2;
 
-/// How long a request counts as recent, which bounds the delay that a slow or hung one can cause.
+/// How long a request or a response counts as recent. This bounds the delay that a hung request or
+/// a paused member can cause.
 const RECENT: Duration = Duration::from_millis(1);
 
 /// Each runtime gathers separately, so that one that stalls or shuts down strands no other.
@@ -66,6 +71,8 @@ pub(super) struct Traffic {
     pub(super) operations: usize,
     /// When the latest requests in flight stop being recent. Unused places are in the past.
     recent_until: [Moment; OVERLAP],
+    /// When to stop waiting for the members of the latest finished batch.
+    resuming_until: Moment,
     /// Indexed by [`Kind`].
     gatherings: [Gathering; 2],
 }
@@ -108,7 +115,7 @@ impl Traffic {
 
     /// Returns when a gathering may be sent, unless a request finishes earlier.
     pub(super) fn held_back_until(&self) -> Moment {
-        self.recent_until.into_iter().min().unwrap_or_default()
+        self.recent_until.into_iter().min().unwrap_or_default().max(self.resuming_until)
     }
 
     /// Returns any key in a gathering. If there is none, its task is no longer needed.
@@ -165,7 +172,7 @@ impl Coalescer {
                 *oldest = until;
             }
         });
-        InFlight { coalescer: self, id, operations, until }
+        InFlight { coalescer: self, id, operations, until, resuming_until: None }
     }
 }
 
@@ -175,6 +182,16 @@ pub(super) struct InFlight<'a> {
     id: TrafficId,
     operations: usize,
     until: Moment,
+    resuming_until: Option<Moment>,
+}
+
+impl InFlight<'_> {
+    /// Holds new gatherings back until this is dropped, but at most until the returned time.
+    pub(super) fn hold_back(&mut self, now: Moment) -> Moment {
+        let until = *self.resuming_until.insert(now.after(RECENT));
+        self.coalescer.with(self.id, |traffic| traffic.resuming_until = until);
+        until
+    }
 }
 
 impl Drop for InFlight<'_> {
@@ -184,6 +201,9 @@ impl Drop for InFlight<'_> {
             let mut recent = traffic.recent_until.iter_mut();
             if let Some(until) = recent.find(|until| **until == self.until) {
                 *until = Moment::default();
+            }
+            if self.resuming_until == Some(traffic.resuming_until) {
+                traffic.resuming_until = Moment::default();
             }
             traffic.senders().cloned().collect()
         });

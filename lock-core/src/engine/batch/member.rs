@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tracing::Span;
 
 use super::coalescer::{Kind, TrafficId};
@@ -37,6 +37,8 @@ pub(super) struct Report {
     pub(super) event: RequestOutcome,
     /// The operation may have taken effect, or may yet, beyond what `outcome` says.
     pub(super) stray: bool,
+    /// Dropping this tells the batch that the member has resumed or left.
+    pub(super) _unread: watch::Receiver<()>,
 }
 
 /// The batch's side of a [`Member`]. Dropping it makes the member proceed individually.
@@ -193,7 +195,7 @@ impl Member<'_> {
         };
         let (sent, now) = (self.leave(), engine.clock.now());
         let (outcome, event, stray) = match received {
-            Some(Some(Report { outcome, event, stray })) => (outcome, event, stray),
+            Some(Some(Report { outcome, event, stray, .. })) => (outcome, event, stray),
             Some(None) => (Outcome::Unconfirmed, RequestOutcome::Dropped, true),
             None => {
                 let error = match sent {

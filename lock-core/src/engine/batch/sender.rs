@@ -6,7 +6,7 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
 
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 use super::coalescer::{Added, Kind, TrafficId};
 use super::member::{Entry, Presence, Report};
@@ -105,8 +105,8 @@ impl Drop for Sender {
     }
 }
 
-/// Moves this task behind those that are ready, so that the members of a finished batch can join
-/// the next one. `tokio::task::yield_now` would tie it to a worker that may be about to block.
+/// Moves this task behind those that are ready, so that their operations can join its batch.
+/// `tokio::task::yield_now` would tie it to a worker that may be about to block.
 async fn let_ready_tasks_run() {
     let mut has_yielded = false;
     poll_fn(|context| {
@@ -128,7 +128,7 @@ async fn send(engine: &Engine, id: TrafficId, mut slot: Slot<'_>, entries: Vec<E
     if operations.is_empty() {
         return;
     }
-    let _in_flight = engine.coalescer.begin(id, 0, now);
+    let mut in_flight = engine.coalescer.begin(id, 0, now);
     slot.carry(operations.len());
     let (mut is_repeated, mut is_first, operations) = (false, true, &*operations);
     let request = |stray| {
@@ -156,7 +156,8 @@ async fn send(engine: &Engine, id: TrafficId, mut slot: Slot<'_>, entries: Vec<E
         () = all_left => return,
     };
     slot.record(&responses);
-    drop(slot);
+    drop((slot, presences));
+    let (until, unread) = (in_flight.hold_back(engine.clock.now()), watch::Sender::new(()));
     let may_resend = engine.provider.info().may_resend();
     for (index, member) in members.into_iter().enumerate() {
         let stray = match &responses {
@@ -166,7 +167,13 @@ async fn send(engine: &Engine, id: TrafficId, mut slot: Slot<'_>, entries: Vec<E
             Err(error) => error.effect() != Effect::NotApplied,
         };
         let event = request_outcome(&responses, index, Response::outcome);
-        let _ = member.send(Report { outcome: Outcome::of(&responses, index), event, stray });
+        let outcome = Outcome::of(&responses, index);
+        let _ = member.send(Report { outcome, event, stray, _unread: unread.subscribe() });
+    }
+    tokio::select! {
+        biased;
+        () = unread.closed() => {}
+        () = engine.clock.sleep_until(until) => {}
     }
 }
 

@@ -1,8 +1,5 @@
 //! What happens to one member of a batch does not affect the others.
 
-use std::future::poll_fn;
-use std::pin::Pin;
-use std::task::Poll;
 use std::time::Duration;
 
 use lock_core::{ErrorKind, LockClient};
@@ -10,14 +7,7 @@ use tokio::runtime::Builder;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::store::Trouble;
-use super::{HELD_BACK, ROUND_TRIP, SECOND, acquire, client, failed, finish, start};
-
-/// Polls a future once, and leaves it paused.
-async fn begin<F: Future>(future: F) -> Pin<Box<F>> {
-    let mut future = Box::pin(future);
-    assert!(poll_fn(|context| Poll::Ready(future.as_mut().poll(context).is_pending())).await);
-    future
-}
+use super::{HELD_BACK, ROUND_TRIP, SECOND, acquire, begin, client, failed, finish, start};
 
 async fn time_to_acquire(locks: &LockClient) -> Duration {
     let began = Instant::now();
@@ -76,6 +66,20 @@ async fn paused_callers_strand_no_other() {
         paused.push(begin(locks.lock(format!("paused{n}")).try_acquire()).await);
     }
     assert_eq!(time_to_acquire(&locks).await, ROUND_TRIP + HELD_BACK);
+}
+
+/// Covers T4.
+#[tokio::test(start_paused = true)]
+async fn member_that_never_resumes_delays_only_the_next_batch() {
+    let (_, locks) = client(10);
+    let mut paused = Vec::new();
+    for n in 0..5 {
+        paused.push(begin(locks.lock(format!("paused{n}")).try_acquire()).await);
+    }
+    paused.pop().unwrap().await.unwrap().forget();
+    assert_eq!(time_to_acquire(&locks).await, ROUND_TRIP + HELD_BACK);
+    sleep(SECOND).await;
+    assert_eq!(time_to_acquire(&locks).await, ROUND_TRIP);
 }
 
 /// Covers T4, W1, U1.

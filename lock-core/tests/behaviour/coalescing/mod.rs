@@ -4,8 +4,11 @@ mod isolation;
 mod store;
 
 use std::collections::HashSet;
+use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
+use std::task::Poll;
 use std::time::Duration;
 
 use lock_core::backend::{BatchOperation, Prefixed, Ttl, Verb};
@@ -29,6 +32,13 @@ fn client(max_requests: usize) -> (Store, LockClient) {
 /// Starts one attempt for each of `count` keys. The first two are sent individually.
 fn start(locks: &LockClient, prefix: &str, count: usize) -> Vec<JoinHandle<Result<LockGuard>>> {
     (0..count).map(|n| tokio::spawn(locks.lock(format!("{prefix}{n}")).try_acquire())).collect()
+}
+
+/// Polls a future once, and leaves it paused.
+async fn begin<F: Future>(future: F) -> Pin<Box<F>> {
+    let mut future = Box::pin(future);
+    assert!(poll_fn(|context| Poll::Ready(future.as_mut().poll(context).is_pending())).await);
+    future
 }
 
 async fn finish<T>(tasks: Vec<JoinHandle<T>>) -> Vec<T> {
@@ -91,6 +101,27 @@ async fn acquisitions_and_releases_share_a_request() {
     assert_eq!(failed(&release(guards).await), []);
     assert_eq!(failed(&finish(acquiring).await), []);
     assert_eq!(store.state().batches.iter().map(Vec::len).collect::<Vec<_>>(), [8, 18]);
+}
+
+/// On a busy runtime, the members of a batch resume one by one.
+///
+/// Covers T4.
+#[tokio::test(start_paused = true)]
+async fn members_of_a_batch_share_their_next_request() {
+    let (store, locks) = client(10);
+    let (_unbatched, mut attempts) = (start(&locks, "stuck", 2), Vec::new());
+    sleep(HELD_BACK).await;
+    for n in 0..8 {
+        attempts.push(begin(locks.lock(format!("k{n}")).try_acquire()).await);
+    }
+    let (began, mut releases) = (Instant::now(), Vec::new());
+    for attempt in attempts {
+        releases.push(tokio::spawn(attempt.await.unwrap().release()));
+        tokio::task::yield_now().await;
+    }
+    assert_eq!(failed(&finish(releases).await), []);
+    assert_eq!(store.state().batches.iter().map(Vec::len).collect::<Vec<_>>(), [8, 8]);
+    assert_eq!(began.elapsed(), 2 * ROUND_TRIP);
 }
 
 /// Covers T4, E1, F1.
