@@ -34,7 +34,7 @@
 //! * If the newest version lands in free space ahead of older ones, requests read those too.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
-// `xtask/src/check/order.rs` lists the order in which these modules may import each other.
+// `dev/xtask/src/check/order.rs` lists the order in which these modules may import each other.
 mod checks;
 mod config;
 mod driver;

@@ -1,6 +1,6 @@
 //! Token files that released versions wrote, with the SQLite database that holds their locks.
 //!
-//! `compat/README.md` explains how they were recorded.
+//! `dev/compat/README.md` explains how they were recorded.
 
 // The URL in the fixture goes through `/proc`.
 #![cfg(all(feature = "sqlite", target_os = "linux"))]

@@ -1,0 +1,74 @@
+//! Compiles against the ends of the version ranges that the manifests declare.
+
+use std::{fs, io, path};
+
+use super::copy;
+use crate::{
+    manifest, package,
+    run::{Result, cargo, run, try_all},
+    tools,
+};
+
+/// Checks every published crate, with all features, against the lowest version that each direct
+/// dependency allows. Indirect dependencies get the newest versions that fit.
+pub(crate) fn minimal_versions() -> Result<String> {
+    let manifest = copy::published_crates("minimal-versions")?;
+    let mut resolve = cargo("generate-lockfile -Z direct-minimal-versions --manifest-path");
+    // This unlocks the unstable flag on stable Cargo. Nothing is compiled with it.
+    resolve.arg(&manifest).env("RUSTC_BOOTSTRAP", "1");
+    let advice = |error| format!("{error}; raise the bound in `[workspace.dependencies]`");
+    run(resolve).map_err(advice)?;
+    let mut check = cargo("check --locked --workspace --all-features --keep-going");
+    check.arg("--manifest-path").arg(&manifest).arg("--target-dir").arg(package::target());
+    run(check).map(|()| String::new()).map_err(advice)
+}
+
+/// Checks `lock-sqlite` with the oldest and the newest `rusqlite` that it accepts.
+///
+/// The program that selects the version is a variant of `compat/peer`. `cargo xtask check` has
+/// compiled that one's dependencies with the same features, so only a few crates are left.
+pub(crate) fn rusqlite_range() -> Result<String> {
+    let range = manifest::value_of("rusqlite")?;
+    let ends = ends(&range)
+        .ok_or_else(|| format!("expected a range like `>=0.32, <0.45`, but found `{range}`"))?;
+    let root = tools::directory("rusqlite-range")?;
+    let failed = |error: io::Error| format!("failed to prepare {}: {error}", root.display());
+    fs::create_dir_all(root.join("src")).map_err(failed)?;
+    fs::write(root.join("src/lib.rs"), "").map_err(failed)?;
+    let peer = fs::read_to_string("dev/compat/peer/Cargo.toml").map_err(failed)?;
+    let peer = peer
+        // Without `bundled`, which would compile the C library for each version.
+        .replace("lock-sqlite\"", "lock-sqlite\", default-features = false")
+        .replace(", optional = true", "")
+        .replace("../../..", &path::absolute(".").map_err(failed)?.to_string_lossy());
+
+    try_all(&ends, |version| {
+        // Only one package may link SQLite, so `lock-sqlite` has to use this version too.
+        let text = format!("{peer}\n[dependencies.rusqlite]\nversion = \"{version}\"\n");
+        fs::write(root.join("Cargo.toml"), text).map_err(failed)?;
+        fs::copy("Cargo.lock", root.join("Cargo.lock")).map_err(failed)?;
+        let mut check = cargo("check --package lock-sqlite --manifest-path");
+        check.arg(root.join("Cargo.toml")).arg("--target-dir").arg(package::target());
+        run(check).map_err(|error| format!("with rusqlite {version}: {error}"))
+    })?;
+    Ok(format!("rusqlite {}", ends.join(" and ")))
+}
+
+/// Returns requirements for the first and the last release in a range like `>=0.32, <0.45`.
+fn ends(range: &str) -> Option<[String; 2]> {
+    let (first, end) = range.strip_prefix(">=")?.split_once(", <0.")?;
+    let patch = if first.matches('.').count() == 1 { ".0" } else { "" };
+    Some([format!("={first}{patch}"), format!("0.{}", end.parse::<u32>().ok()?.checked_sub(1)?)])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::ends;
+
+    #[test]
+    fn finds_the_ends_of_a_range() {
+        assert_eq!(ends(">=0.32, <0.45").unwrap(), ["=0.32.0", "0.44"]);
+        assert_eq!(ends(">=0.32.1, <0.45").unwrap(), ["=0.32.1", "0.44"]);
+        assert_eq!(ends("0.39"), None);
+    }
+}
