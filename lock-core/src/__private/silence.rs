@@ -262,6 +262,28 @@ mod tests {
         assert_eq!(silence.health(), Health::Silent);
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn request_waits_for_a_probe_only_during_its_head_start() {
+        for (opening, waits, health) in [(55, 70, Health::Responsive), (500, 110, Health::Suspect)]
+        {
+            let silence = Arc::new(Silence::default());
+            let _unanswered = silence.begin();
+            sleep(SUSPECT_AFTER).await;
+            let replaced = Arc::clone(&silence);
+            let probe = async move || {
+                sleep(ms(opening)).await;
+                replaced.reset();
+                true
+            };
+            let began = Instant::now();
+            Probes::default().run(|| silence.health(), probe).await;
+            assert_eq!((began.elapsed(), silence.health()), (ms(waits), health));
+            // A late probe still replaces the connection, for the next request.
+            sleep(ms(opening)).await;
+            assert_eq!(silence.health(), Health::Responsive);
+        }
+    }
+
     /// A statement that is blocked on one connection says nothing about the rest of its pool.
     #[tokio::test(start_paused = true)]
     async fn request_that_has_been_overtaken_no_longer_counts() {

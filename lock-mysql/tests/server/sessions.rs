@@ -179,7 +179,10 @@ async fn request_after_a_timeout_uses_a_new_connection() {
         let silent = store.lock(claim(&keys[0]));
         // Any sooner, and the request counts as cancelled rather than as timed out.
         timeout(Duration::from_millis(300), silent.try_acquire()).await.unwrap_err();
-        timeout(Duration::from_secs(60), cycle(&store, &keys[1])).await.unwrap();
+        // If the new connection is late, one more request is sent on a dead one, and the client
+        // times it out. The client would give up before it had tried all of them.
+        let locks = LockClient::new(store);
+        locks.lock(keys[1].as_str()).acquire().await.unwrap().release().await.unwrap();
     }
 }
 
