@@ -1,6 +1,6 @@
 //! Runs many seeds, adds up what they exercised, and explains a failure.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
 use std::sync::Mutex;
 use std::time::Duration;
@@ -55,8 +55,6 @@ pub struct Campaign {
     pub failures: BTreeMap<u64, Violation>,
     /// How often each kind of fault and each rare path occurred.
     tally: BTreeMap<&'static str, u64>,
-    /// The seeds that met each known failure.
-    known: BTreeMap<&'static str, BTreeSet<u64>>,
     seeds: u64,
     simulated: Duration,
 }
@@ -93,11 +91,8 @@ impl Campaign {
         for (what, count) in outcome.tally {
             *self.tally.entry(what).or_default() += count;
         }
-        for violation in outcome.violations {
-            match violation.known {
-                Some(fault) => drop(self.known.entry(fault).or_default().insert(seed)),
-                None => drop(self.failures.entry(seed).or_insert(violation)),
-            }
+        if let Some(violation) = outcome.violations.into_iter().next() {
+            self.failures.insert(seed, violation);
         }
     }
 }
@@ -112,10 +107,6 @@ impl fmt::Display for Campaign {
         for what in self.missing() {
             writeln!(f, "{:>12}  {what}", 0)?;
         }
-        for (fault, seeds) in &self.known {
-            let (count, first) = (seeds.len(), seeds.first().unwrap());
-            writeln!(f, "KNOWN   {count} seeds, such as {first}: {fault}")?;
-        }
         for (seed, violation) in &self.failures {
             writeln!(f, "FAILED  seed {seed}: {violation}")?;
             writeln!(f, "        replay it with `cargo xtask simulate --seed {seed}`")?;
@@ -128,8 +119,7 @@ impl fmt::Display for Campaign {
 pub fn explain(scenario: Scenario, violation: &Violation) -> String {
     let scenario = shrink(scenario, violation);
     let Outcome { violations, timeline, .. } = trace(&scenario);
-    let shrunk =
-        violations.iter().find(|one| (one.rule, one.known) == (violation.rule, violation.known));
+    let shrunk = violations.iter().find(|one| one.rule == violation.rule);
     let violation = shrunk.unwrap_or(violation);
     let end = timeline.partition_point(|(at, _)| *at <= violation.at);
     let mut text = format!("The smallest scenario that still fails:\n\n{scenario}\n");

@@ -27,7 +27,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Returns whether the simulation found nothing but known failures.
+/// Returns whether the simulation found no violation.
 fn simulate(mut args: impl Iterator<Item = String>) -> Result<bool, String> {
     let (mut time, mut first, mut failures) =
         (Duration::from_secs(60), fastrand::u64(..1 << 40), 1);
@@ -92,16 +92,9 @@ fn replay(scenario: Scenario, is_traced: bool) -> bool {
         }
         _ => {}
     }
-    let known = outcome.violations.iter().filter(|one| one.known.is_some()).count();
-    println!(
-        "the whole run has {} violations, of which {known} are known",
-        outcome.violations.len()
-    );
+    println!("the whole run has {} violations", outcome.violations.len());
     for violation in outcome.violations.iter().take(5) {
-        println!(
-            "{violation}{}",
-            violation.known.map_or(String::new(), |why| format!(" (known: {why})"))
-        );
+        println!("{violation}");
     }
-    known == outcome.violations.len()
+    outcome.violations.is_empty()
 }

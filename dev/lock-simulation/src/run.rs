@@ -31,7 +31,7 @@ pub(crate) const AUDIT_INTERVAL: Duration = Duration::from_secs(1);
 /// The result of a run.
 #[derive(Debug)]
 pub struct Outcome {
-    /// The violations of the guarantees, including the known ones.
+    /// The violations of the guarantees.
     pub violations: Vec<Violation>,
     /// What happened, if the run was traced.
     pub timeline: Vec<(Duration, String)>,

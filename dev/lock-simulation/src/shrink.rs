@@ -8,8 +8,7 @@ use crate::scenario::{Action, Ending, Extra, LockUse, Order, Scenario};
 const MAX_RUNS: usize = 2_000;
 
 pub(crate) fn shrink(mut scenario: Scenario, violation: &Violation) -> Scenario {
-    let is_same =
-        |other: &Violation| (other.rule, other.known) == (violation.rule, violation.known);
+    let is_same = |other: &Violation| other.rule == violation.rule;
     let (mut runs, mut next, mut since_success) = (0, 0, 0);
     loop {
         let mut candidates = simpler(&scenario);

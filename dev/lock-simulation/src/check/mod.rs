@@ -1,6 +1,5 @@
 //! Judges a history by `docs/guarantees.md`. Nothing here calls the client's code.
 
-mod known;
 mod progress;
 mod recipes;
 mod safety;
@@ -62,8 +61,6 @@ pub enum Rule {
 pub struct Violation {
     /// The rule.
     pub rule: Rule,
-    /// The product's fault that explains it, if that is known and has no fix yet.
-    pub known: Option<&'static str>,
     pub(crate) at: Time,
     process: usize,
     text: String,
@@ -71,13 +68,13 @@ pub struct Violation {
 
 impl Violation {
     fn new(rule: Rule, at: Time, process: usize, text: String) -> Self {
-        Self { rule, known: None, at, process, text }
+        Self { rule, at, process, text }
     }
 }
 
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { rule, at, process, text, .. } = self;
+        let Self { rule, at, process, text } = self;
         write!(f, "{rule:?} is violated at {at:.3?}: p{process} {text}")
     }
 }
@@ -97,10 +94,7 @@ pub(crate) fn check(scenario: &Scenario, history: &History) -> Vec<Violation> {
     recipes::check(facts, &mut found);
     served::check(facts, &mut found);
     progress::check(facts, &mut found);
-    for violation in &mut found {
-        violation.known = known::explain(facts, violation);
-    }
-    found.sort_by_key(|violation| (violation.known.is_some(), violation.rule, violation.at));
+    found.sort_by_key(|violation| (violation.rule, violation.at));
     found
 }
 
