@@ -9,6 +9,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use crate::process::run;
+use crate::program::locate;
 use crate::proxy::{Action, Direction};
 use crate::{Port, Process, Proxy, Shared, Signal, Tls, ca, directory, wait_until};
 
@@ -316,8 +317,8 @@ fn etcdctl(port: u16) -> Command {
 }
 
 pub(crate) fn program(name: &str) -> Command {
-    let directory = PathBuf::from(std::env::var_os("LOCK_TEST_ETCD").unwrap_or_default());
-    let mut command = Command::new(directory.join(name));
+    let directory = std::env::var_os("LOCK_TEST_ETCD").map(PathBuf::from);
+    let mut command = Command::new(locate(directory, name));
     // Both programs take settings from the environment, which could point at another cluster.
     let settings = std::env::vars_os().map(|(variable, _)| variable);
     for variable in settings.filter(|variable| variable.as_encoded_bytes().starts_with(b"ETCD")) {

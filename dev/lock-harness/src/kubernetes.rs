@@ -12,6 +12,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use crate::process::run;
+use crate::program::locate;
 use crate::{Port, Process, Signal, ca, certificate};
 
 /// The namespace in the manual's manifests.
@@ -194,7 +195,7 @@ fn launch(flags: &[String], directory: &Path) -> Process {
 
 fn program(name: &str) -> Command {
     let directory = std::env::var_os("LOCK_TEST_KUBERNETES").map(PathBuf::from);
-    let mut command = Command::new(directory.unwrap_or_default().join(name));
+    let mut command = Command::new(locate(directory, name));
     // In a pod, these would make the program ask the surrounding cluster.
     command.env_remove("KUBERNETES_SERVICE_HOST").env_remove("KUBECONFIG");
     command

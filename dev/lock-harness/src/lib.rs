@@ -28,6 +28,7 @@ pub mod mysql;
 mod port;
 pub mod postgres;
 mod process;
+mod program;
 pub mod proxy;
 pub mod redis;
 mod shared;

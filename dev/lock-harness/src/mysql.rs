@@ -9,6 +9,7 @@ use tempfile::TempDir;
 
 use crate::directory::{copy, server_directory, unprivileged};
 use crate::process::run;
+use crate::program::locate;
 use crate::{Port, Process, Shared, Signal, Tls, ca, wait_until};
 
 /// A running server with an empty database `app`. The user `app` has the password `s3cret`, and
@@ -170,7 +171,7 @@ fn is_oracle() -> bool {
 
 fn program(mariadb: &str, mysql: &str) -> Command {
     let name = if is_oracle() { mysql } else { mariadb };
-    let mut command = unprivileged(programs().unwrap_or_default().join(name));
+    let mut command = unprivileged(locate(programs(), name));
     command.arg("--no-defaults");
     command
 }

@@ -11,7 +11,7 @@ use rustix::process::{Pid, kill_process};
 
 use crate::wait_until;
 
-const HINT: &str = "`cargo xtask test` installs the programs that the tests need";
+const HINT: &str = "`cargo xtask test <store>` installs it, or explains how to";
 
 /// A child process that is killed on drop, or when the test process dies without dropping it.
 #[derive(Debug)]

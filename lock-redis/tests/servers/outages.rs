@@ -204,9 +204,9 @@ async fn client_waits_for_a_busy_server() {
         let socket = server.socket();
         move || {
             // This script runs until it is killed.
-            let _ = std::process::Command::new("redis-cli")
-                .args(["-s", &socket.to_string_lossy(), "EVAL", "while true do end", "0"])
-                .output();
+            let mut stream = std::os::unix::net::UnixStream::connect(socket).unwrap();
+            std::io::Write::write_all(&mut stream, b"EVAL \"while true do end\" 0\r\n").unwrap();
+            std::io::Read::read_exact(&mut stream, &mut [0]).unwrap();
         }
     });
     while !server.command("GET warm").starts_with("-BUSY") {

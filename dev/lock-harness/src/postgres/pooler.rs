@@ -6,6 +6,7 @@ use tempfile::TempDir;
 
 use super::Server;
 use crate::directory::{server_directory, unprivileged};
+use crate::program::locate;
 use crate::{Port, Process, Signal};
 
 /// A running PgBouncer that admits the user `postgres`.
@@ -36,7 +37,7 @@ impl Pooler {
         );
         std::fs::write(file("pgbouncer.ini"), config).unwrap();
         std::fs::write(file("users"), "\"postgres\" \"\"\n").unwrap();
-        let mut command = unprivileged("pgbouncer");
+        let mut command = unprivileged(locate(None, "pgbouncer"));
         command.current_dir(&directory).arg("pgbouncer.ini");
         let mut process = Process::server(&mut command, &file("log"), Signal::KILL);
         process.wait_until_ready(|| TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_ok());

@@ -10,6 +10,7 @@ use tempfile::TempDir;
 
 use crate::directory::{copy, server_directory, unprivileged};
 use crate::process::run;
+use crate::program::locate;
 use crate::{Port, Process, Signal, Tls};
 
 /// A running PostgreSQL server. Only the user `locks`, if a test creates it, needs a password.
@@ -183,5 +184,5 @@ fn program(name: &str) -> Command {
         let number = |path: &PathBuf| path.file_name()?.to_str()?.parse::<u32>().ok();
         Some(versions.map(|entry| entry.path()).max_by_key(number)?.join("bin"))
     });
-    unprivileged(directory.unwrap_or_default().join(name))
+    unprivileged(locate(directory, name))
 }

@@ -1,9 +1,9 @@
 //! One Redis server, controlled over its Unix socket.
 
-use std::ffi::OsString;
 use std::io::{self, BufRead, BufReader, Write as _};
 use std::net::Shutdown;
 use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::LazyLock;
@@ -11,12 +11,13 @@ use std::sync::LazyLock;
 use tempfile::TempDir;
 
 use crate::process::run;
+use crate::program::find;
 use crate::wait::TIMEOUT;
 use crate::{Port, Process, Signal, Tls, ca};
 
 /// The major and minor version of the server program.
 pub static VERSION: LazyLock<(u32, u32)> = LazyLock::new(|| {
-    let output = run(Command::new(program()).arg("--version"));
+    let output = run(program().arg("--version"));
     let (_, version) = output.split_once("v=").expect("a version");
     let mut numbers = version.split('.').map(|number| number.parse().unwrap());
     (numbers.next().unwrap(), numbers.next().unwrap())
@@ -158,13 +159,19 @@ pub(super) fn hosts(servers: &[Server]) -> String {
     hosts.collect::<Vec<_>>().join(",")
 }
 
-fn program() -> OsString {
-    std::env::var_os("LOCK_TEST_REDIS_SERVER").unwrap_or_else(|| "redis-server".into())
+fn program() -> Command {
+    let chosen = std::env::var_os("LOCK_TEST_REDIS_SERVER").map(PathBuf::from);
+    let server = chosen.or_else(|| find("redis-server")).or_else(|| find("valkey-server"));
+    // Debian's `redis-tools` has the server without a service, but under this other name.
+    let server = server.or_else(|| find("redis-check-rdb"));
+    let mut command = Command::new(server.unwrap_or("redis-server".into()));
+    command.arg0("redis-server");
+    command
 }
 
 fn launch(directory: &Path, port: u16, arguments: &[String]) -> Process {
     let socket = directory.join("socket");
-    let mut command = Command::new(program());
+    let mut command = program();
     command.arg(directory.join("redis.conf"));
     command.args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", ""]);
     if *VERSION >= (7, 0) {
