@@ -16,23 +16,15 @@ permissions:
 env:
   CARGO_INCREMENTAL: 0
   CARGO_TERM_COLOR: always
+  LOCK_TEST_SUDO: 1
 
 jobs:
-  check:
-    runs-on: ubuntu-latest
-    timeout-minutes: 60
-    steps:
-      - uses: actions/checkout@v4
-      - run: rustup toolchain install stable --profile minimal --component clippy,rustfmt
-      - run: rustup default stable
-      - run: cargo xtask check
-
   test:
     runs-on: ubuntu-latest
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
-      - run: rustup toolchain install stable --profile minimal
+      - run: rustup toolchain install stable --profile minimal --component clippy,rustfmt
       - run: rustup default stable
       # Kubernetes comes from conda-forge.
       - uses: mamba-org/setup-micromamba@v2
@@ -40,22 +32,20 @@ jobs:
           init-shell: none
           micromamba-binary-path: ${{ runner.temp }}/micromamba/micromamba
       - run: echo "$RUNNER_TEMP/micromamba" >>"$GITHUB_PATH"
-      - run: cargo xtask test
-      - if: ${{ !cancelled() }}
-        run: cargo xtask test lock-redis/distributed lock-kubernetes/cluster lockctl
+      - run: .ci/run
 
   part:
     strategy:
       fail-fast: false
       matrix:
-        part: [builds, licenses, platforms, rusqlite-range, tls]
+        part: [builds, licenses, platforms, tls]
     runs-on: ubuntu-latest
     timeout-minutes: 45
     steps:
       - uses: actions/checkout@v4
       - run: rustup toolchain install stable --profile minimal
       - run: rustup default stable
-      - run: cargo xtask test ${{ matrix.part }}
+      - run: cargo xtask test release ${{ matrix.part }}
 
   # These runners have no database servers, and `lock-harness` and `lockctl` need Unix.
   other-systems:
@@ -78,7 +68,7 @@ jobs:
         if: runner.os != 'Windows'
         run: cargo check --locked -p lockctl
       - name: run the conformance suite in virtual time on in-memory stores
-        run: cargo test --locked -p lock-memory -p lock-register --test conformance -- --skip memory_threads
+        run: cargo test --locked -p lock-tests --test memory --test register -- --skip memory_threads
 
   nightly:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
@@ -96,7 +86,7 @@ jobs:
           init-shell: none
           micromamba-binary-path: ${{ runner.temp }}/micromamba/micromamba
       - run: echo "$RUNNER_TEMP/micromamba" >>"$GITHUB_PATH"
-      - run: cargo xtask test all
+      - run: cargo xtask test release
 
   # A job of its own, because it needs a quiet machine.
   soak:
@@ -120,8 +110,8 @@ jobs:
     timeout-minutes: 30
     steps:
       - uses: actions/checkout@v4
-      - name: compile with the Rust version that Cargo.toml promises
+      - name: compile and test with the Rust version that Cargo.toml promises
         run: |
           version=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)
           rustup toolchain install "$version" --profile minimal
-          cargo "+$version" xtask check "minimum Rust version" # every feature but `sqlx09`, and none
+          cargo "+$version" xtask test release minimum-rust

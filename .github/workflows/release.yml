@@ -14,6 +14,7 @@ env:
   CARGO_INCREMENTAL: 0
   CARGO_PROFILE_RELEASE_STRIP: symbols
   CARGO_TERM_COLOR: always
+  LOCK_TEST_SUDO: 1
 
 jobs:
   lockctl:

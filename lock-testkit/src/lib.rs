@@ -39,6 +39,7 @@ mod slot;
 mod soak;
 mod steps;
 mod subject;
+mod tier;
 
 #[doc(hidden)]
 pub use case::Case;

@@ -69,3 +69,11 @@ macro_rules! __list {
         vec![$($($crate::__case!($family $case),)*)*]
     };
 }
+
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __names {
+    ($($family:ident { $($case:ident,)* })*) => {
+        &[$($((stringify!($family), stringify!($case)),)*)*]
+    };
+}

@@ -1,7 +1,7 @@
-//! The installed binary against every store, with and without TLS.
+//! The binary against every store, with and without TLS.
 //!
-//! A workspace build gives lockctl features that `cargo install` does not, so this tests the binary
-//! that `LOCK_TEST_LOCKCTL` names.
+//! A workspace build gives lockctl features that `cargo install` does not. `cargo xtask check` pins
+//! the difference, and the soak run sets `LOCK_TEST_LOCKCTL` to test an installed binary.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test fails by panicking")]
 
@@ -21,7 +21,7 @@ const PATIENT: &str = "connect_timeout=60s";
 
 fn binary() -> PathBuf {
     let path = std::env::var_os("LOCK_TEST_LOCKCTL");
-    let path = path.expect("LOCK_TEST_LOCKCTL is not set; run `cargo xtask test lockctl`");
+    let path = path.unwrap_or(env!("CARGO_BIN_EXE_lockctl").into());
     std::path::absolute(path).unwrap()
 }
 

@@ -15,7 +15,7 @@ use crate::turn::{Turn, after, longest_wait};
 use crate::worker::Load;
 
 const PACKAGE: &str = env!("CARGO_MANIFEST_DIR");
-/// Where `cargo xtask interop` installs the libraries.
+/// Where `cargo xtask bench interop` installs the libraries.
 const INSTALLED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/interop");
 
 /// Starts a worker of another library, given this program and a URL.
@@ -37,7 +37,10 @@ const LAYOUTS: [(&str, Library, u32, u32); 4] = [
 
 pub(crate) fn run(options: &Options) -> Result<()> {
     ensure!(options.builds.len() == 1, "`interop` does not support `--baseline`");
-    ensure!(Path::new(INSTALLED).exists(), "run `cargo xtask interop` to install the libraries");
+    ensure!(
+        Path::new(INSTALLED).exists(),
+        "run `cargo xtask bench interop` to install the libraries"
+    );
     let program = &options.builds[0].program;
     let window = Duration::from_secs(if options.is_quick { 3 } else { 20 });
     println!(

@@ -37,7 +37,7 @@ commands:
   burst            the time for 5,000 simultaneous jobs on Redis and PostgreSQL
   lockctl          the time, memory and size of `lockctl run`, next to `flock`
   clean-build      the build time and size of the README's program, next to rslock
-  interop          shares a key with other libraries; run it as `cargo xtask interop`
+  interop          shares a key with other libraries; run it as `cargo xtask bench interop`
 
 options:
   --quick          runs a single round, or a shorter one for `interop`

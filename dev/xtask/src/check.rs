@@ -5,6 +5,7 @@ mod crates;
 mod facade;
 mod files;
 mod includes;
+mod installed;
 mod links;
 mod order;
 
@@ -12,7 +13,8 @@ use std::{fs, process::ExitCode, time::Instant};
 
 use crate::{
     manifest, package,
-    run::{Result, cargo, command, output, run, show, try_all},
+    run::{Result, cargo, output, run, show, try_all},
+    versions,
 };
 
 /// Crates that `lock-core` must not depend on, because only backends need them.
@@ -22,13 +24,10 @@ const FORBIDDEN_IN_CORE: [&str; 6] =
 /// Crates that build against the workspace without being members.
 const OUTSIDE: [&str; 2] = ["examples/backend", "dev/compat/peer"];
 
-/// The only feature that is exempt from the minimum Rust version, because sqlx 0.9 needs 1.94.
-const NEEDS_NEWER_RUST: &str = "sqlx09";
-
 /// A check: its name in the summary, and a function that returns a remark for the summary.
 type Step = (&'static str, fn() -> Result<String>);
 
-const STEPS: [Step; 15] = [
+const STEPS: [Step; 16] = [
     ("format", || run_cargo("fmt --all --check")),
     ("lints", lints),
     ("lints, no features", no_features),
@@ -43,7 +42,8 @@ const STEPS: [Step; 15] = [
     ("citations", || report(&citations::check()?)),
     ("dependencies of lock-core", core_dependencies),
     ("crypto providers", crypto_providers),
-    ("minimum Rust version", minimum_rust),
+    ("features of an installed lockctl", || report(&installed::check()?)),
+    ("both ends of the rusqlite range", versions::rusqlite_range),
 ];
 
 /// Runs every check whose name contains `filter`, continuing after failures, and prints a summary.
@@ -106,10 +106,10 @@ fn outside() -> Result<String> {
 
 /// Checks the benchmarks, which form a separate workspace.
 fn benchmarks() -> Result<String> {
-    run(cargo("fmt --manifest-path dev/bench/Cargo.toml --all --check"))?;
-    run_cargo(
-        "clippy --locked --manifest-path dev/bench/Cargo.toml --workspace --all-targets -- -D warnings",
-    )
+    run(cargo("fmt --manifest-path dev/bench/Cargo.toml --check"))?;
+    let mut clippy = cargo("clippy --locked --manifest-path dev/bench/Cargo.toml --all-targets");
+    clippy.arg("--target-dir").arg(package::target()).args(["--", "-D", "warnings"]);
+    run(clippy).map(|()| String::new())
 }
 
 fn docs() -> Result<String> {
@@ -173,37 +173,6 @@ fn forbidden<'a>(tree: &'a str, forbidden: &[&str]) -> Option<&'a str> {
     names.find(|name| forbidden.contains(name))
 }
 
-/// Compiles with the minimum Rust version, if that toolchain is installed.
-fn minimum_rust() -> Result<String> {
-    let version = manifest::value_of("rust-version")?;
-    let installed = output(command("rustup toolchain list")).unwrap_or_default();
-    let Some(toolchain) = toolchain(&installed, &version) else {
-        return Ok(format!(
-            "not compiled with {version}, because that toolchain is not installed; clippy's \
-             `incompatible_msrv` checks our code, and the resolver selects dependencies by \
-             their `rust-version`"
-        ));
-    };
-    let mut features = Vec::new();
-    for name in manifest::published()? {
-        let own = manifest::features(&name)?.into_iter().filter(|one| one != NEEDS_NEWER_RUST);
-        features.extend(own.map(|feature| format!("{name}/{feature}")));
-    }
-    let check = format!("rustup run {toolchain} cargo check --locked --workspace");
-    run(command(&format!("{check} --features {}", features.join(","))))?;
-    run(command(&format!("{check} --no-default-features")))?;
-    Ok(format!("compiled with {toolchain}, without `{NEEDS_NEWER_RUST}`"))
-}
-
-/// Finds the installed toolchain for a version, such as `1.88.0-x86_64-…` for `1.88`.
-fn toolchain<'a>(installed: &'a str, version: &str) -> Option<&'a str> {
-    let mut names = installed.lines().filter_map(|line| line.split_whitespace().next());
-    names.find(|name| {
-        name.strip_prefix(version)
-            .is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '-']))
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -212,14 +181,5 @@ mod tests {
     fn finds_forbidden_dependencies_by_exact_name() {
         assert_eq!(forbidden("lock-core v0.1.0\nring v0.17.14\n", &["ring"]), Some("ring"));
         assert_eq!(forbidden("lock-core v0.1.0\nrustls-pki-types v1.0.0\n\n", &["rustls"]), None);
-    }
-
-    #[test]
-    fn finds_toolchain_by_version_prefix() {
-        let installed = "stable-x86_64 (active, default)\n1.88.0-x86_64\n1.95-x86_64\n";
-        assert_eq!(toolchain(installed, "1.88"), Some("1.88.0-x86_64"));
-        assert_eq!(toolchain(installed, "1.95"), Some("1.95-x86_64"));
-        assert_eq!(toolchain(installed, "1.8"), None);
-        assert_eq!(toolchain("", "1.88"), None);
     }
 }

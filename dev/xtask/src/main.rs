@@ -8,7 +8,6 @@ mod builds;
 mod check;
 mod interop;
 mod manifest;
-mod matrix;
 mod package;
 mod report;
 mod run;
@@ -24,58 +23,70 @@ use run::{Result, cargo, run};
 const USAGE: &str = "\
 usage: cargo xtask <command>
 
-  check [name]     checks formatting, lints, docs, links, imports, citations and dependencies
-  fix              applies clippy's fixes and formats the code
-  test             runs the first tier: the tests of every crate, and the examples
-  test all         runs every test and every part, with a fresh random seed
-  test <part>…     runs only these parts; an unknown name lists them
-  soak [step…]     runs what needs a quiet machine: volume, latency bounds, and default timeouts
-  simulate [time]  simulates the client under faults with fresh seeds; `--help` shows how to replay
-  test -- args     runs `cargo test` with these arguments, after installing missing servers
-  conformance <directory> [-- args]
-                   tests the crate in that directory and prints its conformance results by guarantee
-  matrix           counts which conformance cases catch which mutant; takes an hour
-  bench [filter…]  compares each store with its fastest rival; `bench --help` lists the options
-  interop [--quick]
-                   compares our locks with Python and Node.js libraries, which it installs under
-                   target/
+  test                  the client, the memory store and one Redis server, in a few minutes
+  test <store>          one of redis, postgres, mysql, sqlite, etcd and kubernetes, on its server
+  test ci               every store and `check`; `.ci/run` runs `test` and then this
+  test release [part…]  everything, with the slow cases and a fresh random seed
+  soak [step…]          what needs a quiet machine: volume, latency bounds and default timeouts
+  list                  describes those parts and steps
+
+  check [name]          formatting, lints, docs, links, imports and dependencies; changes no file
+  fix                   applies clippy's fixes and formats the code
+  simulate [time]       the client under faults, with fresh seeds; `--help` shows how to replay one
+  bench [filter…]       compares each store with its fastest rival; `--help` lists the options
+  test -- <arguments>   `cargo test --all-features`, after installing missing servers
+  conformance <directory> [-- <arguments>]
+                        tests the crate in that directory, and groups its results by guarantee
+
+The tests start their own servers. On Debian, missing ones are installed without a service if this
+runs as root, or with `sudo` if LOCK_TEST_SUDO=1 is set. Kubernetes needs `micromamba`.
+
+  LOCK_TEST_REDIS_SERVER  the Redis or Valkey server program
+  LOCK_TEST_POSTGRES      the directory with PostgreSQL's programs
+  LOCK_TEST_MYSQL         the directory with the programs of MySQL or MariaDB
+  LOCK_TEST_ETCD          the directory with `etcd` and `etcdctl`
+  LOCK_TEST_KUBERNETES    the directory with `kube-apiserver`, `kube-scheduler` and `kubectl`
+  LOCK_TEST_LOCKCTL       the binary that the tests of `lockctl` run
+  LOCK_TESTKIT_SEED       the seed of the random schedules
 ";
 
 fn main() -> ExitCode {
     let args: Vec<String> = env::args().skip(1).collect();
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
-    let outcome = match args[..] {
-        [] | ["help" | "--help" | "-h"] => {
-            print!("{USAGE}");
-            return ExitCode::SUCCESS;
-        }
-        ["check"] => enter_root().and_then(|()| check::check("")),
-        ["check", name] => enter_root().and_then(|()| check::check(name)),
-        ["test"] => enter_root().and_then(|()| test::test()),
-        ["test", "all"] => enter_root().and_then(|()| test::all()),
-        ["test", "--", ref extra @ ..] => enter_root().and_then(|()| test::cargo_test(extra)),
-        ["test", ref parts @ ..] => enter_root().and_then(|()| test::parts(parts)),
-        ["soak", ref steps @ ..] => enter_root().and_then(|()| test::soak(steps)),
-        ["simulate", ref args @ ..] => enter_root().and_then(|()| simulate::simulate(args)),
-        ["conformance", directory] => {
-            enter_root().and_then(|()| report::conformance(directory.as_ref(), &[]))
-        }
-        ["conformance", directory, "--", ref extra @ ..] => {
-            enter_root().and_then(|()| report::conformance(directory.as_ref(), extra))
-        }
-        ["matrix"] => enter_root().and_then(|()| matrix::matrix()),
-        ["bench", ref args @ ..] => enter_root().and_then(|()| bench::bench(args)),
-        ["interop", ref args @ ..] => enter_root().and_then(|()| interop::interop(args)),
-        ["fix"] => enter_root().and_then(|()| fix()),
-        _ => {
-            eprint!("unknown command: {}\n\n{USAGE}", args.join(" "));
-            return ExitCode::from(2);
-        }
-    };
-    outcome.unwrap_or_else(|error| {
+    enter_root().and_then(|()| dispatch(&args)).unwrap_or_else(|error| {
         eprintln!("error: {error}");
         ExitCode::FAILURE
     })
+}
+
+fn dispatch(args: &[&str]) -> Result<ExitCode> {
+    match *args {
+        [] | ["help" | "--help" | "-h"] | ["test" | "soak", "--help" | "-h"] => {
+            print!("{USAGE}");
+            Ok(ExitCode::SUCCESS)
+        }
+        ["test"] => test::quick(),
+        ["test", "ci"] => test::ci(),
+        ["test", "release" | "all", ref parts @ ..] => test::release(parts),
+        ["test", "--", ref extra @ ..] => test::cargo_test(extra),
+        ["test", ref names @ ..] => test::stores_or_parts(names),
+        ["soak", ref steps @ ..] => test::soak(steps),
+        ["list"] => test::list(),
+        ["check"] => check::check(""),
+        ["check", name] => check::check(name),
+        ["fix"] => fix(),
+        ["simulate", ref args @ ..] => simulate::simulate(args),
+        ["bench", "interop", ref args @ ..] | ["interop", ref args @ ..] => interop::interop(args),
+        ["bench", ref args @ ..] => bench::bench(args),
+        ["conformance", directory] => report::conformance(directory.as_ref(), &[]),
+        ["conformance", directory, "--", ref extra @ ..] => {
+            report::conformance(directory.as_ref(), extra)
+        }
+        _ => {
+            eprint!("unknown command: {}\n\n{USAGE}", args.join(" "));
+            Ok(ExitCode::from(2))
+        }
+    }
 }
 
 /// Changes to the workspace root, which all other paths and commands are relative to.

@@ -18,8 +18,13 @@ const POLL: Duration = Duration::from_millis(200);
 /// Prepares a cargo command from whitespace-separated arguments.
 pub(crate) fn cargo(words: &str) -> Command {
     let mut command = command(&format!("cargo {words}"));
-    // Cargo sets these variables for `xtask` itself. Passing them on would make build scripts that
-    // track them see a change from a plain `cargo build`, and trigger rebuilds.
+    without_our_package(&mut command);
+    command
+}
+
+/// Removes the variables that Cargo has set for `xtask` itself. Build scripts that track them would
+/// see a change from a plain `cargo build`, and trigger rebuilds.
+pub(crate) fn without_our_package(command: &mut Command) -> &mut Command {
     for (name, _) in env::vars_os() {
         let text = name.to_string_lossy();
         if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
@@ -123,8 +128,8 @@ fn describe(command: &Command) -> String {
         .filter_map(|(name, value)| Some(format!("{}={:?}", name.display(), value?)));
     let words = [command.get_program()].into_iter().chain(command.get_args());
     let mut words: Vec<_> = words.map(|word| word.to_string_lossy().into_owned()).collect();
-    // A test run can have hundreds of filters.
-    let filters = words.iter().position(|word| word == "--").map_or(words.len(), |at| at + 6);
+    // A test binary can be given hundreds of names.
+    let filters = words.iter().position(|word| word == "--exact").map_or(words.len(), |at| at + 3);
     if words.len() > filters + 1 {
         let hidden = words.drain(filters..).len();
         words.push(format!("… and {hidden} more"));

@@ -1,74 +1,168 @@
-//! Runs the tests: the first tier, which every change must pass, slower groups called parts, and
-//! the soak run.
+//! The commands that run tests. [`tiers`] says which tests each of them selects.
 
 mod background;
-mod examples;
-mod known;
-mod libtest;
+mod binaries;
+mod budget;
+mod jobs;
 mod mysql;
 mod parts;
 mod released;
+mod schedule;
 mod scratch;
 mod servers;
 mod session;
 mod soak;
-mod stores;
 mod tiers;
 
 use std::{
     env,
     hash::{BuildHasher, RandomState},
-    process::ExitCode,
+    process::{Command, ExitCode},
 };
 
 use crate::run::{Result, cargo};
 use background::Background;
+use binaries::{Binary, Build, build, select};
+use budget::Counts;
+use jobs::Job;
+use schedule::{Pace, Schedule};
+use servers::{ETCD, MARIADB, OPENSSL, PGBOUNCER, POSTGRES, Program, REDIS};
 use session::Session;
 pub(crate) use soak::soak;
 
 const SEED: &str = "LOCK_TESTKIT_SEED";
 
-/// Runs what every change must pass: the tests of every crate, and the examples.
-pub(crate) fn test() -> Result<ExitCode> {
+/// The variable with which `.ci/run` makes a missing Redis, or a count above its ceiling, a failure.
+const STRICT: &str = "LOCK_TEST_STRICT";
+
+/// Each store, with the programs that its tests need.
+const STORES: [(&str, &[Program]); 6] = [
+    ("redis", &[REDIS, OPENSSL]),
+    ("postgres", &[POSTGRES, PGBOUNCER, REDIS, OPENSSL]),
+    ("mysql", &[MARIADB, OPENSSL]),
+    ("sqlite", &[]),
+    ("etcd", &[ETCD, OPENSSL]),
+    ("kubernetes", &[ETCD, OPENSSL]),
+];
+
+/// Describes the stores, parts and steps that the commands accept.
+pub(crate) fn list() -> Result<ExitCode> {
+    println!("stores, for `test <store>`:\n  {}", STORES.map(|(name, _)| name).join(", "));
+    for (title, rows) in [
+        ("parts, for `test release [part…]`", parts::described()?),
+        ("steps, for `soak [step…]`", soak::described()),
+    ] {
+        println!("\n{title}:");
+        rows.iter().for_each(|(name, what)| println!("  {name:<31} {what}"));
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Runs the quick tier, without its tests on Redis if there is no server.
+pub(crate) fn quick() -> Result<ExitCode> {
     let mut session = Session::begin()?;
-    first_tier(&mut session);
-    let parts = parts::names()?.join(", ");
-    session.note(format!("not run: {parts}; `cargo xtask test all` runs them"));
-    session.note("the tests that were filtered out run in `cargo xtask soak`".to_owned());
+    let redis = servers::try_redis();
+    session.step("quick", |session| {
+        if is_strict() {
+            redis.clone()?;
+        }
+        let build = build(&[tiers::quick_targets(redis.is_ok())])?;
+        let tests = select(&build.binaries, tiers::is_quick);
+        session.run_jobs(Schedule::new(&tests, Pace::QUICK))?;
+        count(session, "quick", &build, &tests)
+    });
+    session.note("`cargo xtask` lists the commands that test the other stores".to_owned());
+    if let Err(why) = redis {
+        session.note(format!("\nREDIS WAS NOT TESTED: {why}\nInstall it and run this again:"));
+        servers::HOW_TO_GET_REDIS.iter().for_each(|line| session.note(format!("  {line}")));
+    }
     Ok(session.end())
 }
 
-/// Runs every test and every part, including the slow cases, with a fresh random seed.
-pub(crate) fn all() -> Result<ExitCode> {
+/// Runs what every change must pass in addition to the quick tier, including the static checks.
+pub(crate) fn ci() -> Result<ExitCode> {
+    let mut session = Session::begin()?;
+    session.step("ci", |session| {
+        servers::ensure(&servers::ALL)?;
+        session.set_variable(servers::ensure_kubernetes()?);
+        let build = build(&tiers::ci_targets(None))?;
+        tiers::check_names(&build.binaries)?;
+        let in_ci = tiers::in_ci();
+        let tests =
+            select(&build.binaries, |binary, test| in_ci(test) && !tiers::is_quick(binary, test));
+        let mut schedule = Schedule::new(&tests, Pace::CI).with_examples(&build.examples);
+        // These share the build directory, which Cargo locks, so they start at opposite ends.
+        let queue = &mut schedule.background.jobs;
+        queue.insert(0, Job::new("check", xtask("check")?).in_background());
+        queue.push(Job::new("doctests", doctests("--workspace")).in_background());
+        session.run_jobs(schedule)?;
+        count(session, "ci", &build, &tests)
+    });
+    Ok(session.end())
+}
+
+/// Tests the named stores or, if they are not stores, the named parts of the release checks.
+pub(crate) fn stores_or_parts(names: &[&str]) -> Result<ExitCode> {
+    let find = |name: &&str| STORES.into_iter().find(|(store, _)| store == name);
+    match names.iter().map(find).collect::<Option<Vec<_>>>() {
+        Some(found) => stores(found),
+        None => release(names),
+    }
+}
+
+/// Runs the tests that CI has for some stores. Each crate is built alone, so no other driver is.
+fn stores(stores: Vec<(&str, &[Program])>) -> Result<ExitCode> {
+    let mut session = Session::begin()?;
+    for (name, programs) in stores {
+        session.step(name, |session| {
+            servers::ensure(programs)?;
+            if name == "kubernetes" {
+                session.set_variable(servers::ensure_kubernetes()?);
+            }
+            let package = format!("lock-{name}");
+            let build = build(&tiers::ci_targets(Some(&package)))?;
+            let in_ci = tiers::in_ci();
+            let tests = select(&build.binaries, |binary, test| {
+                in_ci(test) || tiers::is_quick(binary, test)
+            });
+            let mut schedule = Schedule::new(&tests, Pace::CI);
+            schedule
+                .background
+                .jobs
+                .push(Job::new("doctests", doctests(&format!("-p {package}"))).in_background());
+            session.run_jobs(schedule).map(|()| String::new())
+        });
+    }
+    Ok(session.end())
+}
+
+/// Runs the named parts of the release checks, or all of them, with the slow cases and a fresh seed.
+pub(crate) fn release(names: &[&str]) -> Result<ExitCode> {
+    let mut parts: Vec<_> = parts::described()?.into_iter().map(|(name, _)| name).collect();
+    if let Some(name) = names.iter().find(|name| !parts.iter().any(|part| part == *name)) {
+        return Err(format!(
+            "unknown name `{name}`; `cargo xtask list` shows the stores and parts"
+        ));
+    }
     let seed = env::var(SEED).ok().filter(|seed| !seed.is_empty());
     let seed = seed.unwrap_or_else(|| RandomState::new().hash_one(()).to_string());
     let mut session = Session::begin()?;
     let note = format!("random seed: {SEED}={seed}");
     println!("{note}");
     session.note(note);
-    session.set_variable(SEED, seed);
-    session.include_soak_tests();
-    session.set_variable("LOCK_TESTKIT_SLOW", "1".to_owned());
-    let mut names = parts::names()?;
-    names.retain(|name| !background::PARTS.contains(&name.as_str()));
-    let background = Background::start()?;
-    first_tier(&mut session);
-    for name in names {
-        parts::run(&mut session, &name);
-    }
-    session.step("background parts", |_| background.finish());
-    Ok(session.end())
-}
+    session.set_variable((SEED, seed));
+    session.set_variable(("LOCK_TESTKIT_SLOW", "1"));
 
-/// Runs the named parts.
-pub(crate) fn parts(names: &[&str]) -> Result<ExitCode> {
-    let known = parts::names()?;
-    if let Some(name) = names.iter().find(|name| !known.iter().any(|known| known == *name)) {
-        return Err(format!("unknown part `{name}`; available parts: {}", known.join(", ")));
+    let background = names.is_empty().then(Background::start).transpose()?;
+    parts.retain(|part| match names {
+        [] => !background::PARTS.contains(&part.as_str()),
+        _ => names.contains(&part.as_str()),
+    });
+    for part in parts {
+        parts::run(&mut session, &part);
     }
-    let mut session = Session::begin()?;
-    for name in names {
-        parts::run(&mut session, name);
+    if let Some(background) = background {
+        session.step("background parts", |_| background.finish());
     }
     Ok(session.end())
 }
@@ -84,12 +178,29 @@ pub(crate) fn cargo_test(arguments: &[&str]) -> Result<ExitCode> {
     Ok(session.end())
 }
 
-fn first_tier(session: &mut Session) {
-    session.step("workspace", |session| {
-        session.run_tier(cargo("test --workspace --all-features --no-fail-fast"))?;
-        stores::check(&session.report_text(), &tiers::soak_only()).map(|()| String::new())
-    });
-    session.step("examples", examples::run_all);
+fn is_strict() -> bool {
+    env::var_os(STRICT).is_some()
+}
+
+/// Describes the size of a tier that has run, and in a strict run compares it with the budget.
+fn count(session: &Session, tier: &str, build: &Build, tests: &[Binary]) -> Result<String> {
+    let counts = Counts::of(build, tests, &session.sleeps());
+    if is_strict() {
+        counts.check(tier)?;
+    }
+    Ok(counts.describe())
+}
+
+fn doctests(selection: &str) -> Command {
+    cargo(&format!("test {selection} --all-features --no-fail-fast --doc"))
+}
+
+/// Prepares another process of this program.
+fn xtask(words: &str) -> Result<Command> {
+    let program = env::current_exe().map_err(|error| format!("cannot find xtask: {error}"))?;
+    let mut xtask = Command::new(program);
+    xtask.args(words.split(' '));
+    Ok(xtask)
 }
 
 fn selects_a_package(arguments: &[&str]) -> bool {

@@ -1,72 +1,18 @@
-//! The client suite on one server, through a pool, and on Redlock.
+//! The client suite through a pool and on Redlock, and the slow-link suite on every topology.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::OnceLock;
 use std::time::Duration;
 
-use lock_core::registry::ProviderRegistry;
-use lock_core::{LockClient, LockProvider, Result};
+use lock_core::LockClient;
 use lock_harness::redis::{Cluster, Server};
-use lock_harness::{Proxy, allow_for_load, loopback, wait_until};
+use lock_harness::{allow_for_load, loopback, wait_until};
 use lock_recipes::{Job, Once};
 use lock_redis::deadpool_redis::{Manager, Pool};
 use lock_redis::redis::AsyncConnectionConfig;
 use lock_redis::{RedisOptions, RedisProvider};
 use lock_testkit::{ClientSubject, client_conformance, slow_link_conformance};
 
-async fn connect(url: &str) -> Result<Arc<dyn LockProvider>> {
-    ProviderRegistry::new().register(lock_redis::factory())?.provider(url).await
-}
-
-/// A server that providers reach through proxies.
-struct Proxied {
-    server: Server,
-    near: Proxy,
-    distant: Proxy,
-}
-
-impl Proxied {
-    fn start() -> Self {
-        let server = Server::start();
-        Self { near: Proxy::to(server.port), distant: Proxy::distant(server.port), server }
-    }
-
-    fn cut(&self) {
-        for kind in ["normal", "pubsub"] {
-            self.server.command(&format!("CLIENT KILL TYPE {kind}"));
-        }
-    }
-}
-
-/// Returns a subject with `N` servers. It cannot block a single key, because a Redis server
-/// executes commands one at a time.
-fn subject<const N: usize, P: LockProvider>(
-    connect: impl AsyncFn([u16; N]) -> Result<P> + Copy + Send + 'static,
-) -> ClientSubject<[Proxied; N]> {
-    ClientSubject::new(
-        async || [(); N].map(|()| Proxied::start()),
-        async move |all| connect(all.each_ref().map(|one| one.near.port)).await,
-    )
-    .distant_with(async move |all| connect(all.each_ref().map(|one| one.distant.port)).await)
-    .relayed_with(
-        |all| all.iter().map(|one| loopback(one.server.port)).collect(),
-        async move |_, relays| connect(std::array::from_fn(|index| relays[index].port())).await,
-    )
-    .renewal_round_trips(2)
-    .cut_with(async |all| all.iter().for_each(Proxied::cut))
-    .blackhole_with(async |all| all.iter().for_each(|one| one.near.blackhole()))
-    .mute_with(async |all, on| all.iter().for_each(|one| one.near.mute(on)))
-}
-
-fn url(port: u16) -> String {
-    allow_for_load(format!("redis://127.0.0.1:{port}"), |url| url + "?connect_timeout=30s")
-}
-
-client_conformance!(
-    redis,
-    subject(async |[port]| connect(&url(port)).await)
-        .url_with(lock_redis::factory(), |[one]| one.server.url())
-        .pin_skips("a_blocked_key_delays_no_other_key")
-);
+use crate::support::proxied::{connect, subject, url};
 
 client_conformance!(
     redis_pool,

@@ -13,6 +13,7 @@ pub(crate) mod cutting_proxy;
 pub(crate) mod foreign;
 pub(crate) mod frozen_master;
 pub(crate) mod hooks;
+pub(crate) mod proxied;
 
 use std::time::Duration;
 

@@ -11,6 +11,7 @@ use tokio::task::JoinHandle;
 use super::release;
 use crate::Subject;
 use crate::handle::Handle;
+use crate::tier::Tier;
 
 /// Acquires the key for a fresh owner while other tasks release it. Panics if an attempt is
 /// rejected after one of those tasks has finished.
@@ -37,12 +38,17 @@ pub(super) async fn succeed<T>(
 }
 
 impl Subject {
-    /// Iterates over up to `max` rounds. A slow store gets fewer, but at least a tenth.
+    /// Iterates over up to `max` rounds. In the full tier, a slow store gets fewer, but at least a
+    /// tenth.
     pub(super) fn rounds(&self, max: usize) -> impl Iterator<Item = usize> + use<> {
-        let (clock, is_exact) = (Arc::clone(self.clock()), self.is_exact());
-        let (began, time) = (clock.now(), self.units(4).max(Duration::from_secs(10)));
+        let is_capped = !self.is_virtual() && Tier::current() != Tier::Full;
+        let is_timed = !self.is_exact() && !is_capped;
+        let max = if is_capped { max.min(Tier::ROUNDS) } else { max };
+        let clock = Arc::clone(self.clock());
+        let began = clock.now();
+        let time = self.units(4).max(Duration::from_secs(10));
         let should_continue = move |round: &usize| {
-            is_exact || *round < max.div_ceil(10) || elapsed(&*clock, began) < time
+            !is_timed || *round < max.div_ceil(10) || elapsed(&*clock, began) < time
         };
         (0..max).take_while(should_continue)
     }

@@ -75,7 +75,7 @@ pub(super) async fn distant_readers_keep_their_locks(store: &Store) -> Verdict {
             visits
         });
     }
-    sleep(ttl + ttl / 10).await;
+    store.pass(ttl + ttl / 10).await;
     let kept = release_all(store, guards, ttl, "distant readers").await;
     over.cancel();
     kept?;
@@ -152,7 +152,7 @@ pub(super) async fn calls_time_out_while_the_store_is_frozen(store: &Store) -> V
         }
     };
     let _renewing: JoinSet<()> = guards.into_iter().map(renew).collect();
-    sleep(request).await;
+    store.pass(request).await;
     // A call waits for a slot, for a renewal in flight and for its response, with a timeout each.
     let limit = 6 * request;
     let (released, acquired) = tokio::join!(

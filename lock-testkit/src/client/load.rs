@@ -96,7 +96,7 @@ pub(super) async fn many_renewed_locks_are_kept(store: &Store) -> Verdict {
         acquiring.spawn(locks.lock(format!("held/{number}")).ttl(ttl).auto_renew().acquire());
     }
     let guards = acquiring.join_all().await;
-    sleep(ttl + ttl / 10).await;
+    store.pass(ttl + ttl / 10).await;
     let mut releasing = JoinSet::new();
     for guard in guards {
         releasing.spawn(async move {

@@ -44,6 +44,12 @@ pub fn all() -> Vec<Case> {
     crate::__factory_cases! { __factory_list }
 }
 
+/// Finds a case by name. Tests use this because calling a case directly would compile it again.
+pub fn named(name: &str) -> Case {
+    let found = all().into_iter().find(|case| case.name == name);
+    found.unwrap_or_else(|| panic!("the factory suite has no case `{name}`"))
+}
+
 /// The working URL connects through the registry. A lock is granted, released and granted again.
 pub async fn the_working_url_connects_and_a_lock_is_granted_and_released(subject: &FactorySubject) {
     let client = subject.connected("the working URL", subject.url()).await;

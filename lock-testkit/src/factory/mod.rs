@@ -38,7 +38,16 @@ macro_rules! factory_conformance {
         mod $name {
             #[allow(unused_imports, reason = "the closure may need them")]
             use super::*;
-            $crate::__factory_cases! { __factory_tests [$subject] }
+
+            /// A function, so that the closure and the runner are compiled once rather than in each
+            /// test.
+            fn __fresh_subject() -> ::std::pin::Pin<
+                ::std::boxed::Box<dyn ::std::future::Future<Output = $crate::FactorySubject>>,
+            > {
+                ::std::boxed::Box::pin(($subject)())
+            }
+
+            $crate::__factory_cases! { __factory_tests [__fresh_subject] }
         }
     };
 }
@@ -83,7 +92,8 @@ macro_rules! __factory_tests {
         $(
             #[test]
             fn $case() {
-                $crate::factory::run(module_path!(), $crate::__factory_case!($case), $subject);
+                let case = $crate::factory::cases::named(stringify!($case));
+                $crate::factory::run(module_path!(), case, $subject);
             }
         )*
     };

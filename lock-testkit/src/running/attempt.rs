@@ -96,7 +96,8 @@ impl Runner<'_> {
         };
         let steps = StepTracker::of(self.case.name, across, self.watchdog().resends());
         let min_unit = speed::min_unit(latency).max(needed.unwrap_or_default());
-        let subject = subject.during(RunState { pace, latency, min_unit, across, ..steps.into() });
+        let state = RunState { suite: self.suite, pace, latency, min_unit, across, ..steps.into() };
+        let subject = subject.during(state);
         self.watchdog().begin(&subject);
         subject.check_clock().await;
         subject

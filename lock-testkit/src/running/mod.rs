@@ -17,7 +17,9 @@ pub use report::{CaseReport, Outcome};
 
 use crate::Subject;
 use crate::case::Case;
+use crate::cases::NAMES;
 use crate::failure;
+use crate::tier::Tier;
 use attempt::{Failed, Finished, Runner, SubjectFactory};
 use watchdog::Watchdog;
 
@@ -52,8 +54,7 @@ where
 {
     let started = Instant::now();
     let report = check_in_detail(suite, pace, case, subject);
-    let total = crate::cases::all().len();
-    report::record(suite, case.name, report, started.elapsed(), total);
+    report::record(suite, case.name, report, started.elapsed(), NAMES.len());
 }
 
 /// Runs one case and returns its outcome instead of panicking. Use it to test the suite itself.
@@ -141,7 +142,7 @@ fn supervise(suite: &'static str, pace: Pace, case: Case, subject: SubjectFactor
     };
     match finished {
         Ok(Finished { skip, pins, .. }) => {
-            let all: Vec<_> = crate::cases::all().iter().map(|case| case.name).collect();
+            let all: Vec<_> = NAMES.iter().map(|(_, name)| *name).collect();
             let pins = pins.in_virtual_time(pace == Pace::Paused);
             report(Ok(skip)).pinned(&pins, case.name, &all)
         }
@@ -151,6 +152,11 @@ fn supervise(suite: &'static str, pace: Pace, case: Case, subject: SubjectFactor
 
 /// Runs a case on one provider and, if the subject has a second one, again across both.
 fn alone_and_across(runner: &Runner<'_>, progress: &Sender<Progress>) -> Result<Finished, String> {
+    let family = NAMES.iter().find(|(_, name)| *name == runner.case.name);
+    let runs_alone = family.is_none_or(|(family, _)| Tier::current().runs_alone(family));
+    if runner.pace == Pace::Real && !runs_alone {
+        return with_reruns(runner, true, progress);
+    }
     let alone = with_reruns(runner, false, progress)?;
     if alone.skip.is_none() && alone.has_another {
         return with_reruns(runner, true, progress);

@@ -12,6 +12,7 @@ use fastrand::Rng;
 use lock_core::backend::Release;
 
 use crate::Subject;
+use crate::tier::Tier;
 use executor::Executor;
 use step::{Generator, Step};
 
@@ -31,11 +32,7 @@ const MAX_SHRINK_RUNS: u32 = 500;
 /// many as fit in ten seconds, with a minimum of five. `LOCK_TESTKIT_SEED` sets the first
 /// schedule's seed (0 by default), which is incremented for each further schedule.
 pub(crate) async fn play_random_schedules(subject: &Subject) {
-    let (count, is_limited) = match number_in("LOCK_TESTKIT_SCHEDULES") {
-        Some(count) => (count, false),
-        None => (1_000, !subject.is_exact()),
-    };
-    let first_seed = number_in("LOCK_TESTKIT_SEED").unwrap_or(0);
+    let Plan { first_seed, count, is_limited } = Plan::of(subject);
     let began = subject.clock().now();
     let generator =
         Generator::of(subject, if subject.neighbour_if_given().is_some() { 3 } else { 2 });
@@ -49,6 +46,32 @@ pub(crate) async fn play_random_schedules(subject: &Subject) {
             let why = shrink(subject, &generator, seed, steps, failed).await;
             panic!("{why}\nTo replay it, set LOCK_TESTKIT_SEED={seed} LOCK_TESTKIT_SCHEDULES=1");
         }
+    }
+}
+
+/// The schedules that a suite plays.
+struct Plan {
+    first_seed: u64,
+    count: u64,
+    /// Whether [`BUDGET`] applies.
+    is_limited: bool,
+}
+
+impl Plan {
+    fn of(subject: &Subject) -> Self {
+        let mut plan = Self { first_seed: 0, count: 1_000, is_limited: !subject.is_exact() };
+        if Tier::current() != Tier::Full {
+            // Each suite plays fewer schedules, but its own, so together they cover more.
+            let mix = |hash: u32, byte| hash.wrapping_mul(31).wrapping_add(u32::from(byte));
+            plan.first_seed = subject.suite().bytes().fold(0, mix).into();
+            plan.is_limited &= subject.is_virtual();
+            plan.count =
+                if subject.is_virtual() { Tier::VIRTUAL_SCHEDULES } else { Tier::REAL_SCHEDULES };
+        }
+        if let Some(count) = number_in("LOCK_TESTKIT_SCHEDULES") {
+            plan = Self { count, is_limited: false, ..plan };
+        }
+        Self { first_seed: number_in("LOCK_TESTKIT_SEED").unwrap_or(plan.first_seed), ..plan }
     }
 }
 

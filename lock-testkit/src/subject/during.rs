@@ -20,6 +20,7 @@ use crate::resend::{Resending, Resends};
 use crate::skip::{Skip, SkipKind};
 use crate::slot::Slot;
 use crate::steps::{Action, StepTracker};
+use crate::tier::count_sleep;
 
 /// The longest TTL that cases use, in units. The unit shrinks if the provider does not support it.
 const LONG_TTL_UNITS: u32 = 60;
@@ -41,6 +42,10 @@ impl Subject {
     pub(crate) fn during(mut self, during: RunState) -> Self {
         self.during = during;
         if self.is_exact() { self } else { self.monitored() }
+    }
+
+    pub(crate) fn suite(&self) -> &'static str {
+        self.during.suite
     }
 
     pub(crate) fn latency(&self) -> Duration {
@@ -131,9 +136,13 @@ impl Subject {
     /// The unit is rounded to whole milliseconds, because a TTL is rounded up and would otherwise
     /// be longer than the duration it was made from.
     pub(crate) fn units(&self, count: u32) -> Duration {
-        let preferred = self.unit.unwrap_or(self.during.pace.unit());
-        let unit = preferred.max(self.during.min_unit);
+        let unit = self.preferred_unit().max(self.during.min_unit);
         round_up(unit, UNIT_STEP).min(self.max_unit()).max(self.ttls()[0]) * count
+    }
+
+    /// Returns the unit for a fast store on a quiet machine.
+    fn preferred_unit(&self) -> Duration {
+        self.unit.unwrap_or(self.during.pace.unit())
     }
 
     /// Returns the longest unit for which the provider supports every TTL that the cases use.
@@ -243,6 +252,10 @@ impl Subject {
     /// Sleeps on the provider's clock.
     #[track_caller]
     pub(crate) fn pass(&self, time: Duration) -> impl Future<Output = ()> + Send + use<> {
+        if !self.is_virtual() {
+            // A busy machine lengthens the unit, which must not raise the count.
+            count_sleep(time.mul_f64(self.preferred_unit().div_duration_f64(self.units(1))));
+        }
         let step = self.during.steps.step(Action::Pass(time));
         let sleep = self.clock().sleep(time);
         async move {

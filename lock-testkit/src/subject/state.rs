@@ -12,6 +12,8 @@ use crate::steps::StepTracker;
 /// The settings that the runner chooses before a case, and the results it reads afterwards.
 #[derive(Default)]
 pub(crate) struct RunState {
+    /// The module path of the suite.
+    pub(crate) suite: &'static str,
     pub(crate) pace: Pace,
     /// The store's latency. Zero in paused time.
     pub(crate) latency: Duration,

@@ -50,10 +50,6 @@ bugs! {
     WritesBackWhatItHasRead => RACE,
 }
 
-pub(crate) fn bugs() -> Vec<(&'static str, Bug)> {
-    BUGS.iter().map(|(bug, case)| (super::guarantee_of(case), *bug)).collect()
-}
-
 pub(crate) fn subject(bug: Option<Bug>) -> Subject {
     Subject::new(Mutant { store: MemoryProvider::new(), bug, last: Mutex::default() })
 }

@@ -62,10 +62,6 @@ const BUGS: &[(Bug, &[&str])] = &[
     (Bug::ConfirmsWithoutServingTheQueue, &[QUEUE]),
 ];
 
-pub(crate) fn bugs() -> Vec<(&'static str, Bug)> {
-    BUGS.iter().map(|(bug, cases)| (super::guarantee_of(cases[0]), *bug)).collect()
-}
-
 pub(crate) fn subject(bug: Option<Bug>) -> Subject {
     Subject::new(Mutant { store: MemoryProvider::new(), bug, last: Mutex::default() })
 }

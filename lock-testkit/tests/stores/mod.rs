@@ -5,10 +5,10 @@ pub(crate) mod batch_mutants;
 pub mod blind_mutants;
 pub(crate) mod coalescing_mutants;
 pub(crate) mod exclusive_lock_mutants;
-pub(crate) mod matrix;
 pub(crate) mod shared_lock_mutants;
 pub(crate) mod unusual;
 pub(crate) mod value_mutants;
+pub(crate) mod verdict;
 
 use std::fmt::Debug;
 use std::future::ready;
@@ -17,21 +17,16 @@ use std::sync::{Arc, Mutex};
 
 pub(crate) use lock_testkit::cases::named as case;
 use lock_testkit::{Pace, Subject, cases, check};
-use matrix::Verdict;
+use verdict::Verdict;
 
 use crate::PACE;
-
-/// Returns the first identifier in a case's name, which is a guarantee or a bug pattern.
-fn guarantee_of(case: &'static str) -> &'static str {
-    case.split('_').next().unwrap_or_default()
-}
 
 /// Asserts that the case named `by` catches a mutant.
 fn assert_caught<F>(bug: F, by: &str, subject: fn(Option<F>) -> Subject)
 where
     F: Copy + Debug + Send + 'static,
 {
-    match matrix::run_mutant(PACE, case(by), bug, subject) {
+    match verdict::run_mutant(PACE, case(by), bug, subject) {
         Some((Verdict::Assertion, _)) => {}
         // Cases that take minutes run only in virtual time, unless they are explicitly enabled.
         Some((Verdict::Skipped, why)) if PACE == Pace::Real && why.contains("real time") => {}
@@ -76,21 +71,4 @@ pub(crate) fn failures(
         }
     });
     failed.into_inner().unwrap()
-}
-
-#[test]
-#[ignore = "slow; run it with `cargo xtask matrix`"]
-fn matrix_of_all_mutants_and_cases() {
-    let bugs = exclusive_lock_mutants::bugs();
-    matrix::write_matrix("Exclusive locks", &bugs, exclusive_lock_mutants::subject);
-    let bugs = shared_lock_mutants::bugs();
-    matrix::write_matrix("Shared locks and semaphores", &bugs, shared_lock_mutants::subject);
-    matrix::write_matrix("Batch renewal", &batch_mutants::bugs(), batch_mutants::subject);
-    matrix::write_matrix("Coalescing", &coalescing_mutants::bugs(), coalescing_mutants::subject);
-    matrix::write_matrix("Fenced values", &value_mutants::bugs(), value_mutants::subject);
-    let (bugs, title) = (blind_mutants::caught::BUGS, "Blind mutants: exclusive locks");
-    matrix::write_matrix(title, bugs, blind_mutants::subject);
-    let (bugs, title) =
-        (blind_mutants::shared::caught::BUGS, "Blind mutants: shared locks and semaphores");
-    matrix::write_matrix(title, bugs, blind_mutants::shared::subject);
 }

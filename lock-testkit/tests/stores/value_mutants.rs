@@ -20,7 +20,7 @@ use lock_memory::MemoryProvider;
 use lock_testkit::{Outcome, Subject, cases, check};
 
 use super::assert_caught;
-use super::matrix::between_steps;
+use super::verdict::between_steps;
 use crate::PACE;
 
 const VERSION: &str = "v1_a_swap_needs_the_stored_version";
@@ -95,10 +95,6 @@ bugs! {
     TimeOnlyWithAValue => TIME,
     DebugShowsContents => PRIVATE,
     ErrorShowsContents => PRIVATE,
-}
-
-pub(crate) fn bugs() -> Vec<(&'static str, Bug)> {
-    BUGS.iter().map(|(bug, case)| (super::guarantee_of(case), *bug)).collect()
 }
 
 pub(crate) fn subject(bug: Option<Bug>) -> Subject {

@@ -12,7 +12,7 @@ use lock_testkit::{Outcome, Pace, Subject, cases, check};
 
 use super::stores::exclusive_lock_mutants::{bug::Bug, subject};
 use super::stores::unusual::{self, Quirk};
-use super::stores::{case, matrix};
+use super::stores::{case, verdict};
 
 #[test]
 fn virtual_time_rejects_a_store_on_another_clock() {
@@ -39,7 +39,7 @@ fn newer_capabilities_are_expected_only_when_named() {
 #[test]
 fn failure_names_the_guarantee_owner_key_and_line() {
     let case = case("e3_bl13_a_second_release_touches_nobody");
-    let found = matrix::run_mutant(Pace::Paused, case, Bug::ReleaseByAnyone, subject);
+    let found = verdict::run_mutant(Pace::Paused, case, Bug::ReleaseByAnyone, subject);
     let (_, text) = found.expect("a failure");
     assert!(text.starts_with("expected `NotHeld`, because this owner does not hold"), "{text}");
     for part in [

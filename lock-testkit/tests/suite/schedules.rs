@@ -3,7 +3,7 @@
 use lock_testkit::{Pace, cases};
 
 use super::stores::exclusive_lock_mutants::{bug::Bug, subject};
-use super::stores::matrix::{self, Verdict};
+use super::stores::verdict::{self, Verdict};
 
 /// A sample that spans the operations and their effects on other keys, waiters and owners.
 const BUGS: [Bug; 12] = [
@@ -26,7 +26,7 @@ fn random_schedules_catch_mutants_in_a_few_steps() {
     let all = cases::all();
     let case = *all.iter().find(|case| case.name.starts_with("random_schedules")).unwrap();
     for bug in BUGS {
-        let found = matrix::run_mutant(Pace::Paused, case, bug, subject);
+        let found = verdict::run_mutant(Pace::Paused, case, bug, subject);
         let Some((Verdict::Assertion, text)) = found else { panic!("{bug:?} was not caught") };
         let is_step = |line: &&str| line.trim_start().starts_with(|c: char| c.is_ascii_digit());
         let steps = text.lines().filter(is_step).count();

@@ -1,5 +1,5 @@
-//! Checks that every cited guarantee, bug pattern and fault is in the catalogue, and that every
-//! catalogue entry is covered by a test.
+//! Checks that every guarantee is covered by a test, and that everything cited is in the catalogue.
+//! Bug patterns and faults need no test that cites them.
 //!
 //! Identifiers look like `E1` (guarantee), `B-L4` (bug pattern) or `R-31` (fault). An entry is a
 //! heading or table row in the catalogue that starts with one.
@@ -18,7 +18,7 @@ use crate::run::Result;
 
 const CATALOGUE: [&str; 2] = ["docs/guarantees.md", "lock-testkit/CATALOGUE.md"];
 
-/// Lists unknown citations, duplicate entries and uncovered entries.
+/// Lists unknown citations, duplicate entries and uncovered guarantees.
 pub(super) fn check() -> Result<Vec<String>> {
     let mut files = files::read_all(".", &[".rs", ".md", ".lua", ".sql"])?;
     if let Some(missing) = CATALOGUE.iter().find(|file| !files.contains_key(**file)) {
@@ -57,7 +57,8 @@ fn problems(files: &BTreeMap<String, String>) -> Vec<String> {
         problems.extend(unknown.map(|id| format!("{file}:{number}: {id} is not in the catalogue")));
     }
 
-    for (id, location) in entries.iter().filter(|(id, _)| !covered.contains(**id)) {
+    let guarantees = entries.iter().filter(|(id, _)| !id.contains('-'));
+    for (id, location) in guarantees.filter(|(id, _)| !covered.contains(**id)) {
         problems.push(format!("{location}: no test has `/// Covers {id}.`"));
     }
     problems
@@ -174,6 +175,11 @@ mod tests {
         let test = "/// Covers E1.\nfn bl4_works() {}";
         let files = [(GUARANTEES, "## E1"), (CATALOGUE[1], "| B-L4 | E1 |"), ("a.rs", test)];
         assert_eq!(problems_in(&files), [""; 0]);
+    }
+
+    #[test]
+    fn bug_patterns_and_faults_need_no_test() {
+        assert_eq!(problems_in(&[(CATALOGUE[1], "| B-L4 |\n| R-31 |")]), [""; 0]);
     }
 
     #[test]

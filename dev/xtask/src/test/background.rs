@@ -26,7 +26,7 @@ impl Background {
             fs::create_dir_all(&target)?;
             let output = fs::File::create(&log)?;
             let mut xtask = Command::new("nice");
-            xtask.args(["-n", "19"]).arg(env::current_exe()?).arg("test").args(PARTS);
+            xtask.args(["-n", "19"]).arg(env::current_exe()?).args(["test", "release"]).args(PARTS);
             xtask.env("CARGO_TARGET_DIR", path::absolute(&target)?).stdin(Stdio::null());
             xtask.stderr(output.try_clone()?).stdout(output).spawn()
         };

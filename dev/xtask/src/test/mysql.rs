@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// The name of this part.
-pub(super) const PART: &str = "mysql";
+pub(super) const PART: &str = "mysql-8.4";
 
 /// The environment variable that points to the MySQL or MariaDB binaries.
 pub(super) const VARIABLE: &str = "LOCK_TEST_MYSQL";

@@ -1,69 +1,99 @@
-//! The parts: everything that `test all` runs in addition to the first tier.
+//! The parts of the release checks.
 
 use std::{path::Path, process::Command};
 
-use super::{mysql, released, servers, session::Session};
+use super::{
+    binaries,
+    jobs::Job,
+    mysql, released,
+    schedule::{Pace, Schedule},
+    servers,
+    session::Session,
+};
 use crate::{
     api, builds, manifest, package, report,
     run::{self, Result, cargo, try_all},
     tools, versions,
 };
 
-/// A part's name, and a function that runs it and returns a remark for the summary.
-type Part = (&'static str, fn(&mut Session) -> Result<String>);
+/// A part's name and description, and a function that runs it and returns a remark for the summary.
+type Part = (&'static str, &'static str, fn(&mut Session) -> Result<String>);
 
 /// The parts other than test targets with `test = false`, which are named `crate/target`.
-const PARTS: [Part; 16] = [
-    ("lockctl", lockctl),
-    ("supervision", supervision),
-    ("tls", tls),
-    (mysql::PART, mysql::run),
-    ("builds", |_| builds::each_crate()),
-    ("platforms", |_| builds::platforms()),
-    ("new-application", |session| versions::new_application(|redis| session.prepare(redis))),
-    ("minimal-versions", |_| versions::minimal_versions()),
-    ("rusqlite-range", |_| versions::rusqlite_range()),
-    ("licenses", |_| licenses()),
-    ("api", |_| api::check()),
-    ("mistakes", mistakes),
-    ("year", |_| year()),
-    ("released-suites", released::run_suites),
-    ("model", |_| model()),
-    ("packages", |_| packages()),
+const PARTS: [Part; 17] = [
+    ("workspace", "every test that `cargo test --workspace` runs, and the examples", workspace),
+    (
+        "lockctl",
+        "the latest commit's binary, installed without `--locked`, on every store",
+        lockctl,
+    ),
+    ("supervision", "`lockctl` as PID 1 and under stress; needs user namespaces", supervision),
+    ("tls", "the stores built alone, on servers that offer only TLS 1.2 or only 1.3", tls),
+    (mysql::PART, "the tests of `lock-mysql` on MySQL instead of MariaDB", mysql::run),
+    ("builds", "each published crate built alone", |_| builds::each_crate()),
+    ("platforms", "`cargo check` for Windows and macOS", |_| builds::platforms()),
+    ("new-application", "the manual's `cargo add` commands, without our lock file", |_| {
+        servers::ensure(&[servers::REDIS])?;
+        versions::new_application(servers::redis()?)
+    }),
+    ("minimum-rust", "every crate and the quick tier with the oldest compiler", |_| {
+        servers::ensure(&[servers::REDIS])?;
+        versions::minimum_rust()
+    }),
+    ("minimal-versions", "the lowest version of each direct dependency", |_| {
+        versions::minimal_versions()
+    }),
+    ("licenses", "the dependencies against `deny.toml`", |_| licenses()),
+    ("api", "the public API against each released version", |_| api::check()),
+    ("released-suites", "each released version's backends on today's crates", released::run_suites),
+    ("mistakes", "that CI's suites catch plausible bugs in the Lua and the SQL", mistakes),
+    ("year", "a simulated year of scheduled jobs", |_| year()),
+    ("model", "the large models of the quorum and the register; needs 8 GB", |_| model()),
+    ("packages", "the output of `cargo package`, and a backend built on it", |_| packages()),
 ];
 
-/// The test target that needs an installed `lockctl`, and therefore runs in the part `lockctl`.
-const INSTALLED_LOCKCTL: &str = "lockctl/stores";
+/// The test target that the part `lockctl` runs on an installed binary.
+const LOCKCTL_STORES: &str = "lockctl/stores";
 
-/// Lists all parts.
-pub(super) fn names() -> Result<Vec<String>> {
-    let mut names = manifest::opt_in_tests()?;
-    names.retain(|name| name != INSTALLED_LOCKCTL);
-    names.extend(PARTS.map(|(name, _)| name.to_owned()));
-    Ok(names)
+/// Lists all parts with their descriptions.
+pub(super) fn described() -> Result<Vec<(String, &'static str)>> {
+    let mut parts = Vec::from(PARTS.map(|(name, what, _)| (name.to_owned(), what)));
+    let targets = manifest::opt_in_tests()?.into_iter().filter(|name| name != LOCKCTL_STORES);
+    let name = |target: String| target.trim_start_matches("dev/").to_owned();
+    parts.extend(targets.map(|target| (name(target), "the test target of that name")));
+    Ok(parts)
 }
 
-/// Runs one of the parts that [`names`] lists.
+/// Runs one of the parts that [`described`] lists.
 pub(super) fn run(session: &mut Session, name: &str) {
-    match PARTS.iter().find(|(part, _)| *part == name) {
-        Some((_, part)) => session.step(name, part),
+    match PARTS.iter().find(|(part, ..)| *part == name) {
+        Some((.., part)) => session.step(name, part),
         None => session.step(name, |session| {
             if name.starts_with("lock-metrics/") {
-                servers::ensure_prometheus()?;
+                servers::PROMETHEUS.iter().try_for_each(|program| servers::ensure(&[*program]))?;
             }
             let mut test = test_target(name)?;
             if name.starts_with("lock-kubernetes/") {
                 test.envs([servers::ensure_kubernetes()?]);
             }
-            session.run_tier(test).map(|()| String::new())
+            session.run(test).map(|()| String::new())
         }),
     }
+}
+
+fn workspace(session: &mut Session) -> Result<String> {
+    servers::ensure(&servers::ALL)?;
+    let build = binaries::build(&["--workspace --tests --examples"])?;
+    let mut schedule = Schedule::new(&build.binaries, Pace::full(8)).with_examples(&build.examples);
+    let doctests = Job::new("doctests", super::doctests("--workspace"));
+    schedule.background.jobs.push(doctests.in_background());
+    session.run_jobs(schedule).map(|()| String::new())
 }
 
 /// Prepares the command for the test target `crate/target`.
 fn test_target(name: &str) -> Result<Command> {
     let (member, target) = name.rsplit_once('/').ok_or("a test target is named `crate/target`")?;
-    // `--workspace` reuses the first tier's build, whereas `-p` resolves other features and
+    // `--workspace` reuses the build of the other tests, whereas `-p` resolves other features and
     // recompiles many dependencies. It only works if no other crate has a target of this name.
     let selection = match manifest::members_with_test(target)?.len() {
         1 => "--workspace".to_owned(),
@@ -79,13 +109,9 @@ fn lockctl(session: &mut Session) -> Result<String> {
 
 /// Installs `lockctl`, and prepares the command that tests it against every store.
 pub(super) fn with_installed_lockctl() -> Result<Command> {
-    let root = tools::directory("lockctl")?;
-    // This shares the workspace's target directory, so only crates with other features are rebuilt.
-    let mut install = cargo("install --path lockctl --locked --debug --force --root");
-    install.arg(&root);
-    run::run(install)?;
-    let mut test = test_target(INSTALLED_LOCKCTL)?;
-    test.env("LOCK_TEST_LOCKCTL", root.join("bin/lockctl")).envs([servers::ensure_kubernetes()?]);
+    let mut test = test_target(LOCKCTL_STORES)?;
+    test.env("LOCK_TEST_LOCKCTL", versions::install_lockctl()?);
+    test.envs([servers::ensure_kubernetes()?]);
     Ok(test)
 }
 
@@ -123,14 +149,15 @@ fn model() -> Result<String> {
 
 /// Checks that the conformance suite catches plausible bugs in the Lua and the SQL.
 fn mistakes(session: &mut Session) -> Result<String> {
-    let test = "test --workspace --all-features --no-fail-fast --lib --test all";
-    session.run(cargo(&format!("{test} -- --ignored mistakes::"))).map(|()| String::new())
+    let mut test = cargo("test --workspace --all-features --no-fail-fast --lib --test all");
+    test.args(["--", "--include-ignored", "mistakes::"]).env("LOCK_TESTKIT_TIER", "ci");
+    session.run(test).map(|()| String::new())
 }
 
 /// Simulates a year of scheduled jobs, which needs an optimized build.
 fn year() -> Result<String> {
     run::run(cargo(
-        "test --release -p lock-recipes --all-features --test behaviour one_year -- --ignored \
+        "test --release -p lock-tests --test recipes one_year -- --ignored \
          --show-output",
     ))?;
     Ok(String::new())

@@ -12,10 +12,12 @@ use crate::{
 };
 
 /// The suites, each with a name and a path: a native backend, its clients and a register.
-const SUITES: [(&str, &str); 3] = [
+const SUITES: [(&str, &str); 4] = [
     ("backend", "examples/backend/tests/conformance.rs"),
     ("clients", "examples/backend/tests/clients.rs"),
+    // No commit has both of these.
     ("register", "lock-register/tests/conformance.rs"),
+    ("register", "dev/lock-tests/tests/register/main.rs"),
 ];
 
 /// The manifest of the released example backend, extended to build all the suites.
@@ -34,6 +36,9 @@ incremental = false
 
 [dependencies]
 async-trait = "0.1"
+fastrand = "2"
+httpdate = "1"
+serde_json = "1"
 tempfile = "3"
 tokio = { version = "1", features = ["sync"] }
 "#;
@@ -61,7 +66,7 @@ fn run_suites_of(session: &mut Session, commit: &str) -> Result<usize> {
     fs::create_dir_all(&tree).map_err(failed)?;
     // Only tests and the example are unpacked, so that no released library can be used by mistake.
     let mut git = command(&format!("git archive {commit} examples/backend"));
-    git.args(suites.clone().filter_map(|(_, path)| path.strip_suffix("/conformance.rs")));
+    git.args(suites.clone().filter_map(|(_, path)| Some(path.rsplit_once('/')?.0)));
     git.arg("--output").arg(&archive);
     run(git)?;
     // `-m` gives the files the current time. All commits share a package name and a target

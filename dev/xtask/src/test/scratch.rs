@@ -12,11 +12,12 @@ use crate::run::Result;
 const PREFIX: &str = "lock-tests-";
 
 /// The programs that tests start and must stop.
-const SERVERS: [&str; 10] = [
+const SERVERS: [&str; 11] = [
     "etcd",
     "kube-apiserver",
     "kube-scheduler",
     "redis-server",
+    "redis-check-rdb",
     "valkey-server",
     "postgres",
     "pgbouncer",

@@ -1,8 +1,10 @@
-//! Finds or installs the servers that the tests start.
+//! Finds or installs the servers that the tests start. The search matches that of `lock-harness`.
 
 use std::{
-    env,
+    collections::BTreeSet,
+    env, fs,
     path::{Path, PathBuf},
+    process::Command,
 };
 
 use crate::{
@@ -10,41 +12,101 @@ use crate::{
     tools,
 };
 
+/// A program that some tests need.
+#[derive(Clone, Copy)]
+pub(super) struct Program {
+    name: &'static str,
+    /// The variable that names its directory, if there is one.
+    variable: Option<&'static str>,
+    debian: &'static str,
+    homebrew: &'static str,
+}
+
+const fn program(name: &'static str, debian: &'static str, homebrew: &'static str) -> Program {
+    Program { name, variable: None, debian, homebrew }
+}
+
+pub(super) const REDIS: Program = program("redis-server", "redis-tools", "redis");
+pub(super) const OPENSSL: Program = program("openssl", "openssl", "openssl");
+pub(super) const PGBOUNCER: Program = program("pgbouncer", "pgbouncer", "pgbouncer");
+pub(super) const POSTGRES: Program = Program {
+    variable: Some("LOCK_TEST_POSTGRES"),
+    ..program("postgres", "postgresql", "postgresql")
+};
+pub(super) const MARIADB: Program = Program {
+    variable: Some(super::mysql::VARIABLE),
+    ..program("mariadbd", "mariadb-server-core mariadb-client-core", "mariadb")
+};
+pub(super) const ETCD: Program = Program {
+    variable: Some("LOCK_TEST_ETCD"),
+    ..program("etcd", "etcd-server etcd-client", "etcd")
+};
+/// Older Debian releases have `promtool` in the package `prometheus`, so that is installed first.
+pub(super) const PROMETHEUS: [Program; 2] = [
+    program("prometheus", "prometheus", "prometheus"),
+    program("promtool", "promtool", "prometheus"),
+];
+
+/// What the tests of the whole workspace need, other than Kubernetes.
+pub(super) const ALL: [Program; 6] = [REDIS, OPENSSL, POSTGRES, PGBOUNCER, MARIADB, ETCD];
+
+/// The commands that install Redis, for the end of a run that had none.
+pub(super) const HOW_TO_GET_REDIS: [&str; 3] = [
+    "Debian, Ubuntu:  sudo apt-get install redis-tools",
+    "Homebrew:        brew install redis",
+    "conda:           conda install -c conda-forge redis-server",
+];
+
 /// The oldest major version of Redis that runs all tests.
 const MINIMUM: u32 = 7;
 
-/// The environment variable that selects a Redis server binary other than `redis-server`.
-const VARIABLE: &str = "LOCK_TEST_REDIS_SERVER";
+/// The variable that selects the Redis or Valkey server.
+const REDIS_VARIABLE: &str = "LOCK_TEST_REDIS_SERVER";
 
-/// Installs the database servers and `openssl` if they are missing. Returns the environment
-/// variable that the tests need to find Redis, if any.
+/// The variable that allows an installation with `sudo`.
+const SUDO: &str = "LOCK_TEST_SUDO";
+
+/// Where systemd keeps a link to each service that starts at boot.
+const ENABLED_SERVICES: &str = "/etc/systemd/system/multi-user.target.wants";
+
+/// Installs those of the programs that are missing.
 ///
 /// # Errors
 ///
-/// Fails if a missing program cannot be installed, or if Redis is too old.
-pub(super) fn ensure() -> Result<Option<(&'static str, String)>> {
-    let missing = missing();
+/// Fails if one cannot be installed, or if Redis is too old.
+pub(super) fn ensure(programs: &[Program]) -> Result {
+    let missing: Vec<_> = programs.iter().copied().filter(|one| !one.is_installed()).collect();
     if !missing.is_empty() {
         install(&missing)?;
     }
-    let (name, version) = server().ok_or("a server was installed, but it is not on the PATH")?;
-    let version = version.trim();
-    match major(version) {
-        Some(major) if major >= MINIMUM => println!("{name}: {version}"),
-        _ => return Err(format!("{name} is too old, {MINIMUM} or later is needed: {version}")),
-    }
-    Ok((name != "redis-server").then_some((VARIABLE, name)))
-}
-
-/// Installs Prometheus and `promtool` if they are missing.
-pub(super) fn ensure_prometheus() -> Result {
-    // Older Debian releases have both programs in the first package.
-    for program in ["prometheus", "promtool"] {
-        if !runs(&format!("{program} --version")) {
-            install(&[program])?;
+    if programs.iter().any(|program| program.name == REDIS.name) {
+        let mut redis = redis()?;
+        redis.arg("--version");
+        let version = output(redis)?;
+        if major(&version).is_none_or(|major| major < MINIMUM) {
+            return Err(format!("Redis {MINIMUM} or later is needed, not `{}`", version.trim()));
         }
     }
     Ok(())
+}
+
+/// Installs Redis if it is missing and that is possible. The error says only why there is none.
+pub(super) fn try_redis() -> Result {
+    if !REDIS.is_installed() && installer().is_none() {
+        return Err("neither `redis-server` nor `valkey-server` was found".to_owned());
+    }
+    ensure(&[REDIS])
+}
+
+/// Prepares the Redis or Valkey server.
+pub(super) fn redis() -> Result<Command> {
+    // Debian's `redis-tools` has the server without a service, but under the last of these names.
+    let found = || ["redis-server", "valkey-server", "redis-check-rdb"].into_iter().find_map(find);
+    let program = env::var_os(REDIS_VARIABLE).map(PathBuf::from).or_else(found);
+    let mut server = Command::new(program.ok_or("Redis was not found")?);
+    #[cfg(unix)]
+    std::os::unix::process::CommandExt::arg0(&mut server, "redis-server");
+    Ok(server)
 }
 
 /// Installs the Kubernetes programs if they are missing. Returns the environment variable
@@ -67,42 +129,30 @@ pub(super) fn ensure_kubernetes() -> Result<(&'static str, PathBuf)> {
 
 /// Installs Valkey if it is missing. Returns the environment variable that makes the tests use it.
 pub(super) fn ensure_valkey() -> Result<(&'static str, PathBuf)> {
-    let program = match runs("valkey-server --version") {
-        true => "valkey-server".into(),
-        false => tools::from_conda_forge("valkey", "valkey-server")?.join("bin/valkey-server"),
+    let program = match find("valkey-server") {
+        Some(program) => program,
+        None => tools::from_conda_forge("valkey", "valkey-server")?.join("bin/valkey-server"),
     };
-    Ok((VARIABLE, program))
+    Ok((REDIS_VARIABLE, program))
 }
 
-fn runs(words: &str) -> bool {
-    output(command(words)).is_ok()
+impl Program {
+    fn is_installed(self) -> bool {
+        let is_in_debians_place =
+            self.name == POSTGRES.name && Path::new("/usr/lib/postgresql").is_dir();
+        match self.variable.and_then(env::var_os) {
+            _ if self.name == REDIS.name => redis().is_ok(),
+            Some(_) => true,
+            None => is_in_debians_place || find(self.name).is_some(),
+        }
+    }
 }
 
-/// Lists the Debian packages whose programs are missing.
-fn missing() -> Vec<&'static str> {
-    let has_etcd = env::var_os("LOCK_TEST_ETCD").is_some();
-    let found = [
-        ("redis-server", server().is_some()),
-        ("postgresql", runs("postgres --version") || Path::new("/usr/lib/postgresql").is_dir()),
-        ("pgbouncer", runs("pgbouncer --version")),
-        ("mariadb-server-core", runs("mariadbd --version")),
-        ("mariadb-client-core", runs("mariadb --version")),
-        ("etcd-server", has_etcd || runs("etcd --version")),
-        ("etcd-client", has_etcd || runs("etcdctl version")),
-        ("openssl", runs("openssl version")),
-    ];
-    found.into_iter().filter(|(_, found)| !found).map(|(package, _)| package).collect()
-}
-
-/// Finds the Redis server and returns its name and version output.
-fn server() -> Option<(String, String)> {
-    let chosen = env::var(VARIABLE).ok();
-    let known = ["redis-server", "valkey-server"].map(str::to_owned);
-    chosen.into_iter().chain(known).find_map(|name| {
-        let mut version = command(&name);
-        version.arg("--version");
-        Some((name, output(version).ok()?))
-    })
+/// Looks for a program on the `PATH`, and then where distributions put servers.
+fn find(name: &str) -> Option<PathBuf> {
+    let path = env::var_os("PATH").unwrap_or_default();
+    let system = ["/usr/local/sbin", "/usr/sbin"].map(PathBuf::from);
+    env::split_paths(&path).chain(system).map(|one| one.join(name)).find(|file| file.is_file())
 }
 
 /// Reads the major version of `Redis server v=7.0.15 …` or `Valkey server v=8.1.1 …`.
@@ -111,24 +161,43 @@ fn major(text: &str) -> Option<u32> {
     version.split('.').next()?.parse().ok()
 }
 
-/// Installs Debian packages if that needs no password. Otherwise the error says what to run.
-fn install(packages: &[&str]) -> Result {
-    let debian = runs("apt-get --version");
-    let root = output(command("id -u")).is_ok_and(|id| id.trim() == "0");
-    let shell = if debian && root {
-        "sh"
-    } else if debian && runs("sudo -n true") {
-        "sudo -n sh"
-    } else {
-        let packages = packages.join(" ");
+/// Returns the prefix for commands that install Debian packages, if this process may run them.
+fn installer() -> Option<&'static str> {
+    find("apt-get")?;
+    match output(command("id -u")).is_ok_and(|id| id.trim() == "0") {
+        true => Some(""),
+        false => env::var_os(SUDO).map(|_| "sudo"),
+    }
+}
+
+/// Installs Debian packages, and leaves their services stopped and disabled. If this process may
+/// not, the error says what to run.
+fn install(programs: &[Program]) -> Result {
+    let list =
+        |word: fn(&Program) -> &'static str| Vec::from_iter(programs.iter().map(word)).join(" ");
+    let packages = list(|program| program.debian);
+    let Some(prefix) = installer() else {
         return Err(format!(
-            "not found: {packages} (the tests start their own servers)\n\
-             on Debian or Ubuntu, run: sudo apt-get install {packages}"
+            "not found: {}; the tests start their own servers, so only the programs are needed\n\
+             Debian, Ubuntu:  sudo apt-get install {packages}   # or set {SUDO}=1\n\
+             Homebrew:        brew install {}",
+            list(|program| program.name),
+            list(|program| program.homebrew),
         ));
     };
-    let mut install = command(shell);
-    install.arg("dev/xtask/install.sh").args(packages);
-    run(install)
+    let before = enabled_services();
+    run(command(&format!("{prefix} sh dev/xtask/install.sh {packages}")))?;
+    for service in enabled_services().difference(&before) {
+        // This is what the packages enabled it with, and unlike `systemctl` it is always there.
+        let helper = "env DPKG_MAINTSCRIPT_PACKAGE=xtask deb-systemd-helper";
+        run(command(&format!("{prefix} {helper} disable {service}")))?;
+    }
+    Ok(())
+}
+
+fn enabled_services() -> BTreeSet<String> {
+    let links = fs::read_dir(ENABLED_SERVICES).into_iter().flatten().flatten();
+    links.map(|link| link.file_name().to_string_lossy().into_owned()).collect()
 }
 
 #[cfg(test)]

@@ -1,25 +1,28 @@
 //! A test run: its steps, their environment, and the summary at the end.
 
 use std::{
+    cmp::Reverse,
+    ffi::OsString,
     fs,
+    path::PathBuf,
     process::{Command, ExitCode},
     time::{Duration, Instant, SystemTime},
 };
 
-use super::{mysql, scratch::Scratch, servers, tiers};
+use super::{jobs, mysql, schedule::Schedule, scratch::Scratch, servers};
 use crate::{
     package,
     report::File,
-    run::{Result, run},
+    run::{Result, run, try_all},
 };
 
 /// The state of a test run, including the summary collected so far.
 pub(super) struct Session {
     scratch: Scratch,
     report: File,
-    variables: Vec<(&'static str, String)>,
-    has_servers: bool,
-    includes_soak_tests: bool,
+    variables: Vec<(&'static str, OsString)>,
+    /// How long each job of the current step took.
+    times: Vec<String>,
     summary: Vec<String>,
     notes: Vec<String>,
     failures: Vec<String>,
@@ -31,8 +34,7 @@ impl Session {
             scratch: Scratch::create()?,
             report: File::empty()?,
             variables: Vec::new(),
-            has_servers: false,
-            includes_soak_tests: false,
+            times: Vec::new(),
             summary: Vec::new(),
             notes: Vec::new(),
             failures: Vec::new(),
@@ -40,13 +42,8 @@ impl Session {
     }
 
     /// Sets an environment variable for all later tests.
-    pub(super) fn set_variable(&mut self, name: &'static str, value: String) {
-        self.variables.push((name, value));
-    }
-
-    /// Makes [`run_tier`](Self::run_tier) filter nothing out.
-    pub(super) fn include_soak_tests(&mut self) {
-        self.includes_soak_tests = true;
+    pub(super) fn set_variable(&mut self, (name, value): (&'static str, impl Into<OsString>)) {
+        self.variables.push((name, value.into()));
     }
 
     /// Adds a line to the summary.
@@ -77,6 +74,7 @@ impl Session {
             let counts = if name == mysql::PART { mysql::relabel(&counts) } else { counts };
             self.summary.push(format!("        {counts}"));
         }
+        self.summary.append(&mut self.times);
         // The servers expire leases by the wall clock, so a step can fail correct tests.
         let jump = wall_start.elapsed().unwrap_or_default().abs_diff(start.elapsed());
         let remark = (jump > Duration::from_secs(1))
@@ -85,26 +83,33 @@ impl Session {
         self.failures.extend(outcome.err().map(|error| format!("{name}: {error}{remark}")));
     }
 
-    /// Runs a command that starts servers.
+    /// Installs any missing servers, and runs a command that starts them.
     pub(super) fn run(&mut self, mut command: Command) -> Result {
-        self.prepare(&mut command)?;
+        servers::ensure(&servers::ALL)?;
+        self.prepare(&mut command);
         run(command)
     }
 
-    /// Runs a `cargo test` command without the tests that are left to the soak run.
-    pub(super) fn run_tier(&mut self, mut test: Command) -> Result {
-        if !self.includes_soak_tests {
-            test.arg("--").args(tiers::soak_only().iter().map(|name| format!("--skip={name}")));
+    /// Runs the jobs of a schedule, and adds their times to the summary.
+    pub(super) fn run_jobs(&mut self, mut schedule: Schedule) -> Result {
+        for job in schedule.jobs() {
+            self.prepare(job.command.env("LOCK_TESTKIT_SLEEPS", self.sleeps()));
         }
-        self.run(test)
+        let mut finished = jobs::run(schedule.foreground, schedule.background);
+        finished.sort_by_key(|job| Reverse(job.took));
+        try_all(finished, |job| {
+            self.times.push(format!("        {:>4} s  {}", job.took.as_secs(), job.name));
+            job.outcome.map_err(|error| format!("{}: {error}", job.name))
+        })
     }
 
-    /// Installs any missing servers, and gives a command the environment of the tests.
-    pub(super) fn prepare(&mut self, command: &mut Command) -> Result {
-        if !self.has_servers {
-            self.variables.extend(servers::ensure()?);
-            self.has_servers = true;
-        }
+    /// Returns the file in which the suites of the jobs record their sleeps.
+    pub(super) fn sleeps(&self) -> PathBuf {
+        self.scratch.path().join("sleeps")
+    }
+
+    /// Gives a command the environment of the tests.
+    fn prepare(&self, command: &mut Command) {
         mysql::default_to_mariadb(command);
         for (name, value) in &self.variables {
             if !command.get_envs().any(|(own, _)| own == *name) {
@@ -113,11 +118,10 @@ impl Session {
         }
         command.env("TMPDIR", self.scratch.path());
         self.report.attach_to(command);
-        Ok(())
     }
 
     /// Returns what the conformance suites have reported during this step.
-    pub(super) fn report_text(&self) -> String {
+    fn report_text(&self) -> String {
         fs::read_to_string(package::target().join("conformance.tsv")).unwrap_or_default()
     }
 

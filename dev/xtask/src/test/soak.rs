@@ -1,52 +1,73 @@
 //! The soak run: the tests that need a quiet machine, at full size and with default timeouts.
 
-use std::{
-    process::{Command, ExitCode},
-    time::Duration,
-};
+use std::process::ExitCode;
 
-use super::{known, libtest::Output, parts, servers, session::Session, tiers};
+use super::{
+    binaries, parts,
+    schedule::{Pace, Schedule},
+    servers,
+    session::Session,
+    tiers,
+};
 use crate::{
-    run::{Result, cargo, show, stream},
+    run::{self, Result},
     simulate,
 };
 
-/// How long one step may take, including its build.
-const TIMEOUT: Duration = Duration::from_secs(2 * 60 * 60);
-
 /// The test targets of the stores. `--workspace` selects every target with one of these names.
-const TARGETS: &str = "--test servers --test distributed --test topologies --test all \
-                       --test server --test behaviour --test cluster --test sqlx \
-                       --test sqlx_conformance";
+const TARGETS: &str = "--workspace --test one_server --test servers --test distributed \
+                       --test topologies --test all --test server --test behaviour --test cluster \
+                       --test sqlx --test sqlx_conformance";
 
-/// A step's name, and a function that runs it and returns a remark for the summary.
-type Step = (&'static str, fn(&mut Session) -> Result<String>);
+/// A step's name and description, and a function that runs it and returns a remark for the summary.
+type Step = (&'static str, &'static str, fn(&mut Session) -> Result<String>);
 
 const STEPS: [Step; 11] = [
-    ("latency", |session| select(session, 2, &tiers::LATENCY_BOUNDS)),
-    ("client-only", |session| select(session, 8, &tiers::client_only())),
-    ("volume", |session| select(session, 4, &tiers::volume())),
-    ("load", |session| select(session, 1, &tiers::load())),
-    ("clients", |session| select(session, 6, &tiers::faults_and_recipes())),
-    ("links", |session| select(session, 8, &[format!("{}::", tiers::LINK_SUITES)])),
-    ("redlock", |session| {
-        select(session, 8, &["redlock_of_3::", "factories::redlock::", "factories::redlocks::"])
+    ("latency", "the tests that assert a latency of under two seconds", |session| {
+        select(session, 2, &tiers::LATENCY_BOUNDS)
     }),
-    ("sentinel", |session| select(session, 8, &["sentinel_with_replicas::"])),
-    ("valkey", valkey),
-    ("lockctl", lockctl),
-    ("simulation", |_| crate::run::run(simulate::command(&["3m"])).map(|()| String::new())),
+    (
+        "locks",
+        "the lock suites on one provider and on two, with loops that run by the clock",
+        |session| select(session, 8, &tiers::locks()),
+    ),
+    ("volume", "the lock cases with hundreds of keys or owners", |session| {
+        select(session, 4, &tiers::volume())
+    }),
+    ("load", "bursts of jobs and hundreds of renewed locks, one test at a time", |session| {
+        select(session, 1, &tiers::load())
+    }),
+    ("clients", "the rest of the client suite on every store, including the recipes", |session| {
+        select(session, 6, &tiers::faults_and_recipes())
+    }),
+    ("links", "the whole slow-link suite", |session| select(session, 8, &[tiers::LINK_SUITES])),
+    ("redlock", "the factory suite with the default node timeout", |session| {
+        select(session, 8, &["factories::redlock::", "factories::redlocks::"])
+    }),
+    ("sentinel", "the lock suite through Sentinel", |session| {
+        select(session, 8, &["sentinel_with_replicas::"])
+    }),
+    ("valkey", "the lock suite on Valkey", valkey),
+    ("lockctl", "an installed binary on every store, including `lockctl conformance`", lockctl),
+    ("simulation", "three minutes of fresh seeds", |_| {
+        run::run(simulate::command(&["3m"])).map(|()| String::new())
+    }),
 ];
+
+/// Lists the steps with their descriptions.
+pub(super) fn described() -> Vec<(String, &'static str)> {
+    STEPS.map(|(name, what, _)| (name.to_owned(), what)).into()
+}
 
 /// Runs the named steps, or all of them.
 pub(crate) fn soak(names: &[&str]) -> Result<ExitCode> {
-    let known = STEPS.map(|(name, _)| name);
+    let known = STEPS.map(|(name, ..)| name);
     if let Some(name) = names.iter().find(|name| !known.contains(name)) {
         return Err(format!("unknown step `{name}`; available steps: {}", known.join(", ")));
     }
     let mut session = Session::begin()?;
-    session.set_variable("LOCK_TESTKIT_SOAK", "1".to_owned());
-    for (name, step) in STEPS {
+    session.set_variable(("LOCK_TESTKIT_SOAK", "1"));
+    for (name, _, step) in STEPS {
         if names.is_empty() || names.contains(&name) {
             session.step(&format!("soak {name}"), step);
         }
@@ -55,61 +76,30 @@ pub(crate) fn soak(names: &[&str]) -> Result<ExitCode> {
 }
 
 /// Runs the tests of the stores that match the filters.
-fn select(session: &mut Session, threads: u32, filters: &[impl AsRef<str>]) -> Result<String> {
-    run(session, stores()?, threads, filters)
+fn select(session: &mut Session, threads: usize, filters: &[impl AsRef<str>]) -> Result<String> {
+    session.run_jobs(schedule(threads, filters)?).map(|()| String::new())
+}
+
+/// Fails if a filter matches no test.
+fn schedule(threads: usize, filters: &[impl AsRef<str>]) -> Result<Schedule> {
+    servers::ensure(&servers::ALL)?;
+    let kubernetes = servers::ensure_kubernetes()?;
+    let build = binaries::build(&[TARGETS])?;
+    tiers::check_filters(&build.binaries, filters)?;
+    let matches =
+        |_: &str, test: &str| filters.iter().any(|one| tiers::matches(test, one.as_ref()));
+    let tests = binaries::select(&build.binaries, matches);
+    Ok(Schedule::new(&tests, Pace::full(threads)).with_variable(kubernetes))
 }
 
 fn valkey(session: &mut Session) -> Result<String> {
-    let mut test = stores()?;
-    test.envs([servers::ensure_valkey()?]);
-    run(session, test, 8, &[tiers::redis_lock_suite()])
+    let schedule = schedule(8, &[format!("{}::", tiers::REDIS_LOCK_SUITE)])?;
+    session.run_jobs(schedule.with_variable(servers::ensure_valkey()?)).map(|()| String::new())
 }
 
-/// Runs the installed `lockctl conformance` on one store at a time.
+/// Runs the installed `lockctl` on one store at a time.
 fn lockctl(session: &mut Session) -> Result<String> {
-    run(session, parts::with_installed_lockctl()?, 1, &["--ignored"])
-}
-
-fn stores() -> Result<Command> {
-    let mut test = cargo(&format!("test --workspace --all-features --no-fail-fast {TARGETS}"));
-    test.envs([servers::ensure_kubernetes()?]);
-    Ok(test)
-}
-
-/// Runs a `cargo test` command. Fails if a filter matches no test, or if a failure is not known.
-fn run(
-    session: &mut Session,
-    mut test: Command,
-    threads: u32,
-    arguments: &[impl AsRef<str>],
-) -> Result<String> {
-    let arguments = arguments.iter().map(AsRef::as_ref);
-    test.args(["--color=never", "--", &format!("--test-threads={threads}")]);
-    session.prepare(test.args(arguments.clone()))?;
-    show(&test);
-    let mut output = Output::default();
-    let status = stream(test, TIMEOUT, |line| {
-        println!("{line}");
-        output.read(line);
-    })?;
-    if !status.success() && !output.has_only_failed_tests() {
-        return Err(format!("`cargo test` failed: {status}"));
-    }
-
-    let mut problems = Vec::new();
-    for (name, text) in &output.failures {
-        match known::find(name, text) {
-            Some(known) => session.note(format!("KNOWN   {name}: {}", known.fault)),
-            None => problems.push(format!("{name} failed")),
-        }
-    }
-    let known = output.failures.len() - problems.len();
-    let matches = |filter: &str| output.ran.iter().any(|name| name.contains(filter));
-    let stale = arguments.filter(|filter| !filter.starts_with("--") && !matches(filter));
-    problems.extend(stale.map(|filter| format!("no test matches `{filter}`")));
-    match output.ran.len() {
-        _ if !problems.is_empty() => Err(problems.join("; ")),
-        0 => Err("no test ran".to_owned()),
-        ran => Ok(format!("{ran} tests, {known} known failures")),
-    }
+    let mut test = parts::with_installed_lockctl()?;
+    test.args(["--", "--include-ignored", "--test-threads=1"]);
+    session.run(test).map(|()| String::new())
 }

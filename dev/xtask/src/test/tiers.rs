@@ -1,12 +1,39 @@
-//! Which tests wait for `cargo xtask soak`. Every name is a filter for libtest.
+//! Which tests belong to the quick tier, and which wait for `cargo xtask soak`. CI runs all others.
+
+use super::binaries::Binary;
+use crate::run::{Result, try_all};
+
+/// The binary with the suites on a single Redis server.
+pub(super) const ONE_REDIS: &str = "lock-redis/one_server";
+
+/// The quick tier: binaries, with [filters](matches()) for their tests. None of them may depend on
+/// the facade, because that would compile every store.
+const QUICK: [(&str, &[&str]); 5] = [
+    ("lock-tests/client", &[""]),
+    ("lock-tests/logs", &[""]),
+    ("lock-tests/memory", &["memory_paused::", "memory_clients::", "memory_factory::"]),
+    (
+        "lock-simulation/simulation",
+        &[
+            "fixed_bugs_stay_fixed",
+            "checker_detects_a_clock_that_is_too_slow",
+            "the_same_seed_gives_the_same_timeline",
+        ],
+    ),
+    (ONE_REDIS, &[""]),
+];
+
+/// The test targets that CI runs although `cargo test` does not.
+const ALSO_IN_CI: [(&str, &str); 3] =
+    [("lock-redis", "distributed"), ("lock-kubernetes", "cluster"), ("lockctl", "stores")];
 
 /// The lock, client and slow-link cases, grouped by family.
 const LOCK_CASES: &str = include_str!("../../../../lock-testkit/src/cases/list.rs");
 const CLIENT_CASES: &str = include_str!("../../../../lock-testkit/src/client/cases.rs");
 const LINK_CASES: &str = include_str!("../../../../lock-testkit/src/client/slow_link/mod.rs");
 
-/// The slow-link suites, by the end of their names.
-pub(super) const LINK_SUITES: &str = "_links";
+/// The filter for the slow-link suites.
+pub(super) const LINK_SUITES: &str = "_links::";
 
 /// The lock suites on real stores, other than the one on a single Redis server.
 const LOCK_SUITES: [&str; 7] = [
@@ -33,11 +60,48 @@ const CLIENT_SUITES: [&str; 8] = [
 
 /// The suites on a single Redis server. They keep the cases that test only the client, so that
 /// every change runs them against a real server.
-const REDIS_LOCK_SUITE: &str = "redis_tcp";
+pub(super) const REDIS_LOCK_SUITE: &str = "redis_tcp";
 const REDIS_CLIENT_SUITE: &str = "redis";
 
 /// The families of lock cases that test the client, which is the same on every store.
 const CLIENT_ONLY: [&str; 4] = ["guard", "loss", "release", "waiting"];
+
+/// The families of lock cases that reach no code of a store's own. They test the Lua scripts or the
+/// register's records, which CI covers on a single Redis server, on MariaDB and on SQLite.
+const COVERED_ELSEWHERE: [(&str, &[&str]); 2] = [
+    (
+        "redis_cluster",
+        &[
+            "owner",
+            "expiry",
+            "fencing",
+            "floor",
+            "undo",
+            "ranges",
+            "value_lifetime",
+            "granted",
+            "copies",
+            "permits",
+            "semaphores",
+            "queue_modes",
+        ],
+    ),
+    (
+        "kubernetes",
+        &[
+            "owner",
+            "floor",
+            "undo",
+            "same_owner",
+            "granted",
+            "copies",
+            "shared",
+            "permits",
+            "semaphores",
+            "queue_modes",
+        ],
+    ),
+];
 
 /// The families of client cases that test the recipes, which are the same on every store.
 const RECIPES: [&str; 5] = [
@@ -61,17 +125,88 @@ pub(super) const LATENCY_BOUNDS: [&str; 6] = [
     "waiting::foreign_lockers::dead_head_is_skipped_when_a_pause_is_due",
 ];
 
-/// Lists the tests that only the soak run and `test all` include.
-pub(super) fn soak_only() -> Vec<String> {
-    let recipes = tests(&CLIENT_SUITES, CLIENT_CASES, &RECIPES);
-    let bounds = LATENCY_BOUNDS.map(str::to_owned).to_vec();
-    let links = tests(&[LINK_SUITES], LINK_CASES, &["link variations"]);
-    [client_only(), volume(), load(), recipes, bounds, links].concat()
+/// Returns whether a filter selects a test. An empty filter selects all, one that ends in `::`
+/// selects a module, and any other is the end of a name.
+pub(super) fn matches(test: &str, filter: &str) -> bool {
+    if filter.ends_with("::") { test.contains(filter) } else { test.ends_with(filter) }
 }
 
-/// Lists the lock cases that test the client, on the stores where the first tier omits them.
-pub(super) fn client_only() -> Vec<String> {
-    tests(&LOCK_SUITES, LOCK_CASES, &CLIENT_ONLY)
+/// Returns whether a list of binaries and their filters selects a test.
+pub(super) fn is_listed(list: &[(&str, &[&str])], binary: &str, test: &str) -> bool {
+    let filters = list.iter().filter(|(name, _)| *name == binary).flat_map(|(_, filters)| *filters);
+    filters.into_iter().any(|filter| matches(test, filter))
+}
+
+pub(super) fn is_quick(binary: &str, test: &str) -> bool {
+    is_listed(&QUICK, binary, test)
+}
+
+/// Returns a function that tells whether a test runs for every change, rather than only in the soak
+/// run.
+pub(super) fn in_ci() -> impl Fn(&str) -> bool {
+    let deferred = soak_only();
+    move |test| !deferred.iter().any(|filter| matches(test, filter))
+}
+
+/// Returns Cargo's options for building the quick tier. `--workspace` resolves the same features as
+/// the other tiers, which can therefore reuse the build.
+pub(super) fn quick_targets(has_redis: bool) -> String {
+    let binaries =
+        QUICK.iter().map(|(name, _)| *name).filter(|name| has_redis || *name != ONE_REDIS);
+    let targets = binaries.filter_map(|name| Some(format!(" --test {}", name.split_once('/')?.1)));
+    format!("--workspace{}", targets.collect::<String>())
+}
+
+/// Returns Cargo's options for building what CI runs, in one package or in all. That can take two
+/// builds, because Cargo ignores `--test` beside `--tests`.
+pub(super) fn ci_targets(package: Option<&str>) -> Vec<String> {
+    let packages = package.map_or("--workspace".to_owned(), |name| format!("-p {name}"));
+    let more = ALSO_IN_CI.iter().filter(|(owner, _)| package.is_none_or(|name| name == *owner));
+    let more: String = more.map(|(_, target)| format!(" --test {target}")).collect();
+    let mut builds = vec![format!("{packages} --tests --examples")];
+    builds.extend((!more.is_empty()).then_some(packages + &more));
+    builds
+}
+
+/// Fails if this file names a test that CI's binaries lack, such as a suite that has been renamed.
+pub(super) fn check_names(binaries: &[Binary]) -> Result {
+    try_all(QUICK.iter().chain(&super::schedule::SIMULATED), |(name, filters)| {
+        let own: Vec<_> = binaries.iter().filter(|binary| binary.name == *name).cloned().collect();
+        check_filters(&own, filters).map_err(|error| format!("{name}: {error}"))
+    })?;
+    check_filters(binaries, &[soak_only(), locks()].concat())
+}
+
+/// Fails if a filter matches no test.
+pub(super) fn check_filters(binaries: &[Binary], filters: &[impl AsRef<str>]) -> Result {
+    try_all(filters.iter().map(AsRef::as_ref), |filter| {
+        let mut tests = binaries.iter().flat_map(|binary| &binary.tests);
+        match tests.any(|test| matches(test, filter)) {
+            true => Ok(()),
+            false => Err(format!("no test matches `{filter}`")),
+        }
+    })
+}
+
+/// Lists the tests that only the soak run and the release checks include.
+fn soak_only() -> Vec<String> {
+    let client_only = tests(&LOCK_SUITES, LOCK_CASES, &CLIENT_ONLY);
+    let covered = COVERED_ELSEWHERE.map(|(suite, families)| tests(&[suite], LOCK_CASES, families));
+    let recipes = tests(&CLIENT_SUITES, CLIENT_CASES, &RECIPES);
+    let bounds = LATENCY_BOUNDS.map(str::to_owned).to_vec();
+    let links = tests(&[LINK_SUITES.trim_end_matches(':')], LINK_CASES, &["link variations"]);
+    [client_only, covered.concat(), volume(), load(), recipes, bounds, links].concat()
+}
+
+/// Lists the lock cases on every store, except those in [`volume`].
+pub(super) fn locks() -> Vec<String> {
+    let suites = [&[REDIS_LOCK_SUITE][..], &LOCK_SUITES].concat();
+    let families = LOCK_CASES.lines().filter_map(|line| line.trim().strip_suffix(" {"));
+    let families: Vec<_> = families.filter(|family| !family.contains(' ')).collect();
+    let mut locks = tests(&suites, LOCK_CASES, &families);
+    let volume = volume();
+    locks.retain(|test| !volume.contains(test));
+    locks
 }
 
 /// Lists the lock cases with hundreds of keys or owners.
@@ -83,18 +218,13 @@ pub(super) fn volume() -> Vec<String> {
 pub(super) fn load() -> Vec<String> {
     let mut load = tests(&all_client_suites(), CLIENT_CASES, &["asynchronous load"]);
     load.push("frozen_master_costs_none_of_2000_locks_on_the_others".to_owned());
-    load.push("hundreds_of_locks_survive_a_follower_that_is_far".to_owned());
+    load.push("hundreds_of_locks_survive_a_follower_that_is_far_from_the_leader".to_owned());
     load
 }
 
 /// Lists the client cases that [`load`] does not.
 pub(super) fn faults_and_recipes() -> Vec<String> {
     tests(&all_client_suites(), CLIENT_CASES, &[&FAULTS[..], &RECIPES].concat())
-}
-
-/// Returns the filter for the lock suite on a single Redis server.
-pub(super) fn redis_lock_suite() -> String {
-    format!("{REDIS_LOCK_SUITE}::")
 }
 
 fn all_client_suites() -> Vec<&'static str> {
@@ -121,13 +251,30 @@ mod tests {
 
     #[test]
     fn every_family_has_cases() {
-        for family in CLIENT_ONLY.iter().chain(&["many"]) {
+        let covered = COVERED_ELSEWHERE.iter().flat_map(|(_, families)| *families);
+        for family in CLIENT_ONLY.iter().chain(&["many"]).chain(covered) {
             assert!(cases(LOCK_CASES, family).count() > 0, "{family}");
         }
         assert!(cases(LINK_CASES, "link variations").count() > 0);
         for family in RECIPES.iter().chain(&FAULTS) {
             assert!(cases(CLIENT_CASES, family).count() > 0, "{family}");
         }
+    }
+
+    #[test]
+    fn the_soak_run_has_every_test_that_ci_leaves_out() {
+        let bounds = LATENCY_BOUNDS.map(str::to_owned).to_vec();
+        let soaked = [bounds, locks(), volume(), load(), faults_and_recipes()].concat();
+        for test in soak_only() {
+            assert!(soaked.contains(&test) || matches(&test, LINK_SUITES), "{test}");
+        }
+    }
+
+    #[test]
+    fn a_name_does_not_select_a_longer_one() {
+        assert!(matches("suites::etcd::t1_is_kept", "etcd::t1_is_kept"));
+        assert!(!matches("suites::etcd::t1_is_kept_whatever_granted_it", "etcd::t1_is_kept"));
+        assert!(matches("suites::etcd::t1_is_kept", "etcd::"));
     }
 
     #[test]

@@ -9,11 +9,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::copy;
+use super::install::{check_lockctl_from_a_registry, users_cargo};
 use crate::{
     manifest,
-    run::{Result, cargo, command, output, run, show, try_all},
-    tools,
+    run::{Result, output, run, show, try_all},
 };
 
 /// The URL in the README's first example, which the application takes from a variable instead.
@@ -25,14 +24,14 @@ const STARTUP: Duration = Duration::from_secs(30);
 /// Creates an application with the manual's `cargo add` commands and every feature, and runs the
 /// README's example on SQLite and Redis. Then checks `lockctl` without the lock file.
 ///
-/// `prepare` installs the servers, and gives a command the environment of the tests.
-pub(crate) fn new_application(prepare: impl FnOnce(&mut Command) -> Result) -> Result<String> {
+/// `redis` is the server's program.
+pub(crate) fn new_application(redis: Command) -> Result<String> {
     let application = Application::create()?;
     let commands = application.add_dependencies()?;
     application.write_sources()?;
     run(application.cargo("build")?)?;
 
-    let redis = Redis::start(&application.0, prepare)?;
+    let redis = Redis::start(&application.0, redis)?;
     let sqlite = format!("sqlite://{}/locks.db", application.0.display());
     try_all([sqlite, format!("redis://{}", redis.address)], |url| {
         let mut example = application.cargo("run --quiet")?;
@@ -45,11 +44,7 @@ pub(crate) fn new_application(prepare: impl FnOnce(&mut Command) -> Result) -> R
     })?;
     run(application.cargo("test --quiet --test facade -- --skip compiled::")?)?;
 
-    // `cargo install` without `--locked` takes the newest versions, whatever compiler they need.
-    let mut lockctl = application.cargo("check --package lockctl --manifest-path")?;
-    lockctl.arg(copy::published_crates("new-application")?);
-    lockctl.env("CARGO_RESOLVER_INCOMPATIBLE_RUST_VERSIONS", "allow");
-    run(lockctl)?;
+    check_lockctl_from_a_registry()?;
     Ok(format!("{commands} commands from the manual"))
 }
 
@@ -59,18 +54,14 @@ struct Application(PathBuf);
 impl Application {
     fn create() -> Result<Self> {
         let directory = env::temp_dir().join(format!("new-application-{}", process::id()));
-        let mut new = cargo("new --vcs none --name application");
+        let mut new = users_cargo("new --vcs none --name application")?;
         new.arg(&directory);
         run(new).map(|()| Self(directory))
     }
 
-    /// Prepares a cargo command to which our `.cargo/config.toml` does not apply.
     fn cargo(&self, words: &str) -> Result<Command> {
-        let mut cargo = cargo(words);
-        // `xtask` itself has inherited this variable from that file.
-        cargo.current_dir(&self.0).env_remove("K8S_OPENAPI_ENABLED_VERSION");
-        cargo.env("CARGO_TARGET_DIR", tools::directory("new-application")?.join("target"));
-        cargo.env("CARGO_PROFILE_DEV_DEBUG", "0").env("CARGO_INCREMENTAL", "0");
+        let mut cargo = users_cargo(words)?;
+        cargo.current_dir(&self.0);
         Ok(cargo)
     }
 
@@ -135,15 +126,12 @@ struct Redis {
 }
 
 impl Redis {
-    fn start(directory: &Path, prepare: impl FnOnce(&mut Command) -> Result) -> Result<Self> {
+    fn start(directory: &Path, mut server: Command) -> Result<Self> {
         let failed = |error: io::Error| format!("failed to start Redis: {error}");
         let free = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
         let address = free.map_err(failed)?;
-        // The program's name is part of the environment of the tests.
-        let mut server = command("sh -c");
-        server.arg(r#"exec "${LOCK_TEST_REDIS_SERVER:-redis-server}" --bind 127.0.0.1 --port $0"#);
-        server.arg(address.port().to_string()).current_dir(directory).stdout(Stdio::null());
-        prepare(&mut server)?;
+        server.args(["--bind", "127.0.0.1", "--port", &address.port().to_string()]);
+        server.current_dir(directory).stdout(Stdio::null());
         let redis = Self { process: server.spawn().map_err(failed)?, address };
         let start = Instant::now();
         while let Err(error) = TcpStream::connect(address) {

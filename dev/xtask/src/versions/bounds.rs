@@ -25,7 +25,7 @@ pub(crate) fn minimal_versions() -> Result<String> {
 
 /// Checks `lock-sqlite` with the oldest and the newest `rusqlite` that it accepts.
 ///
-/// The program that selects the version is a variant of `compat/peer`. `cargo xtask check` has
+/// The program that selects the version is a variant of `compat/peer`. An earlier check has
 /// compiled that one's dependencies with the same features, so only a few crates are left.
 pub(crate) fn rusqlite_range() -> Result<String> {
     let range = manifest::value_of("rusqlite")?;

@@ -129,7 +129,7 @@ pub(in crate::client) async fn l3_an_outage_is_not_reported_as_a_missing_leader(
         let candidate = candidate.clone();
         async move { candidate.run(async |term: Term| term.over().await).await }
     });
-    sleep(10 * UNIT).await;
+    store.pass(10 * UNIT).await;
     assert!(!candidate.is_leader() && candidate.unknown_for() > UNIT);
 
     faults.clear();

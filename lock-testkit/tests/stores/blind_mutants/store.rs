@@ -15,7 +15,7 @@ use lock_core::{Error, ErrorKind, Lock, LockKey, LockProvider, Occupancy, Result
 use super::bug::Bug;
 use super::data::{Data, Local, Row, Step};
 use super::lock::StoreLock;
-use crate::stores::matrix::between_steps;
+use crate::stores::verdict::between_steps;
 
 /// A provider for an in-process store.
 #[derive(Clone)]

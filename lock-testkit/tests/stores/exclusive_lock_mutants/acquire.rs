@@ -9,8 +9,8 @@ use lock_core::{FencingToken, Metadata, Result};
 
 use super::backend::{BuggyLock, Found, Lease, Tables, unavailable};
 use super::bug::Bug;
-use super::matrix::between_steps;
 use super::queue::WaitQueue;
+use super::verdict::between_steps;
 
 /// The options of an attempt.
 #[derive(Clone, Copy, Debug)]

@@ -14,8 +14,8 @@ use lock_core::{
 };
 
 use super::bug::Bug;
-use super::matrix::between_steps;
 use super::queue::WaitQueue;
+use super::verdict::between_steps;
 
 #[derive(Debug)]
 pub(crate) struct BuggyStore {

@@ -15,7 +15,7 @@ use bug::Bug;
 use lock_core::Capability;
 use lock_testkit::Subject;
 
-use super::matrix;
+use super::verdict;
 
 pub(crate) fn subject(bug: Option<Bug>) -> Subject {
     let store = BuggyStore::new(bug);
@@ -39,11 +39,7 @@ macro_rules! caught {
         fn $test() {
             assert_caught(Bug::$bug, stringify!($case));
         }
-    )*
-
-    /// Each bug, with the case that catches it.
-    pub(crate) const BUGS: &[(&str, Bug)] = &[$((stringify!($case), Bug::$bug),)*];
-    };
+    )*};
 }
 
 mod extremes;
@@ -301,10 +297,4 @@ caught! {
     catches_raise_renewing_the_lease: RaiseRenews by f1_t2_q1_raising_changes_nothing_else;
     catches_unbounded_raise: RaiseIsUnbounded by f1_q1_no_token_is_raised_beyond_the_largest;
     catches_missing_floor_capability: FloorNotExposed by bl38_capabilities_are_the_expected_ones;
-}
-
-/// Lists every bug, with the first identifier in the name of the case that catches it.
-pub(crate) fn bugs() -> Vec<(&'static str, Bug)> {
-    let all = BUGS.iter().chain(extremes::BUGS).chain(grants::BUGS);
-    all.map(|(case, bug)| (super::guarantee_of(case), *bug)).collect()
 }

@@ -15,8 +15,8 @@ use lock_core::{Error, ErrorKind, FencingToken, Lock, Result};
 use super::acquire::WaitMode;
 use super::backend::{BuggyLock, Lease, unavailable};
 use super::bug::Bug;
-use super::matrix::between_steps;
 use super::rows::normalised;
+use super::verdict::between_steps;
 
 #[async_trait]
 impl Lock for BuggyLock {

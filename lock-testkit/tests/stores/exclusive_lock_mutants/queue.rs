@@ -10,8 +10,8 @@ use lock_core::clock::Moment;
 use super::acquire::truncate_metadata;
 use super::backend::{BuggyLock, Lease, Tables, in_thirty_two_bits};
 use super::bug::Bug;
-use super::matrix::between_steps;
 use super::rows::{trimmed, truncated};
+use super::verdict::between_steps;
 
 /// The waiters for one key.
 #[derive(Debug, Default)]

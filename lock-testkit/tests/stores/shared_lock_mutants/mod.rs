@@ -8,7 +8,7 @@ use bug::Bug;
 use lock_testkit::Subject;
 use store::Store;
 
-use super::matrix;
+use super::verdict;
 
 pub(crate) fn subject(bug: Option<Bug>) -> Subject {
     let store = Store::new(bug);
@@ -28,9 +28,6 @@ macro_rules! caught {
                 assert_caught(Bug::$bug, stringify!($case));
             }
         )*
-
-        /// Each bug, with the case that catches it.
-        const BUGS: &[(&str, Bug)] = &[$((stringify!($case), Bug::$bug),)*];
     };
 }
 
@@ -104,9 +101,4 @@ caught! {
     catches_inspect_dropping_modes: InspectReportsExclusive by i1_inspecting_lists_the_readers;
     catches_inspect_dropping_limits: InspectForgetsTheLimits
         by p2_each_claim_is_judged_by_its_own_limit;
-}
-
-/// Lists every bug, with the first identifier in the name of the case that catches it.
-pub(crate) fn bugs() -> Vec<(&'static str, Bug)> {
-    BUGS.iter().map(|(case, bug)| (super::guarantee_of(case), *bug)).collect()
 }

@@ -16,7 +16,7 @@ use lock_core::{
 };
 
 use super::bug::Bug;
-use super::matrix::between_steps;
+use super::verdict::between_steps;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Store {

@@ -1,0 +1,17 @@
+//! The suites and the behaviour of a quorum, on in-memory nodes.
+
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    reason = "a test fails by panicking"
+)]
+
+mod batches;
+mod coalescing;
+mod duplicates;
+mod examine;
+mod quorum;
+mod slow_nodes;
+mod support;
+mod tokens;

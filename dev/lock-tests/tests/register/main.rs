@@ -1,0 +1,22 @@
+//! `lock-register` on in-memory and simulated servers, in virtual time.
+
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod api;
+mod cleanup;
+mod coalescing;
+mod conformance;
+mod contention;
+mod eras;
+mod foreign;
+mod http_time;
+mod names;
+mod queue;
+mod reboots;
+mod reference;
+mod releases;
+mod renewals;
+mod server;
+mod support;
+mod values;
+mod watching;

@@ -1,0 +1,146 @@
+//! Decides in which order, beside what and with which priority the tests of a tier run.
+
+use std::{ffi::OsStr, time::Duration};
+
+use super::{
+    binaries::{Binary, select},
+    jobs::{Job, Queue},
+    tiers::{self, matches},
+};
+
+/// The binaries that take longest, in that order. They start first, so that none runs alone at the
+/// end.
+const LONGEST: [&str; 8] = [
+    "lock-redis/servers",
+    "lock-kubernetes/cluster",
+    "lock-etcd/server",
+    "lock-postgres/all",
+    "lock-redis/distributed",
+    "lock-mysql/server",
+    "lock-tests/memory",
+    "lock-sqlite/behaviour",
+];
+
+/// The tests that need much CPU time and have no deadline in real time, so that a low priority
+/// cannot fail them.
+pub(super) const SIMULATED: [(&str, &[&str]); 8] = [
+    ("lock-simulation/simulation", &[""]),
+    ("lock-quorum/lib", &["model::"]),
+    ("lock-register/lib", &["model::"]),
+    ("lock-testkit/suite", &["stores::", "schedules::"]),
+    (
+        "lock-tests/memory",
+        &["memory_paused::", "memory_prefixed::", "memory_permits_of_one::", "memory_one_reader::"],
+    ),
+    ("lock-tests/quorum", &[""]),
+    ("lock-tests/recipes", &[""]),
+    ("lock-tests/register", &[""]),
+];
+
+/// The binaries that test the suites themselves. They expect the effort that third parties get.
+const TESTS_OF_THE_KIT: &str = "lock-testkit/";
+
+/// How long an example may run.
+const EXAMPLE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How a run uses the machine.
+#[derive(Clone, Copy)]
+pub(super) struct Pace {
+    /// The value of `LOCK_TESTKIT_TIER`, which the test kit's module `tier` explains.
+    effort: Option<&'static str>,
+    /// How many binaries run at once in the foreground.
+    binaries: usize,
+    /// How many tests each of them runs at once.
+    threads: usize,
+}
+
+impl Pace {
+    pub(super) const QUICK: Self = Self { effort: Some("quick"), binaries: 1, threads: 16 };
+    pub(super) const CI: Self = Self { effort: Some("ci"), binaries: 2, threads: 8 };
+
+    /// The pace of the soak run and the release checks, which reduce nothing.
+    pub(super) const fn full(threads: usize) -> Self {
+        Self { effort: None, binaries: 1, threads }
+    }
+
+    fn job(self, binary: &Binary, threads: usize) -> Job {
+        let mut job = Job::tests(binary, threads);
+        let effort = match &*binary.name {
+            name if name.starts_with(TESTS_OF_THE_KIT) => None,
+            tiers::ONE_REDIS => self.effort.and(Self::QUICK.effort),
+            _ => self.effort,
+        };
+        job.command.envs(effort.map(|effort| ("LOCK_TESTKIT_TIER", effort)));
+        job
+    }
+}
+
+/// The jobs of a run.
+pub(super) struct Schedule {
+    /// Queues that run one after another.
+    pub(super) foreground: Vec<Queue>,
+    pub(super) background: Queue,
+}
+
+impl Schedule {
+    pub(super) fn new(binaries: &[Binary], pace: Pace) -> Self {
+        // The few slow-link cases of a reduced run mostly sleep, so they all start together.
+        let is_link = |test: &str| pace.effort.is_some() && matches(test, tiers::LINK_SUITES);
+        let links = select(binaries, |_, test| is_link(test));
+        let links = Vec::from_iter(links.iter().map(|binary| {
+            let job = pace.job(binary, binary.tests.len());
+            Job { name: format!("{} (slow links)", job.name), ..job }
+        }));
+
+        let mut rest = select(binaries, |name, test| !is_link(test) && !is_simulated(name, test));
+        let rank = |name: &str| LONGEST.iter().position(|long| *long == name);
+        rest.sort_by_key(|binary| rank(&binary.name).unwrap_or(LONGEST.len()));
+        let rest = rest.iter().map(|binary| pace.job(binary, pace.threads)).collect();
+
+        let simulated = select(binaries, is_simulated);
+        let simulated = simulated.iter().map(|binary| pace.job(binary, 2).in_background());
+        Self {
+            foreground: vec![
+                Queue { width: links.len(), jobs: links },
+                Queue { jobs: rest, width: pace.binaries },
+            ],
+            background: Queue { jobs: simulated.collect(), width: 2 },
+        }
+    }
+
+    /// Sets an environment variable for the jobs so far.
+    pub(super) fn with_variable(mut self, (name, value): (&str, impl AsRef<OsStr>)) -> Self {
+        for job in self.jobs() {
+            job.command.env(name, &value);
+        }
+        self
+    }
+
+    pub(super) fn jobs(&mut self) -> impl Iterator<Item = &mut Job> {
+        self.foreground.iter_mut().chain([&mut self.background]).flat_map(|queue| &mut queue.jobs)
+    }
+
+    /// Adds the example programs, which must exit successfully.
+    pub(super) fn with_examples(mut self, examples: &[Binary]) -> Self {
+        let examples = examples.iter().filter(|example| example.name.starts_with("examples/"));
+        let job = |example: &Binary| Job {
+            timeout: EXAMPLE_TIMEOUT,
+            ..Job::new(&format!("{} (program)", example.name), example.command())
+        };
+        self.foreground.push(Queue { jobs: examples.map(job).collect(), width: 2 });
+        self
+    }
+}
+
+fn is_simulated(binary: &str, test: &str) -> bool {
+    tiers::is_listed(&SIMULATED, binary, test)
+}
+
+/// Counts the integration tests that run in real time. Those of `lock-tests` are left out, since
+/// nearly all of them pause the clock.
+pub(super) fn real_time_tests(binaries: &[Binary]) -> usize {
+    let real_time =
+        |name: &str, test: &str| !name.starts_with("lock-tests/") && !is_simulated(name, test);
+    let binaries = select(binaries, real_time).into_iter();
+    binaries.filter(|binary| binary.is_integration_test).map(|binary| binary.tests.len()).sum()
+}
