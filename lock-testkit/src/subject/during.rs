@@ -52,6 +52,10 @@ impl Subject {
         self.during.latency
     }
 
+    pub(crate) fn is_quorum(&self) -> bool {
+        self.provider.info().name() == "quorum"
+    }
+
     pub(crate) fn has_another(&self) -> bool {
         self.another.is_some()
     }
