@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, ExitStatus, Stdio};
 
 pub use rustix::process::Signal;
-use rustix::process::{Pid, kill_process};
+use rustix::process::{Pid, Resource, Rlimit, getrlimit, kill_process, setrlimit};
 
 use crate::wait_until;
 
@@ -38,6 +38,7 @@ impl Process {
     }
 
     fn start(command: &mut Command, stop: Signal, log: Option<PathBuf>) -> Self {
+        allow_many_open_files();
         let child = command.spawn().unwrap_or_else(|error| cannot_run(command, &error));
         let kill = format!("kill -{} $0; kill -CONT $0", stop.as_raw());
         let watchdog = Some(Watchdog::new(&kill, child.id().to_string().as_ref()));
@@ -139,6 +140,17 @@ impl Drop for Process {
             eprintln!("--- end of the log of process {} ---\n{tail}", self.id());
         }
         self.kill();
+    }
+}
+
+/// Raises the limit on open files as far as is allowed. The usual 256 or 1,024 are too few for tests
+/// that run in parallel, each with its own servers, runtimes and connections.
+fn allow_many_open_files() {
+    const ENOUGH: u64 = 10_240;
+    let limit = getrlimit(Resource::Nofile);
+    if limit.current.is_some_and(|current| current < ENOUGH) {
+        let current = Some(limit.maximum.unwrap_or(ENOUGH).min(ENOUGH));
+        let _ = setrlimit(Resource::Nofile, Rlimit { current, ..limit }); // it may be enough anyway
     }
 }
 

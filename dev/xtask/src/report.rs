@@ -39,7 +39,11 @@ impl File {
     pub(crate) fn empty() -> Result<Self> {
         let root = env::current_dir()
             .map_err(|error| format!("failed to get the current directory: {error}"))?;
-        let path = root.join(package::target()).join("conformance.tsv");
+        // Cargo has not created this directory if its configuration names another.
+        let directory = root.join(package::target());
+        fs::create_dir_all(&directory)
+            .map_err(|error| format!("failed to create {}: {error}", directory.display()))?;
+        let path = directory.join("conformance.tsv");
         let _ = fs::remove_file(&path); // it may not exist
         Ok(Self(path))
     }

@@ -1,4 +1,5 @@
-//! Scenarios that take minutes of real time. Run them with `--nocapture` to see their figures.
+//! A paused leader, minutes of faults, and the cost of 10,000 held locks. Run them with
+//! `--nocapture` to see their figures.
 
 #![allow(
     clippy::unwrap_used,

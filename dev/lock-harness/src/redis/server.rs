@@ -165,7 +165,8 @@ fn program() -> Command {
     // Debian's `redis-tools` has the server without a service, but under this other name.
     let server = server.or_else(|| find("redis-check-rdb"));
     let mut command = Command::new(server.unwrap_or("redis-server".into()));
-    command.arg0("redis-server");
+    // Since 7.2, Redis exits if the user's locale is not installed.
+    command.arg0("redis-server").env("LC_ALL", "C");
     command
 }
 

@@ -48,6 +48,9 @@ impl Job {
 
     /// Gives the job the lowest priority, so that it only uses CPU time that is otherwise idle.
     pub(super) fn in_background(self) -> Self {
+        if !cfg!(unix) {
+            return self;
+        }
         let mut nice = Command::new("nice");
         nice.args(["-n", "19"]).arg(self.command.get_program()).args(self.command.get_args());
         for (name, value) in self.command.get_envs() {

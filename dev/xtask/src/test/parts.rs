@@ -1,6 +1,6 @@
 //! The parts of the release checks.
 
-use std::{path::Path, process::Command};
+use std::{fs, path::Path, process::Command};
 
 use super::{
     binaries,
@@ -56,12 +56,21 @@ const PARTS: [Part; 17] = [
 const LOCKCTL_STORES: &str = "lockctl/stores";
 
 /// Lists all parts with their descriptions.
-pub(super) fn described() -> Result<Vec<(String, &'static str)>> {
-    let mut parts = Vec::from(PARTS.map(|(name, what, _)| (name.to_owned(), what)));
-    let targets = manifest::opt_in_tests()?.into_iter().filter(|name| name != LOCKCTL_STORES);
-    let name = |target: String| target.trim_start_matches("dev/").to_owned();
-    parts.extend(targets.map(|target| (name(target), "the test target of that name")));
+pub(super) fn described() -> Result<Vec<(String, String)>> {
+    let mut parts = Vec::from(PARTS.map(|(name, what, _)| (name.to_owned(), what.to_owned())));
+    for target in manifest::opt_in_tests()?.iter().filter(|name| *name != LOCKCTL_STORES) {
+        parts.push((target.trim_start_matches("dev/").to_owned(), summary_of(target)));
+    }
     Ok(parts)
+}
+
+/// Returns the first sentence of the documentation of the test target `crate/target`.
+fn summary_of(name: &str) -> String {
+    let (member, target) = name.rsplit_once('/').unwrap_or_default();
+    let files = [".rs", "/main.rs"].map(|end| format!("{member}/tests/{target}{end}"));
+    let source = files.iter().find_map(|file| fs::read_to_string(file).ok()).unwrap_or_default();
+    let docs: String = source.lines().map_while(|line| line.strip_prefix("//!")).collect();
+    docs.trim().split('.').next().unwrap_or_default().to_owned()
 }
 
 /// Runs one of the parts that [`described`] lists.

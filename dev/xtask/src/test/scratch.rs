@@ -11,6 +11,9 @@ use crate::run::Result;
 
 const PREFIX: &str = "lock-tests-";
 
+/// The servers' Unix sockets are some 60 bytes further down, and their paths are limited to 103.
+const LONGEST_PARENT: usize = if cfg!(unix) { 40 } else { usize::MAX };
+
 /// The programs that tests start and must stop.
 const SERVERS: [&str; 11] = [
     "etcd",
@@ -34,7 +37,8 @@ pub(super) struct Scratch(PathBuf);
 
 impl Scratch {
     pub(super) fn create() -> Result<Self> {
-        let parent = env::temp_dir();
+        let parent = Some(env::temp_dir()).filter(|path| path.as_os_str().len() <= LONGEST_PARENT);
+        let parent = parent.unwrap_or("/tmp".into());
         for entry in fs::read_dir(&parent).into_iter().flatten().flatten() {
             let name = entry.file_name();
             let owner = name.to_str().and_then(|name| name.strip_prefix(PREFIX)?.parse().ok());

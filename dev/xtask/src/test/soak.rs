@@ -55,8 +55,8 @@ const STEPS: [Step; 11] = [
 ];
 
 /// Lists the steps with their descriptions.
-pub(super) fn described() -> Vec<(String, &'static str)> {
-    STEPS.map(|(name, what, _)| (name.to_owned(), what)).into()
+pub(super) fn described() -> Vec<(String, String)> {
+    STEPS.map(|(name, what, _)| (name.to_owned(), what.to_owned())).into()
 }
 
 /// Runs the named steps, or all of them.
