@@ -92,9 +92,11 @@ jobs:
   soak:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-latest
-    timeout-minutes: 120
+    timeout-minutes: 180
     steps:
       - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # Cargo clones this repository to install `lockctl`
       - run: rustup toolchain install stable --profile minimal
       - run: rustup default stable
       # Kubernetes and Valkey come from conda-forge.

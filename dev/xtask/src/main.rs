@@ -26,8 +26,8 @@ usage: cargo xtask <command>
   test                  the client, the memory store and one Redis server, in a few minutes
   test <store>          one of redis, postgres, mysql, sqlite, etcd and kubernetes, on its server
   test ci               every store and `check`; `.ci/run` runs `test` and then this
-  test release [part…]  everything, with the slow cases and a fresh random seed
-  soak [step…]          what needs a quiet machine: volume, latency bounds and default timeouts
+  test release [part…]  the slow tests with a fresh seed, compatibility, and the builds that users get
+  soak [step…]          the suites at full size and with default timeouts; needs a quiet machine
   list                  describes those parts and steps
 
   check [name]          formatting, lints, docs, links, imports and dependencies; changes no file
@@ -43,7 +43,7 @@ runs as root, or with `sudo` if LOCK_TEST_SUDO=1 is set. Kubernetes needs `micro
 
   LOCK_TEST_REDIS_SERVER  the Redis or Valkey server program
   LOCK_TEST_POSTGRES      the directory with PostgreSQL's programs
-  LOCK_TEST_MYSQL         the directory with the programs of MySQL or MariaDB
+  LOCK_TEST_MYSQL         the directory with MariaDB's programs, or MySQL's for the part `mysql-8.4`
   LOCK_TEST_ETCD          the directory with `etcd` and `etcdctl`
   LOCK_TEST_KUBERNETES    the directory with `kube-apiserver`, `kube-scheduler` and `kubectl`
   LOCK_TEST_LOCKCTL       the binary that the tests of `lockctl` run

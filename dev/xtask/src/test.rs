@@ -26,7 +26,9 @@ use binaries::{Binary, Build, build, select};
 use budget::Counts;
 use jobs::Job;
 use schedule::{Pace, Schedule};
-use servers::{ETCD, MARIADB, OPENSSL, PGBOUNCER, POSTGRES, Program, REDIS};
+use servers::{
+    ETCD, ETCDCTL, MARIADB, MARIADB_CLIENT, OPENSSL, PGBOUNCER, POSTGRES, Program, REDIS,
+};
 use session::Session;
 pub(crate) use soak::soak;
 
@@ -39,10 +41,10 @@ const STRICT: &str = "LOCK_TEST_STRICT";
 const STORES: [(&str, &[Program]); 6] = [
     ("redis", &[REDIS, OPENSSL]),
     ("postgres", &[POSTGRES, PGBOUNCER, REDIS, OPENSSL]),
-    ("mysql", &[MARIADB, OPENSSL]),
+    ("mysql", &[MARIADB, MARIADB_CLIENT, OPENSSL]),
     ("sqlite", &[]),
-    ("etcd", &[ETCD, OPENSSL]),
-    ("kubernetes", &[ETCD, OPENSSL]),
+    ("etcd", &[ETCD, ETCDCTL, OPENSSL]),
+    ("kubernetes", &[ETCD, ETCDCTL, OPENSSL]),
 ];
 
 /// Describes the stores, parts and steps that the commands accept.
@@ -73,7 +75,7 @@ pub(crate) fn quick() -> Result<ExitCode> {
     });
     session.note("`cargo xtask` lists the commands that test the other stores".to_owned());
     if let Err(why) = redis {
-        session.note(format!("\nREDIS WAS NOT TESTED: {why}\nInstall it and run this again:"));
+        session.note(format!("\nREDIS WAS NOT TESTED: {why}\nInstall Redis 7 or later, or Valkey, and run this again:"));
         servers::HOW_TO_GET_REDIS.iter().for_each(|line| session.note(format!("  {line}")));
     }
     Ok(session.end())
@@ -91,7 +93,7 @@ pub(crate) fn ci() -> Result<ExitCode> {
         let tests =
             select(&build.binaries, |binary, test| in_ci(test) && !tiers::is_quick(binary, test));
         let mut schedule = Schedule::new(&tests, Pace::CI).with_examples(&build.examples);
-        // These share the build directory, which Cargo locks, so they start at opposite ends.
+        // These share the build directory, which Cargo locks, so one goes first and the other last.
         let queue = &mut schedule.background.jobs;
         queue.insert(0, Job::new("check", xtask("check")?).in_background());
         queue.push(Job::new("doctests", doctests("--workspace")).in_background());
@@ -104,9 +106,11 @@ pub(crate) fn ci() -> Result<ExitCode> {
 /// Tests the named stores or, if they are not stores, the named parts of the release checks.
 pub(crate) fn stores_or_parts(names: &[&str]) -> Result<ExitCode> {
     let find = |name: &&str| STORES.into_iter().find(|(store, _)| store == name);
-    match names.iter().map(find).collect::<Option<Vec<_>>>() {
-        Some(found) => stores(found),
-        None => release(names),
+    let found: Vec<_> = names.iter().filter_map(find).collect();
+    match names.iter().find(|name| find(name).is_none()) {
+        None => stores(found),
+        Some(_) if found.is_empty() => release(names),
+        Some(name) => Err(format!("`{name}` is not a store; `cargo xtask list` shows them")),
     }
 }
 

@@ -7,8 +7,8 @@ use crate::run::{Result, try_all};
 
 const FILE: &str = "dev/xtask/budget.toml";
 
-/// The counts that the time of a tier follows from. Unlike the time, they do not depend on the load
-/// of the machine.
+/// Counts that determine how long a tier takes. Unlike the time, they do not depend on the load of
+/// the machine.
 pub(super) struct Counts([(&'static str, usize); 4]);
 
 impl Counts {

@@ -15,7 +15,7 @@ use crate::{
 const SUITES: [(&str, &str); 4] = [
     ("backend", "examples/backend/tests/conformance.rs"),
     ("clients", "examples/backend/tests/clients.rs"),
-    // No commit has both of these.
+    // This suite has moved, so every commit has it in only one of the two places.
     ("register", "lock-register/tests/conformance.rs"),
     ("register", "dev/lock-tests/tests/register/main.rs"),
 ];

@@ -37,7 +37,7 @@ pub(super) const SIMULATED: [(&str, &[&str]); 8] = [
     ("lock-tests/register", &[""]),
 ];
 
-/// The binaries that test the suites themselves. They expect the effort that third parties get.
+/// The binaries that test the suites themselves. They need the suites at full size.
 const TESTS_OF_THE_KIT: &str = "lock-testkit/";
 
 /// How long an example may run.
@@ -67,7 +67,8 @@ impl Pace {
         let mut job = Job::tests(binary, threads);
         let effort = match &*binary.name {
             name if name.starts_with(TESTS_OF_THE_KIT) => None,
-            tiers::ONE_REDIS => self.effort.and(Self::QUICK.effort),
+            // These suites keep both passes, even beside the other tests of Redis.
+            tiers::ONE_REDIS if self.effort.is_some() => Self::QUICK.effort,
             _ => self.effort,
         };
         job.command.envs(effort.map(|effort| ("LOCK_TESTKIT_TIER", effort)));
@@ -136,11 +137,11 @@ fn is_simulated(binary: &str, test: &str) -> bool {
     tiers::is_listed(&SIMULATED, binary, test)
 }
 
-/// Counts the integration tests that run in real time. Those of `lock-tests` are left out, since
+/// Counts the integration tests that run in real time. The client's own tests are left out, since
 /// nearly all of them pause the clock.
 pub(super) fn real_time_tests(binaries: &[Binary]) -> usize {
     let real_time =
-        |name: &str, test: &str| !name.starts_with("lock-tests/") && !is_simulated(name, test);
+        |name: &str, test: &str| name != "lock-tests/client" && !is_simulated(name, test);
     let binaries = select(binaries, real_time).into_iter();
     binaries.filter(|binary| binary.is_integration_test).map(|binary| binary.tests.len()).sum()
 }

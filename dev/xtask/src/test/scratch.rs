@@ -11,7 +11,7 @@ use crate::run::Result;
 
 const PREFIX: &str = "lock-tests-";
 
-/// The servers' Unix sockets are some 60 bytes further down, and their paths are limited to 103.
+/// The servers' socket paths add up to 60 bytes to this directory's, and are limited to 103.
 const LONGEST_PARENT: usize = if cfg!(unix) { 40 } else { usize::MAX };
 
 /// The programs that tests start and must stop.

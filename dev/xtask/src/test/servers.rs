@@ -35,12 +35,13 @@ pub(super) const POSTGRES: Program = Program {
 };
 pub(super) const MARIADB: Program = Program {
     variable: Some(super::mysql::VARIABLE),
-    ..program("mariadbd", "mariadb-server-core mariadb-client-core", "mariadb")
+    ..program("mariadbd", "mariadb-server-core", "mariadb")
 };
-pub(super) const ETCD: Program = Program {
-    variable: Some("LOCK_TEST_ETCD"),
-    ..program("etcd", "etcd-server etcd-client", "etcd")
-};
+pub(super) const MARIADB_CLIENT: Program =
+    Program { name: "mariadb", debian: "mariadb-client-core", ..MARIADB };
+pub(super) const ETCD: Program =
+    Program { variable: Some("LOCK_TEST_ETCD"), ..program("etcd", "etcd-server", "etcd") };
+pub(super) const ETCDCTL: Program = Program { name: "etcdctl", debian: "etcd-client", ..ETCD };
 /// Older Debian releases have `promtool` in the package `prometheus`, so that is installed first.
 pub(super) const PROMETHEUS: [Program; 2] = [
     program("prometheus", "prometheus", "prometheus"),
@@ -48,7 +49,8 @@ pub(super) const PROMETHEUS: [Program; 2] = [
 ];
 
 /// What the tests of the whole workspace need, other than Kubernetes.
-pub(super) const ALL: [Program; 6] = [REDIS, OPENSSL, POSTGRES, PGBOUNCER, MARIADB, ETCD];
+pub(super) const ALL: [Program; 8] =
+    [REDIS, OPENSSL, POSTGRES, PGBOUNCER, MARIADB, MARIADB_CLIENT, ETCD, ETCDCTL];
 
 /// The commands that install Redis, for the end of a run that had none.
 pub(super) const HOW_TO_GET_REDIS: [&str; 3] = [
@@ -138,13 +140,13 @@ pub(super) fn ensure_valkey() -> Result<(&'static str, PathBuf)> {
 
 impl Program {
     fn is_installed(self) -> bool {
-        let is_in_debians_place =
-            self.name == POSTGRES.name && Path::new("/usr/lib/postgresql").is_dir();
-        match self.variable.and_then(env::var_os) {
-            _ if self.name == REDIS.name => redis().is_ok(),
-            Some(_) => true,
-            None => is_in_debians_place || find(self.name).is_some(),
+        if self.name == REDIS.name {
+            return redis().is_ok();
         }
+        let chosen = self.variable.and_then(env::var_os).map(PathBuf::from);
+        chosen.is_some_and(|directory| directory.join(self.name).is_file())
+            || (self.name == POSTGRES.name && Path::new("/usr/lib/postgresql").is_dir())
+            || find(self.name).is_some()
     }
 }
 
@@ -166,15 +168,16 @@ fn installer() -> Option<&'static str> {
     find("apt-get")?;
     match output(command("id -u")).is_ok_and(|id| id.trim() == "0") {
         true => Some(""),
-        false => env::var_os(SUDO).map(|_| "sudo"),
+        false => env::var(SUDO).is_ok_and(|value| value == "1").then_some("sudo"),
     }
 }
 
 /// Installs Debian packages, and leaves their services stopped and disabled. If this process may
 /// not, the error says what to run.
 fn install(programs: &[Program]) -> Result {
-    let list =
-        |word: fn(&Program) -> &'static str| Vec::from_iter(programs.iter().map(word)).join(" ");
+    let list = |word: fn(&Program) -> &'static str| {
+        Vec::from_iter(BTreeSet::from_iter(programs.iter().map(word))).join(" ")
+    };
     let packages = list(|program| program.debian);
     let Some(prefix) = installer() else {
         return Err(format!(

@@ -22,7 +22,7 @@ const TARGETS: &str = "--workspace --test one_server --test servers --test distr
 /// A step's name and description, and a function that runs it and returns a remark for the summary.
 type Step = (&'static str, &'static str, fn(&mut Session) -> Result<String>);
 
-const STEPS: [Step; 11] = [
+const STEPS: [Step; 12] = [
     ("latency", "the tests that assert a latency of under two seconds", |session| {
         select(session, 2, &tiers::LATENCY_BOUNDS)
     }),
@@ -48,7 +48,12 @@ const STEPS: [Step; 11] = [
         select(session, 8, &["sentinel_with_replicas::"])
     }),
     ("valkey", "the lock suite on Valkey", valkey),
-    ("lockctl", "an installed binary on every store, including `lockctl conformance`", lockctl),
+    ("lockctl", "the latest commit's installed binary, including `lockctl conformance`", lockctl),
+    (
+        "in-memory",
+        "the suites on the memory store, a quorum and a register, at full size",
+        in_memory,
+    ),
     ("simulation", "three minutes of fresh seeds", |_| {
         run::run(simulate::command(&["3m"])).map(|()| String::new())
     }),
@@ -90,6 +95,11 @@ fn schedule(threads: usize, filters: &[impl AsRef<str>]) -> Result<Schedule> {
         |_: &str, test: &str| filters.iter().any(|one| tiers::matches(test, one.as_ref()));
     let tests = binaries::select(&build.binaries, matches);
     Ok(Schedule::new(&tests, Pace::full(threads)).with_variable(kubernetes))
+}
+
+fn in_memory(session: &mut Session) -> Result<String> {
+    let build = binaries::build(&["--workspace --test memory --test quorum --test register"])?;
+    session.run_jobs(Schedule::new(&build.binaries, Pace::full(8))).map(|()| String::new())
 }
 
 fn valkey(session: &mut Session) -> Result<String> {

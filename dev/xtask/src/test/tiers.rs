@@ -66,8 +66,8 @@ const REDIS_CLIENT_SUITE: &str = "redis";
 /// The families of lock cases that test the client, which is the same on every store.
 const CLIENT_ONLY: [&str; 4] = ["guard", "loss", "release", "waiting"];
 
-/// The families of lock cases that reach no code of a store's own. They test the Lua scripts or the
-/// register's records, which CI covers on a single Redis server, on MariaDB and on SQLite.
+/// The families of lock cases whose logic a store shares with others. They test the Lua scripts or
+/// the register's records, which CI covers on a single Redis server, on MariaDB and on SQLite.
 const COVERED_ELSEWHERE: [(&str, &[&str]); 2] = [
     (
         "redis_cluster",
@@ -133,8 +133,8 @@ pub(super) fn matches(test: &str, filter: &str) -> bool {
 
 /// Returns whether a list of binaries and their filters selects a test.
 pub(super) fn is_listed(list: &[(&str, &[&str])], binary: &str, test: &str) -> bool {
-    let filters = list.iter().filter(|(name, _)| *name == binary).flat_map(|(_, filters)| *filters);
-    filters.into_iter().any(|filter| matches(test, filter))
+    let own = list.iter().filter(|(name, _)| *name == binary);
+    own.flat_map(|(_, filters)| *filters).any(|filter| matches(test, filter))
 }
 
 pub(super) fn is_quick(binary: &str, test: &str) -> bool {
@@ -188,7 +188,7 @@ pub(super) fn check_filters(binaries: &[Binary], filters: &[impl AsRef<str>]) ->
     })
 }
 
-/// Lists the tests that only the soak run and the release checks include.
+/// Lists the tests that `test ci` leaves to the soak run. The quick tier has some of them.
 fn soak_only() -> Vec<String> {
     let client_only = tests(&LOCK_SUITES, LOCK_CASES, &CLIENT_ONLY);
     let covered = COVERED_ELSEWHERE.map(|(suite, families)| tests(&[suite], LOCK_CASES, families));
