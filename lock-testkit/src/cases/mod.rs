@@ -65,8 +65,7 @@ use crate::Subject;
 use crate::case::Case;
 use crate::concurrent::{each, poll_and_drop, together};
 
-/// The family and the name of every case. Unlike [`all`], this does not make the compiler generate
-/// their code, which the crate's unit tests have no use for.
+/// The family and the name of every case.
 pub(crate) const NAMES: &[(&str, &str)] = crate::__cases! { __names };
 
 /// Returns every case of the suite.
