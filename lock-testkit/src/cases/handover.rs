@@ -246,6 +246,18 @@ pub async fn m3_a_handover_passes_over_the_queue_and_reports_others(subject: &Su
     renew(&other).await; // the queue has granted it the key
     release(&other).await;
     grant(&subject.lock(&key, subject.long())).await;
+
+    if subject.has(Capability::Semaphores) {
+        // The recipient already has a permit, so the queue grants the sender's to the only waiter.
+        let key = subject.key("permits");
+        let [holder, next, waiter] = [(); 3].map(|()| subject.permit(&key, 2, subject.long()));
+        grant(&holder).await;
+        grant(&next).await;
+        let _waits = waiter.subscribe().await.unwrap();
+        enqueue(&waiter).await;
+        let (_, others) = hand_over(&holder, &next).await;
+        assert!(!others, "guarantee M3: {waiter} has been granted a permit, and no longer waits");
+    }
 }
 
 /// Spawns a waiter and returns once it has joined the queue.
