@@ -194,6 +194,10 @@ fn install(programs: &[Program]) -> Result {
         // This is what the packages enabled it with, and unlike `systemctl` it is always there.
         let helper = "env DPKG_MAINTSCRIPT_PACKAGE=xtask deb-systemd-helper";
         run(command(&format!("{prefix} {helper} disable {service}")))?;
+        let name = service.trim_end_matches(".service");
+        if Path::new("/etc/init.d").join(name).exists() {
+            run(command(&format!("{prefix} update-rc.d {name} disable")))?;
+        }
     }
     Ok(())
 }
