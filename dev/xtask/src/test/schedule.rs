@@ -8,19 +8,6 @@ use super::{
     tiers::{self, matches},
 };
 
-/// The binaries that take longest, in that order. They start first, so that none runs alone at the
-/// end.
-const LONGEST: [&str; 8] = [
-    "lock-redis/servers",
-    "lock-kubernetes/cluster",
-    "lock-etcd/server",
-    "lock-postgres/all",
-    "lock-redis/distributed",
-    "lock-mysql/server",
-    "lock-tests/memory",
-    "lock-sqlite/behaviour",
-];
-
 /// The tests that need much CPU time and have no deadline in real time, so that a low priority
 /// cannot fail them.
 pub(super) const SIMULATED: [(&str, &[&str]); 8] = [
@@ -48,19 +35,17 @@ const EXAMPLE_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) struct Pace {
     /// The value of `LOCK_TESTKIT_TIER`, which the test kit's module `tier` explains.
     effort: Option<&'static str>,
-    /// How many binaries run at once in the foreground.
-    binaries: usize,
-    /// How many tests each of them runs at once.
+    /// How many tests of a binary run at once.
     threads: usize,
 }
 
 impl Pace {
-    pub(super) const QUICK: Self = Self { effort: Some("quick"), binaries: 1, threads: 16 };
-    pub(super) const CI: Self = Self { effort: Some("ci"), binaries: 2, threads: 8 };
+    pub(super) const QUICK: Self = Self { effort: Some("quick"), threads: 16 };
+    pub(super) const CI: Self = Self { effort: Some("ci"), threads: 8 };
 
     /// The pace of the soak run and the release checks, which reduce nothing.
     pub(super) const fn full(threads: usize) -> Self {
-        Self { effort: None, binaries: 1, threads }
+        Self { effort: None, threads }
     }
 
     fn job(self, binary: &Binary, threads: usize) -> Job {
@@ -93,9 +78,9 @@ impl Schedule {
             Job { name: format!("{} (slow links)", job.name), ..job }
         }));
 
-        let mut rest = select(binaries, |name, test| !is_link(test) && !is_simulated(name, test));
-        let rank = |name: &str| LONGEST.iter().position(|long| *long == name);
-        rest.sort_by_key(|binary| rank(&binary.name).unwrap_or(LONGEST.len()));
+        // One binary at a time. A second adds load to the tests of failovers and restarts, and
+        // saves little, because the background uses the idle time.
+        let rest = select(binaries, |name, test| !is_link(test) && !is_simulated(name, test));
         let rest = rest.iter().map(|binary| pace.job(binary, pace.threads)).collect();
 
         let simulated = select(binaries, is_simulated);
@@ -103,7 +88,7 @@ impl Schedule {
         Self {
             foreground: vec![
                 Queue { width: links.len(), jobs: links },
-                Queue { jobs: rest, width: pace.binaries },
+                Queue { jobs: rest, width: 1 },
             ],
             background: Queue { jobs: simulated.collect(), width: 2 },
         }
