@@ -1,5 +1,5 @@
-//! Selecting a store through the facade. `cargo xtask test release builds` also runs these tests without
-//! any features.
+//! Selecting a store through the facade. `cargo xtask test release builds` also runs these tests
+//! without any features.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! Runs several test binaries at once. Most tests of a store wait for a server or a clock, and
-//! Cargo, which runs one binary at a time, would leave a third of the CPU time unused.
+//! Runs test binaries in a foreground and a background. Most tests of a store wait for a server or
+//! a clock, and the background uses the CPU time that they leave idle.
 
 use std::{
     process::Command,

@@ -1,4 +1,4 @@
-//! Finds or installs the servers that the tests start. The search matches that of `lock-harness`.
+//! Finds or installs the servers that the tests start. `lock-harness` searches the same way.
 
 use std::{
     collections::BTreeSet,
@@ -71,7 +71,7 @@ const SUDO: &str = "LOCK_TEST_SUDO";
 /// Where systemd keeps a link to each service that starts at boot.
 const ENABLED_SERVICES: &str = "/etc/systemd/system/multi-user.target.wants";
 
-/// Installs those of the programs that are missing.
+/// Installs any of the programs that are missing.
 ///
 /// # Errors
 ///
