@@ -259,12 +259,18 @@ impl Connections {
     /// Opens a dedicated connection for a request that the pool keeps waiting.
     ///
     /// The pool is bypassed only if that succeeds. If the link is slow or the server is full, its
-    /// connections may be the only ones that are available.
+    /// connections may be the only ones that are available, so it gets its whole timeout.
     async fn overtake_pool(&self, dialer: &Dialer) -> Result<Session> {
         sleep(POOL_TIMEOUT).await;
-        let session = self.silence.open_patiently(self.dial(dialer)).await?;
-        self.state().bypass_pool_until = Some(Instant::now() + POOL_BYPASS);
-        Ok(session)
+        let pool_timeout = sleep(self.config.connect_timeout);
+        let opened = self.silence.open_patiently(self.dial(dialer)).await;
+        match &opened {
+            Ok(_) => self.state().bypass_pool_until = Some(Instant::now() + POOL_BYPASS),
+            // The client resends the request, and may have a new password by then.
+            Err(error) if is_rejected_login(error) => {}
+            Err(_) => pool_timeout.await,
+        }
+        opened
     }
 
     async fn dial(&self, dialer: &Dialer) -> Result<Session> {

@@ -85,6 +85,22 @@ async fn pool_stays_in_use_if_no_dedicated_connection_can_be_opened() {
     grant(&store, "k").await;
 }
 
+/// Covers G3.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn request_keeps_waiting_for_the_pool_if_the_server_is_full() {
+    let server = Server::start();
+    let pool = pool_without_reset(&server);
+    server.run("ALTER USER app WITH MAX_USER_CONNECTIONS 1");
+    let config = MysqlConfig::pool(pool.clone()).connect_timeout(Duration::from_secs(180));
+    let store = provider(config).await;
+    let in_use = pool.get_conn().await.unwrap();
+    let rejected = status(&server, "Aborted_connects");
+    let attempt = tokio::spawn(async move { drop(grant(&store, "k").await) });
+    wait_until(|| status(&server, "Aborted_connects") > rejected);
+    drop(in_use);
+    attempt.await.unwrap();
+}
+
 #[tokio::test]
 async fn borrowed_connection_is_returned_with_its_settings() {
     let server = Server::common();
