@@ -108,7 +108,8 @@ async fn contenders_continue_after_a_frozen_master_is_replaced() {
 /// Covers N1, R-13.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn waiters_are_woken_by_the_successor_of_a_frozen_master() {
-    let deployment = Sentinels::start(DOWN_AFTER);
+    // A failover that a stalled machine causes would lose the holder's lock.
+    let deployment = Sentinels::start(TIMEOUT);
     let provider = RedisProvider::connect(deployment.config()).await.unwrap();
     let locks = LockClient::builder(provider.clone()).unavailable_after(TIMEOUT).build().unwrap();
     // Only a notification wakes this waiter in time.
@@ -126,7 +127,9 @@ async fn waiters_are_woken_by_the_successor_of_a_frozen_master() {
     };
     pass_on(&deployment.servers).await;
     deployment.servers[0].freeze();
+    deployment.set_down_after(DOWN_AFTER);
     until_replaced(&deployment).await;
+    deployment.set_down_after(TIMEOUT);
     released(soon(locks.lock("other").acquire()).await.unwrap()).await;
     pass_on(&deployment.servers[1..]).await;
 }

@@ -73,6 +73,14 @@ impl Sentinels {
         }
     }
 
+    /// Sets how long the master may be unresponsive before the sentinels replace it.
+    pub fn set_down_after(&self, time: Duration) {
+        let millis = time.as_millis().to_string();
+        for sentinel in &self.sentinels {
+            sentinel.ok(&["SENTINEL", "SET", Self::SERVICE, "down-after-milliseconds", &millis]);
+        }
+    }
+
     /// Starts a failover although the master is healthy.
     pub fn fail_over(&self) {
         self.sentinels[0].ok(&["SENTINEL", "FAILOVER", Self::SERVICE]);
