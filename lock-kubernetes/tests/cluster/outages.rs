@@ -8,9 +8,9 @@ use lock_core::{FencingToken, Lease, LockClient};
 use lock_harness::kubernetes::{NAMESPACE, Server};
 use serde_json::{Value, json};
 use tokio::task::{JoinSet, spawn_blocking};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
-use crate::support::{Namespace, until};
+use crate::support::{Namespace, PATIENCE, until};
 
 const TTL: Duration = Duration::from_secs(4);
 const FLOW_CONTROL: &str = "/apis/flowcontrol.apiserver.k8s.io/v1";
@@ -21,14 +21,19 @@ struct History {
     latest: Option<(Lease, Option<FencingToken>)>,
     grants: u32,
     violations: Vec<String>,
+    errors: Vec<String>,
 }
 
 async fn contend(locks: LockClient, history: Arc<Mutex<History>>) {
     loop {
         // The faults last for longer than an acquisition keeps trying.
-        let Ok(guard) = locks.lock("k").ttl(TTL).auto_renew().acquire().await else {
-            sleep(Duration::from_millis(200)).await;
-            continue;
+        let guard = match locks.lock("k").ttl(TTL).auto_renew().acquire().await {
+            Ok(guard) => guard,
+            Err(error) => {
+                history.lock().unwrap().errors.push(format!("{error:#}"));
+                sleep(Duration::from_millis(200)).await;
+                continue;
+            }
         };
         {
             let history = &mut *history.lock().unwrap();
@@ -81,11 +86,20 @@ async fn holders_never_overlap_while_the_server_is_throttling_frozen_or_restarte
             contenders.spawn(contend(locks, Arc::clone(&history)));
         }
     }
-    let makes_progress = async || {
-        let before = history.lock().unwrap().grants;
-        until(async || history.lock().unwrap().grants >= before + 6).await;
+    let makes_progress = async |when: &str| {
+        let grants = || history.lock().unwrap().grants;
+        let before = grants();
+        let began = Instant::now();
+        while grants() < before + 6 {
+            if began.elapsed() > PATIENCE {
+                let lease = namespace.lease("k").await;
+                let errors = std::mem::take(&mut history.lock().unwrap().errors);
+                panic!("{} grants {when}: {lease:#} {errors:#?}", grants() - before);
+            }
+            sleep(Duration::from_millis(50)).await;
+        }
     };
-    makes_progress().await;
+    makes_progress("at the start").await;
 
     throttle(&namespace).await;
     // The waiters hold back when they are told to, so reads keep the server busy.
@@ -99,16 +113,16 @@ async fn holders_never_overlap_while_the_server_is_throttling_frozen_or_restarte
     namespace
         .expect(Method::DELETE, &format!("{FLOW_CONTROL}/flowschemas/tight"), Value::Null)
         .await;
-    makes_progress().await;
+    makes_progress("after the throttling").await;
 
     namespace.server.freeze(true);
     sleep(2 * TTL).await;
     namespace.server.freeze(false);
-    makes_progress().await;
+    makes_progress("after the freeze").await;
 
     let server = Arc::clone(&namespace.server);
     spawn_blocking(move || server.restart()).await.unwrap();
-    makes_progress().await;
+    makes_progress("after the restart").await;
     assert!(contenders.try_join_next().is_none(), "a contender panicked");
     assert_eq!(history.lock().unwrap().violations, [""; 0]);
 }
