@@ -93,3 +93,30 @@ async fn renewal_waits_for_a_cancelled_release_and_reports_the_loss() {
     timeout(SECOND / 200, lock.release()).await.unwrap_err();
     assert_eq!(lock.renew(claim.ttl()).await.unwrap(), Renewal::Lost);
 }
+
+/// Each writer reaches one node long before the others, and the reader arrives in between.
+///
+/// Covers Q1.
+#[tokio::test(start_paused = true)]
+async fn reader_is_rejected_while_writers_split_the_vote() {
+    let nodes = [(); 3].map(|()| MemoryProvider::new());
+    let writer = |near: usize| {
+        let link = |(index, node): (usize, &MemoryProvider)| {
+            let faults = Faults::new();
+            if index != near {
+                faults.always(Verb::TryAcquire, Fault::Late(Duration::from_millis(100)));
+            }
+            faults.around(node.clone())
+        };
+        let locks = LockClient::new(Quorum::new(nodes.iter().enumerate().map(link)).unwrap());
+        tokio::spawn(locks.lock("k").try_acquire())
+    };
+    let writers = [writer(0), writer(1)];
+    tokio::time::sleep(Duration::from_millis(1)).await;
+    let reader = LockClient::new(Quorum::new(nodes.clone()).unwrap());
+    assert!(reader.inspect("k").await.unwrap().holder().is_none());
+    let error = reader.lock("k").shared().try_acquire().await.unwrap_err();
+    assert!(error.is_contended(), "{error}");
+    writers.iter().for_each(tokio::task::JoinHandle::abort);
+    reader.lock("k").shared().acquire().await.unwrap().release().await.unwrap();
+}
