@@ -240,10 +240,11 @@ impl Store {
         if let Some(lease) = self.live_lease(next, now) {
             lease.expires_at = lease.expires_at.max(now.after(ttl));
             let grant = lease.grant();
-            let others = claim.owner_token() != next.owner_token();
-            if others && self.live_lease(claim, now).is_some() {
+            let is_held = self.live_lease(claim, now).is_some();
+            if is_held && claim.owner_token() != next.owner_token() {
                 self.free(claim, now); // the next owner already has its own permit
             }
+            let grant = grant.with_repeated(!is_held);
             return Transfer::Granted { grant, others: self.others_wait(key) };
         }
         self.holders.get_mut(key).into_iter().for_each(|holders| holders.remove(claim));

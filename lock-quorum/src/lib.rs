@@ -4,9 +4,9 @@ mod batch;
 mod campaign;
 mod coalesce;
 mod coordinator;
-mod divergent;
 mod inspect;
 mod lock;
+mod locks;
 mod manage;
 mod members;
 #[cfg(test)]
@@ -16,7 +16,6 @@ mod orphans;
 mod quorum;
 mod renewal;
 mod strays;
-mod unconfirmed;
 
 #[doc(hidden)]
 pub use coalesce::NodeBatch;

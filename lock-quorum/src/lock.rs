@@ -2,11 +2,13 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use tokio::sync::MutexGuard;
 
+use lock_core::__private::is_partial;
 use lock_core::backend::{
     Attempt, Claim, Effect, FencingFloor, HandOver, Hints, Mode, Queue, Release, Renewal, Ttl,
 };
@@ -14,7 +16,6 @@ use lock_core::{Error, ErrorKind, FencingToken, Lock, Result};
 
 use crate::campaign::{Operation, Outcome, Participation};
 use crate::coordinator::{Coordinator, Outstanding};
-use crate::divergent::Divergent;
 use crate::members::Members;
 use crate::orphans::release_orphans;
 use crate::renewal;
@@ -40,16 +41,17 @@ const SPLIT_TIMEOUTS: u32 = 4;
 /// A claim on a majority of the nodes.
 pub(crate) struct QuorumLock {
     pub(crate) coordinator: Arc<Coordinator>,
-    divergent: Arc<Divergent>,
+    /// Whether the latest attempt has repeated a split vote.
+    has_split: AtomicBool,
     /// Serializes operations, because a campaign runs one at a time.
     serial: tokio::sync::Mutex<()>,
 }
 
 impl QuorumLock {
-    pub(crate) fn new(members: Arc<Members>, divergent: Arc<Divergent>, claim: Claim) -> Self {
+    pub(crate) fn new(members: Arc<Members>, claim: Claim) -> Self {
         Self {
             coordinator: Coordinator::new(members, claim),
-            divergent,
+            has_split: AtomicBool::new(false),
             serial: tokio::sync::Mutex::new(()),
         }
     }
@@ -72,7 +74,8 @@ impl QuorumLock {
         let requests =
             coordinator.campaign().start(operation, &coordinator.members.decide_participation());
         let responses = requests.into_iter().map(|request| coordinator.send(request)).collect();
-        Outstanding { coordinator, responses }.outcome().await
+        let is_renewal = matches!(operation, Operation::Renew(_));
+        Outstanding::new(coordinator, responses).of_renewal(is_renewal).outcome().await
     }
 
     /// Prepares for an acquisition or release in a batch. Returns `None` if it would have to wait.
@@ -98,6 +101,7 @@ impl QuorumLock {
         let Members { clock, node_timeout, .. } = &*self.coordinator.members;
         // On a slow link, more rounds would only turn contention into the caller's timeout.
         let last_round = clock.now().after(node_timeout.saturating_mul(SPLIT_TIMEOUTS));
+        self.has_split.store(false, Ordering::Relaxed);
         for longest in SPLIT_BACKOFF {
             let floor = min_token.max(self.coordinator.members.proposal());
             let outcome = self.start(Operation::Acquire { floor }).await?;
@@ -108,6 +112,7 @@ impl QuorumLock {
             {
                 return self.conclude_attempt(outcome);
             }
+            self.has_split.store(true, Ordering::Relaxed);
             clock.sleep(longest.mul_f64(fastrand::f64())).await;
         }
         Ok(Attempt::Held(self.coordinator.busy(None)))
@@ -116,13 +121,7 @@ impl QuorumLock {
     /// Turns the outcome of an attempt's last round into its response.
     pub(crate) fn conclude_attempt(&self, outcome: Outcome<Error>) -> Result<Attempt> {
         match outcome {
-            Outcome::Accepted(fencing) => {
-                // Even the first renewal may be part of a batch, which must not count them.
-                if self.coordinator.campaign().has_barred_nodes() {
-                    self.divergent.record(&self.coordinator);
-                }
-                Ok(Attempt::granted(fencing))
-            }
+            Outcome::Accepted(fencing) => Ok(Attempt::granted(fencing)),
             // This owner can never get the key again, but a new owner token can.
             Outcome::Failed(_) | Outcome::Split(_)
                 if self.coordinator.campaign().is_exhausted() =>
@@ -133,8 +132,18 @@ impl QuorumLock {
                 Ok(Attempt::Held(self.coordinator.busy(remaining)))
             }
             Outcome::Undone => Ok(Attempt::Undone),
-            Outcome::Failed(errors) => Err(self.coordinator.members.failure(errors)),
+            Outcome::Failed(errors) => {
+                let has_traces = self.coordinator.campaign().may_hold();
+                Err(self.failure(errors, has_traces))
+            }
         }
+    }
+
+    /// Combines the errors of an operation's last round. `has_traces` says that an earlier one may
+    /// have taken effect.
+    fn failure(&self, errors: Vec<(usize, Error)>, has_traces: bool) -> Error {
+        let error = self.coordinator.members.failure(errors);
+        if has_traces { error.with_effect(Effect::Unknown) } else { error }
     }
 
     pub(crate) fn conclude_release(&self, outcome: Outcome<Error>) -> Result<Release> {
@@ -143,9 +152,7 @@ impl QuorumLock {
             Outcome::Rejected(_) | Outcome::Split(_) | Outcome::Undone => Ok(Release::NotHeld),
             // The release is retried in the background, so it may apply even if no node has
             // received it yet.
-            Outcome::Failed(errors) => {
-                Err(self.coordinator.members.failure(errors).with_effect(Effect::Unknown))
-            }
+            Outcome::Failed(errors) => Err(self.failure(errors, true)),
         }
     }
 }
@@ -154,10 +161,7 @@ impl Drop for QuorumLock {
     /// Releases any grant that a failed acquisition may have left on an unresponsive node.
     fn drop(&mut self) {
         let Coordinator { members, claim, .. } = &*self.coordinator;
-        self.divergent.remove(claim);
-        if members.coalesces() {
-            members.locks.prune(claim);
-        }
+        members.locks.prune(claim);
         if !self.coordinator.campaign().may_have_stray_grants() {
             return;
         }
@@ -180,30 +184,43 @@ impl Lock for QuorumLock {
         let Coordinator { members, claim, .. } = &*self.coordinator;
         self.coordinator.record_renewal(ttl);
         // An overdue renewal may be waiting on dead connections, so its retry must not wait for it.
-        let _serial = match self.serial.try_lock() {
-            Ok(serial) => serial,
-            Err(_) => match Box::pin(renewal::beside(&self.coordinator, ttl)).await {
-                Some(grant) => {
-                    members.strays.confirm(claim, ttl);
-                    return Ok(Renewal::Renewed(grant));
-                }
-                None => self.serial.lock().await,
-            },
+        let serial = self.serial.try_lock().ok();
+        let is_beside = serial.is_none();
+        if is_beside && let Some(result) = Box::pin(renewal::beside(&self.coordinator, ttl)).await {
+            return result;
+        }
+        let _serial = match serial {
+            Some(serial) => serial,
+            None => self.serial.lock().await,
         };
         match self.run(Operation::Renew(ttl)).await? {
             Outcome::Accepted(fencing) => {
                 members.strays.confirm(claim, ttl);
-                self.divergent.record(&self.coordinator);
                 Ok(Renewal::renewed(fencing))
             }
             Outcome::Rejected(_) | Outcome::Split(_) | Outcome::Undone => Ok(Renewal::Lost),
-            Outcome::Failed(errors) => Err(self.coordinator.members.failure(errors)),
+            Outcome::Failed(_) if self.coordinator.campaign().is_beyond_renewal() => {
+                Ok(Renewal::Lost)
+            }
+            Outcome::Failed(errors) => {
+                // A majority may still be able to vouch for a shorter TTL.
+                if errors.iter().any(|(_, error)| is_partial(error))
+                    && let Some(result) = Box::pin(renewal::beside(&self.coordinator, ttl)).await
+                {
+                    return result;
+                }
+                Err(self.failure(errors, is_beside))
+            }
         }
     }
 
     async fn release(&self) -> Result<Release> {
         self.coordinator.record_release();
         self.conclude_release(self.start(Operation::Release).await?)
+    }
+
+    fn has_met_rival(&self) -> bool {
+        self.has_split.load(Ordering::Relaxed) || self.coordinator.campaign().is_outvoted()
     }
 
     /// Waiters poll, because the nodes' notifications would arrive at different times.

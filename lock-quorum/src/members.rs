@@ -8,12 +8,12 @@ use lock_core::__private::locked;
 use lock_core::backend::{Claim, Effect, ProviderInfo};
 use lock_core::clock::{Clock, Moment, SystemClock};
 use lock_core::{Capabilities, Capability, Error, ErrorKind, FencingToken, Result};
+use tokio::sync::Semaphore;
 
 use crate::campaign::{Campaign, Participation};
-use crate::coalesce::Locks;
+use crate::locks::Locks;
 use crate::node::Node;
 use crate::strays::Strays;
-use crate::unconfirmed::Unconfirmed;
 
 /// How far ahead of the nodes' clocks to propose a token.
 ///
@@ -45,9 +45,9 @@ pub(crate) struct Members {
     lead: AtomicI64,
     /// Claims that some nodes may still hold, but that no task is cleaning up.
     orphans: Mutex<Vec<Orphan>>,
-    pub(crate) unconfirmed: Unconfirmed,
+    /// Limits the repairs that follow batches of renewals.
+    pub(crate) repairs: Semaphore,
     pub(crate) strays: Strays,
-    /// Empty unless the quorum [coalesces](Self::coalesces).
     pub(crate) locks: Locks,
 }
 
@@ -130,7 +130,7 @@ impl Members {
         let ours = i64::try_from(ours.as_micros()).unwrap_or_default();
         let lead = ours.saturating_sub(micros(clock.now()));
         let lead = AtomicI64::new(lead);
-        let (orphans, unconfirmed, strays, locks) = Default::default();
+        let (orphans, strays, locks) = Default::default();
         Ok(Self {
             info,
             clock,
@@ -142,7 +142,7 @@ impl Members {
             revokes,
             lead,
             orphans,
-            unconfirmed,
+            repairs: Semaphore::new(MAX_REQUESTS / 4),
             strays,
             locks,
         })

@@ -13,7 +13,6 @@ use lock_core::{Error, ErrorKind, FencingToken, Lock, LockKey, LockProvider, Occ
 
 use crate::batch;
 use crate::coalesce::{self, NodeBatch};
-use crate::divergent::Divergent;
 use crate::inspect::inspect;
 use crate::lock::QuorumLock;
 use crate::manage::{examine, list, revoke};
@@ -54,7 +53,6 @@ use crate::node::Node;
 #[derive(Clone)]
 pub struct Quorum {
     members: Arc<Members>,
-    divergent: Arc<Divergent>,
 }
 
 impl Quorum {
@@ -110,7 +108,7 @@ impl Quorum {
 
     fn of(nodes: Box<[Node]>) -> Result<Self> {
         let members = Arc::new(Members::new(nodes, Self::DEFAULT_NODE_TIMEOUT)?);
-        Ok(Self { members, divergent: Arc::default() })
+        Ok(Self { members })
     }
 
     /// Sets how long to wait for one node before deciding without it.
@@ -129,7 +127,7 @@ impl Quorum {
         }
         let nodes = self.members.nodes.iter().map(Node::reset).collect();
         let members = Arc::new(Members::new(nodes, limit)?);
-        Ok(Self { members, divergent: Arc::default() })
+        Ok(Self { members })
     }
 }
 
@@ -140,11 +138,8 @@ impl LockProvider for Quorum {
     }
 
     fn lock(&self, claim: Claim) -> Arc<dyn Lock> {
-        let (members, divergent) = (Arc::clone(&self.members), Arc::clone(&self.divergent));
-        let lock = Arc::new(QuorumLock::new(members, divergent, claim));
-        if self.members.coalesces() {
-            self.members.locks.add(&lock);
-        }
+        let lock = Arc::new(QuorumLock::new(Arc::clone(&self.members), claim));
+        self.members.locks.add(&lock);
         lock
     }
 
@@ -218,7 +213,7 @@ impl Inspect for Quorum {
 #[deny(clippy::missing_trait_methods)]
 impl RenewBatch for Quorum {
     async fn renew_batch(&self, claims: &[Claim]) -> Result<Vec<Option<Grant>>> {
-        batch::renew(&self.members, &self.divergent, claims).await
+        batch::renew(&self.members, claims).await
     }
 
     fn group(&self, key: &LockKey) -> u64 {
@@ -236,7 +231,7 @@ impl Batch for Quorum {
     /// Skips every operation unless [`as_batch`](LockProvider::as_batch) returns this quorum.
     async fn apply_batch(&self, batch: &[BatchOperation]) -> Result<Vec<Option<BatchResponse>>> {
         match self.members.coalesces() {
-            true => coalesce::apply(&self.members, &self.divergent, batch).await,
+            true => coalesce::apply(&self.members, batch).await,
             false => Ok(vec![None; batch.len()]),
         }
     }

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use lock_core::__private::renewed_only_for;
 use lock_core::backend::{Claim, Grant, Renewal, Ttl, limited};
+use lock_core::clock::Moment;
 use lock_core::{FencingToken, Result};
 
 use crate::coordinator::{Coordinator, late_renewal_timeout};
@@ -18,7 +20,7 @@ impl Members {
         self.node_timeout.saturating_add(late_renewal_timeout(ttl))
     }
 
-    /// Renews a lease on one node. Returns `None` if the node has renewed it, but must not count.
+    /// Renews a lease on one node. Also returns the TTL that the node can vouch for.
     ///
     /// `sent` is given if the renewal has been recorded already.
     pub(crate) async fn renew_on(
@@ -27,19 +29,20 @@ impl Members {
         claim: &Claim,
         ttl: Ttl,
         sent: Option<Sent>,
-    ) -> Result<Option<Renewal>> {
+    ) -> Result<(Renewal, Ttl)> {
         let mut sent = sent.unwrap_or_else(|| self.strays.send(claim, ttl, node, &self.clock));
         let response = self.nodes[node].provider.lock(claim.clone()).renew(ttl).await;
         sent.record(&response);
-        Ok(Some(response?).filter(|renewal| !sent.is_undercut || *renewal == Renewal::Lost))
+        Ok((response?, sent.vouches_for))
     }
 }
 
 /// Renews beside the campaign, which runs only one operation at a time. Like a batch, this can only
 /// confirm the grants that the campaign knows, and returns `None` in any other case.
 ///
-/// It shares no votes with the other renewal, so each counts from its own start.
-pub(crate) async fn beside(coordinator: &Arc<Coordinator>, ttl: Ttl) -> Option<Grant> {
+/// It shares no votes with the other renewal, so each counts from its own start. The result is a
+/// partial success if a majority has renewed the lease, but cannot vouch for the whole TTL.
+pub(crate) async fn beside(coordinator: &Arc<Coordinator>, ttl: Ttl) -> Option<Result<Renewal>> {
     let Coordinator { members, claim, .. } = &**coordinator;
     let renew = async |node| {
         let renewal = members.renew_on(node, claim, ttl, None);
@@ -47,17 +50,41 @@ pub(crate) async fn beside(coordinator: &Arc<Coordinator>, ttl: Ttl) -> Option<G
     };
     let nodes = (0..members.nodes.len()).filter(|node| !coordinator.campaign().is_barred(*node));
     let mut responses: FuturesUnordered<_> = nodes.map(renew).collect();
-    let mut renewed: Vec<(usize, Option<FencingToken>)> = Vec::new();
-    while let Some((node, response)) = responses.next().await {
-        let Ok(Some(Renewal::Renewed(grant))) = response else { continue };
-        renewed.push((node, grant.fencing));
-        if members.fences() {
-            if let Some(token) = coordinator.campaign().token_kept_by(renewed.iter().copied()) {
-                return Some(Grant::new(Some(token)));
-            }
-        } else if renewed.len() > members.nodes.len() / 2 {
-            return Some(Grant::new(None));
+    let mut votes = Vec::new();
+    let mut shortest = ttl;
+    let mut give_up = Moment::NEVER;
+    loop {
+        let response = tokio::select! {
+            biased;
+            response = responses.next() => response,
+            () = members.clock.sleep_until(give_up), if give_up != Moment::NEVER => None,
+        };
+        let Some((node, response)) = response else { break };
+        let Ok((Renewal::Renewed(grant), vouched)) = response else { continue };
+        votes.push((node, grant.fencing, vouched));
+        shortest = shortest.min(vouched);
+        if let Some(grant) = kept_by(coordinator, &votes, ttl) {
+            members.strays.confirm(claim, ttl);
+            return Some(Ok(Renewal::Renewed(grant)));
+        } else if kept_by(coordinator, &votes, shortest).is_some() {
+            give_up = give_up.min(members.clock.now().after(members.node_timeout));
         }
     }
-    None
+    kept_by(coordinator, &votes, shortest)?;
+    members.strays.confirm(claim, ttl);
+    Some(Err(renewed_only_for(shortest)))
+}
+
+/// Returns the claim's grant if a majority has renewed it, and vouches for this TTL.
+fn kept_by(
+    coordinator: &Coordinator,
+    votes: &[(usize, Option<FencingToken>, Ttl)],
+    ttl: Ttl,
+) -> Option<Grant> {
+    let votes = votes.iter().filter(|(.., vouched)| *vouched >= ttl);
+    let votes = votes.map(|(node, token, _)| (*node, *token));
+    if coordinator.members.fences() {
+        return Some(Grant::new(Some(coordinator.campaign().token_kept_by(votes)?)));
+    }
+    (votes.count() > coordinator.members.nodes.len() / 2).then(|| Grant::new(None))
 }

@@ -7,15 +7,15 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use lock_core::__private::locked;
+use lock_core::Result;
 use lock_core::backend::{Claim, Effect, Release, Ttl};
 use lock_core::clock::{Clock, Moment};
-use lock_core::{Error, ErrorKind, Result};
 
 /// Smaller maps are not pruned.
 const PRUNE_THRESHOLD: usize = 1024;
 
-/// An owner, a TTL in milliseconds, and a node.
-type Id = (u64, u64, usize);
+/// An owner, a TTL and a node.
+type Id = (u64, Ttl, usize);
 
 #[derive(Clone, Default)]
 pub(crate) struct Strays(Arc<Mutex<State>>);
@@ -45,8 +45,8 @@ pub(crate) struct Sent {
     strays: Strays,
     clock: Arc<dyn Clock>,
     id: Id,
-    /// Whether a renewal with a shorter TTL may yet overtake this one.
-    pub(crate) is_undercut: bool,
+    /// The shortest TTL among this renewal and those that may yet overtake it.
+    pub(crate) vouches_for: Ttl,
     is_settled: bool,
 }
 
@@ -60,24 +60,28 @@ impl Strays {
         node: usize,
         clock: &Arc<dyn Clock>,
     ) -> Sent {
-        let (id @ (owner, millis, _), now) = ((owner(claim), ttl.as_millis(), node), clock.now());
+        let owner = owner(claim);
+        let id = (owner, ttl, node);
+        let now = clock.now();
         let State { entries, prune_at } = &mut *self.state();
         if entries.len() >= (*prune_at).max(PRUNE_THRESHOLD) {
             entries.retain(|_, entry| entry.may_land(now));
             *prune_at = entries.len() * 2;
         }
-        let mut shorter = entries.range((owner, 0, 0)..(owner, millis, 0));
-        let is_undercut =
-            shorter.any(|(other, one)| other.2 == node && one.is_confirmed && one.may_land(now));
+        let shorter = entries.range(..(owner, ttl, 0)).rev().take_while(|(id, _)| id.0 == owner);
+        let strays =
+            shorter.filter(|(id, one)| id.2 == node && one.is_confirmed && one.may_land(now));
+        let vouches_for = strays.last().map_or(ttl, |(id, _)| id.1);
         entries.entry(id).or_default().in_flight += 1;
-        Sent { strays: self.clone(), clock: Arc::clone(clock), id, is_undercut, is_settled: false }
+        Sent { strays: self.clone(), clock: Arc::clone(clock), id, vouches_for, is_settled: false }
     }
 
     /// Records that the quorum reports a renewal as successful. The client itself allows for those
     /// that it reports as failed.
     pub(crate) fn confirm(&self, claim: &Claim, ttl: Ttl) {
-        let (owner, millis, entries) = (owner(claim), ttl.as_millis(), &mut self.state().entries);
-        for (_, entry) in entries.range_mut((owner, millis, 0)..=(owner, millis, usize::MAX)) {
+        let owner = owner(claim);
+        for (_, entry) in self.state().entries.range_mut((owner, ttl, 0)..=(owner, ttl, usize::MAX))
+        {
             entry.is_confirmed = true;
         }
     }
@@ -105,12 +109,6 @@ impl Drop for Sent {
             entries.remove(&self.id);
         }
     }
-}
-
-/// Builds the error for a node whose confirmation does not count.
-pub(crate) fn undercut() -> Error {
-    let message = "an earlier renewal with a shorter TTL may still arrive, for up to a minute";
-    Error::new(ErrorKind::Unavailable, message).with_effect(Effect::Unknown)
 }
 
 fn owner(claim: &Claim) -> u64 {

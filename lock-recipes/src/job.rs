@@ -1,6 +1,7 @@
 //! Jobs, and running a single occurrence of one.
 
 mod builder;
+mod spacing;
 
 use std::fmt::Display;
 use std::future::Future;
@@ -10,11 +11,10 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use lock_core::clock::Moment;
 use lock_core::observe::{RecipeEvent, RunOutcome};
-use lock_core::{
-    Acquire, CancellationToken, Error, ErrorKind, Lease, LockClient, LockGuard, LockKey, Result,
-};
+use lock_core::{Acquire, CancellationToken, Error, ErrorKind, Lease, LockClient, LockKey, Result};
 
 pub use self::builder::JobBuilder;
+pub(crate) use self::spacing::Spacing;
 use crate::denials::Denials;
 use crate::markers::{Marker, max_ttl};
 use crate::occurrence::Occurrence;
@@ -23,9 +23,6 @@ use crate::serve::Policy;
 
 /// The most that is added to a long lease to allow for differences between clocks.
 const MAX_CLOCK_MARGIN: Duration = Duration::from_secs(60);
-
-/// A shorter pause is slept through, because some stores do not support such short leases.
-const MIN_STORED_PAUSE: Duration = Duration::from_secs(1);
 
 /// A scheduled job that every replica knows, and that one of them runs for each [`Occurrence`].
 ///
@@ -209,13 +206,15 @@ impl Job {
             }
             // Keep waiting, so that this replica can take over if the active one dies.
             let is_transient = run.as_ref().is_err_and(|error| {
-                denials.tolerates(error, clock.now()) || error.is_unavailable()
+                denials.tolerates(error, clock.now()) || error.is_unavailable() || error.is_lost()
             });
             if !is_transient || call.work.is_none() || clock.now() >= end {
                 return self.conclude(call, run).await;
             }
             drop(run);
-            clock.sleep(Duration::from_secs(1).mul_f64(fastrand::f64())).await;
+            // After a shutdown, the next acquisition reports the cancellation.
+            let pause = clock.sleep(Duration::from_secs(1).mul_f64(fastrand::f64()));
+            self.shutdown.clone().unwrap_or_default().run_until_cancelled(pause).await;
         }
     }
 
@@ -284,23 +283,16 @@ impl Job {
             return Ok(Some(Skipped::TooOld));
         }
         let clock = self.locks.clock();
-        let mut pause = None;
-        if let Some(lock) = self.pause.clone() {
-            let lock = match end.since(clock.now()) {
-                // A timeout of zero would leave the request itself no time.
-                Duration::ZERO => lock.no_wait(),
-                left => lock.standby().wait_at_most(left),
-            };
-            match lock.acquire().await {
-                Ok(guard) => pause = Some(guard),
-                Err(error) if error.is_held_by_another() => return Ok(Some(Skipped::TooSoon)),
-                Err(error) => return Err(error.into()),
-            }
-        }
+        let pause = match self.wait_for_pause(end).await {
+            Ok(pause) => pause,
+            Err(error) if error.is_held_by_another() => return Ok(Some(Skipped::TooSoon)),
+            Err(error) => return Err(error.into()),
+        };
         // After a pause of this process, another may have done the work since the marker was read.
         lease.check(Duration::ZERO)?;
         let Some(work) = call.work.take() else { return Ok(Some(Skipped::DoneAlready)) };
         let began = *call.began.insert(clock.now());
+        let spacing = Spacing::begin(self, pause);
         let output = tokio::select! {
             biased;
             output = AssertUnwindSafe(async { work(lease.clone()).await }).catch_unwind() => output,
@@ -313,12 +305,10 @@ impl Job {
                 (Ok(Ok(None)), RunOutcome::Succeeded)
             }
             Ok(Err(error)) => (Ok(Err(error)), RunOutcome::Failed),
-            // A run that panics has started too, so it must keep its distance from the next.
+            // The caller may exit after a panic, so the end of the run is completed first.
             Err(panic) => (Err(panic), RunOutcome::Failed),
         };
-        if let Some(pause) = pause {
-            self.keep_pause(pause, began).await;
-        }
+        spacing.finish().await;
         if self.records_runs {
             self.log_run(&lease, occurrence.map(ToString::to_string), took, outcome).await;
         }
@@ -354,24 +344,6 @@ impl Job {
             sleep.await;
             let message = format!("the run was stopped, because it took longer than {limit:?}");
             Error::new(ErrorKind::Lost, message)
-        }
-    }
-
-    /// Leaves the pause marker in place until `at_least` has passed since the run began.
-    pub(crate) async fn keep_pause(&self, pause: LockGuard, began: Moment) {
-        let (clock, until) = (self.locks.clock(), began.after(self.at_least));
-        loop {
-            let rest = until.since(clock.now());
-            if rest < MIN_STORED_PAUSE {
-                clock.sleep_until(until).await;
-                let _ = pause.release().await; // at worst, it expires
-                return;
-            }
-            match pause.renew_to(with_clock_margin(rest)).await {
-                Ok(()) => return pause.forget(),
-                Err(error) if error.is_lost() => return,
-                Err(_) => clock.sleep(MIN_STORED_PAUSE / 10).await,
-            }
         }
     }
 }

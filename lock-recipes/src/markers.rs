@@ -71,7 +71,14 @@ impl Marker {
         let lock = lock.ttl(self.ttl).wait_at_most(WRITE_WAIT);
         // The login worked before the work started, so a password is probably being rotated.
         let is_transient = |error: &Error| error.is_unavailable() || error.is_denied();
-        match self.retry(is_transient, || lock.clone().acquire()).await {
+        let acquire = async || match lock.clone().acquire().await {
+            // The wait may have met only a probe, or lost only races.
+            Err(error) if error.is_held_by_another() && !self.exists().await? => {
+                Err(Error::new(ErrorKind::Unavailable, "the key was busy").with_source(error))
+            }
+            result => result,
+        };
+        match self.retry(is_transient, acquire).await {
             Ok(guard) => guard.forget(),
             Err(error) if error.is_held_by_another() => {}
             Err(error) => {

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use lock_core::__private::release_after_tasks;
 use lock_core::clock::{Clock, Moment};
 use lock_core::loss::Loss;
 use lock_core::{
@@ -265,8 +266,12 @@ impl LockSet {
             loss = held.lost() => Err(loss.into()),
             () = cancelled.cancelled() => Err(Error::new(ErrorKind::Cancelled, "the work was stopped by its token")),
         };
+        if ended.is_err() {
+            join_all(held.guards.into_iter().map(release_after_tasks)).await;
+            return ended;
+        }
         match held.release().await {
-            Err(error) if error.is_lost() => ended.and(Err(error)),
+            Err(error) if error.is_lost() => Err(error),
             _ => ended,
         }
     }

@@ -1,4 +1,4 @@
-//! What this workspace's stores share. It is not public API, and can change in any release.
+//! What this workspace's crates share. It is not public API, and can change in any release.
 
 mod lasting;
 mod link;
@@ -8,9 +8,16 @@ mod silence;
 #[cfg(feature = "__tls")]
 pub mod tls;
 
+pub use crate::client::{is_fully_renewed, release_after_tasks, spawn_before_drain};
+pub use crate::error::{incomplete_batch, is_partial, renewed_only_for};
 pub use crate::mutex::lock as locked;
 pub use lasting::{Work, lasting};
 pub use link::{Link, Linked};
 pub use renewing::{as_renewal, renewing_since};
 pub use sessions::{Busy, Sessions};
 pub use silence::{Health, Probes, Silence, Waiting};
+
+/// Returns whether a grant is [marked as repeated](crate::backend::Grant::with_repeated).
+pub fn is_repeated(grant: crate::backend::Grant) -> bool {
+    grant.is_repeated
+}

@@ -109,7 +109,7 @@ impl Acquisition {
             }
         };
         self.outcome = match &outcome {
-            Ok(hold) => AcquireOutcome::Acquired { fencing: hold.grant.fencing },
+            Ok(hold) => AcquireOutcome::Acquired { fencing: hold.fencing },
             Err(error) => AcquireOutcome::NotAcquired(error.kind()),
         };
         let hold = outcome.map_err(|error| {

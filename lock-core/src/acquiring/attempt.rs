@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::acquisition::{Acquisition, UndoState};
 use super::schedule::Wait;
-use crate::backend::{Attempt, BatchResponse, Busy, Lock, Mode, Verb};
+use crate::backend::{Attempt, BatchResponse, Busy, Lock, Mode, Verb, is_timed_out};
 use crate::clock::Moment;
 use crate::engine::Engine;
 use crate::engine::batch::{Outcome, Reply};
@@ -14,7 +14,7 @@ use crate::engine::wait_queue::{Message, Received, Waiter};
 use crate::error::{Effect, Error, ErrorKind, Result};
 use crate::fairness::Fairness;
 use crate::holding::Hold;
-use crate::limiter::{Demand, Priority, Slot, Ticket, rest_of};
+use crate::limiter::{Demand, Priority, Slot, Ticket};
 
 /// An acquisition switches to a fresh owner token after this long without a response.
 const OWNER_ROTATION_TIMEOUT: Duration = Duration::from_secs(2);
@@ -107,24 +107,24 @@ impl Acquisition {
         };
         let sent = self.now();
         let ttl = self.bound.claim.ttl().as_duration();
-        let whole = slot.timeout().min(rest_of(engine.request_timeout, self.stalled_for)).min(ttl);
-        let limit = whole.min(left).min(self.time_left(sent));
+        let whole = slot.budget.after_waiting(self.stalled_for).at_most(ttl);
+        slot.budget = whole.at_most(left).at_most(self.time_left(sent));
+        let limit = slot.budget.limit();
         self.update_queue_state(|state| {
             (state.next_request, state.in_flight) = (sent.after(limit), true);
         });
         self.attempts = self.attempts.saturating_add(1);
         self.schedule.last_attempt = sent;
         self.undo_state.in_flight = true;
-        let response = self.send(sent, limit).await;
+        let response = self.send(sent, &mut slot).await;
         self.undo_state.in_flight = false;
-        slot.record(&response);
         // If the attempt was lost or denied, the owner may not be in the store's queue.
         let queues = self.listener.is_open() && self.settings.fairness != Fairness::Race;
         self.set_queued(queues && matches!(response, Ok(Attempt::Held(_))));
         let responded = self.now();
         self.update_queue_state(|state| state.end_request(responded));
         self.observed.cut_short =
-            (limit < whole && responded >= sent.after(limit)).then_some(limit);
+            (limit < whole.limit() && responded >= sent.after(limit)).then_some(limit);
         self.conclude(response, sent, responded)
     }
 
@@ -137,6 +137,12 @@ impl Acquisition {
     ) -> Result<Option<Arc<Hold>>> {
         if response.is_ok() {
             self.bound.engine.latency.record(responded.since(sent));
+        } else if self.settings.wait != Wait::No
+            && response.as_ref().is_err_and(is_timed_out)
+            && self.bound.lock.has_met_rival()
+        {
+            // A single attempt still fails as unavailable, because it has seen no holder.
+            self.observed.record_rival(responded.since(sent));
         }
         match self.handle_response(response, sent, responded) {
             Err(error) if error.is_unavailable() => self.record_failure(error).map(|()| None),
@@ -198,7 +204,7 @@ impl Acquisition {
     }
 
     /// Sends an attempt. If a subscription is open, this also registers as a waiter in the store.
-    async fn send(&mut self, sent: Moment, mut limit: Duration) -> Result<Attempt> {
+    async fn send(&mut self, sent: Moment, slot: &mut Slot<'_>) -> Result<Attempt> {
         let Self { bound, settings, listener, undo_state, .. } = self;
         let (lock, fairness, mut listens) = (&*bound.lock, settings.fairness, listener.is_open());
         loop {
@@ -206,14 +212,18 @@ impl Acquisition {
                 undo_state.stray |= stray;
                 send_attempt(lock, fairness, listens)
             };
-            let response = bound.request(Verb::TryAcquire, limit, send).await;
-            if !(listens && response.as_ref().is_err_and(Error::is_denied)) {
-                return response;
+            match bound.request(Verb::TryAcquire, slot, send).await {
+                Err(error) if listens && error.is_denied() => {
+                    undo_state.stray |= error.effect() != Effect::NotApplied;
+                }
+                response => return response,
             }
             // This user may be allowed to acquire the key but not to wait in the store.
             let denied = bound.engine.clock.now();
             listener.record_denial(denied);
-            (limit, listens) = (limit.saturating_sub(denied.since(sent)), false);
+            slot.budget =
+                slot.budget.at_most(slot.budget.limit().saturating_sub(denied.since(sent)));
+            listens = false;
         }
     }
 

@@ -6,6 +6,7 @@ use crate::backend::{Hints, Signal, Subscription, Verb};
 use crate::clock::Moment;
 use crate::engine::Bound;
 use crate::fairness::Fairness;
+use crate::limiter::Slot;
 
 /// A subscription that closes after being open for at least this long is reopened immediately.
 const MIN_STABLE_TIME: Duration = Duration::from_secs(1);
@@ -84,8 +85,8 @@ impl Listener {
         };
         let open = open && !self.ended_early && engine.clock.now() >= self.denied_until;
         if let Some(hints) = hints.filter(|_| open) {
-            let limit = engine.request_timeout;
-            match bound.request(Verb::Subscribe, limit, |_| hints.subscribe()).await {
+            let mut slot = Slot::unlimited(engine.request_timeout);
+            match bound.request(Verb::Subscribe, &mut slot, |_| hints.subscribe()).await {
                 Ok(subscription) => {
                     (self.subscription, self.since) = (Some(subscription), engine.clock.now());
                     return ListenerEvent::Opened;

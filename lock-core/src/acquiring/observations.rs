@@ -54,6 +54,13 @@ impl Observations {
         (self.held, self.failure, self.failing_since) = (true, None, None);
     }
 
+    /// Records that an attempt ran out of time while the backend was competing with other owners.
+    pub(super) fn record_rival(&mut self, limit: Duration) {
+        self.held = true;
+        self.cut_short = Some(limit);
+        self.failing_since = None;
+    }
+
     /// Records a backend failure and returns when the failures began.
     pub(super) fn record_failure(&mut self, failure: Error, now: Moment) -> Moment {
         let since = *self.failing_since.get_or_insert(now);
@@ -86,7 +93,7 @@ impl Observations {
                 )
             }
             (Some(limit), None) => format!(
-                "the attempt got no response within {limit:.1?}; other tasks are also waiting \
+                "the attempt got no response within {limit:.1?}; others are also competing \
                  for the lock{why}"
             ),
             (None, _) => {

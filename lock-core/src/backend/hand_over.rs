@@ -42,9 +42,12 @@ pub trait HandOver: Send + Sync {
     /// |---|---|---|
     /// | held by this owner | [`Granted`](Transfer::Granted) | `next` holds it for its own TTL, with a fencing token larger than all earlier ones (guarantees T1, F1), and leaves the queue if it was waiting through this provider |
     /// | held by this owner, but `next` has a tombstone | [`Refused`](Transfer::Refused) | the key is freed, as by a release |
-    /// | held by `next`, because the request was repeated | [`Granted`](Transfer::Granted) | the grant is unchanged, and its lease expires after the TTL of `next` or at its current expiry, whichever is later |
+    /// | held by `next` but not by this owner | [`Granted`](Transfer::Granted), marked as [repeated](Grant::with_repeated) | the grant is unchanged, and its lease expires after the TTL of `next` or at its current expiry, whichever is later |
     /// | a semaphore in which both owners have a permit | [`Granted`](Transfer::Granted) | as in the previous row, and this owner's permit is released |
     /// | held by neither | [`NotHeld`](Transfer::NotHeld) | this owner gets a tombstone, as after a release (guarantee U1) |
+    ///
+    /// `next` can hold the key because the request was sent twice, or because this owner lost the
+    /// key and `next` acquired it. Without the mark, a release cannot report that loss.
     ///
     /// An exclusive lock can be handed over only to an exclusive claim, and a permit only to a
     /// claim for a permit:
@@ -70,7 +73,8 @@ pub trait HandOver: Send + Sync {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use = "the next owner has the key only if it was granted"]
 pub enum Transfer {
-    /// This owner held the key, and `next` now holds it.
+    /// `next` holds the key. This owner held it, unless the grant is
+    /// [repeated](Grant::with_repeated).
     Granted {
         /// The grant to `next`.
         grant: Grant,

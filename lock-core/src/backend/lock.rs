@@ -413,6 +413,13 @@ pub trait Lock: Debug + Send + Sync + 'static {
     fn as_fencing_floor(&self) -> Option<&dyn FencingFloor> {
         None
     }
+
+    /// Returns whether the latest attempt had already run into another owner when it was dropped.
+    /// A backend's own retries would otherwise look like an outage. This is not public API.
+    #[doc(hidden)]
+    fn has_met_rival(&self) -> bool {
+        false
+    }
 }
 
 impl Capabilities {

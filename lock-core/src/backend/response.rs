@@ -1,23 +1,25 @@
 //! The responses to lock operations.
 
+use std::fmt;
 use std::time::Duration;
 
 use crate::value::FencingToken;
 
 /// The details of a granted lock.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Default, Eq)]
 #[non_exhaustive]
 pub struct Grant {
     /// The fencing token, which is `None` if and only if the provider does not support fencing.
     pub fencing: Option<FencingToken>,
     /// For a permit, its seat: a slot number that no other live permit has (guarantee P3).
     pub seat: Option<u32>,
+    pub(crate) is_repeated: bool,
 }
 
 impl Grant {
     /// Creates a grant without a seat. Pass `None` if the provider does not support fencing.
     pub const fn new(fencing: Option<FencingToken>) -> Self {
-        Self { fencing, seat: None }
+        Self { fencing, seat: None, is_repeated: false }
     }
 
     /// Sets a permit's seat: the lowest number, starting from 0, that no other live permit has.
@@ -25,6 +27,28 @@ impl Grant {
     pub fn with_seat(mut self, seat: impl Into<Option<u32>>) -> Self {
         self.seat = seat.into();
         self
+    }
+
+    /// Marks the response to a [hand-over](super::HandOver::hand_over) that released nothing,
+    /// because the next owner already held the key and this one did not.
+    ///
+    /// The mark is ignored when grants are compared.
+    #[must_use]
+    pub const fn with_repeated(mut self, is_repeated: bool) -> Self {
+        self.is_repeated = is_repeated;
+        self
+    }
+}
+
+impl PartialEq for Grant {
+    fn eq(&self, other: &Self) -> bool {
+        self.fencing == other.fencing && self.seat == other.seat
+    }
+}
+
+impl fmt::Debug for Grant {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Grant").field("fencing", &self.fencing).field("seat", &self.seat).finish()
     }
 }
 

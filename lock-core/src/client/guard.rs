@@ -107,6 +107,9 @@ impl LockGuard {
     ///
     /// This can shorten the lease as well as extend it. Later automatic renewals use the new TTL.
     ///
+    /// An earlier renewal that got no response may still arrive for a minute. Until the first
+    /// renewal after that, the guard relies only on the shorter of the two TTLs.
+    ///
     /// # Errors
     ///
     /// | kind | when |
@@ -275,10 +278,10 @@ impl LockGuard {
     /// Renewals stop. The lock stays held until its TTL expires or
     /// [`LockClient::resume`](crate::LockClient::resume) takes it over, in this or another process.
     ///
-    /// If a renewal is in flight, this method first waits for it, for up to the request timeout. A
-    /// renewal that timed out can still reach the store after the lock is resumed, and reset the
-    /// lease to the old TTL. If a renewal may have timed out, do not resume with a longer TTL than
-    /// it used.
+    /// If a renewal is in flight, this method first waits for it, for up to the request timeout,
+    /// and then drops it. The lease keeps running out meanwhile. A renewal that has left the
+    /// process can still reach the store after the lock is resumed, and reset the lease to the old
+    /// TTL. If a renewal may have timed out, do not resume with a longer TTL than it used.
     ///
     /// # Cancel safety
     ///
@@ -309,6 +312,10 @@ impl LockGuard {
     /// Consumes the guard without releasing the lock, which stays held until its TTL expires.
     ///
     /// Use this to keep other clients out for a minimum time after the work is done.
+    ///
+    /// **A renewal that has timed out can still reach the store, and reset the lease to its TTL.**
+    /// If you have raised the TTL with [`renew_to`](Self::renew_to), call that again until
+    /// [`check`](Lease::check) confirms the time that you need, and only then forget the guard.
     ///
     /// # Examples
     ///

@@ -79,7 +79,7 @@ impl Lease {
 
     /// Returns the grant's fencing token, or `None` if the provider does not support fencing.
     pub fn fencing_token(&self) -> Option<FencingToken> {
-        self.hold.grant.fencing
+        self.hold.fencing
     }
 
     /// Returns the permit's *seat*: a slot number below the limit that no other live permit of the
@@ -105,7 +105,7 @@ impl Lease {
     /// # }
     /// ```
     pub fn seat(&self) -> Option<u32> {
-        self.hold.grant.seat
+        self.hold.seat
     }
 
     /// Returns the metadata stored with the lock, which may be empty.
@@ -378,11 +378,12 @@ impl Lease {
     /// Spawns a task that finishes under the lock even if the caller is dropped.
     ///
     /// Use it for a last step, such as recording that the work is done, which the next holder must
-    /// not overtake. If the guard or the future of [`run`](crate::Acquire::run) is dropped, the lock
-    /// stays held until the task ends, and any automatic renewal continues.
+    /// not overtake. If the guard is dropped, or [`run`](crate::Acquire::run) is dropped, cancelled
+    /// or ended by a panic, the lock stays held until the task ends. Any automatic renewal
+    /// continues, and [`drain`](crate::LockClient::drain) waits for the task and the release.
     ///
-    /// An explicit release does not wait for the task, nor does `run` when it returns, so await the
-    /// handle. The task keeps running if the lock is lost.
+    /// An explicit release does not wait for the task, nor does `run` when its work has finished,
+    /// so await the handle. The task keeps running if the lock is lost.
     ///
     /// # Panics
     ///

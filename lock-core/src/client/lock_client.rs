@@ -306,7 +306,8 @@ impl LockClient {
     ///
     /// Await this before the process exits. It first waits for dropped guards to be released and
     /// for dropped acquisitions to be rolled back, which can take up to a minute if requests fail
-    /// and are retried. It then waits for the observer to catch up, like [`flush`](Self::flush).
+    /// and are retried. That includes the [tasks](crate::Lease::spawn) that postpone a release. It
+    /// then waits for the observer to catch up, like [`flush`](Self::flush).
     ///
     /// Wrap the call in a timeout, as in the example. Any key that has not been released by then
     /// stays locked until its TTL expires.

@@ -2,6 +2,7 @@
 
 mod acquire;
 mod builder;
+mod for_recipes;
 mod guard;
 mod lease;
 mod listing;
@@ -13,6 +14,7 @@ mod values;
 
 pub use acquire::Acquire;
 pub use builder::ClientBuilder;
+pub use for_recipes::{is_fully_renewed, release_after_tasks, spawn_before_drain};
 pub use guard::{LockGuard, ReleaseError};
 pub use lease::Lease;
 pub use listing::Listing;

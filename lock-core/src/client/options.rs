@@ -312,8 +312,9 @@ impl Acquire {
 
     /// Renews the lease in the background at this interval while the lock is held.
     ///
-    /// Each interval has up to 10% jitter, so that locks acquired together do not renew together. A
-    /// renewal that joins a batch may be sent up to another 10% early.
+    /// The interval counts from when the last renewal was sent. It has up to 10% jitter, so that
+    /// locks acquired together do not renew together. A renewal that joins a batch may be sent up
+    /// to another 10% early.
     ///
     /// # Examples
     ///

@@ -9,6 +9,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 use super::acquire::Acquire;
+use super::for_recipes::release_after_tasks;
 use super::guard::LockGuard;
 use super::lease::Lease;
 use crate::error::{Error, ErrorKind, Result};
@@ -78,7 +79,7 @@ impl Acquire {
     /// | if | then |
     /// |---|---|
     /// | the lock is lost | the work is dropped at its next await point, after its [`grace`](Acquire::grace) period |
-    /// | the [token](Acquire::cancelled_by) is cancelled | the work is dropped in the same way, or never started, and the lock is released |
+    /// | the [token](Acquire::cancelled_by) is cancelled | the work is dropped in the same way, or never started, and the lock is released; after any tasks from [`Lease::spawn`], that happens in the background |
     /// | the work panics | the lock is released, and the panic propagates to the caller |
     /// | the release is not confirmed | the output is still returned, and the release is retried in the background; at worst the key expires with its TTL |
     ///
@@ -147,7 +148,7 @@ impl Acquire {
                     return Err(lease.lost_error());
                 }
                 // Await the release, because the process may be about to exit.
-                return Err(match guard.release().await {
+                return Err(match release_after_tasks(guard).await {
                     Err(error) if error.is_lost() => error,
                     _ => lease.cancelled_error(),
                 });

@@ -38,6 +38,11 @@ pub(super) struct Call {
 }
 
 impl Calls {
+    /// Returns the latest call, unless it has failed or its result has been used.
+    pub(super) fn outstanding(&self) -> Option<Arc<Call>> {
+        lock(&self.0).any.clone().filter(|call| call.is_outstanding())
+    }
+
     /// Returns a call that is under way or is at most `max_age` old, or else starts one.
     pub(super) fn join(
         &self,

@@ -163,12 +163,11 @@ impl Login {
         let is_retry = self.admit()?;
         let refresh = is_retry || self.is_refresh_due();
         let mut secrets = self.secrets(refresh).await.map_err(|error| self.reject(error))?;
+        let pending = self.calls.outstanding();
         let mut result = connect(secrets.clone()).await;
         match result.as_ref().err().map(is_rejection) {
             Some(true) if !refresh => {
-                // Another connection may have asked for new credentials in the meantime.
-                let fetched =
-                    self.fetch(true, Some(secrets.obtained.elapsed()), Duration::MAX).await;
+                let fetched = self.replace(&secrets, pending).await;
                 let fresh = fetched.and_then(|fetched| self.with_certificates(fetched, true));
                 let fresh = fresh.map_err(|error| self.reject(error))?;
                 if fresh != secrets {
@@ -287,6 +286,21 @@ impl Login {
             (fetched, _) => fetched?,
         };
         self.with_certificates(credentials, after_rejection)
+    }
+
+    /// Returns the credentials to try after these were rejected.
+    async fn replace(&self, rejected: &Secrets, pending: Option<Arc<Call>>) -> Result<Credentials> {
+        // The first attempt stopped waiting for this call, and used older credentials instead.
+        if let Some(call) = pending
+            && let Ok(fetched) = call.wait(Duration::MAX).await
+        {
+            let credentials = self.remember(Some(fetched));
+            if credentials != rejected.credentials {
+                return Ok(credentials);
+            }
+        }
+        // Another connection may have asked for new credentials in the meantime.
+        self.fetch(true, Some(rejected.obtained.elapsed()), Duration::MAX).await
     }
 
     /// Asks the source. A callback's result may be up to `max_age` old.

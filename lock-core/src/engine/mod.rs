@@ -27,7 +27,7 @@ use crate::backend::{
 };
 use crate::clock::Clock;
 use crate::error::{Effect, Error, ErrorKind, Operation, Result};
-use crate::limiter::{Demand, Priority};
+use crate::limiter::{Budget, Demand, Priority};
 use crate::observe::{Reporter, Source};
 use crate::value::{FencingToken, LockKey, OwnerToken};
 
@@ -116,10 +116,8 @@ impl Engine {
         let explain = |error: Error| error.in_operation(Operation::Inspect, None, name);
         let Some(examine) = self.provider.as_examine() else { return Ok(Vec::new()) };
         let mut slot = self.enter(Demand::new(Priority::Other, None)).await.map_err(explain)?;
-        let limit = slot.timeout().saturating_mul(REQUESTS_PER_EXAMINATION);
-        let response = self.send(limit, |_| examine.examine()).await;
-        slot.record(&response);
-        response.map_err(explain)
+        slot.budget = Budget::new(slot.budget.limit().saturating_mul(REQUESTS_PER_EXAMINATION));
+        self.send(&mut slot, |_| examine.examine()).await.map_err(explain)
     }
 
     /// Revokes the grant with this fencing token.

@@ -26,14 +26,14 @@ const MIN_LOGIN_PAUSE: Duration = Duration::from_millis(10);
 const MAX_LOGIN_PAUSE: Duration = Duration::from_millis(100);
 
 impl Bound {
-    /// Sends a request for this claim, with a timeout measured on the engine's clock.
+    /// Sends a request for this claim, within the budget of its slot.
     ///
     /// If the connection turns out to be closed, the request is resent within the same timeout.
     /// `send` is told whether an earlier copy may still take effect.
     pub(crate) async fn request<T: Response, F: Future<Output = Result<T>>>(
         &self,
         verb: Verb,
-        limit: Duration,
+        slot: &mut Slot<'_>,
         send: impl FnMut(bool) -> F,
     ) -> Result<T> {
         self.release_orphans();
@@ -41,9 +41,9 @@ impl Bound {
         let span = self.engine.span(verb, self.key());
         // Instrumenting copies the whole future, so skip it if the span is disabled.
         let response = if span.is_none() {
-            self.engine.send(limit, send).await
+            self.engine.send(slot, send).await
         } else {
-            Box::pin(self.engine.send(limit, send).instrument(span)).await
+            Box::pin(self.engine.send(slot, send).instrument(span)).await
         };
         Pending::end(pending, &response);
         response
@@ -102,9 +102,7 @@ impl Engine {
     ) -> Result<T> {
         let mut slot = self.enter(Demand::new(Priority::Other, key)).await?;
         let pending = self.pending(verb, key, || None);
-        let response = self.send(slot.timeout(), send);
-        let response = response.instrument(self.span(verb, key)).await;
-        slot.record(&response);
+        let response = self.send(&mut slot, send).instrument(self.span(verb, key)).await;
         Pending::end(pending, &response);
         response
     }
@@ -113,7 +111,7 @@ impl Engine {
     pub(crate) async fn request_batch<F: Future<Output = Result<Vec<Option<Grant>>>>>(
         &self,
         batch: &[&Bound],
-        limit: Duration,
+        slot: &mut Slot<'_>,
         send: impl FnMut(bool) -> F,
     ) -> Result<Vec<Option<Grant>>> {
         let verb = Verb::Renew;
@@ -125,7 +123,7 @@ impl Engine {
             .map(|one| self.pending(verb, one.key(), || Some(one.identity())))
             .collect();
         let spans: Vec<_> = batch.iter().map(|one| self.span(verb, one.key())).collect();
-        let responses = self.send_batch(verb.name(), batch.len(), spans.iter(), limit, send).await;
+        let responses = self.send_batch(verb.name(), batch.len(), spans.iter(), slot, send).await;
         for (index, mut pending) in pending.into_iter().enumerate() {
             if let Some(pending) = &mut pending {
                 pending.outcome = request_outcome(&responses, index, |_| RequestOutcome::Renewed);
@@ -140,25 +138,27 @@ impl Engine {
         send: impl FnMut(bool) -> F,
     ) -> Result<T> {
         let mut slot = self.enter(Demand::new(Priority::Other, None)).await?;
-        let response = self.send(slot.timeout(), send).await;
-        slot.record(&response);
-        response
+        self.send(&mut slot, send).await
     }
 
-    /// Sends a request with a timeout, resending it if the connection turns out to be closed or a
-    /// [login is pending](crate::Error::is_login_pending).
+    /// Sends a request within the budget of its slot, and records there whether the store responded.
+    /// Every request goes through this method.
+    ///
+    /// It is resent if the connection turns out to be closed or a [login is
+    /// pending](crate::Error::is_login_pending). An error has the worst effect of any copy.
     pub(super) async fn send<T, F: Future<Output = Result<T>>>(
         &self,
-        limit: Duration,
+        slot: &mut Slot<'_>,
         mut send: impl FnMut(bool) -> F,
     ) -> Result<T> {
-        let (mut stray, mut copies, mut timeout) = (false, 1, Timeout::new(&*self.clock, limit));
+        let mut timeout = Timeout::new(&*self.clock, slot.budget.limit());
+        let mut stray = false;
+        let mut copies = 1;
         loop {
             // The async block lets a panic in `send` itself be caught too.
-            let error = match timeout.run(pin!(async { send(stray).await })).await {
-                Ok(response) => return Ok(response),
-                Err(error) => error,
-            };
+            let response = timeout.run(pin!(async { send(stray).await })).await;
+            slot.record(&response);
+            let Err(error) = response else { return response };
             let is_unsent = error.effect() == Effect::NotApplied;
             stray |= !is_unsent;
             if error.is_login_pending() {
@@ -167,7 +167,7 @@ impl Engine {
                 // An open connection may become free, or the new password may arrive. Stopping
                 // early reports this error rather than a timeout.
                 let pause = (now.since(began) / 2).clamp(MIN_LOGIN_PAUSE, MAX_LOGIN_PAUSE);
-                if is_unsent && now.since(began) + 2 * pause < limit {
+                if is_unsent && now.since(began) + 2 * pause < slot.budget.limit() {
                     self.clock.sleep(pause).await;
                     continue;
                 }

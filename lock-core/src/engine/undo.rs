@@ -61,10 +61,8 @@ impl Bound {
         for _ in 0..MAX_COPIES {
             let demand = Demand { is_retry, ..Demand::new(Priority::Release, self.key()) };
             let mut slot = self.engine.enter(demand).await?;
-            let response =
-                self.request(Verb::Release, slot.timeout(), |_| self.lock.release()).await;
-            slot.record(&response);
-            if response? == Release::NotHeld {
+            let response = self.request(Verb::Release, &mut slot, |_| self.lock.release()).await?;
+            if response == Release::NotHeld {
                 return Ok(());
             }
         }

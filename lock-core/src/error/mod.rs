@@ -2,6 +2,7 @@
 
 mod context;
 mod kind;
+mod partial;
 mod tls;
 
 use std::borrow::Cow;
@@ -12,6 +13,8 @@ use std::time::Duration;
 
 pub use context::{Effect, Effort, Operation};
 pub use kind::ErrorKind;
+pub(crate) use partial::Partial;
+pub use partial::{incomplete_batch, is_partial, renewed_only_for};
 pub use tls::explain_tls;
 
 /// A `Result` whose error type defaults to [`Error`].
@@ -78,6 +81,7 @@ struct Inner {
     effect: Effect,
     disconnected: bool,
     login_pending: bool,
+    partial: Option<Partial>,
     message: Cow<'static, str>,
     operation: Option<Operation>,
     key: Option<Arc<str>>,
@@ -115,6 +119,7 @@ impl Error {
             effect,
             disconnected: false,
             login_pending: false,
+            partial: None,
             message: message.into(),
             operation: None,
             key: None,

@@ -2,17 +2,20 @@
 
 use std::sync::Arc;
 
+use super::detach::wait_for_detachment;
 use super::hold::Hold;
+use super::interval::After;
 use super::overdue::Unanswered;
-use super::validity::Sent;
-use crate::backend::{Claim, Grant, LockProvider, Renewal};
-use crate::engine::batch;
-use crate::error::{Effect, Error, Result};
+use super::renewing::Renewing;
+use crate::backend::{Claim, Grant};
+use crate::engine::{Engine, batch};
+use crate::error::{Error, Result};
 use crate::limiter::Demand;
 
 /// The result of a batch for one lock.
 pub(super) enum Outcome {
-    Renewed,
+    /// Nothing is left to do but to schedule the next renewal.
+    Next(After),
     /// The lock must be renewed individually.
     Unconfirmed,
     /// The store was unavailable for this request.
@@ -56,63 +59,73 @@ async fn request(holds: &[Arc<Hold>], mut report: impl FnMut(&Arc<Hold>, Outcome
     };
     // Reserve the leases only now, so that no release waits on a batch that is still queued.
     let mut members = Vec::new();
+    let mut changes = Vec::new();
     for hold in holds {
         hold.stop_if_due();
-        match hold.try_begin_change().filter(|_| hold.over().is_none()) {
-            Some(change) => members.push((hold, change)),
-            None => report(hold, Outcome::Unconfirmed),
+        if !hold.has_room_for_renewal() || !hold.state().may_renew() {
+            report(hold, Outcome::Next(After::Failure));
+        } else if let Some(change) = hold.try_begin_change() {
+            slot.budget = hold.renewal_budget(slot.budget);
+            members.push(Arc::clone(hold));
+            changes.push(change);
+        } else {
+            report(hold, Outcome::Unconfirmed);
         }
     }
-    let holds = || members.iter().map(|(hold, _)| *hold);
-    let Some(limit) = holds().map(|hold| hold.renewal_timeout()).min() else { return };
-    let bounds: Vec<_> = holds().map(|hold| &hold.bound).collect();
-    let claims: Arc<[_]> =
-        holds().map(|hold| hold.bound.claim.clone().with_ttl(hold.ttl())).collect();
-    let (mut sent, unanswered) = (Vec::new(), Unanswered::new());
-    let request = |_| {
-        sent = holds().map(|hold| hold.record_sent(hold.ttl())).collect();
-        unanswered.run(send(Arc::clone(&engine.provider), Arc::clone(&claims)))
-    };
-    let settled = async {
-        for hold in holds() {
-            hold.wait_until_settled(began).await;
+    let members: Arc<[_]> = members.into();
+    let bounds: Vec<_> = members.iter().map(|hold| &hold.bound).collect();
+    let unanswered = Unanswered::new();
+    let request = |_| unanswered.run(urgent.now(), send(Arc::clone(engine), Arc::clone(&members)));
+    let needless = async {
+        for hold in &*members {
+            hold.wait_for(|| hold.state().is_retry_needless(began).then_some(())).await;
         }
     };
     let responses = tokio::select! {
         biased;
-        () = settled => None,
-        responses = engine.request_batch(&bounds, limit, request) => Some(responses),
+        () = needless => Err(After::Renewal),
+        () = wait_for_detachment(&members) => Err(After::Interruption),
+        responses = engine.request_batch(&bounds, &mut slot, request) => Ok(responses),
     };
-    let Some(responses) = responses else {
-        return members.into_iter().for_each(|(hold, _change)| report(hold, Outcome::Renewed));
-    };
-    slot.record(&responses);
-    unanswered.keep_waiting(holds().zip(sent.iter().copied()), |hold, grants, index| {
-        let grant = grants.get(index).copied().flatten();
-        grant.filter(|grant| grant.fencing == hold.grant.fencing).map(Renewal::Renewed)
-    });
-    for (index, ((hold, _change), sent)) in members.into_iter().zip(sent).enumerate() {
-        let outcome = apply(hold, sent, &responses, index);
-        report(hold, if hold.is_settled_since(began) { Outcome::Renewed } else { outcome });
+    if responses.as_ref().is_ok_and(Result::is_err) {
+        unanswered.keep_waiting(slot, members.to_vec());
+    }
+    drop(changes);
+    for (index, hold) in members.iter().enumerate() {
+        let outcome = match responses.as_ref().map(|all| batch::Outcome::of(all, index)) {
+            _ if hold.state().is_retry_needless(began) => Outcome::Next(After::Renewal),
+            Err(after) => Outcome::Next(*after),
+            Ok(batch::Outcome::Confirmed(_)) => Outcome::Next(After::Renewal),
+            Ok(batch::Outcome::Unconfirmed) => Outcome::Unconfirmed,
+            Ok(batch::Outcome::Failed(error)) => Outcome::Failed(error),
+        };
+        report(hold, outcome);
     }
 }
 
-async fn send(provider: Arc<dyn LockProvider>, claims: Arc<[Claim]>) -> Result<Vec<Option<Grant>>> {
-    let Some(batches) = provider.as_renew_batch() else { return Ok(vec![None; claims.len()]) };
-    batch::one_each(batches.renew_batch(&claims).await?, claims.len())
-}
-
-/// Applies the response to one lock. It is ignored if the hold has ended in the meantime.
-fn apply(hold: &Hold, sent: Sent, responses: &Result<Vec<Option<Grant>>>, index: usize) -> Outcome {
-    if responses.as_ref().is_err_and(|error| error.effect() == Effect::NotApplied) {
-        let _ = hold.refute(sent);
-    }
-    match batch::Outcome::of(responses, index) {
-        batch::Outcome::Confirmed(grant) if grant.fencing == hold.grant.fencing => {
-            let _ = hold.confirm(sent);
-            Outcome::Renewed
+/// Sends one copy of a batch, and records its response for each lock.
+async fn send(engine: Arc<Engine>, holds: Arc<[Arc<Hold>]>) -> Result<Vec<Option<Grant>>> {
+    // A lock may have been released before the batch is sent again on a new connection.
+    let is_current = holds.iter().all(|hold| hold.state().may_renew());
+    let Some(batches) = engine.provider.as_renew_batch().filter(|_| is_current) else {
+        return Ok(vec![None; holds.len()]);
+    };
+    let claims: Vec<Claim> =
+        holds.iter().map(|hold| hold.bound.claim.clone().with_ttl(hold.ttl())).collect();
+    let renewals: Vec<_> =
+        holds.iter().zip(&claims).map(|(hold, claim)| Renewing::begin(hold, claim.ttl())).collect();
+    let response = batches.renew_batch(&claims).await;
+    let mut response = response.and_then(|grants| batch::one_each(grants, claims.len()));
+    for (index, renewing) in renewals.into_iter().enumerate() {
+        match &mut response {
+            Ok(grants) => {
+                grants[index].take_if(|grant| grant.fencing != holds[index].fencing);
+                if grants[index].is_some() {
+                    renewing.confirm(claims[index].ttl());
+                }
+            }
+            Err(error) => renewing.fail(error),
         }
-        batch::Outcome::Confirmed(_) | batch::Outcome::Unconfirmed => Outcome::Unconfirmed,
-        batch::Outcome::Failed(error) => Outcome::Failed(error),
     }
+    response
 }

@@ -9,9 +9,10 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::renewal_queue::RenewalQueues;
+use super::renewing::Renewing;
 use super::state::{ColdState, HoldSettings, Releasing, Renewals, State};
 use super::validity::Validity;
-use crate::backend::{Grant, Renewal, Verb};
+use crate::backend::{Renewal, Verb};
 use crate::clock::Moment;
 use crate::engine::wait_queue::Received;
 use crate::engine::{Bound, Engine};
@@ -20,14 +21,15 @@ use crate::limiter::{Demand, Priority};
 use crate::loss::AtRisk;
 use crate::mutex;
 use crate::observe::{EventKind, HoldOutcome, Watched};
-use crate::value::Ttl;
+use crate::value::{FencingToken, Ttl};
 
 /// A held lock, shared by its guard, its leases and its renewal tasks.
 ///
 /// All mutable state is behind one mutex. A hold that has ended never becomes live again.
 pub(crate) struct Hold {
     pub(crate) bound: Bound,
-    pub(crate) grant: Grant,
+    pub(crate) fencing: Option<FencingToken>,
+    pub(crate) seat: Option<u32>,
     /// The time just before the acquire request was sent.
     pub(super) since: Moment,
     pub(super) renewal_queues: Arc<RenewalQueues>,
@@ -55,7 +57,8 @@ impl Hold {
         }
         Self {
             bound,
-            grant,
+            fencing: grant.fencing,
+            seat: grant.seat,
             since: sent,
             renewal_queues: Arc::clone(renewal_queues),
             state: Mutex::new(State {
@@ -85,14 +88,20 @@ impl Hold {
         let engine = Arc::clone(&bound.engine);
         let mut slot = engine.enter(Demand::new(Priority::Other, bound.key())).await?;
         let sent = engine.clock.now();
-        let limit = slot.timeout().min(ttl.as_duration());
-        let response = bound.request(Verb::Renew, limit, |_| bound.lock.renew(ttl)).await;
-        slot.record(&response);
-        match response? {
+        slot.budget = slot.budget.at_most(ttl.as_duration());
+        let mut has_stray_copy = false;
+        let send = |stray| {
+            has_stray_copy |= stray;
+            bound.lock.renew(ttl)
+        };
+        match bound.request(Verb::Renew, &mut slot, send).await? {
             Renewal::Renewed(grant) => {
                 let received = Received::new(grant, sent);
                 let hold = Self::new(bound, received, &settings, false, false);
                 hold.state().resumed = true;
+                if has_stray_copy {
+                    drop(Renewing::begin(&hold, ttl));
+                }
                 if hold.left().is_zero() {
                     let message = "the response arrived after the resumed lease had expired";
                     return Err(Error::new(ErrorKind::Unavailable, message));
@@ -168,7 +177,7 @@ impl Hold {
         source.counters.begin_hold();
         own.begin_hold(self.bound.key());
         self.state().counted = true;
-        let fencing = self.grant.fencing;
+        let fencing = self.fencing;
         self.bound.report(EventKind::HoldStarted { fencing, resumed });
         if reporter.is_observed() {
             let hold: Weak<Self> = Arc::downgrade(self);
@@ -228,6 +237,22 @@ impl Hold {
             let loss = self.state().loss_by_time(now);
             self.end(HoldOutcome::Lost(loss));
         }
+    }
+
+    /// Waits until `check` returns something. It is called again whenever the hold changes.
+    pub(super) async fn wait_for<T>(&self, mut check: impl FnMut() -> Option<T>) -> T {
+        loop {
+            let changed = self.changed.notified();
+            if let Some(result) = check() {
+                return result;
+            }
+            changed.await;
+        }
+    }
+
+    /// Returns whether a renewal with a shorter TTL may yet take effect.
+    pub(crate) fn may_be_shortened(&self) -> bool {
+        self.state().validity.may_be_shortened()
     }
 
     /// Waits for the hold to end, ending it at its stop time if nothing else does.
@@ -331,7 +356,7 @@ impl fmt::Debug for Hold {
         f.debug_struct("Lease")
             .field("key", claim.key())
             .field("owner", claim.owner_token())
-            .field("fencing_token", &self.grant.fencing)
+            .field("fencing_token", &self.fencing)
             .field("provider", &self.bound.engine.provider.info().name())
             .field("left", &self.left())
             .finish_non_exhaustive()

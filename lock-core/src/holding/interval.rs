@@ -19,13 +19,15 @@ pub(super) enum After {
     Grant,
     Renewal,
     Failure,
+    /// The request was dropped, because another lock in its batch was detached.
+    Interruption,
 }
 
 impl Hold {
     /// Returns when the next renewal is due.
     ///
-    /// * The interval is the configured one, or a third of the current TTL by default. The default
-    ///   counts from when the last request was sent, as the lease does.
+    /// * The interval is the configured one, or by default a third of the TTL that the lease is
+    ///   known to have. It counts from when the last request was sent, as the lease does.
     /// * Each interval has up to 10% jitter, and the first default interval is shortened by up to a
     ///   further half, so that thousands of locks acquired together do not renew together.
     /// * After a failure, the interval is a twentieth of the TTL. It is longer if the renewal is
@@ -39,7 +41,8 @@ impl Hold {
     pub(super) fn next_due(&self, state: &State, after: After) -> Due {
         let engine = &self.bound.engine;
         let stop_at = state.validity.stop_at(engine.margins);
-        let (now, ttl) = (self.now(), state.validity.ttl().as_duration());
+        let now = self.now();
+        let ttl = state.validity.span(engine.margins).as_duration();
         if stop_at >= state.hold_until() {
             let at = state.hold_until();
             return Due { at, pause: at.since(now), earliest: at, if_slow: IfSlow::StaysApart };
@@ -53,7 +56,8 @@ impl Hold {
             if state.has_overdue() { engine.latency.of_renewals() } else { Duration::ZERO };
         let (from, interval, early) = match (after, every) {
             (After::Failure, _) => (now, expected.max(ttl / 20), 0.0),
-            (_, Some(every)) => (now, every, 0.0),
+            (After::Interruption, _) => (now, Duration::ZERO, 0.0),
+            (_, Some(every)) => (start, every, 0.0),
             (After::Grant, None) => (start, ttl / 3, 0.5 * rng.f64()),
             (After::Renewal, None) => (start, ttl / 3, 0.0),
         };

@@ -11,6 +11,7 @@ use super::hold::Hold;
 use super::interval::After;
 use crate::backend::MAX_BATCH;
 use crate::engine::batch::Route;
+use crate::limiter::Budget;
 
 /// Starts renewing a hold, unless it is already being renewed (bug B-W16).
 pub(crate) fn keep_alive(hold: &Arc<Hold>) {
@@ -64,7 +65,8 @@ fn class(hold: &Hold) -> Option<(Route, u32)> {
         return None;
     }
     let route = hold.bound.engine.route(hold.bound.key())?;
-    Some((route, hold.renewal_timeout().as_millis().checked_ilog2()?))
+    let budget = hold.renewal_budget(Budget::new(hold.bound.engine.request_timeout));
+    Some((route, budget.limit().as_millis().checked_ilog2()?))
 }
 
 /// Renews one lock and returns whether it succeeded.
@@ -88,7 +90,7 @@ async fn renew_together(holds: Vec<Arc<Hold>>) {
     let (mut failed, mut probe) = (Vec::new(), None);
     let Some(began) = holds.first().map(|hold| hold.now()) else { return };
     let follow_up = |hold: &Arc<Hold>, outcome| match outcome {
-        Outcome::Renewed => schedule(hold, After::Renewal),
+        Outcome::Next(after) => schedule(hold, after),
         Outcome::Unconfirmed => drop(tokio::spawn(renew_alone(Arc::clone(hold)))),
         Outcome::Failed(_) if probe.is_none() && hold.over().is_none() => {
             probe = Some(Arc::clone(hold));

@@ -1,6 +1,7 @@
 //! Holding a lock: deadlines, renewal, release and loss.
 
 mod batch;
+mod detach;
 mod hold;
 mod interval;
 mod keep_alive;
@@ -8,6 +9,7 @@ mod overdue;
 mod release;
 mod renewal;
 mod renewal_queue;
+mod renewing;
 mod state;
 mod tasks;
 mod validity;

@@ -22,19 +22,6 @@ const NOT_HELD: &str = "the lease was lost before the release, so another owner 
                         lock in the meantime";
 
 impl Hold {
-    /// Waits for any in-flight request, then ends the hold. A renewal that landed later would alter
-    /// the lease of the process that resumes the lock.
-    pub(crate) async fn detach(&self) {
-        let engine = &self.bound.engine;
-        let settled = async {
-            let change = self.begin_change(engine.request_timeout).await?;
-            self.wait_for_overdue().await;
-            Ok(change)
-        };
-        let _change = engine.limited(engine.request_timeout, settled).await;
-        self.leave_to_expire(HoldOutcome::Detached);
-    }
-
     /// Ends the hold and lets the lease run until it expires.
     pub(crate) fn leave_to_expire(&self, outcome: HoldOutcome) {
         self.end(outcome);
@@ -95,12 +82,11 @@ impl Hold {
     /// The release is usually retried, but the process may exit first.
     #[cold]
     fn warn_of_unconfirmed_release(&self, error: &Error) {
-        let (validity, is_settled) = {
-            let state = self.state();
-            (state.validity, state.releasing.outcome.is_some())
-        };
-        let start = validity.start(self.bound.engine.margins);
-        let left = start.after(validity.ttl().as_duration()).since(self.now());
+        let state = self.state();
+        let start = state.validity.start(self.bound.engine.margins);
+        let left = start.after(state.validity.ttl().as_duration()).since(self.now());
+        let is_settled = state.releasing.outcome.is_some();
+        drop(state);
         if !is_settled && !left.is_zero() {
             tracing::warn!(%error, "the release was not confirmed, so the key may stay locked for about {left:.1?}");
         }
@@ -154,7 +140,8 @@ impl Hold {
             // a slot while waiting for it. Afterwards the release gets renewal priority, because
             // its lease is running out.
             None => {
-                let (timeout, since) = (slot.timeout(), slot.since().filter(|_| !is_retry));
+                let timeout = slot.budget.limit();
+                let since = slot.since().filter(|_| !is_retry);
                 drop(slot);
                 let change = Box::pin(self.begin_change(timeout)).await;
                 let demand = Demand { is_retry, is_release: true, ..self.renewal_demand(since) };
@@ -169,9 +156,7 @@ impl Hold {
         let outcome = match known {
             Some(outcome) => outcome,
             None => {
-                let outcome = self.send_release(slot.timeout()).await;
-                slot.record(&outcome);
-                let outcome = outcome.map_err(explain)?;
+                let outcome = self.send_release(&mut slot).await.map_err(explain)?;
                 *self.state().releasing.outcome.get_or_insert(outcome)
             }
         };
@@ -189,7 +174,7 @@ impl Hold {
     }
 
     /// Releases once, using a hand-over if one of this client's waiters is next.
-    async fn send_release(&self, timeout: Duration) -> Result<ReleaseOutcome> {
+    async fn send_release(&self, slot: &mut Slot<'_>) -> Result<ReleaseOutcome> {
         let (stray, chain) = {
             let state = self.state();
             (state.stray, state.chain())
@@ -202,11 +187,11 @@ impl Hold {
             && !break_is_due
             && let Some((hand_over, successor)) = self.pick_successor(chain)
             && let Some(outcome) =
-                Box::pin(self.hand_over_to(hand_over, successor, chain, timeout)).await?
+                Box::pin(self.hand_over_to(hand_over, successor, chain, slot)).await?
         {
             return Ok(outcome);
         }
-        self.release_to_all(break_is_due, timeout).await
+        self.release_to_all(break_is_due, slot).await
     }
 
     /// Picks the local waiter to hand the key to.
@@ -230,11 +215,11 @@ impl Hold {
         hand_over: &dyn HandOver,
         successor: Successor,
         chain: HandOverChain,
-        timeout: Duration,
+        slot: &mut Slot<'_>,
     ) -> Result<Option<ReleaseOutcome>> {
         let sent = self.now();
         let (transfer, excused) = match self
-            .request_release(Verb::HandOver, timeout, || hand_over.hand_over(successor.claim()))
+            .request_release(Verb::HandOver, slot, || hand_over.hand_over(successor.claim()))
             .await
         {
             Ok(response) => response,
@@ -251,7 +236,9 @@ impl Hold {
                 let since = chain.since.min(sent);
                 let chain = HandOverChain { bypasses, since };
                 successor.grant(Received { grant, sent, chain });
-                return Ok(Some(ReleaseOutcome::new(Release::Released, excused)));
+                // The successor may have acquired the key by itself, after this owner lost it.
+                let response = if grant.is_repeated { Release::NotHeld } else { Release::Released };
+                return Ok(Some(ReleaseOutcome::new(response, excused)));
             }
             Transfer::Refused => Release::Released,
             Transfer::NotHeld => Release::NotHeld,
@@ -266,10 +253,10 @@ impl Hold {
     async fn release_to_all(
         &self,
         break_is_due: bool,
-        timeout: Duration,
+        slot: &mut Slot<'_>,
     ) -> Result<ReleaseOutcome> {
         let release = || (*self.bound.lock).release();
-        let (response, excused) = self.request_release(Verb::Release, timeout, release).await?;
+        let (response, excused) = self.request_release(Verb::Release, slot, release).await?;
         self.record_release(response, break_is_due);
         Ok(ReleaseOutcome::new(response, excused))
     }
@@ -313,7 +300,7 @@ impl Hold {
     async fn request_release<T: Response, F: Future<Output = Result<T>>>(
         &self,
         verb: Verb,
-        timeout: Duration,
+        slot: &mut Slot<'_>,
         mut release: impl FnMut() -> F,
     ) -> Result<(T, bool)> {
         let (late, unconfirmed) = self.begin_release_request();
@@ -322,7 +309,7 @@ impl Hold {
             repeated |= stray;
             release()
         };
-        let response = self.bound.request(verb, timeout, send).await;
+        let response = self.bound.request(verb, slot, send).await;
         let nothing_sent = |error: &Error| error.effect() == Effect::NotApplied;
         if response.as_ref().err().is_none_or(nothing_sent) {
             self.state().releasing.unconfirmed = unconfirmed;
@@ -337,9 +324,9 @@ impl Hold {
         let hold = Arc::clone(self);
         // If that runtime shuts down first, the client's next request on another one takes over.
         self.bound.spawn_release(|pending_release| async move {
-            let validity = hold.state().validity;
-            let lasts = hold.now().after(validity.ttl().as_duration());
-            let give_up = if validity.is_in_doubt() { Moment::NEVER } else { lasts };
+            let is_in_doubt = hold.state().validity.is_in_doubt();
+            let lasts = hold.now().after(hold.ttl().as_duration());
+            let give_up = if is_in_doubt { Moment::NEVER } else { lasts };
             let release = |is_retry| hold.try_release(is_retry);
             if let Err(cause) = hold.bound.retry_until(give_up, pending_release, release).await {
                 hold.bound.report(EventKind::ReleaseFailed { cause });

@@ -1,17 +1,16 @@
-//! Renewing a held lock, and recording what each renewal has achieved.
+//! Renewing one held lock, and reporting renewals that fail.
 
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::hold::Hold;
-use super::interval::After;
 use super::overdue::Unanswered;
-use super::state::{Failing, State};
-use super::validity::{Sent, Validity};
-use crate::backend::{Renewal, Verb, is_timed_out};
+use super::renewing::Renewing;
+use super::state::Failing;
+use crate::backend::{Verb, is_timed_out};
 use crate::clock::Moment;
 use crate::error::{Effect, Error, Operation, Result};
-use crate::limiter::{Demand, Priority, rest_of};
+use crate::limiter::{Budget, Demand, Priority};
 use crate::loss::{AtRisk, Loss};
 use crate::observe::{EventKind, HoldOutcome};
 use crate::value::Ttl;
@@ -36,16 +35,8 @@ impl Hold {
     ///
     /// Gives up after `timeout`, because the other request's task may not be getting polled.
     pub(super) async fn begin_change(&self, timeout: Duration) -> Result<LeaseChange<'_>> {
-        let waiting = async {
-            loop {
-                let changed = self.changed.notified();
-                if let Some(change) = self.try_begin_change() {
-                    return Ok(change);
-                }
-                changed.await;
-            }
-        };
-        self.bound.engine.limited(timeout, waiting).await
+        let change = async { Ok(self.wait_for(|| self.try_begin_change()).await) };
+        self.bound.engine.limited(timeout, change).await
     }
 
     /// Reserves the next lease change, unless one is in flight.
@@ -69,65 +60,49 @@ impl Hold {
         since: Option<Moment>,
     ) -> Result<()> {
         let engine = &self.bound.engine;
-        let nothing_sent = |error: Error| error.with_effect(Effect::NotApplied);
-        let _change = self.begin_change(engine.request_timeout).await.map_err(nothing_sent)?;
-        let rest = since.map(|since| rest_of(engine.request_timeout, self.now().since(since)));
+        let reserve = || self.has_room_for_renewal().then(|| self.try_begin_change())?;
+        let change = async { Ok(self.wait_for(reserve).await) };
+        let change = engine.limited(engine.request_timeout, change).await;
+        let _change = change.map_err(|error| error.with_effect(Effect::NotApplied))?;
         self.stop_if_due();
-        if self.over().is_some() {
-            return Err(self.lost_error());
-        }
         let began = self.now();
         let mut slot = tokio::select! {
             biased;
-            slot = engine.enter(self.renewal_demand(since)) => {
+            slot = engine.enter(self.renewal_demand(since)), if self.over().is_none() => {
                 slot.map_err(|error| self.record_failure(error, began))?
             }
             _ = self.wait_for_end() => return Err(self.lost_error()),
         };
-        let limit =
-            self.renewal_timeout().min(rest.map_or(Duration::MAX, |rest| rest.min(slot.timeout())));
+        if !self.state().may_renew() {
+            return Err(self.lost_error());
+        }
+        let waited = began.since(since.unwrap_or(began));
+        slot.budget = self.renewal_budget(slot.budget.after_waiting(waited));
         let ttl = ttl.unwrap_or_else(|| self.ttl());
-        let (mut sent, unanswered) = (None, Unanswered::new());
-        let send = |_| {
-            sent = Some(self.record_sent(ttl));
-            let lock = Arc::clone(&self.bound.lock);
-            unanswered.run(async move { (*lock).renew(ttl).await })
-        };
-        let over = async {
-            loop {
-                let changed = self.changed.notified();
-                if self.over().is_some() {
-                    return;
-                }
-                changed.await;
-            }
+        if ttl < self.ttl() && self.state().auto_renewing {
+            // The lease may now end sooner, and background renewals wait for this request.
+            slot.budget = slot.budget.at_most((ttl.as_duration() / 3).max(MIN_RENEWAL_TIMEOUT));
+        }
+        let unanswered = Unanswered::new();
+        let send = |_| unanswered.run(self.now(), Renewing::alone(Arc::clone(self), ttl));
+        let is_needless = || {
+            let state = self.state();
+            state.over.is_some() || since.is_none() && state.is_retry_needless(began)
         };
         let response = tokio::select! {
             biased;
-            () = self.wait_until_settled(began), if since.is_none() => return Ok(()),
-            response = self.bound.request(Verb::Renew, limit, send) => response,
-            () = over => return Err(self.lost_error()),
+            () = self.wait_for(|| is_needless().then_some(())) => Ok(()),
+            response = self.bound.request(Verb::Renew, &mut slot, send) => response.map(drop),
         };
-        slot.record(&response);
-        match response {
-            Ok(Renewal::Renewed(grant)) if grant.fencing == self.grant.fencing => {
-                sent.map_or(Ok(()), |sent| self.confirm(sent))
-            }
-            Ok(Renewal::Renewed(_) | Renewal::Lost) => {
-                self.end(HoldOutcome::Lost(Loss::NotYours));
-                Err(self.lost_error())
-            }
-            Err(error) => {
-                if error.effect() == Effect::NotApplied
-                    && let Some(sent) = sent
-                {
-                    self.refute(sent)?;
-                }
-                let error = self.record_failure(error, began);
-                unanswered.keep_waiting(sent.map(|sent| (self, sent)), |_, one, _| Some(*one));
-                Err(error)
-            }
+        let Err(error) = response else {
+            return if self.over().is_some() { Err(self.lost_error()) } else { Ok(()) };
+        };
+        let error = self.record_failure(error, began);
+        // The caller has been told that a new TTL failed, so it must not be adopted later.
+        if ttl == self.ttl() {
+            unanswered.keep_waiting(slot, vec![Arc::clone(self)]);
         }
+        Err(error)
     }
 
     /// Describes this lock's renewal to the request limiter. A caller's request is never a retry.
@@ -140,85 +115,11 @@ impl Hold {
         }
     }
 
-    /// Returns the timeout for a renewal sent now, after which it counts as failed and is retried.
-    pub(super) fn renewal_timeout(&self) -> Duration {
+    /// Limits the budget of a renewal that is sent now, so that there is time to retry it.
+    pub(super) fn renewal_budget(&self, budget: Budget) -> Budget {
         let half = self.stop_at().since(self.now()) / 2;
-        let timeout = self.renewals().timeout.unwrap_or(Duration::MAX);
-        self.bound.engine.request_timeout.min(timeout).min(half.max(MIN_RENEWAL_TIMEOUT))
-    }
-
-    /// Records that a renewal is being sent. A shorter TTL moves the deadline earlier.
-    pub(super) fn record_sent(&self, ttl: Ttl) -> Sent {
-        let (now, margins) = (self.now(), self.bound.engine.margins);
-        self.change_validity(self.state(), |validity| validity.send(now, ttl, margins))
-    }
-
-    /// Records and reports that a renewal took effect.
-    pub(super) fn confirm(&self, sent: Sent) -> Result<()> {
-        self.apply_response(|validity| validity.confirm(sent, self.bound.engine.margins))?;
-        self.record_success(sent);
-        Ok(())
-    }
-
-    /// Likewise for an overdue renewal. It is ignored if a later one has succeeded.
-    pub(super) fn confirm_late(&self, sent: Sent) {
-        let (now, margins) = (self.now(), self.bound.engine.margins);
-        let mut is_extended = false;
-        let _ = self.apply_response(|validity| {
-            let before = validity.deadline();
-            validity.confirm_late(sent, now, margins);
-            is_extended = validity.deadline() > before;
-        });
-        if is_extended {
-            // After half of the lease, the retries are further along than a new renewal would be.
-            if now.since(sent.at()) < self.ttl().as_duration() / 2 {
-                self.state().cold.get_or_insert_default().settled_at = now;
-                self.changed.notify_waiters();
-            }
-            self.record_success(sent);
-        }
-    }
-
-    fn record_success(&self, sent: Sent) {
-        self.bound.engine.latency.record_renewal(self.now().since(sent.at()));
-        if let Some(cold) = &mut self.state().cold {
-            cold.failing = None;
-        }
-        self.bound.report(EventKind::Renewed { ttl: self.ttl().as_duration() });
-    }
-
-    /// Records that a renewal had no effect.
-    pub(super) fn refute(&self, sent: Sent) -> Result<()> {
-        self.apply_response(|validity| validity.refute(sent))
-    }
-
-    /// Applies a response, unless it arrived after the stop time: a loss is final.
-    fn apply_response(&self, change: impl FnOnce(&mut Validity)) -> Result<()> {
-        self.stop_if_due();
-        let state = self.state();
-        if state.over.is_some() {
-            drop(state);
-            return Err(self.lost_error());
-        }
-        self.change_validity(state, change);
-        Ok(())
-    }
-
-    /// Updates the validity and wakes the tasks whose timers depend on it.
-    fn change_validity<T>(
-        &self,
-        mut state: MutexGuard<'_, State>,
-        change: impl FnOnce(&mut Validity) -> T,
-    ) -> T {
-        let before = state.validity.deadline();
-        let changed = change(&mut state.validity);
-        if state.auto_renewing && state.validity.deadline() != before {
-            let due = self.next_due(&state, After::Renewal);
-            self.renewal_queues.reschedule(&self.bound, due);
-        }
-        drop(state);
-        self.changed.notify_waiters();
-        changed
+        let chosen = self.renewals().timeout.unwrap_or(Duration::MAX);
+        budget.at_most(chosen).at_most(half.max(MIN_RENEWAL_TIMEOUT))
     }
 
     /// Reports the failure of the renewal that `began` at this time. A failure leaves the outcome

@@ -51,6 +51,8 @@ pub(crate) struct RenewalQueues {
     by_runtime: Mutex<HashMap<runtime::Id, RenewalQueue>>,
     /// Whether the watchdog calls [`nudge`](Self::nudge). Changed only with `by_runtime` locked.
     is_watched: AtomicBool,
+    /// Notified when a lock is detached while a request for it is in flight.
+    pub(super) detached: Notify,
 }
 
 impl fmt::Debug for RenewalQueues {

@@ -80,7 +80,8 @@ pub(super) struct ColdState {
     /// How many renewals have timed out, but are still [waited for](super::overdue).
     pub(super) overdue: u32,
     /// When one of those last succeeded, early enough to make the retries needless.
-    pub(super) settled_at: Moment,
+    pub(super) retries_needless_at: Moment,
+    pub(super) detachment: Detachment,
     /// The next renewal skips batching, because batches are failing while single renewals succeed.
     pub(super) renews_alone: bool,
     /// Cancelled when the lock is lost. Created on first use.
@@ -89,6 +90,15 @@ pub(super) struct ColdState {
     pub(super) tasks: usize,
     /// The guard has been dropped, so the last of those tasks releases the lock.
     pub(super) is_release_postponed: bool,
+}
+
+/// The progress of [`detach`](super::detach).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Detachment {
+    #[default]
+    None,
+    Waiting,
+    Done,
 }
 
 /// A series of failed renewals.
@@ -174,6 +184,20 @@ impl State {
 
     fn failing(&self) -> Option<&Failing> {
         self.cold.as_ref()?.failing.as_ref()
+    }
+
+    pub(super) fn detachment(&self) -> Detachment {
+        self.cold.as_ref().map_or(Detachment::None, |cold| cold.detachment)
+    }
+
+    /// Returns whether a renewal may be sent. None may after a release (guarantee G4).
+    pub(super) fn may_renew(&self) -> bool {
+        self.over.is_none() && self.detachment() == Detachment::None
+    }
+
+    /// Returns whether an overdue renewal has succeeded since a retry `began`.
+    pub(super) fn is_retry_needless(&self, began: Moment) -> bool {
+        self.cold.as_ref().is_some_and(|cold| began < cold.retries_needless_at)
     }
 
     pub(super) fn has_overdue(&self) -> bool {

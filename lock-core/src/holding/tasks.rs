@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::hold::Hold;
+use crate::observe::HoldOutcome;
 
 /// Keeps a dropped guard's lock held for as long as it exists.
 pub(crate) struct HoldingTask(Arc<Hold>);
@@ -22,19 +23,29 @@ impl Drop for HoldingTask {
         });
         if is_due {
             self.0.release_in_background();
+            self.0.bound.engine.source.counters.end_background();
         }
     }
 }
 
 impl Hold {
-    /// Releases in the background, once the last [`HoldingTask`] has ended.
+    /// Returns whether any [`HoldingTask`] is left.
+    pub(crate) fn has_tasks(&self) -> bool {
+        self.state().cold.as_ref().is_some_and(|cold| cold.tasks > 0)
+    }
+
+    /// Releases in the background, once the last [`HoldingTask`] has ended. The wait counts as
+    /// background work too.
+    ///
+    /// This also applies to a lock that was declared lost, whose lease may last a little longer.
     pub(crate) fn release_after_tasks(self: &Arc<Self>) {
         let mut state = self.state();
-        // A hold that has ended protects nothing, and may be a release that must be retried.
-        if state.over.is_none()
+        // An explicit release does not wait, and so neither do its retries.
+        if !matches!(state.over, Some(HoldOutcome::GivenBack))
             && let Some(cold) = state.cold.as_mut().filter(|cold| cold.tasks > 0)
         {
             cold.is_release_postponed = true;
+            self.bound.engine.source.counters.begin_background();
             return;
         }
         drop(state);

@@ -7,72 +7,55 @@ use crate::clock::Moment;
 use crate::engine::Margins;
 use crate::value::Ttl;
 
-/// How long a *stray* request, one whose outcome is unknown, may still take effect. Backends keep
-/// tombstones for the same time.
-const STRAY_LIFETIME: Duration = Release::TOMBSTONE;
+/// How long after it was dropped a request may still take effect. Backends keep tombstones for the
+/// same time.
+const DOUBT_LIFETIME: Duration = Release::TOMBSTONE;
 
-/// How long after a renewal was sent its response is accepted at most.
-pub(super) const LONGEST_WAIT: Duration = STRAY_LIFETIME;
-
-/// Tracks the time until which a lease is guaranteed.
+/// Tracks the time until which a lease is guaranteed (guarantee G1).
 ///
-/// A renewal whose response was lost may take effect late and reset the remaining time to *its*
-/// TTL. While that is possible, the deadline assumes no more than that TTL, even if a later renewal
-/// was granted a longer one (guarantee G1).
-///
-/// Only one renewal at a time is within its timeout. Any number of earlier ones may be overdue, and
-/// each of those remains a stray request even if [its response arrives](Self::confirm_late).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The renewal that the store applies last decides when the lease expires. That is the latest one
+/// that was confirmed, or any other that could still take effect after that one was sent. Such a
+/// *doubt* ends with a definite response, or a minute after its request was dropped.
+#[derive(Debug)]
 pub(crate) struct Validity {
-    /// The TTL of the last confirmed request.
+    /// The TTL of the latest confirmed request.
     ttl: Ttl,
-    /// The TTL used to compute the deadline. Less than `ttl` while a stray request could shorten
-    /// the lease.
-    span: Ttl,
-    /// The lease cannot expire before this time, whatever happens to in-flight requests.
+    /// The lease cannot expire before this time, whatever happens to the other requests.
     deadline: Moment,
-    stray: Option<Stray>,
+    /// The latest confirmed request, followed by the doubts. Empty if there are none, so that most
+    /// locks allocate nothing between renewals.
+    account: Vec<Entry>,
 }
 
-/// The shortest TTL among the stray requests, and the last time at which one may take effect.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Stray {
-    ttl: Ttl,
+/// A request that may be the last to take effect.
+#[derive(Clone, Copy, Debug)]
+struct Entry {
+    sent: Sent,
+    /// The shortest TTL among this request and the answered ones that may have overtaken it.
+    vouches_for: Ttl,
+    /// The last time at which it can take effect. `NEVER` while its response is awaited.
     until: Moment,
 }
 
-/// An in-flight request. Dropping it without calling [`Validity::confirm`] or [`Validity::refute`]
-/// leaves its outcome unknown.
-#[must_use]
+/// A renewal that awaits its response.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sent {
-    at: Moment,
-    ttl: Ttl,
-    before: Validity,
-}
-
-impl Sent {
-    pub(crate) fn at(self) -> Moment {
-        self.at
-    }
+    /// Unique within the account.
+    id: u32,
+    pub(crate) at: Moment,
+    pub(crate) ttl: Ttl,
 }
 
 impl Validity {
     /// Starts from a grant whose request was sent at `sent`. A late copy of that request never
     /// shortens the lease (guarantee E2).
     pub(crate) fn granted(sent: Moment, ttl: Ttl, margins: Margins) -> Self {
-        let deadline = sent.after(margins.validity(ttl));
-        Self { ttl, span: ttl, deadline, stray: None }
+        Self { ttl, deadline: sent.after(margins.validity(ttl)), account: Vec::new() }
     }
 
     /// Returns the TTL to renew with.
     pub(crate) fn ttl(&self) -> Ttl {
         self.ttl
-    }
-
-    /// Returns whether a stray renewal may still change the lease's expiry.
-    pub(crate) fn is_in_doubt(&self) -> bool {
-        self.stray.is_some()
     }
 
     /// Returns the time until which the holder may rely on the lock.
@@ -82,73 +65,113 @@ impl Validity {
 
     /// Returns when the request was sent from which the deadline counts.
     pub(crate) fn start(&self, margins: Margins) -> Moment {
-        self.deadline.before(margins.validity(self.span))
+        self.deadline.before(margins.validity(self.span(margins)))
     }
 
     /// Returns the time at which the lock is declared lost, one stop margin before the deadline.
     pub(crate) fn stop_at(&self, margins: Margins) -> Moment {
-        self.deadline.before(margins.stop(self.span))
+        self.deadline.before(margins.stop(self.span(margins)))
+    }
+
+    /// Returns whether a renewal may still change the lease's expiry.
+    pub(crate) fn is_in_doubt(&self) -> bool {
+        self.account.len() > 1
+    }
+
+    /// Returns whether a renewal with a shorter TTL may be the last to take effect.
+    pub(crate) fn may_be_shortened(&self) -> bool {
+        self.account.iter().any(|entry| entry.vouches_for < self.ttl)
+    }
+
+    /// Returns whether any renewal awaits its response.
+    pub(crate) fn awaits_response(&self) -> bool {
+        self.account.iter().any(|entry| entry.until == Moment::NEVER)
+    }
+
+    /// Returns whether a renewal that was sent after this time has been confirmed.
+    pub(crate) fn is_renewed_after(&self, time: Moment) -> bool {
+        self.account.first().is_none_or(|confirmed| confirmed.sent.at > time)
     }
 
     /// Records that a renewal is being sent and may take effect at any time from now on.
     pub(crate) fn send(&mut self, at: Moment, ttl: Ttl, margins: Margins) -> Sent {
-        let before = *self;
-        let earlier = self.stray.filter(|stray| at < stray.until);
-        self.stray = Some(Stray {
-            ttl: earlier.map_or(ttl, |stray| stray.ttl.min(ttl)),
-            until: at.after(STRAY_LIFETIME).max(earlier.map_or(at, |stray| stray.until)),
-        });
-        let deadline = at.after(margins.validity(ttl));
-        if deadline < self.deadline {
-            (self.deadline, self.span) = (deadline, ttl);
+        if self.account.is_empty() {
+            let sent = Sent { id: 0, at: self.start(margins), ttl: self.ttl };
+            self.account.reserve_exact(2);
+            self.account.push(Entry { sent, vouches_for: self.ttl, until: sent.at });
         }
-        Sent { at, ttl, before }
+        let id = self.account.iter().map(|entry| entry.sent.id).max().unwrap_or(0).wrapping_add(1);
+        let sent = Sent { id, at, ttl };
+        self.account.push(Entry { sent, vouches_for: ttl, until: Moment::NEVER });
+        self.deadline = self.deadline.min(at.after(margins.validity(ttl)));
+        sent
     }
 
-    /// Records that the renewal took effect.
-    pub(crate) fn confirm(&mut self, sent: Sent, margins: Margins) {
-        self.stray = sent.before.stray.filter(|stray| sent.at < stray.until);
-        self.ttl = sent.ttl;
-        self.span = self.stray.map_or(sent.ttl, |stray| stray.ttl.min(sent.ttl));
-        self.deadline = sent.at.after(margins.validity(self.span));
-    }
-
-    /// Records that the renewal had no effect.
-    pub(crate) fn refute(&mut self, sent: Sent) {
-        let later = *self;
-        *self = sent.before;
-        // An overdue renewal has been confirmed in the meantime.
-        if later.deadline > self.deadline {
-            (self.deadline, self.span) = (later.deadline, later.span);
+    /// Records that a renewal took effect. The store may vouch for less than its TTL.
+    pub(crate) fn confirm(&mut self, sent: Sent, vouched: Ttl, margins: Margins) {
+        let Some(entry) = self.take(sent) else { return };
+        // It may have taken effect after the requests that were sent later.
+        for later in self.account.iter_mut().filter(|other| other.sent.at >= sent.at) {
+            later.vouches_for = later.vouches_for.min(sent.ttl);
         }
-    }
-
-    /// Records that the latest renewal is not dropped at its timeout, so the backend may still send
-    /// parts of it.
-    pub(crate) fn keep_waiting(&mut self, sent: Sent) {
-        if let Some(stray) = &mut self.stray {
-            stray.until = stray.until.max(sent.at.after(LONGEST_WAIT + STRAY_LIFETIME));
+        if !self.is_renewed_after(sent.at) {
+            let vouches_for = entry.vouches_for.min(vouched);
+            self.ttl = sent.ttl;
+            self.account[0] = Entry { sent, vouches_for, until: sent.at };
+            self.account.retain(|other| other.until >= sent.at);
         }
+        self.update(margins);
     }
 
-    /// Returns whether confirming an overdue renewal would move the deadline. One that changes the
-    /// TTL never does.
-    pub(crate) fn is_extended_by(&self, sent: Sent, margins: Margins) -> bool {
-        sent.ttl == self.ttl && sent.at.after(margins.validity(self.safe_ttl())) > self.deadline
+    /// Records that a renewal had no effect, and never will.
+    pub(crate) fn refute(&mut self, sent: Sent, margins: Margins) {
+        self.take(sent);
+        self.update(margins);
     }
 
-    /// Records that an overdue renewal took effect, although others may have been sent since.
-    pub(crate) fn confirm_late(&mut self, sent: Sent, now: Moment, margins: Margins) {
-        // Any later, and the strays that were sent after it could have been forgotten.
-        if now < sent.at.after(LONGEST_WAIT) && self.is_extended_by(sent, margins) {
-            self.span = self.safe_ttl();
-            self.deadline = sent.at.after(margins.validity(self.span));
+    /// Records that a renewal has ended without a definite response.
+    pub(crate) fn abandon(&mut self, sent: Sent, now: Moment) {
+        let Some(mut entry) = self.take(sent) else { return };
+        entry.until = now.after(DOUBT_LIFETIME);
+        entry.vouches_for = sent.ttl;
+        // One entry per TTL is enough, however many renewals fail.
+        let is_alike =
+            |other: &&mut Entry| other.until != Moment::NEVER && other.sent.ttl == sent.ttl;
+        match self.account.iter_mut().skip(1).find(is_alike) {
+            Some(other) => {
+                other.sent.at = other.sent.at.min(sent.at);
+                other.until = entry.until;
+            }
+            None => self.account.push(entry),
         }
     }
 
-    /// Returns the shortest TTL that the lease has, or may yet be given.
-    fn safe_ttl(&self) -> Ttl {
-        self.stray.map_or(self.ttl, |stray| stray.ttl.min(self.ttl))
+    fn take(&mut self, sent: Sent) -> Option<Entry> {
+        let index = self.account.iter().position(|entry| entry.sent.id == sent.id)?;
+        Some(self.account.remove(index))
+    }
+
+    fn update(&mut self, margins: Margins) {
+        if let Some((deadline, _)) = self.earliest_end(margins) {
+            self.deadline = deadline;
+        }
+        if !self.is_in_doubt() && !self.may_be_shortened() {
+            self.account = Vec::new();
+        }
+    }
+
+    /// Returns the TTL from which the deadline follows.
+    pub(crate) fn span(&self, margins: Margins) -> Ttl {
+        self.earliest_end(margins).map_or(self.ttl, |(_, ttl)| ttl)
+    }
+
+    /// Returns the deadline if the least favourable request takes effect last, and that one's TTL.
+    fn earliest_end(&self, margins: Margins) -> Option<(Moment, Ttl)> {
+        let (confirmed, doubts) = self.account.split_first()?;
+        let start = confirmed.sent.at;
+        let doubts = doubts.iter().map(|doubt| (doubt.sent.at.max(start), doubt.sent.ttl));
+        let all = doubts.chain([(start, confirmed.vouches_for)]);
+        all.map(|(from, ttl)| (from.after(margins.validity(ttl)), ttl)).min()
     }
 }
 
@@ -178,56 +201,95 @@ mod tests {
         assert_eq!(validity.deadline(), at(100_000 + 30_000 - 300 - 2));
     }
 
+    /// A lease whose renewals use the default margins.
+    struct Lease(Validity);
+
+    impl Lease {
+        fn granted(millis: u64) -> Self {
+            Self(Validity::granted(at(0), ttl(millis), Margins::default()))
+        }
+
+        fn send(&mut self, now: u64, millis: u64) -> Sent {
+            self.0.send(at(now), ttl(millis), Margins::default())
+        }
+
+        fn confirm(&mut self, sent: Sent) {
+            self.0.confirm(sent, sent.ttl, Margins::default());
+        }
+
+        fn renew(&mut self, now: u64, millis: u64) {
+            let sent = self.send(now, millis);
+            self.confirm(sent);
+        }
+
+        #[track_caller]
+        fn assert_lasts(&self, from: u64, millis: u64) {
+            assert_eq!(self.0.deadline(), at(from).after(ttl(millis).validity()));
+        }
+    }
+
     /// Covers G1.
     #[test]
-    fn a_stray_short_renewal_limits_a_longer_one() {
-        let mut validity = Validity::granted(at(0), ttl(30_000), Margins::default());
-        let _forgotten = validity.send(at(0), ttl(10_000), Margins::default());
-        let longer = validity.send(at(2_000), ttl(60_000), Margins::default());
-        validity.confirm(longer, Margins::default());
-        assert_eq!(validity.deadline(), at(2_000).after(ttl(10_000).validity()));
-        assert_eq!(validity.ttl(), ttl(60_000));
-        let later = validity.send(at(61_000), ttl(60_000), Margins::default());
-        validity.confirm(later, Margins::default());
-        assert_eq!(validity.deadline(), at(61_000).after(ttl(60_000).validity()), "not for ever");
+    fn dropped_short_renewal_limits_longer_ones_for_a_minute() {
+        let mut lease = Lease::granted(30_000);
+        let dropped = lease.send(0, 10_000);
+        lease.0.abandon(dropped, at(1_000));
+        lease.renew(2_000, 60_000);
+        lease.assert_lasts(2_000, 10_000);
+        assert_eq!(lease.0.ttl(), ttl(60_000));
+        // A later failure has its own doubt, and does not prolong this one.
+        let other = lease.send(50_000, 60_000);
+        lease.0.abandon(other, at(52_000));
+        lease.renew(60_999, 60_000);
+        lease.assert_lasts(60_999, 10_000);
+        lease.renew(61_001, 60_000);
+        lease.assert_lasts(61_001, 60_000);
     }
 
     /// Covers T2.
     #[test]
     fn refuted_renewal_restores_validity() {
-        let mut validity = Validity::granted(at(0), ttl(30_000), Margins::default());
-        let before = validity;
-        let rejected = validity.send(at(1_000), ttl(10), Margins::default());
-        assert!(validity.deadline() < before.deadline());
-        validity.refute(rejected);
-        assert_eq!(validity, before);
+        let mut lease = Lease::granted(30_000);
+        let rejected = lease.send(1_000, 10);
+        lease.assert_lasts(1_000, 10);
+        lease.0.refute(rejected, Margins::default());
+        lease.assert_lasts(0, 30_000);
+        assert!(!lease.0.is_in_doubt());
     }
 
     /// Covers G6.
     #[test]
     fn late_response_extends_the_lease_even_if_the_retry_is_refuted() {
-        let margins = Margins::default();
-        let mut validity = Validity::granted(at(0), ttl(30_000), margins);
-        let overdue = validity.send(at(10_000), ttl(30_000), margins);
-        let retry = validity.send(at(13_500), ttl(30_000), margins);
-        validity.confirm_late(overdue, at(14_000), margins);
-        validity.refute(retry);
-        assert_eq!(validity.deadline(), at(10_000).after(ttl(30_000).validity()));
+        let mut lease = Lease::granted(30_000);
+        let overdue = lease.send(10_000, 30_000);
+        let retry = lease.send(13_500, 30_000);
+        lease.confirm(overdue);
+        lease.0.refute(retry, Margins::default());
+        lease.assert_lasts(10_000, 30_000);
+    }
+
+    /// Covers G1.
+    #[test]
+    fn late_response_limits_only_the_renewals_that_it_overlapped() {
+        let mut lease = Lease::granted(30_000);
+        let overdue = lease.send(10_000, 30_000);
+        let longer = lease.send(13_000, 600_000);
+        lease.confirm(overdue);
+        lease.confirm(longer);
+        lease.assert_lasts(13_000, 30_000);
+        lease.renew(14_000, 600_000);
+        lease.assert_lasts(14_000, 600_000);
     }
 
     /// Covers G1.
     #[test]
     fn late_response_allows_for_a_shorter_ttl_that_was_sent_since() {
-        let (margins, hour) = (Margins::default(), ttl(3_600_000));
-        let mut validity = Validity::granted(at(0), hour, margins);
-        let overdue = validity.send(at(1_000), hour, margins);
-        let _unanswered = validity.send(at(2_000), ttl(100_000), margins);
-        let deadline = validity.deadline();
-        validity.confirm_late(overdue, at(3_000), margins);
-        assert_eq!(validity.deadline(), deadline);
-        let _forgets_the_strays = validity.send(at(70_000), hour, margins);
-        validity.confirm_late(overdue, at(71_000), margins);
-        assert_eq!(validity.deadline(), deadline);
+        let mut lease = Lease::granted(3_600_000);
+        let overdue = lease.send(1_000, 3_600_000);
+        let dropped = lease.send(2_000, 100_000);
+        lease.0.abandon(dropped, at(2_500));
+        lease.confirm(overdue);
+        lease.assert_lasts(2_000, 100_000);
     }
 
     proptest! {
@@ -258,7 +320,8 @@ mod tests {
             let mut validity = Validity::granted(at(0), ttl(first), Margins::default());
             let mut landings: Vec<(u64, u64)> = vec![(0, first)];
             let mut deadlines = vec![(0, validity.deadline())];
-            let (mut now, mut overdue) = (0, Vec::new());
+            let mut now = 0;
+            let mut overdue: Vec<(u64, Sent)> = Vec::new();
             for (pause, millis, outcome, late) in steps {
                 let millis = millis.unwrap_or(validity.ttl().as_millis());
                 now += pause;
@@ -269,21 +332,22 @@ mod tests {
                 deadlines.push((now, validity.deadline()));
                 // These responses arrive while the new renewal is in flight.
                 for (_, sent) in overdue.extract_if(.., |(answered, _)| *answered <= now) {
-                    validity.confirm_late(sent, at(now), Margins::default());
+                    validity.confirm(sent, sent.ttl, Margins::default());
                 }
                 match outcome {
                     0 | 1 => {
                         landings.push((now, millis));
-                        validity.confirm(sent, Margins::default());
+                        validity.confirm(sent, sent.ttl, Margins::default());
                     }
-                    2 => validity.refute(sent),
-                    3 => landings.push((now, millis)), // applied, but the response was lost
-                    4 => landings.push((now + late, millis)),
+                    2 => validity.refute(sent, Margins::default()),
+                    3 | 4 => {
+                        landings.push((if outcome == 3 { now } else { now + late }, millis));
+                        validity.abandon(sent, at(now));
+                    }
                     // A renewal that lands after the deadline might find the lease gone.
                     _ => {
                         let landed = now + late / 8;
                         landings.push((landed, millis));
-                        validity.keep_waiting(sent);
                         if at(landed) < validity.deadline() {
                             overdue.push((landed + late % 5_000, sent));
                         }

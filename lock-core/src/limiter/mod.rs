@@ -7,6 +7,7 @@
 //! request has not been sent, so it needs no undo. It keeps waiting as long as the store responds
 //! to the requests ahead of it, and only the time without a response counts towards its timeout.
 
+mod budget;
 mod shard;
 
 use std::collections::BTreeMap;
@@ -18,6 +19,7 @@ use std::time::Duration;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::oneshot;
 
+pub(crate) use self::budget::Budget;
 pub(crate) use self::shard::FULL_BATCH;
 use self::shard::{Admission, Entry, Lane, Position, Request, Shard};
 use crate::clock::{Clock, Moment};
@@ -79,12 +81,6 @@ pub(crate) fn share_woken_task() {
     }
 }
 
-/// Returns a request's time budget: its timeout, less the time that it has already waited for a
-/// store that was not responding. At least a tenth remains, so that the request can still succeed.
-pub(crate) fn rest_of(timeout: Duration, waited: Duration) -> Duration {
-    timeout.saturating_sub(waited).max(timeout / 10)
-}
-
 /// Caps the number of requests in flight to each shard of a provider.
 pub(crate) struct RequestLimiter {
     max: usize,
@@ -115,7 +111,9 @@ impl RequestLimiter {
         let lanes = self.lanes(demand);
         let request = Request { priority, is_batch, operations, lanes, timeout, since };
         let now = clock.now();
-        let caller = Caller { limiter: self, clock, shard, since: since.unwrap_or(now), is_retry };
+        let is_patient = is_retry || since.is_none() && matches!(priority, Priority::Renewal(_));
+        let since = since.unwrap_or(now);
+        let caller = Caller { limiter: self, clock, shard, since, is_patient };
         let entered = caller.with_shard(|shard| {
             shard.try_enter(request, now).ok_or_else(|| {
                 let (sender, admitted) = oneshot::channel();
@@ -128,6 +126,13 @@ impl RequestLimiter {
                 Err(Box::new(Ticket { caller, timeout, position, admitted }))
             }
         }
+    }
+
+    /// Takes back a slot that has moved to another task.
+    pub(crate) fn restore<'a>(&'a self, moved: MovedSlot, clock: &'a dyn Clock) -> Slot<'a> {
+        let MovedSlot { shard, entry } = moved;
+        let caller = Caller { limiter: self, clock, shard, since: clock.now(), is_patient: true };
+        Slot::new(caller, (entry, Moment::NEVER), Duration::MAX, caller.since)
     }
 
     fn lanes(&self, demand: Demand<'_>) -> [Option<Lane>; 2] {
@@ -154,7 +159,9 @@ struct Caller<'a> {
     clock: &'a dyn Clock,
     shard: u64,
     since: Moment,
-    is_retry: bool,
+    /// Retries and background renewals get the whole timeout. After an outage there is a long queue
+    /// of them, and if their wait counted, they would all time out and join the queue again.
+    is_patient: bool,
 }
 
 impl Caller<'_> {
@@ -223,7 +230,8 @@ impl Drop for Ticket<'_> {
 /// The permission to send a request. Dropping it admits the next request.
 pub(crate) struct Slot<'a> {
     taken: Option<(Caller<'a>, Entry)>,
-    timeout: Duration,
+    /// The time for the request, less what it has waited for an unresponsive store.
+    pub(crate) budget: Budget,
     last_response: Moment,
     responded: bool,
 }
@@ -232,21 +240,16 @@ impl<'a> Slot<'a> {
     /// Creates the slot for a provider that does not limit its requests.
     #[inline]
     pub(crate) fn unlimited(timeout: Duration) -> Self {
-        Self { taken: None, timeout, last_response: Moment::NEVER, responded: false }
+        let budget = Budget::new(timeout);
+        Self { taken: None, budget, last_response: Moment::NEVER, responded: false }
     }
 
     fn new(caller: Caller<'a>, admission: Admission, timeout: Duration, now: Moment) -> Self {
         let (entry, last_response) = admission;
         let silence = now.since(last_response.max(caller.since));
-        // A retry gets the whole timeout. After an outage there is a long queue of them, and if their
-        // wait counted against them, they would all time out and join the queue again.
-        let timeout = if caller.is_retry { timeout } else { rest_of(timeout, silence) };
-        Self { taken: Some((caller, entry)), timeout, last_response, responded: false }
-    }
-
-    /// Returns the request timeout, less the time already spent waiting for an unresponsive store.
-    pub(crate) fn timeout(&self) -> Duration {
-        self.timeout
+        let waited = if caller.is_patient { Duration::ZERO } else { silence };
+        let budget = Budget::new(timeout).after_waiting(waited);
+        Self { taken: Some((caller, entry)), budget, last_response, responded: false }
     }
 
     /// Returns when the store last responded to a request that this one had to wait for.
@@ -268,8 +271,29 @@ impl<'a> Slot<'a> {
 
     /// Records the request's result. A response shows waiting requests that the store is alive.
     pub(crate) fn record<T>(&mut self, result: &Result<T>) {
-        self.responded = !result.as_ref().is_err_and(Error::is_unavailable);
+        self.responded = !result.as_ref().is_err_and(Error::is_outage);
     }
+
+    /// Keeps the slot for a request that has timed out, and counts it as a retry from now on.
+    ///
+    /// Returns whether the retries have so much room that it may stay for long.
+    pub(crate) fn keep_overdue(&mut self) -> bool {
+        let Some((caller, entry)) = &mut self.taken else { return true };
+        let now = caller.clock.now();
+        caller.with_shard(|shard| shard.keep_overdue(entry, now))
+    }
+
+    /// Prepares to move the slot to another task, which must [restore](RequestLimiter::restore) it.
+    pub(crate) fn into_moved(mut self) -> Option<MovedSlot> {
+        let (caller, entry) = self.taken.take()?;
+        Some(MovedSlot { shard: caller.shard, entry })
+    }
+}
+
+/// A slot on its way to another task. If that never runs, the slot is abandoned in time.
+pub(crate) struct MovedSlot {
+    shard: u64,
+    entry: Entry,
 }
 
 impl Drop for Slot<'_> {

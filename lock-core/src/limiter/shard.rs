@@ -12,6 +12,9 @@ use crate::clock::Moment;
 /// so its slot is given to another request.
 pub(super) const ABANDON_AFTER_TIMEOUTS: u32 = 3;
 
+/// The timeout by which an overdue renewal counts as abandoned. None is awaited beyond a minute.
+const OVERDUE_TIMEOUT: Duration = Duration::from_secs(20);
+
 /// After one renewal for each slot, but at least this many, one other request gets its turn.
 /// Holders that cannot finish their work or release would otherwise keep the renewals coming for
 /// ever.
@@ -30,7 +33,8 @@ pub(super) enum Lane {
     Releases(u64),
     /// The other requests for the key with this hash.
     Others(u64),
-    /// Requests whose previous try failed. This lane contains the damage when many keys are stuck.
+    /// Requests whose previous try failed, and renewals that are overdue. This lane contains the
+    /// damage when many keys are stuck.
     Retries,
 }
 
@@ -261,19 +265,37 @@ impl Shard {
         }
     }
 
+    /// Adds an in-flight request to the retries, even if their lane is full. Returns whether that
+    /// lane was less than half full.
+    pub(super) fn keep_overdue(&mut self, entry: &mut Entry, now: Moment) -> bool {
+        let Some(&request) = self.in_flight.get(entry) else { return false };
+        let [of_key, _] = self.end(*entry);
+        let retries = self.usage.get(&Lane::Retries).map_or(0, |usage| usage.in_flight);
+        let lanes = [of_key, Some(Lane::Retries)];
+        *entry = self.begin(Request { lanes, timeout: OVERDUE_TIMEOUT, ..request }, now);
+        retries < self.widest_lane().div_ceil(2)
+    }
+
     fn full_lane(&self, request: Request) -> Option<Lane> {
         request.lanes.into_iter().flatten().find(|lane| self.is_full(*lane))
     }
 
     /// A key starts with a fifth of the slots, and gains one with each response until a request
-    /// fails. Every lane leaves one slot that is not reserved.
+    /// fails. Its renewals start with at least two, for an overdue one and its retry.
     fn is_full(&self, lane: Lane) -> bool {
-        let widest = self.max.saturating_sub(self.max.div_ceil(5) + 1).max(1);
-        let responses = || self.blocked.get(&lane).map_or(0, |queue| queue.responses);
-        self.usage.get(&lane).is_some_and(|Usage { in_flight, .. }| {
-            *in_flight >= widest
-                || lane != Lane::Retries && *in_flight >= (self.max / 5).max(1) + responses()
-        })
+        let Some(Usage { in_flight, .. }) = self.usage.get(&lane) else { return false };
+        let share = match lane {
+            Lane::Retries => self.max,
+            Lane::Renewals(_) => (self.max / 5).max(2),
+            Lane::Releases(_) | Lane::Others(_) => (self.max / 5).max(1),
+        };
+        let responses = self.blocked.get(&lane).map_or(0, |queue| queue.responses);
+        *in_flight >= self.widest_lane().min(share.saturating_add(responses))
+    }
+
+    /// Every lane leaves one slot that is not reserved.
+    fn widest_lane(&self) -> usize {
+        self.max.saturating_sub(self.max.div_ceil(5) + 1).max(1)
     }
 
     fn begin(&mut self, request: Request, now: Moment) -> Entry {

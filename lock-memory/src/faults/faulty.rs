@@ -239,6 +239,10 @@ impl Lock for FaultyLock {
         self.call(Verb::Release, |lock| async move { lock.release().await }).await
     }
 
+    fn has_met_rival(&self) -> bool {
+        self.lock.has_met_rival()
+    }
+
     forward!(|this| this.lock => intercept Hints, Queue, HandOver, FencingFloor);
 }
 

@@ -157,7 +157,8 @@ impl HandOver for PostgresLock {
             (&next.note as _, Type::BYTEA),
         ];
         let row = self.store.call("hand_over", Some(key), &arguments).await?;
-        let grant = grant(&row)?;
+        let was_held: bool = column(&row, "was_held")?;
+        let grant = grant(&row)?.with_repeated(!was_held);
         Ok(match column(&row, "held")? {
             false => Transfer::NotHeld,
             true if grant.fencing.is_none() => Transfer::Refused,

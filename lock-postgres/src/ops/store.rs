@@ -169,8 +169,17 @@ impl Store {
     /// result is in the column `f`.
     fn invocation(&self, function: &str, arguments: usize) -> String {
         let (schema, arguments) = (&self.schema, ARGUMENTS[..arguments].join(", "));
+        // The function's `held` is also true if only the next owner has the key. This subquery uses
+        // the statement's snapshot, so it sees the holders from before the call.
+        let extra = match function {
+            "hand_over" => format!(
+                ", EXISTS (SELECT FROM unnest((SELECT holders FROM \"{schema}\".keys \
+                 WHERE key BETWEEN $2 AND $2 ORDER BY key DESC LIMIT 1)) WHERE owner = $3) AS was_held"
+            ),
+            _ => String::new(),
+        };
         format!(
-            "SELECT f.*, {READ_ONLY}, {HAS_STANDBY} FROM \"{schema}\".{function}({arguments}) f"
+            "SELECT f.*, {READ_ONLY}, {HAS_STANDBY}{extra} FROM \"{schema}\".{function}({arguments}) f"
         )
     }
 

@@ -21,6 +21,7 @@ mod events;
 mod factories;
 mod failover;
 mod fence;
+mod hand_overs;
 mod long_transactions;
 mod mistakes;
 mod open_transactions;

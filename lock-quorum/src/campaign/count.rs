@@ -86,10 +86,10 @@ impl<E: Clone> Campaign<E> {
         self.fencing.filter(|_| known.count() >= self.majority())
     }
 
-    /// Whether any node's token may differ from the agreed one, or its renewals must not count.
-    pub(crate) fn is_divergent(&self) -> bool {
-        self.has_barred_nodes()
-            || self.fencing.is_some() && self.peers.iter().any(|peer| peer.token != self.fencing)
+    /// Whether other owners have kept the current acquisition from a majority.
+    pub(crate) fn is_outvoted(&self) -> bool {
+        matches!(self.operation, Operation::Acquire { .. })
+            && matches!(self.outcome, Some(Outcome::Rejected(_) | Outcome::Split(_)))
     }
 
     fn has_majority(&self, token: Option<FencingToken>) -> bool {

@@ -231,11 +231,6 @@ impl<E: Clone> Campaign<E> {
         self.peers[node].is_barred()
     }
 
-    /// Whether that applies to any node.
-    pub(crate) fn has_barred_nodes(&self) -> bool {
-        self.peers.iter().any(Peer::is_barred)
-    }
-
     /// Whether releases that are in flight keep an attempt from a majority of the nodes.
     pub(crate) fn is_barred_for_now(&self) -> bool {
         let open = self.peers.iter().filter(|peer| !peer.is_barred()).count();
@@ -248,6 +243,11 @@ impl<E: Clone> Campaign<E> {
         let is_open = |peer: &&Peer<E>| !peer.has_lost_a_release() && !peer.is_blocked;
         let open = self.peers.iter().filter(is_open).count();
         open < self.majority()
+    }
+
+    /// Whether this claim does not hold the key, and too few nodes are left to ask about it.
+    pub(crate) fn is_beyond_renewal(&self) -> bool {
+        self.acquired_here && !self.holds && self.is_exhausted()
     }
 
     /// Whether any node may still hold the key after being asked to release it. The release is
@@ -417,6 +417,12 @@ impl<E: Clone> Campaign<E> {
                 requests.push(self.request(node, Command::Raise(to)));
             }
         }
+    }
+
+    /// Like [`repair`](Self::repair), for a node that a successful batch found without the key.
+    pub(crate) fn repair_node(&mut self, node: usize) -> Option<Request> {
+        let command = Command::Acquire { floor: self.fencing };
+        (self.holds && self.peers[node].is_ready()).then(|| self.request(node, command))
     }
 
     /// After a successful renewal, reacquires the key on nodes that have lost it. This is safe

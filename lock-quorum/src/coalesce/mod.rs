@@ -4,31 +4,28 @@
 //! would alone, and only the first request to each node is shared. Raises, rollbacks and whatever a
 //! node skips are sent individually.
 
-mod locks;
 mod share;
 
 use std::sync::Arc;
 
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
+use lock_core::__private::{incomplete_batch, is_partial};
 use lock_core::backend::{Attempt, BatchOperation, BatchResponse, Effect, Mode, Release};
-use lock_core::{Error, ErrorKind, Result};
+use lock_core::{Error, Result};
 use tokio::sync::MutexGuard;
 
-pub(crate) use self::locks::Locks;
 pub use self::share::NodeBatch;
 pub(crate) use self::share::Share;
 use self::share::{Answer, Batches};
 use crate::campaign::{Operation, Outcome};
 use crate::coordinator::Outstanding;
-use crate::divergent::Divergent;
 use crate::lock::QuorumLock;
 use crate::members::Members;
 use crate::orphans::release_orphans;
 
 pub(crate) async fn apply(
     members: &Arc<Members>,
-    divergent: &Arc<Divergent>,
     operations: &[BatchOperation],
 ) -> Result<Vec<Option<BatchResponse>>> {
     release_orphans(members);
@@ -38,7 +35,7 @@ pub(crate) async fn apply(
         if repeats || claim.mode() != Mode::Exclusive {
             return None;
         }
-        let create = || QuorumLock::new(Arc::clone(members), Arc::clone(divergent), claim.clone());
+        let create = || QuorumLock::new(Arc::clone(members), claim.clone());
         members.locks.find_or(claim, create)
     };
     let locks: Vec<_> = operations.iter().enumerate().map(find).collect();
@@ -57,7 +54,7 @@ pub(crate) async fn apply(
             let responses = requests.into_iter().map(|request| {
                 coordinator.send_in_batch(request, batches.add(request.node, operation))
             });
-            let outstanding = Outstanding { coordinator, responses: responses.collect() };
+            let outstanding = Outstanding::new(coordinator, responses.collect());
             Some(Member { lock, operation: own, outstanding, _serial: serial })
         }));
     }
@@ -80,7 +77,8 @@ async fn finish(members: &Members, started: Vec<Option<Member<'_>>>) -> Vec<Answ
             results[index] = Some(result);
         }
     }
-    let too_slow = || Err(incomplete("some operations of a batch took longer than the others"));
+    let too_slow =
+        || Err(incomplete_batch("some operations of a batch took longer than the others"));
     results.into_iter().map(|result| result.unwrap_or_else(too_slow)).collect()
 }
 
@@ -112,32 +110,29 @@ impl Member<'_> {
             Some(Ok(Attempt::Held(busy))) => Ok(Some(BatchResponse::Held(busy))),
             Some(Err(error)) if error.is_unavailable() => Err(error),
             _ if lock.coordinator.wait_until_clear().await => Ok(None),
-            _ => Err(incomplete("a node may still hold a key that the quorum did not grant")),
+            _ => Err(incomplete_batch("a node may still hold a key that the quorum did not grant")),
         }
     }
 }
 
 /// Returns the members' responses, or an error if the effect of any operation is in doubt.
 ///
-/// The client fails every operation of an unavailable batch, so that kind is reported only if no
-/// member had another result. After any other error, it sends each operation individually.
+/// The client fails every operation after an outage, so that is reported only if no member had
+/// another result. After any other error, it sends each operation individually.
 fn combine(results: Vec<Answer>) -> Result<Vec<Option<BatchResponse>>> {
-    let is_outage = results.iter().all(|one| one.as_ref().is_err_and(Error::is_unavailable));
+    let has_failed = |error: &Error| error.is_unavailable() && !is_partial(error);
+    let is_outage = results.iter().all(|one| one.as_ref().is_err_and(has_failed));
     let is_untouched = |one: &Result<_>| {
         one.as_ref().is_err_and(|error: &Error| error.effect() == Effect::NotApplied)
     };
     let effect =
         if results.iter().all(is_untouched) { Effect::NotApplied } else { Effect::Unknown };
     results.into_iter().collect::<Result<_>>().map_err(|error| {
-        if error.is_unavailable() && !is_outage {
-            incomplete("some operations of a batch did not reach a majority").with_source(error)
+        if has_failed(&error) && !is_outage {
+            incomplete_batch("some operations of a batch did not reach a majority")
+                .with_source(error)
         } else {
             error.with_effect(effect)
         }
     })
-}
-
-/// Builds the error for operations that cannot be completed as a batch.
-fn incomplete(message: &'static str) -> Error {
-    Error::new(ErrorKind::Unsupported, message).with_effect(Effect::Unknown)
 }

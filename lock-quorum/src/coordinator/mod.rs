@@ -41,11 +41,24 @@ pub(crate) struct Coordinator {
 
 /// An operation's outstanding responses. Dropping this passes them to a background listener.
 pub(crate) struct Outstanding<'a> {
-    pub(crate) coordinator: &'a Arc<Coordinator>,
-    pub(crate) responses: Replies,
+    coordinator: &'a Arc<Coordinator>,
+    responses: Replies,
+    /// Whether the requests end with the operation, unless it is decided.
+    is_renewal: bool,
 }
 
-impl Outstanding<'_> {
+impl<'a> Outstanding<'a> {
+    pub(crate) fn new(coordinator: &'a Arc<Coordinator>, responses: Replies) -> Self {
+        Self { coordinator, responses, is_renewal: false }
+    }
+
+    /// Drops the requests if the renewal fails or is dropped. The client allows for a late arrival
+    /// only from then, and a request that left after `detach` could shorten a resumed lease.
+    pub(crate) fn of_renewal(mut self, is_renewal: bool) -> Self {
+        self.is_renewal = is_renewal;
+        self
+    }
+
     /// Processes responses until the operation has an outcome.
     pub(crate) async fn outcome(mut self) -> Result<Outcome<Error>> {
         let coordinator = self.coordinator;
@@ -56,6 +69,7 @@ impl Outstanding<'_> {
             listener_progress.as_mut().enable();
             let awaits_responses = !self.responses.is_empty() || coordinator.has_listeners();
             if let Some(outcome) = coordinator.campaign().take_outcome() {
+                self.is_renewal &= matches!(outcome, Outcome::Failed(_));
                 return Ok(outcome);
             }
             if !awaits_responses {
@@ -74,6 +88,9 @@ impl Outstanding<'_> {
 
 impl Drop for Outstanding<'_> {
     fn drop(&mut self) {
+        if self.is_renewal {
+            self.responses.clear();
+        }
         Arc::clone(self.coordinator).process_in_background(std::mem::take(&mut self.responses));
     }
 }
@@ -193,6 +210,13 @@ impl Coordinator {
                 orphan_guard.finish();
             });
         }
+    }
+
+    /// Reacquires the key on a node that has lost it, while a majority still has it.
+    pub(crate) async fn repair(self: &Arc<Self>, node: usize) {
+        let Some(request) = self.campaign().repair_node(node) else { return };
+        let mut outstanding = Outstanding::new(self, [self.send(request)].into_iter().collect());
+        Listener::new(Arc::clone(self)).process_all(&mut outstanding.responses).await;
     }
 
     /// Whether responses to earlier operations may still arrive.

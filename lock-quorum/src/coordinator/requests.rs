@@ -9,8 +9,8 @@ use crate::campaign::{Campaign, Command, Request, Response};
 use crate::coalesce::Share;
 use crate::members::Members;
 use crate::node::{Pending, Reply};
-use crate::strays::{self, Sent};
-use lock_core::__private::{Silence, locked};
+use crate::strays::Sent;
+use lock_core::__private::{Silence, locked, renewed_only_for};
 use lock_core::backend::{Attempt, BatchResponse, Effect, Release, Renewal, Ttl, limited};
 use lock_core::clock::Moment;
 use lock_core::{Error, ErrorKind, FencingToken, Result};
@@ -181,7 +181,12 @@ impl Coordinator {
                 self.record_attempt(request, floor, sent, attempt)
             }
             Command::Raise(to) => match lock().as_fencing_floor() {
-                Some(node) => match node.raise(to).await? {
+                // The operation's earlier request has taken effect on this node.
+                Some(node) => match node
+                    .raise(to)
+                    .await
+                    .map_err(|error| error.with_effect(Effect::Unknown))?
+                {
                     Some(token) => Response::Yes(Some(token)),
                     None => Response::No(None),
                 },
@@ -192,9 +197,11 @@ impl Coordinator {
             },
             Command::Renew(ttl) => {
                 match self.members.renew_on(request.node, &self.claim, ttl, sent).await? {
-                    Some(Renewal::Renewed(grant)) => Response::Yes(grant.fencing),
-                    Some(Renewal::Lost) => Response::No(None),
-                    None => Response::Failed { error: strays::undercut(), applied: true },
+                    (Renewal::Lost, _) => Response::No(None),
+                    (Renewal::Renewed(_), vouched) if vouched < ttl => {
+                        Response::Failed { error: renewed_only_for(vouched), applied: true }
+                    }
+                    (Renewal::Renewed(grant), _) => Response::Yes(grant.fencing),
                 }
             }
             Command::Release => match lock().release().await? {

@@ -117,7 +117,8 @@ impl JobBuilder {
     ///
     /// The wait is 1% longer, up to a minute, to allow for clock drift, so leave that much room
     /// before the next occurrence. It also delays the retry of a run that failed or was stopped by
-    /// a shutdown, but not of one that crashed.
+    /// a shutdown, but not of one that crashed. After a run is stopped or dropped, call
+    /// [`drain`](LockClient::drain) before exiting, so that the store learns of the wait.
     pub fn at_least(mut self, time: Duration) -> Self {
         self.at_least = time;
         self

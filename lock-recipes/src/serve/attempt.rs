@@ -156,7 +156,8 @@ impl Server<'_> {
         ending
     }
 
-    /// Spawns the writes, so that they continue if the lock is lost or the caller goes away.
+    /// Spawns the writes, so that they continue if the lock is lost. If the caller goes away, they
+    /// continue under the lock.
     fn start_recording(
         &mut self,
         lease: Lease,
@@ -174,6 +175,7 @@ impl Server<'_> {
         let (locks, name, shutdown) =
             (self.job.locks.clone(), self.job.name.clone(), self.shutdown.clone());
         let end = locks.clock().now().after(self.plan.policy.window);
+        let holder = lease.clone();
         let task = async move {
             let (report, mut is_recorded) = (|event| locks.report(&name, event), false);
             let writes = async {
@@ -212,7 +214,7 @@ impl Server<'_> {
             self.report(RecipeEvent::JobRun { outcome, took: Some(took) });
         }
         let success_took = (outcome == RunOutcome::Succeeded).then_some(took);
-        Recording { task: tokio::spawn(task.in_current_span()), success_took }
+        Recording { task: holder.spawn(task.in_current_span()), success_took }
     }
 
     /// Waits for the writes that follow an attempt, if there are any, and reports a success.

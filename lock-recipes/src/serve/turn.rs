@@ -11,6 +11,7 @@ use super::ledger::Ending;
 use super::memory::Stored;
 use super::plan::{Plan, Step, Unattempted};
 use super::{Server, View, after};
+use crate::job::Spacing;
 use crate::markers::Marker;
 use crate::record::{Entry, Millis, millis};
 
@@ -52,14 +53,12 @@ impl Server<'_> {
         self.report_state(&view);
         lease.check(Duration::ZERO)?;
 
-        let (began, has_started) = (clock.now(), !shutdown.is_cancelled());
+        let spacing = Spacing::begin(self.job, pause.filter(|_| !shutdown.is_cancelled()));
         self.attempt(lease, view, work).await;
-        if let Some(pause) = pause.filter(|_| has_started) {
-            tokio::select! {
-                biased;
-                () = self.job.keep_pause(pause, began) => {}
-                () = after(&shutdown, clock, LAST_WRITES) => {}
-            }
+        tokio::select! {
+            biased;
+            () = spacing.finish() => {}
+            () = after(&shutdown, clock, LAST_WRITES) => {}
         }
         Ok(Duration::ZERO)
     }

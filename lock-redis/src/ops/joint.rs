@@ -82,8 +82,8 @@ impl BoundClaim {
         }
         let (reply, replicated) = self.store.links.grant(Purpose::Release, call).await?;
         match split_tag(&reply)? {
-            (b"granted", [token, seat, Value::Int(others)]) => {
-                let grant = grant(token, seat)?;
+            (b"granted", [token, seat, Value::Int(others), repeated @ ..]) => {
+                let grant = grant(token, seat)?.with_repeated(!repeated.is_empty());
                 replicated.map(|()| Transfer::Granted { grant, others: *others > 0 })
             }
             (b"lost", []) => Ok(Transfer::NotHeld),

@@ -291,8 +291,9 @@ impl RedisLock {
         let (reply, replicated) = self.bound.store.links.grant(Purpose::Release, call).await?;
         match &reply {
             Value::Array(parts) => match parts.as_slice() {
-                [token, Value::Int(others)] => {
-                    let grant = Grant::new(Some(fencing(token)?));
+                [token, Value::Int(others), repeated @ ..] => {
+                    let grant =
+                        Grant::new(Some(fencing(token)?)).with_repeated(!repeated.is_empty());
                     replicated.map(|()| Transfer::Granted { grant, others: *others > 0 })
                 }
                 _ => Err(unexpected(&reply)),

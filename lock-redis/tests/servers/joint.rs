@@ -6,6 +6,7 @@ use std::time::Duration;
 use lock_core::backend::{Attempt, Claim, Mode};
 use lock_core::{LockClient, LockProvider as _};
 use lock_harness::redis::Server;
+use lock_testkit::internals::hand_overs::assert_repeats_are_marked;
 
 use crate::support::Connect as _;
 
@@ -218,4 +219,11 @@ async fn an_exclusive_release_wakes_the_readers_of_all_clients() {
     }
     assert!(freed.elapsed() < Duration::from_secs(5), "{:?}", freed.elapsed());
     assert_eq!(locks.inspect("k").await.unwrap().live(), 4);
+}
+
+/// Covers G4.
+#[tokio::test]
+async fn hand_over_that_releases_nothing_is_marked() {
+    let server = Server::start();
+    assert_repeats_are_marked(&server.provider().await).await;
 }

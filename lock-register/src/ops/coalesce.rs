@@ -8,8 +8,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use lock_core::__private::incomplete_batch;
 use lock_core::backend::{Attempt, BatchOperation, BatchResponse, Claim, Effect, Release};
-use lock_core::{Error, ErrorKind, Result};
+use lock_core::{Error, Result};
 use tokio::time::Instant;
 
 use crate::contract::coalesce::Coalesce;
@@ -164,11 +165,7 @@ async fn read_back<'a, R: Register>(
         match one.was_written(record.as_ref().map(decode).transpose()?, &time) {
             Some(true) => written.push(one),
             Some(false) => {}
-            // With any kind but `Unavailable`, the client sends every operation again by itself.
-            None => {
-                let message = "a lease ended before the batch could confirm its write";
-                return Err(Error::new(ErrorKind::Conflict, message));
-            }
+            None => return Err(incomplete_batch("a lease ended before its write was confirmed")),
         }
     }
     Ok(written)

@@ -94,6 +94,8 @@ pub(crate) struct RegisterLock<R> {
     pub(crate) has_queue: bool,
     traces: Traces,
     has_attempted: AtomicBool,
+    /// Whether the latest attempt has lost a race.
+    has_met_rival: AtomicBool,
 }
 
 impl<R: Register> RegisterLock<R> {
@@ -106,8 +108,18 @@ impl<R: Register> RegisterLock<R> {
         let name = name::of_lock(register, claim.key().as_str());
         let (register, shared, queues) =
             (Arc::clone(register), Arc::clone(shared), shared.keys.of(&name));
-        let (traces, has_attempted) = Default::default();
-        Self { register, shared, claim, name, queues, has_queue, traces, has_attempted }
+        let (traces, has_attempted, has_met_rival) = Default::default();
+        Self {
+            register,
+            shared,
+            claim,
+            name,
+            queues,
+            has_queue,
+            traces,
+            has_attempted,
+            has_met_rival,
+        }
     }
 
     /// Reads the key's record, or returns an empty one if there is none.
@@ -209,6 +221,9 @@ impl<R: Register> RegisterLock<R> {
                     return Err(error.with_effect(effect));
                 }
             }
+            if priority == Priority::Acquire {
+                self.has_met_rival.store(true, Ordering::Relaxed);
+            }
             let has_rival =
                 priority != Priority::Acquire && renewing.is_none_or(|one| one.is_alone());
             if has_rival {
@@ -259,6 +274,7 @@ impl<R: Register> RegisterLock<R> {
             return Err(Error::new(ErrorKind::Unavailable, message).with_effect(Effect::NotApplied));
         }
         let max_holders = self.register.limits().holders();
+        self.has_met_rival.store(false, Ordering::Relaxed);
         let _attempting = self.traces.begin_attempt();
         let attempt = self.step(Priority::Acquire, move |claim, record, time| {
             record.attempt(claim, request, max_holders, time)
@@ -395,6 +411,10 @@ impl<R: Register> Lock for RegisterLock<R> {
         drop(turn);
         self.shared.sweeper.after_release().await;
         Ok(released)
+    }
+
+    fn has_met_rival(&self) -> bool {
+        self.has_met_rival.load(Ordering::Relaxed)
     }
 
     fn as_hints(&self) -> Option<&dyn Hints> {

@@ -2,6 +2,7 @@
 
 pub mod batches;
 pub mod batching;
+pub mod hand_overs;
 pub mod logins;
 
 use lock_core::LockKey;

@@ -60,6 +60,10 @@ impl Lock for Resending<dyn Lock> {
         }
     }
 
+    fn has_met_rival(&self) -> bool {
+        self.inner.has_met_rival()
+    }
+
     forward!(|this| this.inner => FencingFloor);
     forward!(|this| this.inner => intercept Hints, Queue, HandOver);
 }

@@ -190,6 +190,10 @@ impl Lock for MonitoredLock {
         Ok(release)
     }
 
+    fn has_met_rival(&self) -> bool {
+        self.lock.has_met_rival()
+    }
+
     forward!(|this| this.lock => intercept Hints, Queue, HandOver, FencingFloor);
 }
 

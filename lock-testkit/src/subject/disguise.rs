@@ -134,6 +134,10 @@ impl Lock for DisguisedLock {
         self.lock.as_hand_over().filter(|_| self.mode.limit().is_some()).map(|_| self as _)
     }
 
+    fn has_met_rival(&self) -> bool {
+        self.lock.has_met_rival()
+    }
+
     forward!(|this| this.lock => intercept Hints, Queue, FencingFloor);
 }
 

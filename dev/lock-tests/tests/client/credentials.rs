@@ -307,6 +307,23 @@ async fn broken_callback_costs_neither_a_connection_nor_the_next_grace_period() 
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn slow_callback_is_awaited_after_the_old_password_is_rejected() {
+    let (login, calls) = counted(async |call| {
+        sleep(Duration::from_millis(1_200)).await;
+        numbered(call).await
+    });
+    let server = Server::default();
+    for call in 0..3 {
+        server.set_password(&call.to_string());
+        let began = Instant::now();
+        server.log_in(&login).await.unwrap();
+        assert!(began.elapsed() < Duration::from_millis(1_300), "{:?}", began.elapsed());
+        sleep(Duration::from_secs(900)).await;
+    }
+    assert_eq!(calls.load(SeqCst), 3);
+}
+
 /// The callback returns another token each time, as one that signs them does.
 #[tokio::test(start_paused = true)]
 async fn lasting_denial_replaces_a_connection_at_most_once_a_second() {

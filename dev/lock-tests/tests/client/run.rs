@@ -4,8 +4,9 @@ use std::num::NonZeroU32;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use lock_core::{Acquire, CancellationToken, LockClient};
+use lock_core::{Acquire, CancellationToken, LockClient, Result};
 use lock_memory::{Fault, Faults, MemoryProvider, Verb};
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 const TTL: Duration = Duration::from_secs(10);
@@ -173,4 +174,38 @@ async fn dropped_run_keeps_its_lock_until_its_tasks_have_ended() {
     tokio::time::timeout(ms(100), run).await.unwrap_err();
     locks.lock("key").wait_at_most(10 * TTL).acquire().await.unwrap().forget();
     assert!((3 * TTL..3 * TTL + ms(100)).contains(&began.elapsed()), "{:?}", began.elapsed());
+}
+
+/// Starts a run whose work awaits a task of five seconds.
+fn run_with_task(locks: &LockClient, token: &CancellationToken) -> JoinHandle<Result<()>> {
+    let lock = locks.lock("k").ttl(ms(1_000)).cancelled_by(token.clone());
+    tokio::spawn(lock.run(async |lease| lease.spawn(sleep(ms(5_000))).await.unwrap()))
+}
+
+/// Covers G5.
+#[tokio::test(start_paused = true)]
+async fn cancelled_run_returns_at_once_but_its_task_keeps_the_lock() {
+    let (locks, token) = (LockClient::new(MemoryProvider::new()), CancellationToken::new());
+    let began = Instant::now();
+    let run = run_with_task(&locks, &token);
+    sleep(ms(100)).await;
+    token.cancel();
+    assert!(run.await.unwrap().unwrap_err().is_cancelled());
+    assert_eq!(began.elapsed(), ms(100));
+    let _next = locks.lock("k").acquire().await.unwrap();
+    assert_eq!(began.elapsed(), ms(5_000));
+}
+
+/// Covers G5.
+#[tokio::test(start_paused = true)]
+async fn drain_waits_for_the_task_of_a_dropped_run() {
+    let locks = LockClient::new(MemoryProvider::new());
+    let began = Instant::now();
+    let run = run_with_task(&locks, &CancellationToken::new());
+    sleep(ms(100)).await;
+    run.abort();
+    run.await.unwrap_err();
+    locks.drain().await;
+    assert_eq!(began.elapsed(), ms(5_000));
+    assert!(locks.inspect("k").await.unwrap().is_free());
 }

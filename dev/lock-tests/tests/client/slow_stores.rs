@@ -18,9 +18,9 @@ const TTL: Duration = Duration::from_secs(30);
 /// A store with a single connection. If that dies, further renewals queue behind the first, and it
 /// reconnects only when that one is dropped.
 #[derive(Clone, Debug, Default)]
-struct Simple {
-    memory: MemoryProvider,
-    turn: Arc<tokio::sync::Mutex<()>>,
+pub(crate) struct Simple {
+    pub(crate) memory: MemoryProvider,
+    pub(crate) turn: Arc<tokio::sync::Mutex<()>>,
     is_dead: Arc<AtomicBool>,
     latency: Arc<Mutex<Duration>>,
     /// If set, the store declares a pool, but its connection carries one request at a time.

@@ -138,3 +138,21 @@ fn suite_accepts_a_node_that_missed_an_acquisition() {
         assert!(matches!(outcome, Ok(Outcome::Shown)), "{case:?}");
     }
 }
+
+/// Covers T3, Q1.
+#[tokio::test(start_paused = true)]
+async fn restart_of_a_node_costs_no_lock_on_a_slow_link() {
+    let nodes = [(); 3].map(|()| Batching::new());
+    let locks = LockClient::new(Quorum::new(nodes.clone()).unwrap());
+    let guards = hold(&locks, "k", 1_000, Duration::from_secs(12)).await;
+    let latency = Duration::from_millis(500);
+    for node in &nodes {
+        node.set(Trouble::Takes(latency));
+        node.faults.always(Verb::Renew, Fault::DelayAnswer(latency));
+        node.faults.always(Verb::TryAcquire, Fault::DelayAnswer(latency));
+    }
+    sleep(TTL).await;
+    guards.iter().for_each(|guard| nodes[0].store.expire_now(guard.key()));
+    sleep(2 * TTL).await;
+    assert_eq!(guards.iter().filter(|guard| !guard.is_held()).count(), 0);
+}

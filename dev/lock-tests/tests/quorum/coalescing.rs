@@ -109,7 +109,8 @@ fn is_granted(response: &Option<BatchResponse>) -> bool {
 /// Asserts that the client will send each operation again, and undo those that it abandons.
 #[track_caller]
 fn assert_in_doubt(error: &Error) {
-    assert!(!error.is_unavailable() && error.effect() == Effect::Unknown, "{error:?}");
+    assert!(lock_core::__private::is_partial(error), "{error:?}");
+    assert_eq!(error.effect(), Effect::Unknown, "{error:?}");
 }
 
 /// Covers T4, Q1.

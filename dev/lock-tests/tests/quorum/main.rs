@@ -11,6 +11,7 @@ mod batches;
 mod coalescing;
 mod duplicates;
 mod examine;
+mod late_renewals;
 mod quorum;
 mod slow_nodes;
 mod support;

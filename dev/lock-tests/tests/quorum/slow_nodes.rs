@@ -120,3 +120,26 @@ async fn reader_is_rejected_while_writers_split_the_vote() {
     writers.iter().for_each(tokio::task::JoinHandle::abort);
     reader.lock("k").shared().acquire().await.unwrap().release().await.unwrap();
 }
+
+/// The nearest node is free, so every round is a split vote.
+///
+/// Covers W3.
+#[tokio::test(start_paused = true)]
+async fn contention_is_not_reported_as_an_outage() {
+    let stores = [(); 3].map(|()| MemoryProvider::new());
+    let holder = LockClient::new(Quorum::new(stores.clone()).unwrap());
+    let _held = holder.lock("k").acquire().await.unwrap();
+    stores[2].expire_now("k");
+    let nodes = stores.into_iter().zip([40, 40, 4]).map(|(store, millis)| {
+        let faults = Faults::new();
+        for verb in [Verb::TryAcquire, Verb::Release] {
+            faults.always(verb, Fault::DelayAnswer(Duration::from_millis(millis)));
+        }
+        faults.around(store)
+    });
+    let locks = LockClient::new(Quorum::new(nodes).unwrap());
+    locks.lock("other").acquire().await.unwrap().release().await.unwrap();
+    let error =
+        locks.lock("k").wait_at_most(Duration::from_millis(50)).acquire().await.unwrap_err();
+    assert!(error.is_timed_out(), "{error:#}");
+}

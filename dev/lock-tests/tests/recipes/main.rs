@@ -8,6 +8,7 @@
 )]
 
 mod closures;
+mod exits;
 mod large_sets;
 mod regressions;
 mod responses;

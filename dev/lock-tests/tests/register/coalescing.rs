@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use lock_core::__private::is_partial;
 use lock_core::backend::BatchOperation::{self, Acquire, Release};
 use lock_core::backend::BatchResponse::{self, Granted, Held, Released};
 use lock_core::backend::{Claim, Effect, Inspect as _, Mode, Revoke as _};
@@ -148,7 +149,7 @@ async fn grant_that_ends_before_it_is_read_back_has_an_unknown_effect() {
             take_over(rival).await;
         };
         let error = overwritten(&server, Acquire(claim.clone()), end).await.unwrap_err();
-        assert!(error.effect() == Effect::Unknown && !error.is_unavailable(), "{error}");
+        assert!(error.effect() == Effect::Unknown && is_partial(&error), "{error}");
     }
 }
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use lock_core::LockProvider;
 use lock_core::backend::{Mode, Release, Renewal};
+use lock_core::{LockClient, LockProvider};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -96,4 +96,22 @@ async fn waiter_that_has_only_read_leaves_without_a_write() {
     timeout(Duration::from_millis(5), locks.lock("k").try_acquire()).await.unwrap_err();
     locks.drain().await;
     assert_eq!(versions(), before);
+}
+
+/// The readers keep the record changing, so that the writer's attempts lose one race after another.
+///
+/// Covers W3.
+#[tokio::test(start_paused = true)]
+async fn lost_races_are_not_reported_as_an_outage() {
+    let server = Server::start();
+    let locks = LockClient::new(server.connect(30).provider);
+    locks.lock("other").acquire().await.unwrap().release().await.unwrap();
+    let _busy = keep_busy(&server).await;
+    for wait in 1..50 {
+        let lock = locks.lock("k").wait_at_most(Duration::from_millis(wait));
+        match lock.acquire().await {
+            Ok(guard) => guard.release().await.unwrap(),
+            Err(error) => assert!(error.is_timed_out(), "{error:#}"),
+        }
+    }
 }

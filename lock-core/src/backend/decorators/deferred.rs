@@ -174,6 +174,10 @@ impl Lock for DeferredLock {
         self.connected().await?.release().await
     }
 
+    fn has_met_rival(&self) -> bool {
+        self.lock.get().is_some_and(|lock| lock.has_met_rival())
+    }
+
     fn as_hints(&self) -> Option<&dyn Hints> {
         self.offers(Capability::Hints).map(|own| own as _)
     }

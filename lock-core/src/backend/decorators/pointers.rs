@@ -30,6 +30,10 @@ macro_rules! for_pointers {
                 (**self).release().await
             }
 
+            fn has_met_rival(&self) -> bool {
+                (**self).has_met_rival()
+            }
+
             forward!(|this| **this => Hints, Queue, HandOver, FencingFloor);
         }
     )*};

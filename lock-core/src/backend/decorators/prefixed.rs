@@ -278,6 +278,10 @@ impl Lock for PrefixedLock {
         self.lock.release().await
     }
 
+    fn has_met_rival(&self) -> bool {
+        self.lock.has_met_rival()
+    }
+
     forward!(|this| this.lock => Hints, Queue, FencingFloor);
     forward!(|this| this.lock => intercept HandOver);
 }

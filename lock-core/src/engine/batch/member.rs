@@ -12,7 +12,7 @@ use crate::backend::{BatchOperation, BatchResponse, Claim, Verb, timed_out};
 use crate::clock::Moment;
 use crate::engine::Bound;
 use crate::error::{Effect, Error, ErrorKind};
-use crate::limiter::rest_of;
+use crate::limiter::{Budget, Slot};
 use crate::mutex;
 use crate::observe::RequestOutcome;
 use crate::value::LockKey;
@@ -20,12 +20,14 @@ use crate::value::LockKey;
 /// Runs just before an operation is sent, and returns whether it may still be.
 type Prepare = Box<dyn FnOnce() -> bool + Send>;
 
-#[derive(Clone, Copy)]
 enum Progress {
-    Gathering,
+    /// Dropping the sender wakes the member. It has one only once it has waited for a whole timeout.
+    Gathering {
+        _wake: Option<oneshot::Sender<()>>,
+    },
     Sent {
         at: Moment,
-        timeout: Duration,
+        budget: Budget,
     },
     /// The caller has left, so the operation must not be sent.
     Withdrawn,
@@ -75,20 +77,18 @@ impl Entry {
 
     /// Marks the operation as sent, unless its caller has left or objects.
     ///
-    /// The time that it has waited since the store's `last_response` is deducted from the `whole`
-    /// request timeout.
+    /// The time that it has waited since the store's last response is deducted from its budget.
     pub(super) fn depart(
         self,
         at: Moment,
-        last_response: Moment,
-        whole: Duration,
+        slot: &Slot<'_>,
     ) -> Option<(BatchOperation, (oneshot::Sender<Report>, Presence))> {
         let mut progress = mutex::lock(&self.progress);
         if matches!(*progress, Progress::Withdrawn) || self.prepare.is_some_and(|ready| !ready()) {
             return None;
         }
-        let timeout = rest_of(whole, at.since(self.joined.max(last_response)));
-        *progress = Progress::Sent { at, timeout };
+        let waited = at.since(self.joined.max(slot.last_response()));
+        *progress = Progress::Sent { at, budget: slot.budget.after_waiting(waited) };
         drop(progress);
         Some((self.operation, (self.report, Presence { progress: self.progress, span: self.span })))
     }
@@ -148,7 +148,7 @@ impl Bound {
         let (kind, added, progress, report) = engine.coalescer.with(id, |traffic| {
             traffic.admits(self.key()).then(|| {
                 let (sender, report) = oneshot::channel();
-                let progress = Arc::new(Mutex::new(Progress::Gathering));
+                let progress = Arc::new(Mutex::new(Progress::Gathering { _wake: None }));
                 let entry = Entry {
                     operation: operation(self.claim.clone()),
                     prepare: prepare(),
@@ -175,21 +175,28 @@ impl Member<'_> {
     /// Until it is sent, a batch waits for a slot for as long as the store keeps responding.
     pub(crate) async fn reply(mut self, limit: Duration, deadline: Moment) -> Reply {
         let engine = &*self.bound.engine;
-        let limit = limit.min(engine.request_timeout);
-        let mut check_at = self.joined.after(limit).min(deadline);
+        let mut check_at = self.joined.after(limit.min(engine.request_timeout)).min(deadline);
+        let mut departure = None;
         let received = loop {
             tokio::select! {
                 biased;
                 report = &mut self.report => break Some(report.ok()),
                 () = engine.clock.sleep_until(check_at) => {}
+                Some(_) = async { Some(departure.take()?.await) } => {}
             }
-            let now = engine.clock.now();
-            check_at = deadline.min(match *mutex::lock(&self.progress) {
-                Progress::Sent { at, timeout } => at.after(timeout.min(limit)),
-                // The shortest timeout that the operation can get once it is sent.
-                _ => now.after(rest_of(engine.request_timeout, Duration::MAX).min(limit)),
-            });
-            if now >= check_at {
+            check_at = match &mut *mutex::lock(&self.progress) {
+                Progress::Sent { at, budget } => {
+                    at.after(budget.at_most(limit).limit()).min(deadline)
+                }
+                // A backlog can have many thousands of members, so they must not poll.
+                gathering => {
+                    let (wake, woken) = oneshot::channel();
+                    *gathering = Progress::Gathering { _wake: Some(wake) };
+                    departure = Some(woken);
+                    deadline
+                }
+            };
+            if engine.clock.now() >= check_at {
                 break None;
             }
         };

@@ -23,7 +23,6 @@ mod member;
 mod sender;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::time::Duration;
 
 use tracing::{Instrument as _, Span};
 
@@ -31,7 +30,8 @@ pub(crate) use self::coalescer::Coalescer;
 pub(crate) use self::member::Reply;
 use super::Engine;
 use crate::backend::RenewBatch;
-use crate::error::{Effect, Error, ErrorKind, Result};
+use crate::error::{Effect, Error, ErrorKind, Partial, Result};
+use crate::limiter::Slot;
 use crate::observe::RequestOutcome;
 use crate::value::LockKey;
 
@@ -56,7 +56,7 @@ impl<T: Copy> Outcome<T> {
     pub(crate) fn of(responses: &Result<Vec<Option<T>>>, index: usize) -> Self {
         match responses {
             Ok(all) => all[index].map_or(Self::Unconfirmed, Self::Confirmed),
-            Err(error) if error.is_unavailable() => Self::Failed(error.clone()),
+            Err(error) if error.is_outage() => Self::Failed(error.clone()),
             Err(_) => Self::Unconfirmed,
         }
     }
@@ -70,6 +70,7 @@ pub(super) fn request_outcome<T>(
 ) -> RequestOutcome {
     match responses {
         Ok(all) => all[index].as_ref().map_or(RequestOutcome::Answered, confirmed),
+        Err(error) if error.partial() == Some(Partial::Batch) => RequestOutcome::Answered,
         Err(error) => RequestOutcome::Failed(error.kind()),
     }
 }
@@ -104,7 +105,7 @@ impl Engine {
         verb: &'static str,
         claims: usize,
         members: impl Iterator<Item = &Span>,
-        limit: Duration,
+        slot: &mut Slot<'_>,
         send: impl FnMut(bool) -> F,
     ) -> Result<Vec<Option<T>>> {
         let provider = self.provider.info().name();
@@ -112,6 +113,6 @@ impl Engine {
         for member in members {
             span.follows_from(member);
         }
-        self.send(limit, send).instrument(span).await
+        self.send(slot, send).instrument(span).await
     }
 }

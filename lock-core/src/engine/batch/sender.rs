@@ -13,8 +13,8 @@ use super::member::{Entry, Presence, Report};
 use super::{Outcome, mismatch, one_each, request_outcome};
 use crate::backend::{BatchOperation, BatchResponse};
 use crate::engine::Engine;
-use crate::error::{Effect, Error, ErrorKind, Result};
-use crate::limiter::{Demand, Priority, Slot, share_woken_task};
+use crate::error::{Effect, Result};
+use crate::limiter::{Budget, Demand, Priority, Slot, share_woken_task};
 use crate::observe::Response;
 use crate::value::LockKey;
 
@@ -121,8 +121,10 @@ async fn let_ready_tasks_run() {
 
 /// Sends one batch and reports to its members. Gives up once all of them have left.
 async fn send(engine: &Engine, id: TrafficId, mut slot: Slot<'_>, entries: Vec<Entry>) {
-    let (now, timeout) = (engine.clock.now(), engine.request_timeout);
-    let depart = |entry: Entry| entry.depart(now, slot.last_response(), timeout);
+    let now = engine.clock.now();
+    // Each member deducts its own wait.
+    slot.budget = Budget::new(engine.request_timeout);
+    let depart = |entry: Entry| entry.depart(now, &slot);
     let (operations, (mut members, presences)): (Vec<_>, (Vec<_>, Vec<_>)) =
         entries.into_iter().filter_map(depart).unzip();
     if operations.is_empty() {
@@ -152,10 +154,9 @@ async fn send(engine: &Engine, id: TrafficId, mut slot: Slot<'_>, entries: Vec<E
     };
     let responses = tokio::select! {
         biased;
-        responses = engine.send_batch("batch", operations.len(), spans, timeout, request) => responses,
+        responses = engine.send_batch("batch", operations.len(), spans, &mut slot, request) => responses,
         () = all_left => return,
     };
-    slot.record(&responses);
     drop((slot, presences));
     let (until, unread) = (in_flight.hold_back(engine.clock.now()), watch::Sender::new(()));
     let may_resend = engine.provider.info().may_resend();
@@ -179,10 +180,7 @@ async fn send(engine: &Engine, id: TrafficId, mut slot: Slot<'_>, entries: Vec<E
 
 /// Calls the backend, and rejects all results if one cannot belong to its operation.
 async fn apply(engine: &Engine, batch: &[BatchOperation]) -> Result<Vec<Option<BatchResponse>>> {
-    let Some(store) = engine.provider.as_batch() else {
-        let error = Error::new(ErrorKind::Unsupported, "the store no longer supports batches");
-        return Err(error.with_effect(Effect::NotApplied));
-    };
+    let Some(store) = engine.provider.as_batch() else { return Ok(vec![None; batch.len()]) };
     let responses = one_each(store.apply_batch(batch).await?, batch.len())?;
     let fits = |(operation, response): (&BatchOperation, &Option<BatchResponse>)| {
         let is_release = matches!(operation, BatchOperation::Release(_));

@@ -4,7 +4,7 @@
 -- ARGV  1 owner token   2 next owner token, byte 31 and metadata   3 its TTL in ms
 --       4, 5 the two queue entries that the next owner may have
 --       6 '1' if a prepared acquisition for this owner may be in flight; see `follow.rs`
--- Returns {token, number of other waiters}
+-- Returns {token, number of other waiters}, followed by 1 if only the next owner held the key
 --   | 1 if the key was freed instead, as after an undo of the next owner
 --   | 0 if this owner did not hold the key
 
@@ -15,9 +15,9 @@ local last, found = read(fence, KEYS[2])
 local queue = last and found ~= '' and open_queue(found)
 
 if fence and owner == string.sub(ARGV[2], 1, 22) then
-  -- This request is a duplicate, possibly an old one, so it must not shorten a renewed lease.
+  -- This request may be an old duplicate, so it must not shorten a renewed lease.
   lengthen(KEYS[1], tonumber(ARGV[3]))
-  return {fence, queue and select(2, queue.mark(KEYS[4])) or 0}
+  return {fence, queue and select(2, queue.mark(KEYS[4])) or 0, owner ~= ARGV[1] and 1 or nil}
 end
 if owner ~= ARGV[1] then
   call('SET', KEYS[3], '', 'PX', TOMBSTONE)

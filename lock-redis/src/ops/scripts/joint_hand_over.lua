@@ -5,7 +5,8 @@
 -- ARGV  1 owner token   2 next owner token, byte 31 and metadata   3 its TTL in ms   4 its limit
 --       5 '1' if a prepared acquisition for this owner may be in flight; see `follow.rs`
 --       6, 7 the two queue entries that the next owner may have, if it can listen
--- Returns {'granted', fencing token, seat, number of other waiters}
+-- Returns {'granted', fencing token, seat, number of other waiters}, followed by 1 if only the next
+--   owner had a permit
 --   | {'refused'} if the next owner was undone, or if its limit is too low; this owner then keeps
 --     the permit
 --   | {'lost'} if this owner had no permit
@@ -27,7 +28,8 @@ if token then
   -- Either this request is a duplicate, which must not shorten a renewed lease, or the queue has
   -- meanwhile granted the next owner another permit, in which case this one is released.
   holders.lasts(next_owner, ttl, true)
-  if next_owner ~= ARGV[1] and holders.find(ARGV[1]) then
+  local held = holders.find(ARGV[1])
+  if held and next_owner ~= ARGV[1] then
     holders.remove(ARGV[1])
     holders.serve(queue)
   end
@@ -35,7 +37,7 @@ if token then
   if queue.token then
     keep(KEYS[2], queue.token, mark, left, queue.ahead)
   end
-  return {'granted', token, seat, others}
+  return {'granted', token, seat, others, not held and 1 or nil}
 end
 if not holders or not holders.find(ARGV[1]) then
   call('SET', KEYS[3], '', 'PX', TOMBSTONE)

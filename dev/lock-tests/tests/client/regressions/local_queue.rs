@@ -2,6 +2,7 @@
 
 use lock_core::{Backoff, Error, ErrorKind, Fairness, LockClient};
 use lock_memory::{Fault, MemoryProvider, Verb};
+use lock_testkit::internals::hand_overs::assert_repeats_are_marked;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -415,4 +416,30 @@ async fn release_wakes_a_waiter_that_failed_to_enqueue() {
         let woken = timeout(s(1), waiter).await;
         assert!(woken.is_ok(), "after {fault:?}, the waiter slept although the key was free");
     }
+}
+
+/// The waiter has won the key by itself, and its response is on its way, when the former holder
+/// tries to hand the key to it.
+///
+/// Covers G4.
+#[tokio::test(start_paused = true)]
+async fn hand_over_to_the_new_holder_reports_the_loss() {
+    let (store, faults, client) = setup();
+    let holder = client.lock("k").ttl(s(900)).acquire().await.unwrap();
+    let waiter = tokio::spawn(client.lock("k").wait_forever().acquire());
+    sleep(s(1)).await;
+    faults.always(Verb::TryAcquire, Fault::DelayAnswer(s(1)));
+    store.expire_now("k");
+    while LockClient::new(store.clone()).inspect("k").await.unwrap().is_free() {
+        sleep(ms(10)).await;
+    }
+    assert!(holder.release().await.unwrap_err().is_lost());
+    assert_eq!(faults.count(Verb::HandOver), 1);
+    waiter.await.unwrap().unwrap().release().await.unwrap();
+}
+
+/// Covers G4.
+#[tokio::test(start_paused = true)]
+async fn hand_over_that_releases_nothing_is_marked() {
+    assert_repeats_are_marked(&MemoryProvider::new()).await;
 }

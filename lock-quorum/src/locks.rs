@@ -15,7 +15,7 @@ use crate::lock::QuorumLock;
 
 type Name = (LockKey, OwnerToken);
 
-/// The live locks of a quorum that coalesces.
+/// The live locks of a quorum.
 #[derive(Default)]
 pub(crate) struct Locks(Mutex<HashMap<Name, Vec<Weak<QuorumLock>>>>);
 
@@ -36,9 +36,15 @@ impl Locks {
         }
     }
 
+    /// Returns all locks of the claim's owner. There is usually one.
+    pub(crate) fn of(&self, claim: &Claim) -> Vec<Arc<QuorumLock>> {
+        let all = locked(&self.0);
+        all.get(&name(claim)).into_iter().flatten().filter_map(Weak::upgrade).collect()
+    }
+
     /// Returns the claim's lock, or a new one if its owner has none. Returns `None` if it is not
     /// clear which lock the caller uses.
-    pub(super) fn find_or(
+    pub(crate) fn find_or(
         &self,
         claim: &Claim,
         create: impl FnOnce() -> QuorumLock,
@@ -74,7 +80,7 @@ mod tests {
         let node = Node::new(store, Some(Arc::new(Skipping)));
         let members = Arc::new(Members::new([node].into(), Duration::from_secs(1)).unwrap());
         let claim = Claim::mint("k", Duration::from_secs(1)).unwrap();
-        let create = || QuorumLock::new(Arc::clone(&members), Arc::default(), claim.clone());
+        let create = || QuorumLock::new(Arc::clone(&members), claim.clone());
         let [first, second] = [(); 2].map(|()| Arc::new(create()));
         members.locks.add(&first);
         members.locks.add(&second);

@@ -1,0 +1,102 @@
+//! The limit on requests that a backend declares, while its server blocks renewals.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::time::Duration;
+
+use lock_core::backend::{Attempt, Claim, ProviderInfo, Release, Renewal, Ttl, async_trait};
+use lock_core::{Lock, LockClient, LockProvider, Result};
+use lock_memory::MemoryProvider;
+use lock_testkit::internals::batching::hold;
+use tokio::sync::Semaphore;
+use tokio::time::sleep;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// A store with a pool, whose server waits for 50 seconds to renew a key that starts with `row`.
+#[derive(Clone, Debug)]
+struct Pooled {
+    memory: MemoryProvider,
+    info: ProviderInfo,
+    pool: Arc<Semaphore>,
+    /// The number of calls that have found the pool empty.
+    waits: Arc<AtomicUsize>,
+}
+
+impl Pooled {
+    fn new(size: usize) -> Self {
+        let memory = MemoryProvider::new();
+        let info = memory.info().clone().with_max_requests(size);
+        Self { memory, info, pool: Arc::new(Semaphore::new(size)), waits: Arc::default() }
+    }
+
+    async fn send<T>(&self, request: impl Future<Output = T>) -> T {
+        self.waits.fetch_add(usize::from(self.pool.available_permits() == 0), SeqCst);
+        let _connection = self.pool.acquire().await.unwrap();
+        request.await
+    }
+}
+
+impl LockProvider for Pooled {
+    fn info(&self) -> &ProviderInfo {
+        &self.info
+    }
+
+    fn lock(&self, claim: Claim) -> Arc<dyn Lock> {
+        let is_blocked = claim.key().as_str().starts_with("row");
+        Arc::new(PooledLock { store: self.clone(), is_blocked, lock: self.memory.lock(claim) })
+    }
+}
+
+#[derive(Debug)]
+struct PooledLock {
+    store: Pooled,
+    is_blocked: bool,
+    lock: Arc<dyn Lock>,
+}
+
+#[async_trait]
+impl Lock for PooledLock {
+    async fn try_acquire(&self) -> Result<Attempt> {
+        self.store.send(self.lock.try_acquire()).await
+    }
+
+    async fn renew(&self, ttl: Ttl) -> Result<Renewal> {
+        let renew = async {
+            if self.is_blocked {
+                sleep(50 * SECOND).await;
+            }
+            self.lock.renew(ttl).await
+        };
+        self.store.send(renew).await
+    }
+
+    async fn release(&self) -> Result<Release> {
+        self.store.send(self.lock.release()).await
+    }
+}
+
+/// Covers G3.
+#[tokio::test(start_paused = true)]
+async fn blocked_keys_leave_room_for_the_others() {
+    for (pool, blocked, ttl) in [(5, 1, 120 * SECOND), (10, 6, 30 * SECOND)] {
+        let locks = LockClient::new(Pooled::new(pool));
+        let _blocked = hold(&locks, "row", blocked, ttl).await;
+        let healthy = locks.lock("k").ttl(10 * SECOND).auto_renew().acquire().await.unwrap();
+        for _ in 0..240 {
+            sleep(SECOND).await;
+            locks.lock("free").try_acquire().await.unwrap().release().await.unwrap();
+        }
+        healthy.release().await.unwrap();
+    }
+}
+
+/// Covers G3.
+#[tokio::test(start_paused = true)]
+async fn overdue_renewals_count_towards_the_limit() {
+    let store = Pooled::new(10);
+    let guards = hold(&LockClient::new(store.clone()), "row", 100, 120 * SECOND).await;
+    sleep(240 * SECOND).await;
+    assert!(guards.iter().any(|guard| !guard.is_held()), "the store should have been overloaded");
+    assert_eq!(store.waits.load(SeqCst), 0);
+}

@@ -1,0 +1,47 @@
+//! What `lock-recipes` needs in order to protect the end of a run. It is not public API.
+
+use std::sync::Arc;
+
+use tokio::task::JoinHandle;
+
+use super::guard::LockGuard;
+use super::lease::Lease;
+use crate::engine::Engine;
+use crate::error::Result;
+
+/// Releases a lock whose work was interrupted. If tasks from [`Lease::spawn`] are still running,
+/// this returns at once and leaves the release to them.
+///
+/// # Errors
+///
+/// See [`LockGuard::release`].
+pub async fn release_after_tasks(guard: LockGuard) -> Result<()> {
+    if guard.hold.has_tasks() { Ok(()) } else { guard.release().await }
+}
+
+/// Returns whether the lease lasts for its whole TTL, because no shorter renewal can still arrive.
+pub fn is_fully_renewed(lease: &Lease) -> bool {
+    !lease.hold.may_be_shortened()
+}
+
+/// Spawns a task on the lease's runtime, for which [`drain`](crate::LockClient::drain) waits.
+pub fn spawn_before_drain(
+    lease: &Lease,
+    task: impl Future<Output = ()> + Send + 'static,
+) -> JoinHandle<()> {
+    let bound = &lease.hold.bound;
+    bound.engine.source.counters.begin_background();
+    let counted = Counted(Arc::clone(&bound.engine));
+    bound.runtime.spawn(async move {
+        let _counted = counted;
+        task.await;
+    })
+}
+
+struct Counted(Arc<Engine>);
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        self.0.source.counters.end_background();
+    }
+}

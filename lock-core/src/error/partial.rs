@@ -1,0 +1,44 @@
+//! Errors with which this workspace's stores report a partial success.
+//!
+//! They are [`Unavailable`](ErrorKind::Unavailable) with an unknown effect, which is safe for any
+//! caller that does not recognize them.
+
+use super::{Error, ErrorKind};
+use crate::value::Ttl;
+
+/// What a request has achieved, although it returned an error.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Partial {
+    /// The store responded, but the operations of the batch must be sent again individually.
+    Batch,
+    /// The lease was renewed, but an earlier renewal may yet reset it to this TTL.
+    Renewal(Ttl),
+}
+
+/// Builds the error for a batch whose operations the client should send again individually.
+pub fn incomplete_batch(message: &'static str) -> Error {
+    Error::new(ErrorKind::Unavailable, message).edit(|inner| inner.partial = Some(Partial::Batch))
+}
+
+/// Builds the error for a renewal that took effect, but guarantees only this shorter TTL.
+pub fn renewed_only_for(ttl: Ttl) -> Error {
+    let message = "an earlier renewal with a shorter TTL may still arrive, for up to a minute";
+    let partial = Some(Partial::Renewal(ttl));
+    Error::new(ErrorKind::Unavailable, message).edit(|inner| inner.partial = partial)
+}
+
+/// Returns whether an error reports a partial success.
+pub fn is_partial(error: &Error) -> bool {
+    error.partial().is_some()
+}
+
+impl Error {
+    pub(crate) fn partial(&self) -> Option<Partial> {
+        self.0.partial
+    }
+
+    /// Returns whether the store has failed to respond.
+    pub(crate) fn is_outage(&self) -> bool {
+        self.is_unavailable() && self.partial().is_none()
+    }
+}

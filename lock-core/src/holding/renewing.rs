@@ -1,0 +1,128 @@
+//! One renewal of one lock, from its request to its response.
+
+use std::sync::{Arc, MutexGuard};
+
+use super::hold::Hold;
+use super::interval::After;
+use super::state::State;
+use super::validity::{Sent, Validity};
+use crate::backend::{Grant, Renewal};
+use crate::error::{Effect, Error, Partial, Result};
+use crate::loss::Loss;
+use crate::observe::{EventKind, HoldOutcome};
+use crate::value::Ttl;
+
+/// A renewal in its lock's [account](Validity). Dropping it leaves its outcome unknown.
+///
+/// It lives inside the request's future, so a response counts in the same way whether it arrives in
+/// time or [late](super::overdue), and alone or in a batch.
+pub(super) struct Renewing<'a> {
+    hold: &'a Hold,
+    /// `None` once the response has been recorded.
+    sent: Option<Sent>,
+}
+
+impl<'a> Renewing<'a> {
+    /// Records that a renewal is being sent. A shorter TTL moves the deadline earlier.
+    pub(super) fn begin(hold: &'a Hold, ttl: Ttl) -> Self {
+        let now = hold.now();
+        let margins = hold.bound.engine.margins;
+        let sent = hold.change_validity(hold.state(), |validity| validity.send(now, ttl, margins));
+        Self { hold, sent: Some(sent) }
+    }
+
+    /// Sends a renewal by itself, and records the response.
+    pub(super) async fn alone(hold: Arc<Hold>, ttl: Ttl) -> Result<Renewal> {
+        if !hold.state().may_renew() {
+            return Err(hold.lost_error());
+        }
+        let renewing = Renewing::begin(&hold, ttl);
+        let response = (*hold.bound.lock).renew(ttl).await;
+        match &response {
+            Ok(Renewal::Renewed(grant)) if grant.fencing == hold.fencing => {
+                renewing.confirm(ttl);
+            }
+            Ok(Renewal::Renewed(_) | Renewal::Lost) => hold.end(HoldOutcome::Lost(Loss::NotYours)),
+            Err(error) => match error.partial() {
+                Some(Partial::Renewal(vouched)) if renewing.would_extend(vouched) => {
+                    renewing.confirm(vouched);
+                    return Ok(Renewal::Renewed(Grant::new(hold.fencing)));
+                }
+                _ => renewing.fail(error),
+            },
+        }
+        response
+    }
+
+    fn would_extend(&self, ttl: Ttl) -> bool {
+        let validity = self.hold.bound.engine.margins.validity(ttl);
+        self.sent.is_some_and(|sent| sent.at.after(validity) > self.hold.deadline())
+    }
+
+    /// Records and reports that the renewal took effect, and is good for the `vouched` TTL.
+    pub(super) fn confirm(mut self, vouched: Ttl) {
+        let hold = self.hold;
+        let Some((sent, mut state)) = self.take() else { return };
+        let now = hold.now();
+        let is_latest = !state.validity.is_renewed_after(sent.at);
+        if let Some(cold) = state.cold.as_mut().filter(|_| is_latest) {
+            cold.failing = None;
+            // After half of the lease, a retry is further along than a new renewal would be.
+            if cold.overdue > 0 && now.since(sent.at) < sent.ttl.as_duration() / 2 {
+                cold.retries_needless_at = now;
+            }
+        }
+        let engine = &hold.bound.engine;
+        hold.change_validity(state, |validity| validity.confirm(sent, vouched, engine.margins));
+        if is_latest {
+            engine.latency.record_renewal(now.since(sent.at));
+            hold.bound.report(EventKind::Renewed { ttl: sent.ttl.as_duration() });
+        }
+    }
+
+    /// Ends the doubt if the error says that the renewal had no effect.
+    pub(super) fn fail(mut self, error: &Error) {
+        let hold = self.hold;
+        if error.effect() == Effect::NotApplied
+            && let Some((sent, state)) = self.take()
+        {
+            let margins = hold.bound.engine.margins;
+            hold.change_validity(state, |validity| validity.refute(sent, margins));
+        }
+    }
+
+    /// Returns `None` if the response has arrived after the stop time, because a loss is final.
+    fn take(&mut self) -> Option<(Sent, MutexGuard<'a, State>)> {
+        self.hold.stop_if_due();
+        let state = self.hold.state();
+        Some((self.sent.take_if(|_| state.over.is_none())?, state))
+    }
+}
+
+impl Drop for Renewing<'_> {
+    fn drop(&mut self) {
+        if let Some(sent) = self.sent {
+            let now = self.hold.now();
+            self.hold.change_validity(self.hold.state(), |validity| validity.abandon(sent, now));
+        }
+    }
+}
+
+impl Hold {
+    /// Updates the validity and wakes the tasks whose timers depend on it.
+    fn change_validity<T>(
+        &self,
+        mut state: MutexGuard<'_, State>,
+        change: impl FnOnce(&mut Validity) -> T,
+    ) -> T {
+        let before = state.validity.deadline();
+        let changed = change(&mut state.validity);
+        if state.auto_renewing && state.validity.deadline() != before {
+            let due = self.next_due(&state, After::Renewal);
+            self.renewal_queues.reschedule(&self.bound, due);
+        }
+        drop(state);
+        self.changed.notify_waiters();
+        changed
+    }
+}
