@@ -5,7 +5,7 @@ use std::fmt::{self, Write as _};
 use std::sync::Mutex;
 use std::time::Duration;
 
-use crate::check::Violation;
+use crate::check::{Excuses, Violation};
 use crate::run::{Outcome, run, trace};
 use crate::scenario::Scenario;
 use crate::shrink::shrink;
@@ -14,11 +14,13 @@ use crate::shrink::shrink;
 const CONTEXT: usize = 80;
 
 /// The faults and rare paths that a campaign of any size should reach.
-const EXPECTED: [&str; 31] = [
+const EXPECTED: [&str; 34] = [
+    "aimed fault",
     "attempt stopped by a tombstone",
     "backend panic",
     "batch of renewals",
     "batch on a quorum's node",
+    "blocked key",
     "cancellation",
     "changed schedule",
     "closed connection",
@@ -43,6 +45,7 @@ const EXPECTED: [&str; 31] = [
     "revocation",
     "skipped batch member",
     "slow response",
+    "stalled request",
     "store down",
     "throttled request",
     "undo",
@@ -55,6 +58,7 @@ pub struct Campaign {
     pub failures: BTreeMap<u64, Violation>,
     /// How often each kind of fault and each rare path occurred.
     tally: BTreeMap<&'static str, u64>,
+    excuses: Excuses,
     seeds: u64,
     simulated: Duration,
 }
@@ -91,6 +95,11 @@ impl Campaign {
         for (what, count) in outcome.tally {
             *self.tally.entry(what).or_default() += count;
         }
+        for (excuse, count) in outcome.excuses {
+            let total = self.excuses.entry(excuse).or_default();
+            total.used += count.used;
+            total.needed += count.needed;
+        }
         if let Some(violation) = outcome.violations.into_iter().next() {
             self.failures.insert(seed, violation);
         }
@@ -106,6 +115,10 @@ impl fmt::Display for Campaign {
         }
         for what in self.missing() {
             writeln!(f, "{:>12}  {what}", 0)?;
+        }
+        writeln!(f, "{:>12}{:>12}  excuse (needed: no other one applied)", "used", "needed")?;
+        for ((rule, excuse), count) in &self.excuses {
+            writeln!(f, "{:>12}{:>12}  {rule:?}: {excuse:?}", count.used, count.needed)?;
         }
         for (seed, violation) in &self.failures {
             writeln!(f, "FAILED  seed {seed}: {violation}")?;

@@ -6,9 +6,12 @@ use std::collections::{BTreeMap, HashMap};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use lock_core::loss::Loss;
 use lock_core::{Error, FencingToken, OwnerFingerprint};
+use lock_recipes::{Rejection, Skipped};
 
-use crate::scenario::{Mode, Times, Wait};
+use crate::keys::Keys;
+use crate::scenario::{Attention, Fault, FaultKind, LockUse, Mode, Renewals, Times};
 
 pub(crate) type Time = Duration;
 pub(crate) type Period = RangeInclusive<Time>;
@@ -19,10 +22,26 @@ pub(crate) struct History {
     pub(crate) holds: Vec<Hold>,
     pub(crate) runs: Vec<WorkRun>,
     pub(crate) replicas: Vec<Replica>,
+    /// What the clients asked of their backends, by key and in order.
+    pub(crate) requests: BTreeMap<String, Vec<Request>>,
+    /// When each process had so many calls to its backend in flight that others had to queue.
+    pub(crate) crowds: Vec<(usize, Period)>,
+    /// When a process exceeded its provider's limit on requests.
+    pub(crate) excesses: Vec<(usize, Time)>,
+    /// The writes to a register that lost a race.
+    pub(crate) conflicts: Vec<(usize, Keys, Time)>,
+    /// When a process sent a batch, and for which keys.
+    pub(crate) batches: Vec<(usize, Keys, Time)>,
+    /// The scenario's faults that took place, each with the time at which it began.
+    pub(crate) faults: Vec<Fault>,
+    pub(crate) inspections: Vec<Inspection>,
+    pub(crate) views: Vec<View>,
     /// When an operator began to ask for an attempt of the served job, and whether for a retry.
-    pub(crate) requests: Vec<(Time, bool)>,
+    pub(crate) asked: Vec<(Time, bool)>,
     /// The period in which the served job was certainly paused, unless the store lost that.
     pub(crate) pause: Option<Period>,
+    /// The period in which it may have been.
+    pub(crate) widest_pause: Option<Period>,
     pub(crate) replays: Vec<Replay>,
     pub(crate) counts: Vec<Count>,
     pub(crate) hits: Vec<Hit>,
@@ -34,8 +53,12 @@ pub(crate) struct History {
     pub(crate) owners: HashMap<OwnerFingerprint, (usize, Time)>,
     /// The served job's numbers of due, and of counted occurrences at the end.
     pub(crate) occurrences: Option<(u64, u64)>,
+    /// How many of them it counts as successes.
+    pub(crate) successes: u64,
     /// What was still in use after everything had ended.
     pub(crate) leftovers: Vec<String>,
+    /// When the run stopped waiting for applications that had not finished.
+    pub(crate) stuck_at: Option<Time>,
     pub(crate) panics: Vec<String>,
     pub(crate) end: Time,
     /// How often each fault and each rare path occurred.
@@ -54,25 +77,113 @@ pub(crate) struct Call {
     /// When it returned or was dropped.
     pub(crate) ended: Option<Time>,
     /// `None` if it was dropped.
-    pub(crate) result: Option<Result<(), Error>>,
+    pub(crate) result: Option<Result<Returned, Error>>,
+    /// When the application told it to stop, and the grace period for its work.
+    pub(crate) shutdown: Option<(Time, Duration)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum CallKind {
-    Acquire {
-        wait: Wait,
-        ttl: Duration,
-    },
+    Acquire(LockUse),
     /// Says on how many nodes the lease still was, if that is known.
     Release {
         owner: OwnerFingerprint,
         nodes: Option<usize>,
     },
+    Detach(OwnerFingerprint),
     /// A whole use of some keys, from the first request until the last guard is gone.
     Use,
     /// The same for a lock that may be left to expire.
     UseAndLeave,
-    Recipe,
+    /// `run`, with the time that its work needs.
+    Run(Duration),
+    /// `drain`, after the call with this index.
+    Drain(usize),
+    /// `LockSet::run`, with the time that its work needs and its timeout.
+    Set(Duration, Option<Duration>),
+    Elect,
+    Serve,
+    /// A recipe that runs its work at most once. A request has a payload.
+    Work {
+        recipe: Recipe,
+        item: u64,
+        payload: u8,
+    },
+    /// An operator's call.
+    Operate,
+}
+
+/// What a call has returned, other than an error.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Returned {
+    Ok,
+    Done { is_recorded: bool },
+    Skipped(Skipped),
+    Replayed,
+    Rejected(Rejection),
+}
+
+/// One key's share of a call that a client made to its backend.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Request {
+    /// Counts the calls of the whole run.
+    pub(crate) number: u64,
+    pub(crate) process: usize,
+    pub(crate) verb: Verb,
+    pub(crate) owner: Option<OwnerFingerprint>,
+    pub(crate) is_exclusive: bool,
+    pub(crate) ttl: Duration,
+    pub(crate) began: Time,
+    pub(crate) ended: Time,
+    pub(crate) answer: Answer,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Verb {
+    Acquire,
+    /// An attempt that asks for a hint.
+    Listen,
+    /// An attempt that joins the store's queue.
+    Enqueue,
+    /// The next owner's side of a hand-over. The other side is a release.
+    Receive,
+    Renew,
+    Release,
+    Inspect,
+    Other,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Answer {
+    /// Granted, renewed, released or held.
+    Yes,
+    No,
+    /// An error without any effect.
+    Refused,
+    /// Left out of its batch.
+    Skipped,
+    /// Any other error, or the call was dropped.
+    Unknown,
+}
+
+/// What an operator saw of a key.
+#[derive(Debug)]
+pub(crate) struct Inspection {
+    pub(crate) process: usize,
+    pub(crate) key: String,
+    pub(crate) period: Period,
+    pub(crate) holders: Vec<OwnerFingerprint>,
+}
+
+/// What the candidate in the call with this index has learned about the election.
+#[derive(Debug)]
+pub(crate) struct View {
+    pub(crate) call: usize,
+    pub(crate) at: Time,
+    pub(crate) leader: Option<OwnerFingerprint>,
+    /// A quorum may be unsure of it.
+    pub(crate) term: Option<FencingToken>,
+    pub(crate) is_vacant: bool,
 }
 
 /// A lease, for as long as an application had it.
@@ -84,16 +195,29 @@ pub(crate) struct Hold {
     pub(crate) owner: OwnerFingerprint,
     pub(crate) token: FencingToken,
     pub(crate) seat: Option<u32>,
-    /// The TTL, if the lease is renewed automatically and always with the same one.
-    pub(crate) renewed_for: Option<Duration>,
+    /// The TTL of the grant, and any other that the holder has asked for.
+    pub(crate) ttls: Vec<Duration>,
+    pub(crate) terms: Terms,
     pub(crate) received: Time,
     pub(crate) ended: Time,
     /// The moments at which the client vouched for the lease.
     pub(crate) samples: Vec<Sample>,
     /// When and why the client declared the lock lost.
-    pub(crate) loss: Option<(Time, String)>,
-    /// Whether the reason was the store's response, at a time when the lease was still valid.
-    pub(crate) was_refused: bool,
+    /// A blind holder only finds that it is no longer held.
+    pub(crate) loss: Option<(Time, Option<Loss>)>,
+}
+
+/// How a lock is held.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Terms {
+    pub(crate) attention: Attention,
+    /// `None` unless it is renewed automatically.
+    pub(crate) renewals: Option<Renewals>,
+    pub(crate) max_hold: Option<Duration>,
+    /// The index of the call that must drop the work when the lock is lost.
+    pub(crate) supervisor: Option<usize>,
+    /// The index of the call whose work has spawned the holder.
+    pub(crate) parent: Option<usize>,
 }
 
 /// An operator's request to revoke the token that a holder was seen with.
@@ -131,6 +255,7 @@ pub(crate) enum Recipe {
         is_requested: bool,
     },
     RunJob,
+    RunNow,
     Once,
     Request,
 }
@@ -142,9 +267,18 @@ pub(crate) struct WorkRun {
     pub(crate) recipe: Recipe,
     /// The key or the occurrence. For a served job, its scheduled time in milliseconds.
     pub(crate) item: u64,
+    /// The key of the marker that records a success.
+    pub(crate) marker: String,
+    /// The indices of its call and of its hold.
+    pub(crate) call: usize,
+    pub(crate) hold: usize,
+    /// How long the work needs.
+    pub(crate) takes: Duration,
     pub(crate) began: Time,
     pub(crate) ended: Time,
     pub(crate) succeeded: bool,
+    /// Whether the work returned an error, rather than being dropped.
+    pub(crate) has_failed: bool,
     pub(crate) was_shut_down: bool,
 }
 
@@ -155,6 +289,7 @@ pub(crate) struct Replica {
     /// From its start until it is told to shut down.
     pub(crate) serves: Period,
     pub(crate) times: Times,
+    pub(crate) call: usize,
 }
 
 /// A stored response that a request got.
@@ -163,15 +298,17 @@ pub(crate) struct Replay {
     pub(crate) process: usize,
     pub(crate) at: Time,
     pub(crate) key: u32,
-    pub(crate) payload: u8,
-    /// The payload of the request that produced it, and a number unique to that run.
-    pub(crate) response: Vec<u8>,
+    /// Its own payload, and that of the request that produced the response.
+    pub(crate) payloads: [u8; 2],
+    /// The index of the run that produced it.
+    pub(crate) run: usize,
 }
 
 /// An acknowledged write of a counter, one more than the value that the holder had read.
 #[derive(Debug)]
 pub(crate) struct Count {
     pub(crate) process: usize,
+    pub(crate) began: Time,
     pub(crate) at: Time,
     pub(crate) key: String,
     pub(crate) number: u64,
@@ -185,8 +322,24 @@ pub(crate) struct Hit {
     /// `None` if the process itself was affected.
     pub(crate) node: Option<usize>,
     pub(crate) period: Period,
-    /// Whether the fault only delayed a response, by a fixed time.
-    pub(crate) is_slow: bool,
+    /// When the process stopped waiting for the request, which may be long after the fault.
+    pub(crate) felt_until: Time,
+    pub(crate) keys: Keys,
+    pub(crate) kind: FaultKind,
+}
+
+impl Request {
+    pub(crate) fn period(&self) -> Period {
+        self.began..=self.ended
+    }
+
+    pub(crate) fn is_attempt(&self) -> bool {
+        matches!(self.verb, Verb::Acquire | Verb::Listen | Verb::Enqueue)
+    }
+
+    pub(crate) fn is_grant(&self) -> bool {
+        (self.is_attempt() || self.verb == Verb::Receive) && self.answer == Answer::Yes
+    }
 }
 
 impl Hold {
@@ -205,8 +358,23 @@ impl WorkRun {
                     Recipe::Serve { is_scheduled: one, .. },
                     Recipe::Serve { is_scheduled: other, .. },
                 ) => one == other,
-                (one, other) => one == other,
+                (one, other) => one == other && one != Recipe::RunNow,
             }
+    }
+}
+
+impl CallKind {
+    /// Whether the call's keys must be free once it has ended.
+    pub(crate) fn uses_keys(self) -> bool {
+        matches!(
+            self,
+            Self::Use
+                | Self::Run(_)
+                | Self::Set(..)
+                | Self::Elect
+                | Self::Serve
+                | Self::Work { .. }
+        )
     }
 }
 

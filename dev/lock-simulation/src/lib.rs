@@ -11,6 +11,7 @@ mod campaign;
 mod check;
 mod generate;
 mod history;
+mod keys;
 mod network;
 mod process;
 mod run;

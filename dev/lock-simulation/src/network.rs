@@ -1,6 +1,7 @@
 //! The link between one process and one node, where latency and most faults take effect.
 
 use std::fmt::Debug;
+use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -8,9 +9,10 @@ use fastrand::Rng;
 use lock_core::backend::Effect;
 use lock_core::connection::{CredentialSource, Credentials, Login};
 use lock_core::{Error, ErrorKind, Result};
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 
 use crate::history::Time;
+use crate::keys::{Keys, key_name};
 use crate::process::Process;
 use crate::scenario::{Fault, FaultKind, ms};
 use crate::stores::Node;
@@ -27,6 +29,19 @@ pub(crate) struct Link {
     login: Login,
     /// The [generation](Self::generation) of the open connection. Locked while connecting.
     connection: tokio::sync::Mutex<usize>,
+    pool: Semaphore,
+}
+
+/// Records how long a request kept its caller waiting, for the hits with these indices.
+struct Felt<'a>(&'a World, Range<usize>);
+
+impl Drop for Felt<'_> {
+    fn drop(&mut self) {
+        let now = self.0.now();
+        for hit in self.0.history().hits.get_mut(self.1.clone()).unwrap_or_default() {
+            hit.felt_until = hit.felt_until.max(now);
+        }
+    }
 }
 
 /// What the network does with one request.
@@ -49,7 +64,10 @@ impl Link {
         let login = Login::new("store", Credentials::default()).with_source(Some(source));
         login.observe(Ok(())).unwrap();
         let (process, rng) = (process.clone(), Mutex::new(process.rng(node)));
-        let mut link = Self { process, node, rng, login, connection: 0.into() };
+        let setup = &process.world.scenario.setup;
+        let size = setup.max_requests.filter(|_| setup.has_pool);
+        let pool = Semaphore::new(size.unwrap_or(Semaphore::MAX_PERMITS));
+        let mut link = Self { process, node, rng, login, connection: 0.into(), pool };
         link.connection = link.generation().into();
         Arc::new(link)
     }
@@ -62,7 +80,7 @@ impl Link {
         &self.world().nodes[self.node]
     }
 
-    fn faults(&self) -> impl Iterator<Item = &Fault> {
+    fn faults(&self) -> impl Iterator<Item = Fault> {
         let faults = self.world().faults(self.process.id);
         faults.filter(|fault| fault.node.is_none_or(|node| node == self.node))
     }
@@ -75,14 +93,15 @@ impl Link {
     /// Counts the events that have closed the connection.
     pub(crate) fn generation(&self) -> usize {
         let closes = |kind: FaultKind| {
-            kind.loses_data() || matches!(kind, FaultKind::Reset | FaultKind::Rotation)
+            kind.loses_data()
+                || matches!(kind, FaultKind::Reset | FaultKind::Cut | FaultKind::Rotation)
         };
         let now = self.world().now();
         self.faults().filter(|fault| closes(fault.kind) && fault.start() <= now).count()
     }
 
-    fn hit(&self, kind: FaultKind, from: Time, until: Time) {
-        self.world().hit(kind, self.process.id, Some(self.node), from..=until);
+    fn hit(&self, kind: FaultKind, keys: Keys, from: Time, until: Time) {
+        self.world().hit(kind, self.process.id, Some(self.node), keys, from..=until);
     }
 
     fn latency(&self) -> Duration {
@@ -97,16 +116,25 @@ impl Link {
     /// Sends a request, which `apply` executes on the node. Once sent, it outlives its caller.
     pub(crate) async fn call<T: Debug + Send + 'static>(
         self: &Arc<Self>,
+        keys: Keys,
         label: impl FnOnce() -> String,
         apply: impl FnMut(&Self) -> T + Send + 'static,
     ) -> Result<T> {
         let label = if self.world().is_traced { label() } else { String::new() };
+        self.world().aim_at(self.process.id, None);
+        let _connection = self.pool.acquire().await;
         self.process.resumed().await;
+        let is_stalled =
+            |one: &Fault| one.kind == FaultKind::Stall && one.is_active(self.world().now());
+        while let Some(stall) = self.faults().find(is_stalled) {
+            self.hit(stall.kind, keys, self.world().now(), stall.end());
+            self.process.sleep_true(stall.end()).await;
+        }
         if self.process.is_dead() {
             return Err(unavailable("the process has crashed").with_effect(Effect::NotApplied));
         }
-        let result = match self.connect().await {
-            Ok(generation) => self.exchange(generation, label.clone(), apply).await,
+        let result = match self.connect(keys).await {
+            Ok(generation) => self.exchange(generation, keys, label.clone(), apply).await,
             Err(error) => Err(error),
         };
         if let Err(error) = &result {
@@ -118,11 +146,15 @@ impl Link {
     async fn exchange<T: Debug + Send + 'static>(
         self: &Arc<Self>,
         generation: usize,
+        keys: Keys,
         label: String,
         mut apply: impl FnMut(&Self) -> T + Send + 'static,
     ) -> Result<T> {
         let (world, this) = (self.world(), Arc::clone(self));
-        let (sent, Fate { arrivals, response, panics }) = (world.now(), self.fate());
+        let sent = world.now();
+        let first_hit = world.history().hits.len();
+        let Fate { arrivals, response, panics } = self.fate(keys);
+        let _felt = Felt(world, first_hit..world.history().hits.len());
         world.count("requests");
         if arrivals.is_empty() {
             self.log(&label, format_args!("is lost"));
@@ -154,12 +186,12 @@ impl Link {
         let Ok(result) = receiver.await else { return std::future::pending().await };
         self.process.resumed().await;
         result.filter(|_| generation == self.generation()).ok_or_else(|| {
-            self.hit(FaultKind::Reset, sent, world.now());
+            self.hit(FaultKind::Reset, keys, sent, world.now());
             unavailable("the connection was closed").with_disconnected(true)
         })
     }
 
-    fn fate(&self) -> Fate {
+    fn fate(&self, keys: Keys) -> Fate {
         let now = self.world().now();
         let (mut arrival, mut back) = (now + self.latency(), self.latency());
         let (mut copies, mut is_answered, mut panics) = (1, true, false);
@@ -170,6 +202,10 @@ impl Link {
                 FaultKind::Throttle(each) => arrival = self.node().queue_up(arrival, ms(each)),
                 FaultKind::Late(most) if self.chance(50) => {
                     arrival += ms(self.rng.lock().unwrap().u64(..=most));
+                }
+                FaultKind::Delay(by) => arrival += ms(by),
+                FaultKind::Block(key) if keys.meets(Keys::of(&key_name(key))) => {
+                    arrival = arrival.max(fault.end());
                 }
                 FaultKind::Duplicate if copies == 1 && self.chance(50) => copies = 2,
                 FaultKind::LoseRequests(percent) if self.chance(percent) => copies = 0,
@@ -185,18 +221,20 @@ impl Link {
         // A request without a response holds its slot, so the outage counts until the fault ends.
         let answered = arrivals.last().filter(|_| is_answered).map(|last| *last + back);
         for fault in hits {
-            self.hit(fault.kind, now, answered.unwrap_or(fault.end()));
+            self.hit(fault.kind, keys, now, answered.unwrap_or(fault.end()));
         }
         Fate { arrivals, response: is_answered.then_some(back), panics }
     }
 
     /// Logs in again if the connection was closed, and returns its generation.
-    async fn connect(&self) -> Result<usize> {
+    async fn connect(&self, keys: Keys) -> Result<usize> {
         let (world, began) = (self.world(), self.world().now());
-        let is_down = |kind: &FaultKind| *kind == FaultKind::Down || kind.loses_data();
+        let is_down = |kind: &FaultKind| {
+            matches!(kind, FaultKind::Down | FaultKind::Cut) || kind.loses_data()
+        };
         if self.active().any(|kind| is_down(&kind)) {
             let end = began + self.latency() + ms(1);
-            self.hit(FaultKind::Down, began, end);
+            self.hit(FaultKind::Down, keys, began, end);
             self.process.sleep_true(end).await;
             return Err(unavailable("the store is down").with_effect(Effect::NotApplied));
         }
@@ -204,13 +242,13 @@ impl Link {
         while *connection != self.generation() {
             let (now, generation) = (world.now(), self.generation());
             let end = now + self.latency() * 2;
-            self.hit(FaultKind::Reset, began, end);
+            self.hit(FaultKind::Reset, Keys::ALL, began, end);
             let handshake = |secrets: lock_core::connection::Secrets| async move {
                 self.process.sleep_true(end).await;
                 if secrets.password() == Some(&password(world, Fault::start)) {
                     return Ok(());
                 }
-                self.hit(FaultKind::Rotation, now, end);
+                self.hit(FaultKind::Rotation, Keys::ALL, now, end);
                 Err(Error::new(ErrorKind::Denied, "wrong password"))
             };
             self.login.open(handshake).await?;
@@ -220,19 +258,22 @@ impl Link {
     }
 
     /// Delivers a message that the node sends unasked, and returns whether it arrived.
-    pub(crate) async fn push(&self) -> bool {
+    pub(crate) async fn push(&self, keys: Keys) -> bool {
         let (now, mut delay) = (self.world().now(), self.latency());
         for kind in self.active() {
             match kind {
                 FaultKind::Slow(by) => delay += ms(by),
                 FaultKind::LoseResponses(percent) if !self.chance(percent) => continue,
-                FaultKind::Partition | FaultKind::Down | FaultKind::LoseResponses(_) => {
-                    self.hit(kind, now, now);
+                FaultKind::Partition
+                | FaultKind::Down
+                | FaultKind::Cut
+                | FaultKind::LoseResponses(_) => {
+                    self.hit(kind, keys, now, now);
                     return false;
                 }
                 _ => continue,
             }
-            self.hit(kind, now, now + delay);
+            self.hit(kind, keys, now, now + delay);
         }
         self.process.sleep_true(now + delay).await;
         !self.process.is_dead()

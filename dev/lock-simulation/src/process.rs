@@ -8,7 +8,7 @@ use lock_core::clock::{Clock, Moment, Sleep};
 use lock_core::{LockClient, OwnerToken};
 
 use crate::history::Time;
-use crate::scenario::{Fault, FaultKind, ms};
+use crate::scenario::{FaultKind, ms};
 use crate::stores;
 use crate::world::{World, date};
 
@@ -35,7 +35,7 @@ impl Process {
     /// Returns the life of a process that is current at a time, unless it is down.
     pub(crate) fn at(world: &Arc<World>, id: usize, time: Time) -> Option<Self> {
         let crashes = || world.faults(id).filter(|fault| fault.kind == FaultKind::Crash);
-        let starts = || crashes().map(Fault::start);
+        let starts = || crashes().map(|crash| crash.start());
         let life = starts().filter(|start| *start <= time).count();
         let death = starts().filter(|start| *start > time).min().unwrap_or(NEVER);
         let is_up = !crashes().any(|crash| crash.is_active(time));
@@ -53,7 +53,7 @@ impl Process {
         Rng::with_seed([0, self.id, self.life, purpose].into_iter().fold(seed, mix))
     }
 
-    /// Creates the process's client, with the default timeouts.
+    /// Creates the process's client.
     pub(crate) fn connect(&self) -> LockClient {
         let (this, rng) = (self.clone(), Mutex::new(self.rng(usize::MAX)));
         let mint = move || {
@@ -62,7 +62,12 @@ impl Process {
             Ok(token)
         };
         let builder = LockClient::builder(stores::provider(self)).clock(self.clone());
-        builder.owner_tokens(mint).ttl(ms(self.world.scenario.setup.ttl)).build().unwrap()
+        let setup = &self.world.scenario.setup;
+        let builder = match setup.processes[self.id].timeout {
+            Some(timeout) => builder.request_timeout(ms(timeout)),
+            None => builder,
+        };
+        builder.owner_tokens(mint).ttl(ms(setup.ttl)).build().unwrap()
     }
 
     /// Waits while the process is paused.

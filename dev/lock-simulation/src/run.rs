@@ -11,12 +11,13 @@ use tokio::runtime::{Builder, Handle};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use crate::check::{Violation, check};
-use crate::history::{CallKind, History};
+use crate::check::{Excuses, Verdict, Violation, check};
+use crate::history::History;
+use crate::keys::{Keys, key_name};
 use crate::process::Process;
 use crate::scenario::{Action, Fault, FaultKind, Scenario, ms};
 use crate::stores::stored;
-use crate::workload::{App, key_name};
+use crate::workload::App;
 use crate::world::World;
 
 /// How long the applications may take after the last step or fault.
@@ -36,6 +37,7 @@ pub struct Outcome {
     /// What happened, if the run was traced.
     pub timeline: Vec<(Duration, String)>,
     pub(crate) tally: BTreeMap<&'static str, u64>,
+    pub(crate) excuses: Excuses,
     pub(crate) took: Duration,
 }
 
@@ -55,8 +57,14 @@ fn execute(scenario: &Scenario, is_traced: bool) -> Outcome {
     record_panics();
     let mut history = runtime.block_on(simulate(scenario.clone(), is_traced));
     history.panics = PANICS.take().unwrap_or_default();
-    let violations = check(scenario, &history);
-    Outcome { violations, timeline: history.lines, tally: history.tally, took: history.end }
+    let Verdict { violations, excuses } = check(&scenario.setup, &history);
+    Outcome {
+        violations,
+        excuses,
+        timeline: history.lines,
+        tally: history.tally,
+        took: history.end,
+    }
 }
 
 thread_local! {
@@ -87,7 +95,7 @@ fn record_panics() {
 async fn simulate(scenario: Scenario, is_traced: bool) -> History {
     let world = World::new(scenario, is_traced);
     let (scenario, mut apps, mut tasks) = (&world.scenario, BTreeMap::new(), JoinSet::new());
-    for fault in &scenario.faults {
+    for fault in scenario.faults.iter().filter(|fault| fault.aim.is_none()) {
         tasks.spawn(inject(Arc::clone(&world), *fault));
     }
     let mut app = |process, time| {
@@ -112,16 +120,12 @@ async fn simulate(scenario: Scenario, is_traced: bool) -> History {
         biased;
         () = finish => {}
         () = audit(&world, calm + PATIENCE) => {
-            // On a link that is too slow for the request timeout, an unlimited wait may not end.
-            let is_slow = |process| scenario.setup.operation(process) >= ms(2_000);
-            let mut history = world.history();
-            let mut open = history.calls.iter().filter(|call| call.ended.is_none()).peekable();
-            if open.peek().is_none() || open.any(|call| !is_slow(call.process)) {
-                history.leftovers.push("an application never finished".into());
-            }
+            // The calls that are still open are judged by the checker.
+            world.history().stuck_at = Some(world.now());
         }
     }
     drop(tasks);
+    world.disarm().await;
     // Only a replica that is faster than the schedule can bring the job up to date.
     let setup = &scenario.setup;
     let is_fast = |id: &usize| setup.operation(*id) * 20 < ms(setup.job.period.min(setup.ttl));
@@ -144,6 +148,7 @@ async fn simulate(scenario: Scenario, is_traced: bool) -> History {
     let tasks = Handle::current().metrics().num_alive_tasks();
     let mut history = world.history();
     history.leftovers.extend((tasks > 0).then(|| format!("{tasks} tasks are still running")));
+    history.faults = world.all_faults().collect();
     std::mem::take(&mut history)
 }
 
@@ -162,7 +167,7 @@ async fn inject(world: Arc<World>, fault: Fault) {
     world.log(format_args!("FAULT {name} begins"));
     match kind {
         FaultKind::Pause | FaultKind::Crash => {
-            world.hit(kind, process.unwrap_or(0), None, fault.start()..=fault.end());
+            world.hit(kind, process.unwrap_or(0), None, Keys::ALL, fault.start()..=fault.end());
         }
         FaultKind::Wipe | FaultKind::Restore(_) => {
             world.count(kind.name());
@@ -180,7 +185,7 @@ async fn audit(world: &World, end: Duration) {
     while world.now() < end {
         sleep(AUDIT_INTERVAL).await;
         let history = world.history();
-        let uses = history.calls.iter().enumerate().filter(|(_, call)| call.kind == CallKind::Use);
+        let uses = history.calls.iter().enumerate().filter(|(_, call)| call.kind.uses_keys());
         let uses = uses.filter(|(index, call)| *index >= seen || call.ended.is_none());
         let in_use: BTreeSet<_> = uses.flat_map(|(_, call)| &call.keys).cloned().collect();
         seen = history.calls.len();

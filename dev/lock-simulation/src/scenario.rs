@@ -2,13 +2,26 @@
 //!
 //! A scenario is plain data, so it can be shrunk and saved. Every time is in milliseconds.
 
+mod faults;
+mod steps;
+
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::faults::{Aim, Fault, FaultKind, Target};
+pub(crate) use self::steps::{
+    Action, Attention, Ending, Exit, Extra, LockUse, Mode, Order, Renewals, Retry, RunUse,
+    Shutdown, Step, Times, Wait, Work,
+};
+
 pub(crate) type Millis = u64;
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
 
 pub(crate) const fn ms(millis: Millis) -> Duration {
     Duration::from_millis(millis)
@@ -31,6 +44,9 @@ pub(crate) struct Setup {
     pub(crate) store: Store,
     /// The provider's limit on requests in flight.
     pub(crate) max_requests: Option<usize>,
+    /// Whether the provider has only that many connections, so that further requests wait for one.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) has_pool: bool,
     /// The TTL of the recipes and of lock sets.
     pub(crate) ttl: Millis,
     pub(crate) job: JobSetup,
@@ -77,6 +93,10 @@ pub(crate) struct JobSetup {
     pub(crate) period: Millis,
     pub(crate) attempts: u32,
     pub(crate) catches_up_all: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) at_least: Millis,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) at_most: Option<Millis>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -85,229 +105,9 @@ pub(crate) struct ProcessSetup {
     pub(crate) latency: Vec<Millis>,
     /// How much faster the monotonic clock runs than the store's, in parts per million.
     pub(crate) drift: i64,
-}
-
-/// Something that a process starts to do.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Step {
-    pub(crate) at: Millis,
-    pub(crate) process: usize,
-    pub(crate) action: Action,
-    /// Drops the action's future at its n-th await. Odd numbers drop it as it suspends, and even
-    /// ones as it is woken.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) cancel: Option<u32>,
-}
-
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) enum Action {
-    Lock(LockUse),
-    /// The same use of the keys `key`, `key + 1` and so on, all at once.
-    Burst {
-        keys: u32,
-        each: LockUse,
-    },
-    Set {
-        keys: Vec<u32>,
-        work: Millis,
-    },
-    Revoke {
-        key: u32,
-    },
-    /// Campaigns, and steps down after `lasts`.
-    Elect {
-        lasts: Millis,
-    },
-    /// Serves the job, and shuts down after `lasts`.
-    Serve {
-        lasts: Millis,
-        work: Work,
-        #[serde(default)]
-        times: Times,
-        #[serde(default)]
-        listens: bool,
-    },
-    /// Pauses the served job, and resumes it after `lasts`.
-    PauseJob {
-        lasts: Millis,
-    },
-    /// Asks for a retry of the served job, or else for a run.
-    AskJob {
-        retry: bool,
-    },
-    RunJob {
-        occurrence: u32,
-        work: Work,
-    },
-    Once {
-        key: u32,
-        work: Work,
-    },
-    Request {
-        key: u32,
-        payload: u8,
-        work: Work,
-    },
-}
-
-/// The schedule with which a replica serves the job.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) enum Times {
-    #[default]
-    Usual,
-    /// The same times, as another schedule.
-    Respelled,
-    /// Every second one of them.
-    Halved,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct LockUse {
-    pub(crate) key: u32,
-    pub(crate) mode: Mode,
-    pub(crate) ttl: Millis,
-    pub(crate) wait: Wait,
-    pub(crate) order: Order,
-    pub(crate) renews: bool,
-    pub(crate) work: Millis,
-    pub(crate) extra: Extra,
-    pub(crate) ending: Ending,
-    /// How often the whole cycle is repeated.
-    pub(crate) times: u32,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) enum Mode {
-    Exclusive,
-    Shared,
-    Permit(u32),
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) enum Wait {
-    No,
-    AtMost(Millis),
-    Forever,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) enum Order {
-    Default,
-    Race,
-    Fifo,
-}
-
-/// What a holder does halfway through its work.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) enum Extra {
-    Nothing,
-    RenewTo(Millis),
-    /// Increments a counter in the key's fenced value.
-    Count,
-    DetachAndResume,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) enum Ending {
-    Release,
-    Drop,
-    /// Drops the release at its n-th await.
-    CancelRelease(u32),
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Work {
-    pub(crate) takes: Millis,
-    /// The percentage of runs that fail.
-    pub(crate) fails: u8,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Fault {
-    pub(crate) at: Millis,
-    pub(crate) lasts: Millis,
-    pub(crate) kind: FaultKind,
-    /// The process that is affected, or `None` for all.
-    pub(crate) process: Option<usize>,
-    /// The node that is affected, or `None` for all.
-    pub(crate) node: Option<usize>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) enum FaultKind {
-    /// Every response takes this much longer.
-    Slow(Millis),
-    /// The node handles one request in this time.
-    Throttle(Millis),
-    /// This percentage of requests is lost.
-    LoseRequests(u8),
-    /// This percentage of responses is lost.
-    LoseResponses(u8),
-    /// Half of the requests arrive up to this much later.
-    Late(Millis),
-    /// Half of the requests arrive twice, and the second copy is answered.
-    Duplicate,
-    /// The backend panics in every third request, after sending it.
-    Panic,
-    /// Nothing gets through, and nothing fails.
-    Partition,
-    /// Every request fails at once.
-    Down,
-    /// The connections are closed.
-    Reset,
-    /// The password changes and the connections are closed. The clients learn it after `lasts`.
-    Rotation,
-    Pause,
-    /// The process dies, and is started again after `lasts`.
-    Crash,
-    /// The node loses its data, and is down for `lasts`.
-    Wipe,
-    /// The store returns to a snapshot from this long ago, and is down for `lasts`.
-    Restore(Millis),
-}
-
-impl FaultKind {
-    pub(crate) const fn name(self) -> &'static str {
-        match self {
-            Self::Slow(_) => "slow response",
-            Self::Throttle(_) => "throttled request",
-            Self::LoseRequests(_) => "lost request",
-            Self::LoseResponses(_) => "lost response",
-            Self::Late(_) => "late request",
-            Self::Duplicate => "duplicated request",
-            Self::Panic => "backend panic",
-            Self::Partition => "partition",
-            Self::Down => "store down",
-            Self::Reset => "closed connection",
-            Self::Rotation => "rejected login",
-            Self::Pause => "pause",
-            Self::Crash => "crash",
-            Self::Wipe => "data loss",
-            Self::Restore(_) => "return to a snapshot",
-        }
-    }
-
-    pub(crate) const fn loses_data(self) -> bool {
-        matches!(self, Self::Wipe | Self::Restore(_))
-    }
-}
-
-impl Fault {
-    pub(crate) fn start(&self) -> Duration {
-        ms(self.at)
-    }
-
-    pub(crate) fn end(&self) -> Duration {
-        ms(self.at + self.lasts)
-    }
-
-    pub(crate) fn is_active(&self, now: Duration) -> bool {
-        (self.start()..self.end()).contains(&now)
-    }
-
-    pub(crate) fn affects(&self, process: usize) -> bool {
-        self.process.is_none_or(|one| one == process)
-    }
+    /// The request timeout, unless it is the default.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) timeout: Option<Millis>,
 }
 
 impl Setup {
@@ -330,6 +130,10 @@ impl Setup {
     /// Returns the longest time that an uncontended lock operation then takes.
     pub(crate) fn operation(&self, process: usize) -> Duration {
         self.round_trip(process) * self.round_trips()
+    }
+
+    pub(crate) fn timeout(&self, process: usize) -> Duration {
+        ms(self.processes[process].timeout.unwrap_or(2_000))
     }
 
     pub(crate) fn round_trips(&self) -> u32 {

@@ -2,7 +2,9 @@
 
 use crate::check::Violation;
 use crate::run::run;
-use crate::scenario::{Action, Ending, Extra, LockUse, Order, Scenario};
+use crate::scenario::{
+    Action, Attention, Ending, Extra, LockUse, Order, Renewals, Retry, Scenario,
+};
 
 /// The most runs that shrinking may take.
 const MAX_RUNS: usize = 2_000;
@@ -44,8 +46,11 @@ fn simpler(scenario: &Scenario) -> Vec<Scenario> {
         add(&|one| _ = one.faults.remove(index));
     }
     add(&|one| one.setup.max_requests = None);
+    add(&|one| one.setup.job.at_least = 0);
+    add(&|one| one.setup.job.at_most = None);
     for index in 0..scenario.setup.processes.len() {
         add(&|one| one.setup.processes[index].drift = 0);
+        add(&|one| one.setup.processes[index].timeout = None);
         add(&|one| one.setup.processes[index].latency.iter_mut().for_each(|time| *time /= 4));
     }
     for index in 0..steps {
@@ -55,7 +60,11 @@ fn simpler(scenario: &Scenario) -> Vec<Scenario> {
                 *keys = keys.div_ceil(2);
             }
         });
-        let changes: [fn(&mut LockUse); 5] = [
+        let changes: [fn(&mut LockUse); 9] = [
+            |usage| usage.attention = Attention::Stops,
+            |usage| usage.max_hold = None,
+            |usage| usage.renewals = Renewals::Default,
+            |usage| usage.retry = Retry::Default,
             |usage| usage.times = usage.times.div_ceil(2),
             |usage| usage.work /= 2,
             |usage| usage.extra = Extra::Nothing,

@@ -1,13 +1,15 @@
 //! The state that all parts of a run share: the true time, the store's nodes and the history.
 
 use std::fmt;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, SystemTime};
 
 use tokio::time::{Instant, sleep_until};
 
 use crate::history::{History, Hit, Period, Time};
-use crate::scenario::{Fault, FaultKind, Scenario};
+use crate::keys::Keys;
+use crate::scenario::{Fault, FaultKind, Millis, Scenario, Target};
 use crate::stores::Node;
 
 /// The date at which every run starts, as a time since the Unix epoch: 1 January 2027.
@@ -24,6 +26,9 @@ const NOISE: [&str; 7] = [
     "the lease could not be renewed in time: ",
 ];
 
+/// When a fault begins that still waits for its request.
+const UNFIRED: Millis = 1 << 50;
+
 pub(crate) fn date(time: Time) -> SystemTime {
     SystemTime::UNIX_EPOCH + START + time
 }
@@ -34,12 +39,26 @@ pub(crate) struct World {
     pub(crate) is_traced: bool,
     start: Instant,
     history: Mutex<History>,
+    /// When each of the scenario's faults begins.
+    starts: Vec<AtomicU64>,
+    /// How many operations and then requests each aimed fault has seen.
+    seen: Mutex<Vec<(u32, u32)>>,
+    is_disarmed: AtomicBool,
 }
 
 impl World {
     pub(crate) fn new(scenario: Scenario, is_traced: bool) -> Arc<Self> {
-        let (nodes, start) = (Node::all(&scenario.setup), Instant::now());
-        Arc::new(Self { scenario, nodes, is_traced, start, history: Mutex::default() })
+        let start_of = |fault: &Fault| if fault.aim.is_some() { UNFIRED } else { fault.at };
+        Arc::new(Self {
+            nodes: Node::all(&scenario.setup),
+            is_traced,
+            start: Instant::now(),
+            history: Mutex::default(),
+            starts: scenario.faults.iter().map(start_of).map(AtomicU64::new).collect(),
+            seen: Mutex::new(vec![(0, 0); scenario.faults.len()]),
+            is_disarmed: AtomicBool::new(false),
+            scenario,
+        })
     }
 
     pub(crate) fn now(&self) -> Time {
@@ -53,8 +72,46 @@ impl World {
         }
     }
 
-    pub(crate) fn faults(&self, process: usize) -> impl Iterator<Item = &Fault> {
-        self.scenario.faults.iter().filter(move |fault| fault.affects(process))
+    /// Returns the faults whose time is known by now.
+    pub(crate) fn all_faults(&self) -> impl Iterator<Item = Fault> {
+        let starts = self.starts.iter().map(|start| start.load(Ordering::Relaxed));
+        let faults = self.scenario.faults.iter().zip(starts);
+        faults.filter(|(_, at)| *at != UNFIRED).map(|(fault, at)| Fault { at, ..*fault })
+    }
+
+    pub(crate) fn faults(&self, process: usize) -> impl Iterator<Item = Fault> {
+        self.all_faults().filter(move |fault| fault.affects(process))
+    }
+
+    /// Counts a process's operation, or with `None` its request, and starts the faults aimed at it.
+    pub(crate) fn aim_at(&self, process: usize, operation: Option<Target>) {
+        let now = Millis::try_from(self.now().as_millis()).unwrap();
+        for (index, fault) in self.scenario.faults.iter().enumerate() {
+            let Some(aim) = fault.aim.filter(|_| fault.affects(process) && fault.at <= now) else {
+                continue;
+            };
+            let (operations, requests) = &mut self.seen.lock().unwrap()[index];
+            *operations += u32::from(operation == Some(aim.target));
+            if operation.is_some() || *operations <= aim.operations {
+                continue;
+            }
+            *requests += 1;
+            if *requests == aim.requests + 1 && !self.is_disarmed.load(Ordering::Relaxed) {
+                let fault = Fault { at: now + aim.delay, ..*fault };
+                self.starts[index].store(fault.at, Ordering::Relaxed);
+                self.count("aimed fault");
+                self.log(format_args!("FAULT {fault:?}"));
+                if fault.kind == FaultKind::Pause {
+                    self.hit(fault.kind, process, None, Keys::ALL, fault.start()..=fault.end());
+                }
+            }
+        }
+    }
+
+    /// Keeps any more aimed faults from starting, and waits for the end of the others.
+    pub(crate) async fn disarm(&self) {
+        self.is_disarmed.store(true, Ordering::Relaxed);
+        self.until(self.all_faults().map(|fault| fault.end()).max().unwrap_or_default()).await;
     }
 
     pub(crate) fn history(&self) -> MutexGuard<'_, History> {
@@ -74,10 +131,17 @@ impl World {
     }
 
     /// Records that a fault took effect.
-    pub(crate) fn hit(&self, kind: FaultKind, process: usize, node: Option<usize>, period: Period) {
+    pub(crate) fn hit(
+        &self,
+        kind: FaultKind,
+        process: usize,
+        node: Option<usize>,
+        keys: Keys,
+        period: Period,
+    ) {
         self.count(kind.name());
-        let is_slow = matches!(kind, FaultKind::Slow(_));
-        self.history().hits.push(Hit { process, node, period, is_slow });
+        let felt_until = *period.end();
+        self.history().hits.push(Hit { process, node, period, felt_until, keys, kind });
     }
 }
 

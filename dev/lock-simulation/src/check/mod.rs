@@ -1,60 +1,28 @@
 //! Judges a history by `docs/guarantees.md`. Nothing here calls the client's code.
+//!
+//! Each rule first finds what looks like a violation, and then lists the excuses that could admit
+//! it. An excuse is a limit that the manual states, together with its cause in this run.
 
-mod progress;
+mod answers;
+mod cleanup;
+mod elections;
+mod facts;
+mod holding;
 mod recipes;
+mod rules;
+mod runs;
 mod safety;
 mod served;
+mod waiting;
 
+use std::collections::BTreeMap;
 use std::fmt;
-use std::time::Duration;
 
-use crate::history::{History, Hit, Hold, Period, Time, meet};
-use crate::scenario::{Fault, Scenario, Setup};
-
-/// A rule of the checker.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Rule {
-    /// Incompatible holders never overlap, and permits respect their limits (E1, M1, P1, P3, L1).
-    Exclusion,
-    /// A later holder has a larger token (F1, L2).
-    Tokens,
-    /// The client trusts a lease for no longer than the store keeps it (G1).
-    Validity,
-    /// No update of a fenced value is lost, or made under an earlier lease (V1, V2).
-    Values,
-    /// The store reports a valid lease as lost only if it was revoked or its data is gone (T1, F1).
-    FalseLoss,
-    /// A release succeeds only if the lock was held until then (G4).
-    Release,
-    /// Work that has succeeded is repeated only for a cause that the manual admits (J1).
-    Once,
-    /// A replica never repeats its own success, even after the store has lost data (J1).
-    Remembered,
-    /// A served job starts no occurrence early, and no more often than its limit (J5, J6).
-    Attempts,
-    /// A replica whose attempt has failed leaves the retry to one that has not tried yet (J6).
-    Turns,
-    /// A paused job starts only requested attempts, and does not catch up on the pause (J5).
-    Paused,
-    /// Every occurrence is counted once, as succeeded, failed, missed or paused (J5).
-    Accounted,
-    /// A repeated request gets the stored response to its own payload (J7).
-    Replay,
-    /// A renewed lock survives an outage or a pause of half its TTL, and a slow store (G3, G6).
-    Kept,
-    /// A call does not fail while the store answers in time, and otherwise says why (T4, W3).
-    Answered,
-    /// A bounded wait ends within a second of its deadline (W1).
-    Deadline,
-    /// A key does not stay free while a healthy process waits for it (N1).
-    Served,
-    /// The store frees a key soon after a healthy process has stopped using it (G5, U1, Q1).
-    Freed,
-    /// In the end no call, task, lock or request slot is left (G5, S2).
-    Leftovers,
-    /// Nothing panics, even if the panic is caught.
-    Calm,
-}
+use self::facts::Facts;
+pub(crate) use self::rules::Excuse;
+pub use self::rules::Rule;
+use crate::history::{History, Time};
+use crate::scenario::Setup;
 
 /// A breach of a rule.
 #[derive(Clone, Debug)]
@@ -66,12 +34,6 @@ pub struct Violation {
     text: String,
 }
 
-impl Violation {
-    fn new(rule: Rule, at: Time, process: usize, text: String) -> Self {
-        Self { rule, at, process, text }
-    }
-}
-
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { rule, at, process, text } = self;
@@ -79,65 +41,76 @@ impl fmt::Display for Violation {
     }
 }
 
-/// A history, with the questions that several rules ask of it.
-#[derive(Clone, Copy)]
-struct Facts<'a> {
-    setup: &'a Setup,
-    faults: &'a [Fault],
-    history: &'a History,
+pub(crate) type Excuses = BTreeMap<(Rule, Excuse), Uses>;
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Uses {
+    /// How often the excuse applied.
+    pub(crate) used: u64,
+    /// How often it was the only one that did.
+    pub(crate) needed: u64,
 }
 
-pub(crate) fn check(scenario: &Scenario, history: &History) -> Vec<Violation> {
-    let facts = Facts { setup: &scenario.setup, faults: &scenario.faults, history };
-    let mut found = Vec::new();
-    safety::check(facts, &mut found);
-    recipes::check(facts, &mut found);
-    served::check(facts, &mut found);
-    progress::check(facts, &mut found);
-    found.sort_by_key(|violation| (violation.rule, violation.at));
-    found
+#[derive(Default)]
+pub(crate) struct Verdict {
+    pub(crate) violations: Vec<Violation>,
+    pub(crate) excuses: Excuses,
 }
 
-impl<'a> Facts<'a> {
-    fn hits(self, process: usize, period: Period) -> impl Iterator<Item = &'a Hit> {
-        let hits = self.history.hits.iter();
-        hits.filter(move |hit| hit.process == process && meet(&hit.period, &period))
-    }
+/// What looks like a violation. It is added to the verdict when this is dropped.
+struct Charge<'a> {
+    verdict: &'a mut Verdict,
+    violation: Violation,
+    excuses: Vec<Excuse>,
+}
 
-    /// Whether a fault affected a process in a period.
-    fn is_disturbed(self, process: usize, period: Period) -> bool {
-        self.hits(process, period).next().is_some()
+impl Verdict {
+    fn charge(&mut self, rule: Rule, at: Time, process: usize, text: String) -> Charge<'_> {
+        Charge {
+            verdict: self,
+            violation: Violation { rule, at, process, text },
+            excuses: Vec::new(),
+        }
     }
+}
 
-    /// Returns the time from the first to the last effect of a fault on a process, within the
-    /// `length` that precedes `end`. Responses that are merely slow do not count.
-    fn outage(self, process: usize, end: Time, length: Duration) -> Duration {
-        let start = end.saturating_sub(length);
-        let hits =
-            || self.hits(process, start..=end).filter(|hit| !hit.is_slow).map(|hit| &hit.period);
-        let first = hits().map(Period::start).min().map_or(end, |first| start.max(*first));
-        hits().map(Period::end).max().map_or(Duration::ZERO, |last| end.min(*last) - first)
+impl Charge<'_> {
+    fn unless(&mut self, excuse: Excuse, applies: bool) -> &mut Self {
+        self.excuses.extend(applies.then_some(excuse));
+        self
     }
+}
 
-    /// Whether any node lost data in a period.
-    fn lost_data(self, period: &Period) -> bool {
-        self.faults.iter().any(|fault| fault.kind.loses_data() && period.contains(&fault.start()))
+impl Drop for Charge<'_> {
+    fn drop(&mut self) {
+        for excuse in &self.excuses {
+            let uses = self.verdict.excuses.entry((self.violation.rule, *excuse)).or_default();
+            uses.used += 1;
+            uses.needed += u64::from(self.excuses.len() == 1);
+        }
+        if self.excuses.is_empty() {
+            self.verdict.violations.push(self.violation.clone());
+        }
     }
+}
 
-    /// Returns when a hold's owner token was generated, which is before any request for it.
-    fn asked(self, hold: &Hold) -> Time {
-        self.history.owners[&hold.owner].1
+pub(crate) fn check(setup: &Setup, history: &History) -> Verdict {
+    let facts = Facts::new(setup, history);
+    let mut verdict = Verdict::default();
+    let parts = [
+        safety::check,
+        holding::check,
+        answers::check,
+        waiting::check,
+        runs::check,
+        cleanup::check,
+        recipes::check,
+        served::check,
+        elections::check,
+    ];
+    for part in parts {
+        part(&facts, &mut verdict);
     }
-
-    /// Whether an operator had asked to revoke a hold by a time.
-    fn was_revoked(self, hold: &Hold, by: Time) -> bool {
-        let mut asked = self.history.revocations.iter().filter(|one| one.at <= by);
-        // On a quorum, a holder's token can change, and two readers can have the same one.
-        asked.any(|one| one.owner == hold.owner || (&one.key, one.token) == (&hold.key, hold.token))
-    }
-
-    /// Whether the store may have dropped a lease early, which its holder cannot know at once.
-    fn may_have_vanished(self, hold: &Hold, by: Time) -> bool {
-        self.was_revoked(hold, by) || self.lost_data(&(self.asked(hold)..=by))
-    }
+    verdict.violations.sort_by_key(|violation| (violation.rule, violation.at));
+    verdict
 }

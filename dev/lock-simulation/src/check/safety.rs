@@ -2,14 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use super::{Facts, Rule, Violation};
-use crate::history::{Call, CallKind, Hold, Period, Time};
-use crate::scenario::Mode;
+use lock_core::loss::Loss;
 
-pub(super) fn check(facts: Facts<'_>, found: &mut Vec<Violation>) {
+use super::facts::{SECOND, TICK};
+use super::{Excuse, Facts, Rule, Verdict};
+use crate::history::{Answer, Call, CallKind, Hold, Period, Sample, Time, Verb};
+use crate::scenario::{FaultKind, Mode, Renewals, Store, ms};
+
+pub(super) fn check(facts: &Facts<'_>, verdict: &mut Verdict) {
     let mut by_key = BTreeMap::<_, Vec<_>>::new();
     for hold in &facts.history.holds {
-        found.extend(validity(facts, hold).or_else(|| false_loss(facts, hold)));
+        validity(facts, verdict, hold);
+        false_loss(facts, verdict, hold);
         if let Some(period) = hold.trusted() {
             by_key.entry(&hold.key).or_default().push((hold, period));
         }
@@ -19,17 +23,33 @@ pub(super) fn check(facts: Facts<'_>, found: &mut Vec<Violation>) {
         for (index, (hold, period)) in holds.iter().enumerate() {
             let earlier = holds[..index].iter().filter(|(other, _)| other.owner != hold.owner);
             let earlier: Vec<_> = earlier.collect();
-            found.extend(exclusion(facts, hold, *period.start(), &earlier));
-            found.extend(earlier.iter().find_map(|(other, _)| tokens(facts, other, hold)));
+            exclusion(facts, verdict, hold, *period.start(), &earlier);
+            earlier.iter().for_each(|(other, _)| tokens(facts, verdict, other, hold));
         }
     }
-    values(facts, found);
-    found.extend(facts.history.calls.iter().filter_map(|call| release(facts, call)));
+    values(facts, verdict);
+    for call in &facts.history.calls {
+        release(facts, verdict, call);
+    }
 }
 
-/// Whether a hold can no longer exclude others. A quorum tolerates the loss of one node's data.
-fn is_void(facts: Facts<'_>, hold: &Hold, by: Time) -> bool {
-    facts.was_revoked(hold, by) || facts.setup.nodes() == 1 && facts.may_have_vanished(hold, by)
+/// Whether the store has lost a lease entirely. A quorum tolerates the loss of one node's data.
+fn is_wiped_out(facts: &Facts<'_>, hold: &Hold, by: Time) -> bool {
+    facts.setup.nodes() == 1 && facts.was_wiped(hold, by)
+}
+
+/// Whether a lock was resumed with a longer TTL than that of a renewal that may still arrive.
+fn has_late_renewal(facts: &Facts<'_>, hold: &Hold) -> bool {
+    let mut renewals = facts.requests_of(hold.owner).filter(|one| one.verb == Verb::Renew);
+    renewals.any(|one| {
+        // A quorum does not wait for its slowest nodes.
+        let is_open =
+            matches!(one.answer, Answer::Unknown | Answer::Skipped) || facts.setup.nodes() > 1;
+        is_open
+            && one.ttl < hold.ttls[0]
+            && one.began < hold.received
+            && hold.received < one.ended + 60 * SECOND
+    })
 }
 
 fn are_compatible(one: Mode, other: Mode) -> bool {
@@ -37,89 +57,183 @@ fn are_compatible(one: Mode, other: Mode) -> bool {
 }
 
 fn exclusion(
-    facts: Facts<'_>,
+    facts: &Facts<'_>,
+    verdict: &mut Verdict,
     hold: &Hold,
     at: Time,
     earlier: &[&(&Hold, Period)],
-) -> Option<Violation> {
+) {
     // On a link without latency, a key can change hands within one instant.
-    let live =
-        earlier.iter().filter(|(other, period)| *period.end() > at && !is_void(facts, other, at));
-    let live: Vec<_> = live.map(|(other, _)| *other).collect();
-    let conflicts = |other: &&&Hold| {
+    let mut live: Vec<_> =
+        earlier.iter().filter(|(_, period)| *period.end() > at).map(|(other, _)| *other).collect();
+    live.sort_by_key(|other| other.token);
+    live.dedup_by_key(|other| other.owner);
+    let conflicts = |other: &&Hold| {
         !are_compatible(hold.mode, other.mode) || hold.seat.is_some() && hold.seat == other.seat
     };
+    let mut charge = |text: String, others: &[&Hold]| {
+        let any = |is: &dyn Fn(&Hold) -> bool| is(hold) || others.iter().any(|other| is(other));
+        verdict
+            .charge(Rule::Exclusion, at, hold.process, text)
+            .unless(Excuse::Revoked, any(&|one| facts.was_revoked(one, at)))
+            .unless(Excuse::DataLoss, any(&|one| is_wiped_out(facts, one, at)))
+            .unless(Excuse::LateRenewal, any(&|one| has_late_renewal(facts, one)));
+    };
+    for other in live.iter().copied().filter(conflicts) {
+        charge(format!("gets {} while p{} holds it", hold.key, other.process), &[other]);
+    }
     // A permit is checked against its own limit when it is granted, which may be before others
     // with a higher limit were.
-    let older = live.iter().filter(|other| other.token < hold.token).count();
-    let text = match (live.iter().find(conflicts), hold.mode) {
-        _ if is_void(facts, hold, at) => return None,
-        (Some(other), _) => format!("gets {} while p{} holds it", hold.key, other.process),
-        (None, Mode::Permit(limit)) if older >= limit as usize => {
-            format!("gets a permit of {} beside {older} others, with a limit of {limit}", hold.key)
-        }
-        _ => return None,
+    live.retain(|other| other.token < hold.token && !conflicts(other));
+    if matches!(hold.mode, Mode::Permit(limit) if live.len() >= limit as usize) {
+        charge(format!("gets a permit of {} beside {} others", hold.key, live.len()), &live);
+    }
+}
+
+fn tokens(facts: &Facts<'_>, verdict: &mut Verdict, earlier: &Hold, later: &Hold) {
+    // Compatible grants that were on their way at the same time can arrive in either order.
+    let is_concurrent = earlier.received >= facts.asked(later);
+    let is_joint = are_compatible(earlier.mode, later.mode);
+    let are_quorum_readers =
+        facts.setup.nodes() > 1 && is_joint && earlier.ended >= facts.asked(later);
+    if later.token > earlier.token
+        || is_joint && is_concurrent
+        || are_quorum_readers && later.token == earlier.token
+    {
+        return;
+    }
+    let text = format!("gets {} with token {}, after {}", later.key, later.token, earlier.token);
+    verdict
+        .charge(Rule::Tokens, later.received, later.process, text)
+        .unless(Excuse::Revoked, is_concurrent && facts.was_revoked(later, later.received))
+        .unless(Excuse::DataLoss, is_concurrent && is_wiped_out(facts, later, later.received));
+}
+
+fn validity(facts: &Facts<'_>, verdict: &mut Verdict, hold: &Hold) {
+    let wiped = facts.history.faults.iter().find(|fault| fault.kind == FaultKind::Wipe);
+    let is_broken = |sample: &&Sample| {
+        let keeps_it = |node: &usize| {
+            let mut stored = sample.stored.iter();
+            // A node of a quorum that has lost its data grants nothing until its leases have ended.
+            stored.any(|one| one.node == *node && one.until >= sample.trusted_until)
+                || wiped.is_some_and(|wipe| {
+                    wipe.node == Some(*node)
+                        && wipe.start() <= sample.at
+                        && sample.trusted_until <= wipe.end()
+                })
+        };
+        (0..facts.setup.nodes()).filter(keeps_it).count() < facts.setup.majority()
     };
-    Some(Violation::new(Rule::Exclusion, at, hold.process, text))
-}
-
-fn tokens(facts: Facts<'_>, earlier: &Hold, later: &Hold) -> Option<Violation> {
-    // Grants that were on their way at the same time can arrive in either order.
-    let is_ordered = earlier.received < facts.asked(later)
-        || !are_compatible(earlier.mode, later.mode) && !is_void(facts, later, later.received);
-    let are_quorum_readers = facts.setup.nodes() > 1 && are_compatible(earlier.mode, later.mode);
-    (is_ordered && !are_quorum_readers && later.token <= earlier.token).then(|| {
-        let text =
-            format!("gets {} with token {}, after {}", later.key, later.token, earlier.token);
-        Violation::new(Rule::Tokens, later.received, later.process, text)
-    })
-}
-
-fn validity(facts: Facts<'_>, hold: &Hold) -> Option<Violation> {
-    let sample = hold.samples.iter().find(|sample| {
-        let keep_it = sample.stored.iter().filter(|one| one.until >= sample.trusted_until);
-        keep_it.count() < facts.setup.majority() && !facts.may_have_vanished(hold, sample.at)
-    })?;
+    // A holder learns that its lease has vanished from its next renewal, so that one must not help.
+    let mut broken = hold.samples.iter().filter(is_broken);
+    let Some(first) = broken.next() else { return };
+    let is_renewed_since = |sample: &&Sample| {
+        facts.requests_of(hold.owner).any(|one| {
+            one.verb == Verb::Renew
+                && one.answer == Answer::Yes
+                && one.began > first.at
+                && one.ended < sample.at
+        })
+    };
+    let persists = broken.next_back().filter(is_renewed_since);
+    let sample = persists.unwrap_or(first);
     let stored: Vec<_> = sample.stored.iter().map(|one| one.until).collect();
     let text = format!(
         "trusts its lease on {} until {:.3?}, but the store keeps it until {stored:.3?}",
         hold.key, sample.trusted_until
     );
-    Some(Violation::new(Rule::Validity, sample.at, hold.process, text))
+    let since = if persists.is_some() { first.at } else { facts.asked(hold) };
+    verdict
+        .charge(Rule::Validity, sample.at, hold.process, text)
+        .unless(Excuse::Revoked, facts.was_revoked(hold, sample.at))
+        .unless(Excuse::DataLoss, facts.setup.nodes() == 1 && facts.lost_data(&(since..=sample.at)))
+        .unless(Excuse::LateRenewal, has_late_renewal(facts, hold));
 }
 
-fn false_loss(facts: Facts<'_>, hold: &Hold) -> Option<Violation> {
-    let (at, _) = hold.loss.as_ref().filter(|_| hold.was_refused)?;
-    (!facts.may_have_vanished(hold, *at)).then(|| {
-        let text = format!("is told that it does not hold {}, although it does", hold.key);
-        Violation::new(Rule::FalseLoss, *at, hold.process, text)
-    })
+fn false_loss(facts: &Facts<'_>, verdict: &mut Verdict, hold: &Hold) {
+    let Some((at, Some(Loss::NotYours))) = hold.loss else { return };
+    // A shorter TTL may have ended the lease since the last sample.
+    let shortest = *hold.ttls.iter().min().unwrap();
+    if hold.samples.last().is_some_and(|last| at < last.trusted_until.min(last.at + shortest)) {
+        charge_false_loss(facts, verdict, hold, at);
+    }
 }
 
-fn release(facts: Facts<'_>, call: &Call) -> Option<Violation> {
-    let (CallKind::Release { owner, nodes: Some(0) }, Some(Ok(()))) = (call.kind, &call.result)
+fn charge_false_loss(facts: &Facts<'_>, verdict: &mut Verdict, hold: &Hold, at: Time) {
+    let text = format!("is told that it does not hold {}, although it does", hold.key);
+    verdict
+        .charge(Rule::FalseLoss, at, hold.process, text)
+        .unless(Excuse::Revoked, facts.was_revoked(hold, at))
+        .unless(Excuse::DataLoss, facts.was_wiped(hold, at))
+        .unless(Excuse::LateRenewal, has_late_renewal(facts, hold));
+}
+
+fn release(facts: &Facts<'_>, verdict: &mut Verdict, call: &Call) {
+    let (CallKind::Release { owner, nodes }, Some(result), Some(ended)) =
+        (call.kind, &call.result, call.ended)
     else {
-        return None;
+        return;
     };
-    // If a request may have been sent twice, the client relies on the validity of its lease.
-    let hold = facts.history.holds.iter().rfind(|hold| hold.owner == owner)?;
-    let is_admitted = facts.may_have_vanished(hold, call.began);
-    let text = format!("releases {} without an error, although it had lost it", hold.key);
-    (!is_admitted).then(|| Violation::new(Rule::Release, call.began, call.process, text))
+    let hold = facts.history.holds.iter().rfind(|hold| hold.owner == owner).unwrap();
+    let Err(error) = result else {
+        let was_told = matches!(hold.loss, Some((_, Some(_))));
+        // A register's renewal counts from its read, provided that nobody has written since.
+        let is_renewing = matches!(facts.setup.store, Store::Register(_))
+            && facts
+                .requests_of(owner)
+                .any(|one| one.verb == Verb::Renew && one.period().contains(&call.began))
+            && !facts.requests(&hold.key).iter().any(|one| {
+                one.is_grant()
+                    && one.owner != Some(owner)
+                    && (hold.received..=call.began).contains(&one.began)
+            });
+        if nodes == Some(0) && !is_renewing || was_told {
+            // If a request may have been sent twice, the client relies on the validity of its lease.
+            let mut releases = facts.requests_of(owner).filter(|one| one.verb == Verb::Release);
+            let is_resent = releases.any(|one| one.answer == Answer::Unknown && one.ended <= ended)
+                || facts.history.faults.iter().any(|fault| fault.kind == FaultKind::Duplicate);
+            let was_trusted =
+                !was_told && hold.samples.last().is_some_and(|last| last.at == hold.ended);
+            let text = format!("releases {} without an error, although it had lost it", hold.key);
+            verdict
+                .charge(Rule::Release, call.began, call.process, text)
+                .unless(Excuse::Resent, is_resent && was_trusted);
+        }
+        return;
+    };
+    let margin = *hold.ttls.iter().max().unwrap() / 9 + TICK;
+    let shortest = hold.ttls.iter().min().map_or(ms(0), |ttl| ttl.mul_f64(0.85));
+    let is_valid = hold
+        .samples
+        .last()
+        .is_some_and(|last| ended + margin < last.trusted_until && ended < last.at + shortest);
+    // Renewals go on, and can reach their limit on failures, while a release waits for a slot.
+    let has_given_up = matches!(hold.terms.renewals, Some(Renewals::MaxFailures(_)))
+        && facts
+            .requests_of(owner)
+            .any(|one| one.verb == Verb::Renew && one.answer == Answer::Unknown);
+    if error.is_lost()
+        && is_valid
+        && !has_given_up
+        && !matches!(hold.loss, Some((_, Some(Loss::GaveUp { .. })) | (_, None)))
+    {
+        charge_false_loss(facts, verdict, hold, ended);
+    }
 }
 
-fn values(facts: Facts<'_>, found: &mut Vec<Violation>) {
+fn values(facts: &Facts<'_>, verdict: &mut Verdict) {
     let counts = &facts.history.counts;
     for (index, count) in counts.iter().enumerate() {
-        let contradicts =
-            counts[..index].iter().filter(|other| other.key == count.key).any(|other| {
-                other.number == count.number
-                    || other.token != count.token
-                        && (other.number < count.number) != (other.token < count.token)
-            });
-        if contradicts && !facts.lost_data(&(Time::ZERO..=count.at)) {
-            let text = format!("sets {} to {}, against an earlier write", count.key, count.number);
-            found.push(Violation::new(Rule::Values, count.at, count.process, text));
+        for other in counts[..index].iter().filter(|other| other.key == count.key) {
+            let is_out_of_order = (other.number < count.number) != (other.token < count.token);
+            if other.number == count.number || other.token != count.token && is_out_of_order {
+                let text =
+                    format!("sets {} to {}, against an earlier write", count.key, count.number);
+                let between = other.began.min(count.began)..=count.at;
+                verdict
+                    .charge(Rule::Values, count.at, count.process, text)
+                    .unless(Excuse::DataLoss, facts.lost_data(&between));
+            }
         }
     }
 }

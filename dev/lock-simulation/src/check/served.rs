@@ -1,12 +1,16 @@
 //! The rules for a served job.
 
-use super::progress::is_overloaded;
-use super::{Facts, Rule, Violation};
-use crate::history::{Recipe, Time, WorkRun};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::facts::{SECOND, at_least, at_most};
+use super::{Excuse, Facts, Rule, Verdict};
+use crate::history::{Period, Recipe, Time, WorkRun, meet};
+use crate::keys::Keys;
 use crate::scenario::{Times, ms};
 
-/// How far a clock that shows whole seconds can be behind.
-const SECOND: Time = ms(1_000);
+/// The first delay before a retry, which doubles with each attempt.
+const BACKOFF: Time = ms(500);
 
 /// A run of the served job's work.
 #[derive(Clone, Copy)]
@@ -17,9 +21,33 @@ struct Attempt<'a> {
     is_requested: bool,
 }
 
-type Broken = Option<(Rule, String)>;
+impl Attempt<'_> {
+    fn charge<'a>(self, verdict: &'a mut Verdict, rule: Rule, why: &str) -> super::Charge<'a> {
+        let run = self.run;
+        verdict.charge(
+            rule,
+            run.began,
+            run.process,
+            format!("starts occurrence {}, {why}", run.item),
+        )
+    }
 
-pub(super) fn check(facts: Facts<'_>, found: &mut Vec<Violation>) {
+    /// Whether it counts towards the limit.
+    fn counts(self, facts: &Facts<'_>) -> bool {
+        !self.is_requested && (!self.run.was_shut_down || facts.setup.job.attempts == 1)
+    }
+
+    /// Returns the period from before its record was written until a time.
+    fn until(self, facts: &Facts<'_>, end: Time) -> Period {
+        facts.asked(&facts.history.holds[self.run.hold])..=end
+    }
+}
+
+fn keys() -> Keys {
+    Keys::of("served")
+}
+
+pub(super) fn check(facts: &Facts<'_>, verdict: &mut Verdict) {
     let attempts = facts.history.runs.iter().filter_map(|run| match run.recipe {
         Recipe::Serve { replica, is_scheduled, is_requested } => {
             Some(Attempt { run, replica, is_scheduled, is_requested })
@@ -28,98 +56,231 @@ pub(super) fn check(facts: Facts<'_>, found: &mut Vec<Violation>) {
     });
     let attempts: Vec<_> = attempts.collect();
     for (index, one) in attempts.iter().copied().enumerate() {
-        let (run, all) = (one.run, &attempts[..index]);
+        let all = &attempts[..index];
         let earlier: Vec<_> =
-            all.iter().copied().filter(|other| other.run.is_same_work(run)).collect();
-        let broken = remembered(one, &earlier).or_else(|| {
-            // What follows depends on the record, which other replicas cannot always restore.
-            if facts.lost_data(&(Time::ZERO..=run.began)) {
-                return None;
-            } else if one.is_requested {
-                return requested(facts, one, all);
-            }
-            limited(facts, one, &earlier)
-                .or_else(|| paused(facts, one))
-                .or_else(|| turns(facts, one, &earlier))
-        });
-        let is_early = one.is_scheduled && run.began < ms(run.item);
-        let broken = broken.or_else(|| is_early.then(|| (Rule::Attempts, "too early".into())));
-        found.extend(broken.map(|(rule, why)| {
-            Violation::new(
-                rule,
-                run.began,
-                run.process,
-                format!("starts occurrence {}, {why}", run.item),
-            )
-        }));
+            all.iter().copied().filter(|other| other.run.is_same_work(one.run)).collect();
+        if let Some(success) =
+            earlier.iter().find(|other| other.replica == one.replica && other.run.succeeded)
+        {
+            one.charge(
+                verdict,
+                Rule::Remembered,
+                &format!("which it finished itself at {:.3?}", success.run.ended),
+            );
+        }
+        if one.is_scheduled && one.run.began < ms(one.run.item) {
+            one.charge(verdict, Rule::Attempts, "too early");
+        }
+        if one.is_requested {
+            requested(facts, verdict, one, all);
+        } else {
+            limited(facts, verdict, one, &earlier);
+            paused(facts, verdict, one);
+            turns(facts, verdict, one, &earlier);
+        }
     }
-    found.extend(accounted(facts));
-}
-
-fn remembered(one: Attempt<'_>, earlier: &[Attempt<'_>]) -> Broken {
-    let success =
-        earlier.iter().find(|other| other.replica == one.replica && other.run.succeeded)?;
-    Some((Rule::Remembered, format!("which it finished itself at {:.3?}", success.run.ended)))
-}
-
-fn limited(facts: Facts<'_>, one: Attempt<'_>, earlier: &[Attempt<'_>]) -> Broken {
-    let limit = if one.is_scheduled { facts.setup.job.attempts } else { 0 };
-    let counts =
-        |other: &&Attempt<'_>| !other.is_requested && (!other.run.was_shut_down || limit == 1);
-    let before = earlier.iter().filter(counts).count();
-    (before >= limit as usize).then(|| (Rule::Attempts, format!("after {before} attempts")))
-}
-
-fn requested(facts: Facts<'_>, one: Attempt<'_>, all: &[Attempt<'_>]) -> Broken {
-    let asked = facts.history.requests.iter().filter(|(at, _)| *at <= one.run.began).count();
-    let made = all.iter().filter(|other| other.is_requested).count();
-    (made >= asked)
-        .then(|| (Rule::Attempts, format!("although all {asked} requests have had their attempt")))
-}
-
-fn paused(facts: Facts<'_>, one: Attempt<'_>) -> Broken {
-    let (pause, run) = (facts.history.pause.as_ref()?, one.run);
-    let pause = *pause.start() + SECOND..=pause.end().saturating_sub(SECOND);
-    // The replica may have looked just before the pause.
-    let starting = *pause.start() - SECOND..=run.began;
-    let was_starting = run.began < *pause.start() + facts.setup.operation(run.process) * 12
-        || facts.is_disturbed(run.process, starting.clone())
-        || is_overloaded(facts, run.process, &starting);
-    let is_broken = pause.contains(&ms(run.item)) || pause.contains(&run.began) && !was_starting;
-    is_broken.then(|| (Rule::Paused, format!("although the job was paused during {pause:.3?}")))
-}
-
-fn turns(facts: Facts<'_>, one: Attempt<'_>, earlier: &[Attempt<'_>]) -> Broken {
-    let (history, run) = (facts.history, one.run);
-    let failure =
-        earlier.last().filter(|last| last.replica == one.replica && !last.is_requested)?.run;
-    // With `Latest`, the next occurrence can cut the head start short. So can a pause or a request.
-    if !facts.setup.job.catches_up_all || history.pause.is_some() || !history.requests.is_empty() {
-        return None;
+    for index in 0..=attempts.len() {
+        owed(facts, verdict, &attempts[..index], attempts.get(index).copied());
     }
-    let period = failure.began.saturating_sub(ms(35_000))..=run.began;
-    let is_ready = |process| {
-        facts.setup.operation(process) * 10 < ms(500)
-            && !facts.is_disturbed(process, Time::ZERO..=run.began)
-            && !is_overloaded(facts, process, &period)
+    accounted(facts, verdict, &attempts);
+}
+
+fn limited(facts: &Facts<'_>, verdict: &mut Verdict, one: Attempt<'_>, earlier: &[Attempt<'_>]) {
+    let limit = if one.is_scheduled { facts.setup.job.attempts as usize } else { 0 };
+    let is_lost = |other: &Attempt<'_>| facts.lost_data(&other.until(facts, one.run.began));
+    let counted = earlier.iter().filter(|other| other.counts(facts));
+    if counted.clone().count() >= limit {
+        let kept = counted.filter(|other| !is_lost(other)).count();
+        one.charge(verdict, Rule::Attempts, "once too often")
+            .unless(Excuse::DataLoss, kept < limit);
+    }
+    let failure = earlier
+        .last()
+        .filter(|last| last.run.has_failed && last.counts(facts) && !last.run.was_shut_down);
+    // The store's clock may show only whole seconds.
+    let backoff = if facts.has_whole_seconds() { Time::ZERO } else { at_least(BACKOFF) };
+    if let Some(failure) =
+        failure.filter(|last| one.run.began + 2 * facts.slowest() < last.run.ended + backoff)
+    {
+        one.charge(verdict, Rule::Attempts, "without a backoff")
+            .unless(Excuse::DataLoss, is_lost(failure))
+            .unless(
+                Excuse::Fault,
+                facts.is_any_disturbed(keys(), &failure.until(facts, one.run.began)),
+            );
+    }
+}
+
+fn requested(facts: &Facts<'_>, verdict: &mut Verdict, one: Attempt<'_>, all: &[Attempt<'_>]) {
+    let asked = facts.history.asked.iter().filter(|(at, _)| *at <= one.run.began).count();
+    let made = all.iter().filter(|other| other.is_requested);
+    if made.clone().count() >= asked {
+        let kept =
+            made.filter(|other| !facts.lost_data(&other.until(facts, one.run.began))).count();
+        one.charge(verdict, Rule::Attempts, "although every request has had its attempt")
+            .unless(Excuse::DataLoss, kept < asked);
+    }
+}
+
+fn paused(facts: &Facts<'_>, verdict: &mut Verdict, one: Attempt<'_>) {
+    let (Some(pause), Some(widest), run) =
+        (&facts.history.pause, &facts.history.widest_pause, one.run)
+    else {
+        return;
     };
-    let (other, _) = history.replicas.iter().enumerate().find(|(index, other)| {
-        other.times == Times::Usual
-            && *other.serves.start() + SECOND < failure.began
-            && run.began + SECOND < *other.serves.end()
-            && earlier.iter().all(|attempt| attempt.replica != *index)
-            && is_ready(other.process)
-            && is_ready(run.process)
-    })?;
-    Some((Rule::Turns, format!("again before replica {other} has tried")))
+    let blur = if facts.has_whole_seconds() { SECOND } else { ms(20) } + facts.slowest();
+    let inner = *pause.start() + blur..=pause.end().saturating_sub(blur);
+    // The replica may have looked just before the pause, but only while it held the lock.
+    let was_starting = *one.until(facts, run.began).start() <= *inner.start();
+    if inner.contains(&ms(run.item)) || inner.contains(&run.began) && !was_starting {
+        one.charge(
+            verdict,
+            Rule::Paused,
+            &format!("although the job was paused during {inner:.3?}"),
+        )
+        .unless(Excuse::DataLoss, facts.lost_data(&(*widest.start()..=run.began)));
+    }
 }
 
-fn accounted(facts: Facts<'_>) -> Option<Violation> {
-    let (due, counted) = facts.history.occurrences?;
+fn turns(facts: &Facts<'_>, verdict: &mut Verdict, one: Attempt<'_>, earlier: &[Attempt<'_>]) {
+    let (history, run) = (facts.history, one.run);
+    let Some(failure) =
+        earlier.last().filter(|last| last.replica == one.replica && !last.is_requested)
+    else {
+        return;
+    };
+    // With `Latest`, the next occurrence can cut the head start short. So can a pause or a request.
+    if !facts.setup.job.catches_up_all
+        || history.widest_pause.is_some()
+        || !history.asked.is_empty()
+    {
+        return;
+    }
+    let period = failure.until(facts, run.began);
+    let others = history.replicas.iter().enumerate().filter(|(index, other)| {
+        other.times == Times::Usual
+            && *other.serves.start() + SECOND < failure.run.began
+            && run.began + SECOND
+                < *other.serves.end().min(history.calls[other.call].period().end())
+            && earlier.iter().all(|attempt| attempt.replica != *index)
+    });
+    for (index, other) in others {
+        let both = [run.process, other.process];
+        one.charge(verdict, Rule::Turns, &format!("again before replica {index} has tried"))
+            .unless(
+                Excuse::SlowLink,
+                both.iter().any(|id| facts.setup.operation(*id) * 10 >= BACKOFF),
+            )
+            .unless(Excuse::Fault, facts.is_any_disturbed(keys(), &period))
+            .unless(Excuse::Crowded, facts.is_any_crowded(&period))
+            .unless(Excuse::DataLoss, facts.lost_data(&period));
+    }
+}
+
+/// Checks that the attempt after these is the right one, and comes in time.
+fn owed(
+    facts: &Facts<'_>,
+    verdict: &mut Verdict,
+    earlier: &[Attempt<'_>],
+    next: Option<Attempt<'_>>,
+) {
+    let (history, job) = (facts.history, facts.setup.job);
+    let has_halved = history.replicas.iter().any(|one| one.times == Times::Halved);
+    let interval = ms(job.period) * if has_halved { 2 } else { 1 };
+    let last = earlier.last();
+    let scheduled = earlier.iter().rfind(|one| !one.is_requested);
+    let mut due = scheduled.map_or(Time::ZERO, |one| ms(one.run.item)) + interval;
+    let same =
+        earlier.iter().filter(|other| scheduled.is_some_and(|one| other.run.is_same_work(one.run)));
+    let made = u32::try_from(same.clone().filter(|other| !other.is_requested).count()).unwrap();
+    let may_retry = !same.clone().any(|other| other.run.succeeded) && made > 0;
+    let is_retry_owed = may_retry && made < job.attempts;
+    let ended = last.map_or(Time::ZERO, |one| one.run.ended);
+    // Another replica gets a head start, and a crashed attempt is waited for.
+    let backoff = BACKOFF * (1 << made.min(3)) + SECOND;
+    if may_retry {
+        due = if is_retry_owed && job.catches_up_all { ended } else { due.max(ended) } + backoff;
+    }
+    let spaced = last
+        .map_or(Time::ZERO, |one| one.run.began + at_most(ms(job.at_least).mul_f64(1.01)) + SECOND);
+    let spaced = spaced + if may_retry { backoff } else { Duration::ZERO };
+    // A new schedule takes over once the old one's replicas have been inactive for five seconds.
+    let idle = ended + if has_halved { 5 * SECOND } else { Duration::ZERO };
+    let due = due.max(idle).max(if job.at_least > 0 { spaced } else { Time::ZERO });
+    let allowed = if facts.has_whole_seconds() { 3 * SECOND } else { SECOND + ms(300) }
+        + 40 * facts.slowest();
+    let began = next.map_or(Time::MAX, |one| one.run.began);
+    let late = history.replicas.iter().find_map(|replica| {
+        let limit = due.max(*replica.serves.start() + interval) + allowed;
+        let end = *replica.serves.end().min(history.calls[replica.call].period().end());
+        (limit < end.min(began)).then_some((limit, replica.process, "starts no attempt".to_owned()))
+    });
+    let skipping = next.zip(scheduled).filter(|(next, last)| {
+        job.catches_up_all
+            && !has_halved
+            && !next.is_requested
+            && !next.run.takes.is_zero()
+            && next.run.item > last.run.item + if is_retry_owed { 0 } else { job.period }
+    });
+    let skipping = skipping.map(|(next, last)| {
+        (began, next.run.process, format!("goes on to {} after {}", next.run.item, last.run.item))
+    });
+    let Some((at, process, text)) = late.or(skipping) else { return };
+    let since = scheduled.map_or(Time::ZERO, |one| *one.until(facts, at).start());
+    let period = since..=at;
+    let is_paused = history.widest_pause.as_ref().is_some_and(|pause| {
+        meet(
+            &(*pause.start()..=*pause.end() + 6 * SECOND),
+            &(scheduled.map_or(since, |one| ms(one.run.item).min(since))..=at),
+        )
+    });
+    // A dropped replica counts as a crash, and its attempt is used up before the work starts.
+    let is_dropped =
+        history.replicas.iter().map(|one| &history.calls[one.call]).any(|call| {
+            call.result.is_none() && call.ended.is_some_and(|end| period.contains(&end))
+        });
+    if !is_paused {
+        verdict
+            .charge(Rule::Owed, at, process, text)
+            .unless(
+                Excuse::Fault,
+                facts.is_any_disturbed(keys(), &(since.saturating_sub(ms(facts.setup.ttl))..=at)),
+            )
+            .unless(Excuse::Crashed, is_dropped)
+            .unless(Excuse::Crowded, facts.is_any_crowded(&period))
+            .unless(Excuse::DataLoss, facts.lost_data(&period))
+            .unless(Excuse::SlowLink, facts.processes().any(|id| facts.is_slow_for_recipes(id)));
+    }
+}
+
+fn accounted(facts: &Facts<'_>, verdict: &mut Verdict, attempts: &[Attempt<'_>]) {
+    let history = facts.history;
+    let Some((due, counted)) = history.occurrences else { return };
+    let whole_run = Time::ZERO..=history.end;
     // While only the halved schedule is served, every second time is no occurrence.
-    let has_halved = facts.history.replicas.iter().any(|one| one.times == Times::Halved);
+    let has_halved = history.replicas.iter().any(|one| one.times == Times::Halved);
     let least = if has_halved { due / 2 } else { due };
-    let text = format!("finds {counted} occurrences in the job's status, of {due} that were due");
-    (!(least..=due).contains(&counted) && !facts.lost_data(&(Time::ZERO..=Time::MAX)))
-        .then(|| Violation::new(Rule::Accounted, facts.history.end, 0, text))
+    let first_write = history.replicas.first().map_or(Time::ZERO, |one| *one.serves.start());
+    let is_lost = facts.lost_data(&(first_write..=history.end));
+    if !(least..=due).contains(&counted) {
+        let text =
+            format!("finds {counted} occurrences in the job's status, of {due} that were due");
+        verdict.charge(Rule::Accounted, history.end, 0, text).unless(Excuse::DataLoss, is_lost);
+    }
+    let successes = attempts.iter().filter(|one| one.is_scheduled && one.run.succeeded);
+    let all = successes.clone().map(|one| one.run.item).collect::<BTreeSet<_>>().len() as u64;
+    // The last status may have been read before the last success was recorded.
+    if !(all.saturating_sub(1)..=all).contains(&history.successes) {
+        let is_unrecorded = successes.clone().any(|one| {
+            let period = one.until(facts, one.run.ended + SECOND + 10 * facts.slowest());
+            facts.is_disturbed(one.run.process, keys(), &period)
+                || facts.is_crowded(one.run.process, &period)
+                || facts.is_slow_for_recipes(one.run.process)
+        });
+        let text = format!("finds {} successes in the job's status, of {all}", history.successes);
+        verdict
+            .charge(Rule::Accounted, *whole_run.end(), 0, text)
+            .unless(Excuse::DataLoss, is_lost)
+            .unless(Excuse::Unrecorded, history.successes < all && is_unrecorded);
+    }
 }

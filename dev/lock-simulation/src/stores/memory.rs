@@ -20,6 +20,7 @@ use lock_quorum::NodeBatch;
 use tokio::time::{Instant, timeout};
 
 use super::{Quiet, at_once};
+use crate::keys::Keys;
 use crate::network::Link;
 use crate::scenario::Features;
 use crate::world::{START, date};
@@ -133,7 +134,7 @@ impl Inspect for Remote {
     async fn inspect(&self, key: &LockKey) -> Result<Occupancy> {
         let owned = key.clone();
         let apply = move |link: &Link| Quiet(at_once(store(link).inspect(&owned)));
-        Ok(self.link.call(|| format!("inspect {key}"), apply).await?.0)
+        Ok(self.link.call(Keys::of(key.as_str()), || format!("inspect {key}"), apply).await?.0)
     }
 }
 
@@ -142,7 +143,7 @@ impl Revoke for Remote {
     async fn revoke(&self, key: &LockKey, fencing: FencingToken) -> Result<Release> {
         let owned = key.clone();
         let apply = move |link: &Link| at_once(store(link).revoke(&owned, fencing));
-        self.link.call(|| format!("revoke {key}"), apply).await
+        self.link.call(Keys::of(key.as_str()), || format!("revoke {key}"), apply).await
     }
 }
 
@@ -151,7 +152,11 @@ impl Values for Remote {
     async fn read_value(&self, key: &LockKey) -> Result<ValueSnapshot> {
         let owned = key.clone();
         let apply = move |link: &Link| Quiet(at_once(store(link).read_value(&owned)));
-        Ok(self.link.call(|| format!("read the value of {key}"), apply).await?.0)
+        Ok(self
+            .link
+            .call(Keys::of(key.as_str()), || format!("read the value of {key}"), apply)
+            .await?
+            .0)
     }
 
     async fn swap_value(
@@ -163,7 +168,7 @@ impl Values for Remote {
     ) -> Result<ValueWrite> {
         let (owned, new) = (key.clone(), new.clone());
         let apply = move |link: &Link| at_once(store(link).swap_value(&owned, expected, &new, ttl));
-        self.link.call(|| format!("write the value of {key}"), apply).await
+        self.link.call(Keys::of(key.as_str()), || format!("write the value of {key}"), apply).await
     }
 }
 
@@ -173,7 +178,8 @@ impl RenewBatch for Remote {
         self.link.world().count("batch of renewals");
         let label = || format!("renew {:?}", claims.iter().map(describe).collect::<Vec<_>>());
         let owned = claims.to_vec();
-        self.link.call(label, move |link| at_once(store(link).renew_batch(&owned))).await
+        let keys = Keys::of_all(claims.iter().map(|claim| claim.key().as_str()));
+        self.link.call(keys, label, move |link| at_once(store(link).renew_batch(&owned))).await
     }
 }
 
@@ -195,7 +201,7 @@ impl Batch for Remote {
             };
             owned.iter().map(apply_one).collect()
         };
-        self.link.call(|| describe_batch(batch), apply).await
+        self.link.call(keys_of(batch), || describe_batch(batch), apply).await
     }
 }
 
@@ -228,8 +234,12 @@ impl NodeBatch for Remote {
             };
             owned.iter().map(apply_one).collect()
         };
-        self.link.call(|| describe_batch(batch), apply).await
+        self.link.call(keys_of(batch), || describe_batch(batch), apply).await
     }
+}
+
+fn keys_of(batch: &[BatchOperation]) -> Keys {
+    Keys::of_all(batch.iter().map(|one| one.claim().key().as_str()))
 }
 
 fn describe_batch(batch: &[BatchOperation]) -> String {
@@ -259,7 +269,8 @@ impl RemoteLock {
             link.node().memory().offered.lock().unwrap().remove(claim.owner_token());
             operation(&*store(link).lock(claim.clone()))
         };
-        self.link.call(|| format!("{verb} {}", describe(&self.claim)), apply).await
+        let keys = Keys::of(self.claim.key().as_str());
+        self.link.call(keys, || format!("{verb} {}", describe(&self.claim)), apply).await
     }
 
     async fn attempt(
@@ -344,7 +355,7 @@ async fn relay(link: Arc<Link>, claim: Claim, mut source: Subscription, sender: 
         if signal == Signal::Granted {
             tokio::spawn(count_lapse(Arc::clone(&link), *claim.owner_token()));
         }
-        if link.push().await {
+        if link.push(Keys::of(claim.key().as_str())).await {
             link.log(&describe(&claim), format_args!("gets the signal {signal:?}"));
             sender.send(signal);
         }

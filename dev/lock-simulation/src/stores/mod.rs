@@ -2,6 +2,7 @@
 
 mod memory;
 mod register;
+mod tap;
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -78,7 +79,11 @@ impl Node {
 }
 
 /// Creates a process's provider.
-pub(crate) fn provider(process: &Process) -> Arc<dyn LockProvider> {
+pub(crate) fn provider(process: &Process) -> impl LockProvider {
+    tap::Tap::new(process, backend(process))
+}
+
+fn backend(process: &Process) -> Arc<dyn LockProvider> {
     let (setup, faults) = (&process.world.scenario.setup, &process.world.scenario.faults);
     let info = || {
         let resends = faults.iter().any(|fault| fault.kind == FaultKind::Duplicate);

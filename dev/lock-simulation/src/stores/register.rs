@@ -14,6 +14,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::{Quiet, at_once};
+use crate::keys::Keys;
 use crate::network::Link;
 use crate::scenario::RegisterSetup;
 use crate::world::{START, date};
@@ -104,6 +105,17 @@ impl fmt::Debug for Swapped {
     }
 }
 
+/// Applies a process's write, and records it if it loses a race.
+fn write(link: &Link, name: &str, expected: Option<u64>, record: &[u8], version: u64) -> Swapped {
+    let swapped = link.node().register().write(name, expected, record, version);
+    if swapped.0.is_none() {
+        let world = link.world();
+        world.count("write conflict");
+        world.history().conflicts.push((link.process.id, Keys::of(name), world.now()));
+    }
+    swapped
+}
+
 #[derive(Debug)]
 pub(super) struct Remote {
     link: Arc<Link>,
@@ -130,13 +142,8 @@ impl Register for Remote {
     async fn swap(&self, name: &str, expected: Option<&u64>, new: Write<'_>) -> Result<bool> {
         let (owned, expected) = (name.to_owned(), expected.copied());
         let (record, version) = (new.record.to_vec(), new.nonce);
-        let apply =
-            move |link: &Link| link.node().register().write(&owned, expected, &record, version);
-        let is_written = self.link.call(|| format!("write {name}"), apply).await?.0.is_some();
-        if !is_written {
-            self.link.world().count("write conflict");
-        }
-        Ok(is_written)
+        let apply = move |link: &Link| write(link, &owned, expected, &record, version);
+        Ok(self.link.call(Keys::of(name), || format!("write {name}"), apply).await?.0.is_some())
     }
 
     /// Takes the two round trips of a transaction, but locks the record only for an instant.
@@ -144,7 +151,7 @@ impl Register for Remote {
         if !self.setup.exclusive {
             return self.update(name, change).await;
         }
-        self.link.call(|| format!("begin on {name}"), |_| Quiet(())).await?;
+        self.link.call(Keys::of(name), || format!("begin on {name}"), |_| Quiet(())).await?;
         let (owned, mut change) = (name.to_owned(), Some(change));
         let apply = move |link: &Link| {
             let server = link.node().register();
@@ -154,7 +161,7 @@ impl Register for Remote {
             }
             None
         };
-        self.link.call(|| format!("update {name}"), apply).await.map(|_| true)
+        self.link.call(Keys::of(name), || format!("update {name}"), apply).await.map(|_| true)
     }
 
     /// Stores with a watch stand for those that choose their own versions.
@@ -183,8 +190,11 @@ impl Batches<u64> for Remote {
             let records = owned.iter().map(|name| link.node().register().record(name));
             Quiet((records.collect::<Vec<_>>(), Instant::now()))
         };
-        let (records, read) =
-            self.link.call(|| format!("read {}", names.join(" ")), apply).await?.0;
+        let (records, read) = self
+            .link
+            .call(Keys::of_all(names), || format!("read {}", names.join(" ")), apply)
+            .await?
+            .0;
         let time = self.link.node().register().time(read, Instant::now());
         Ok(records.into_iter().map(|record| Found { record, time: time.clone() }).collect())
     }
@@ -193,13 +203,16 @@ impl Batches<u64> for Remote {
         self.link.world().count("batch of renewals");
         let names: Vec<_> = replacements.iter().map(|one| one.name.clone()).collect();
         let apply = move |link: &Link| {
-            let write = |Replacement { name, expected, new, .. }: &Replacement<u64>| {
+            let write_one = |Replacement { name, expected, new, .. }: &Replacement<u64>| {
                 let Write { record, nonce, .. } = new.as_write();
-                link.node().register().write(name, Some(*expected), record, nonce)
+                write(link, name, Some(*expected), record, nonce)
             };
-            replacements.iter().map(write).collect::<Vec<_>>()
+            replacements.iter().map(write_one).collect::<Vec<_>>()
         };
-        let written = self.link.call(|| format!("write {}", names.join(" ")), apply).await?;
+        let written = self
+            .link
+            .call(Keys::of_all(&names), || format!("write {}", names.join(" ")), apply)
+            .await?;
         Ok(written.iter().all(|one| one.0.is_some()))
     }
 
@@ -223,13 +236,16 @@ impl Coalesce<u64> for Remote {
     async fn create_all(&self, records: Vec<(String, NewRecord)>) -> Result<bool> {
         let names: Vec<_> = records.iter().map(|(name, _)| name.clone()).collect();
         let apply = move |link: &Link| {
-            let write = |(name, new): &(String, NewRecord)| {
+            let write_one = |(name, new): &(String, NewRecord)| {
                 let Write { record, nonce, .. } = new.as_write();
-                link.node().register().write(name, None, record, nonce)
+                write(link, name, None, record, nonce)
             };
-            records.iter().map(write).collect::<Vec<_>>()
+            records.iter().map(write_one).collect::<Vec<_>>()
         };
-        let written = self.link.call(|| format!("create {}", names.join(" ")), apply).await?;
+        let written = self
+            .link
+            .call(Keys::of_all(&names), || format!("create {}", names.join(" ")), apply)
+            .await?;
         Ok(written.iter().all(|one| one.0.is_some()))
     }
 }
@@ -237,7 +253,7 @@ impl Coalesce<u64> for Remote {
 #[async_trait]
 impl Watch<u64> for Remote {
     async fn watch(&self, name: &str, changes: &Changes<u64>) -> Result<()> {
-        self.link.call(|| format!("watch {name}"), |_| Quiet(())).await?;
+        self.link.call(Keys::of(name), || format!("watch {name}"), |_| Quiet(())).await?;
         let (server, generation) = (self.link.node().register(), self.link.generation());
         let mut sent = None;
         // A stream loses nothing in silence: it breaks.
@@ -245,7 +261,7 @@ impl Watch<u64> for Remote {
             let (changed, record) = (server.changed.notified(), server.record(name));
             let version = Some(record.as_ref().map(|(version, _)| *version));
             if std::mem::replace(&mut sent, version) != version {
-                if !self.link.push().await {
+                if !self.link.push(Keys::of(name)).await {
                     break;
                 }
                 changes.send(record);

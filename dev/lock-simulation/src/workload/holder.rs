@@ -1,14 +1,12 @@
-//! A holder that checks its lease as it works, and records what the client and the store say.
+//! A holder that records what the client and the store say about its lease as it works.
 
 use std::time::Duration;
 
 use lock_core::Lease;
-use lock_core::loss::Loss;
 
 use super::App;
-use crate::generate::TTLS;
-use crate::history::{Hold, Sample, Stored};
-use crate::scenario::{Millis, Mode, ms};
+use crate::history::{Hold, Sample, Stored, Terms};
+use crate::scenario::{Attention, Millis, Mode, Renewals, ms};
 use crate::stores::stored;
 use crate::world::World;
 
@@ -16,11 +14,20 @@ use crate::world::World;
 pub(super) struct Holder {
     app: App,
     lease: Lease,
-    index: usize,
+    attention: Attention,
+    pub(super) index: usize,
+}
+
+impl Terms {
+    /// Returns the terms for the work of the call with this index.
+    pub(super) fn of_work(call: usize, attention: Attention) -> Self {
+        let renewals = Some(Renewals::Default);
+        Self { attention, renewals, supervisor: Some(call), ..Self::default() }
+    }
 }
 
 impl Holder {
-    pub(super) fn new(app: &App, lease: &Lease, mode: Mode, is_renewed: bool) -> Self {
+    pub(super) fn new(app: &App, lease: &Lease, mode: Mode, terms: Terms) -> Self {
         let (world, token) = (app.world(), lease.fencing_token().unwrap());
         let (key, owner) = (lease.key().to_string(), lease.owner());
         app.log(format_args!("holds {key} as {:.6} with token {token}", owner.to_string()));
@@ -32,31 +39,40 @@ impl Holder {
             owner,
             token,
             seat: lease.seat(),
-            renewed_for: is_renewed.then(|| lease.ttl()),
+            ttls: vec![lease.ttl()],
+            terms,
             received: world.now(),
             ended: world.now(),
             samples: Vec::new(),
             loss: None,
-            was_refused: false,
         };
         world.history().holds.push(hold);
         let index = world.history().holds.len() - 1;
-        tokio::spawn(watch(app.clone(), lease.clone(), index));
-        let holder = Self { app: app.clone(), lease: lease.clone(), index };
+        if terms.attention != Attention::Blind {
+            tokio::spawn(watch(app.clone(), lease.clone(), index));
+        }
+        let holder =
+            Self { app: app.clone(), lease: lease.clone(), attention: terms.attention, index };
         holder.sample();
         holder
     }
 
-    /// Compares the client's promise with the store.
+    /// Compares the client's promise with the store. This changes nothing in the client.
     pub(super) fn sample(&self) {
-        let Some(until) = self.lease.held_until() else { return };
-        let (world, trusted_until) = (self.app.world(), self.app.process.true_time(until));
+        let world = self.app.world();
+        let Some(until) = self.lease.held_until() else {
+            if self.attention == Attention::Blind && !self.app.process.is_dead() {
+                world.history().holds[self.index].loss.get_or_insert((world.now(), None));
+            }
+            return;
+        };
+        let trusted_until = self.app.process.true_time(until);
         let Some(stored) = stored_for(world, &self.lease) else { return };
         let sample = Sample { at: world.now(), trusted_until, stored };
         world.history().holds[self.index].samples.push(sample);
     }
 
-    /// Works for a time, and returns whether the lease lasted.
+    /// Works for a time, and returns `false` if it stopped because the lock was lost.
     pub(super) async fn work(&self, time: Millis) -> bool {
         let (process, world) = (&self.app.process, self.app.world());
         let end = world.now() + ms(time);
@@ -64,7 +80,7 @@ impl Holder {
             let step = (self.lease.ttl() / 7).max(Duration::from_millis(1));
             tokio::select! {
                 biased;
-                _ = self.lease.lost() => return false,
+                _ = self.lease.lost(), if self.attention == Attention::Stops => return false,
                 () = process.sleep_true(end.min(world.now() + step)) => self.sample(),
             }
             if world.now() >= end {
@@ -88,12 +104,7 @@ async fn watch(app: App, lease: Lease, index: usize) {
     let Some(loss) = lease.lost().await.filter(|_| !app.process.is_dead()) else { return };
     let text = loss.cause().map_or(loss.to_string(), |cause| format!("{loss}: {cause}"));
     app.log(format_args!("loses {}: {text}", lease.key()));
-    let (now, hold) = (app.world().now(), &mut app.world().history().holds[index]);
-    // A shorter TTL may have ended the lease since the last sample.
-    let is_valid = hold.samples.last().is_some_and(|last| {
-        now < last.trusted_until && (hold.renewed_for.is_some() || now < last.at + ms(TTLS[0]))
-    });
-    (hold.loss, hold.was_refused) = (Some((now, text)), is_valid && matches!(loss, Loss::NotYours));
+    app.world().history().holds[index].loss = Some((app.world().now(), Some(loss)));
 }
 
 /// Looks up a lease on every node. Returns `None` if a node has more holders than it lists.

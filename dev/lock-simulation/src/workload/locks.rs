@@ -1,28 +1,25 @@
-//! Applications that use locks, lock sets and fenced values.
+//! Applications that use guards and fenced values, and operators who revoke grants.
 
+use std::num::NonZeroU32;
 use std::time::Duration;
 
-use futures_util::future::join_all;
-use lock_core::{Acquire, Fairness, Lease, LockGuard, Result};
-use lock_recipes::LockSet;
+use lock_core::{Acquire, Backoff, Fairness, Lease, LockGuard, Result};
 
 use super::App;
 use super::holder::{Holder, stored_for};
-use crate::history::{CallKind, Count, Revocation};
-use crate::scenario::{Ending, Extra, LockUse, Millis, Mode, Order, Wait, ms};
-
-pub(crate) fn key_name(key: u32) -> String {
-    format!("k{key}")
-}
+use crate::history::{CallKind, Count, Inspection, Revocation, Terms};
+use crate::keys::key_name;
+use crate::scenario::{Ending, Extra, LockUse, Mode, Order, Renewals, Retry, Wait, ms};
 
 impl App {
     pub(super) async fn use_lock(&self, usage: LockUse) {
         let keys = || vec![key_name(usage.key)];
         for _ in 0..usage.times {
-            let may_leave = usage.extra == Extra::DetachAndResume;
+            let may_leave = matches!(usage.extra, Extra::DetachAndResume | Extra::ResumeWith(_))
+                || usage.ending == Ending::Forget;
             let kind = if may_leave { CallKind::UseAndLeave } else { CallKind::Use };
             let _use = self.begin(kind, keys());
-            let kind = CallKind::Acquire { wait: usage.wait, ttl: ms(usage.ttl) };
+            let kind = CallKind::Acquire(usage);
             let Some(guard) = self.call(kind, keys(), self.options(usage).acquire()).await else {
                 self.sleep(1).await;
                 continue;
@@ -35,6 +32,7 @@ impl App {
             };
             match usage.ending {
                 Ending::Drop => drop(guard),
+                Ending::Forget => guard.forget(),
                 Ending::Release => drop(release(guard).await),
                 Ending::CancelRelease(at) => drop(self.cancelled(Some(at), release(guard)).await),
             }
@@ -58,23 +56,53 @@ impl App {
             Order::Race => lock.fairness(Fairness::Race),
             Order::Fifo => lock.fairness(Fairness::Fifo),
         };
+        let lock = match usage.retry {
+            Retry::Default => lock,
+            Retry::Fixed(delay) => lock.retry(Backoff::fixed(ms(delay))),
+            Retry::Few(retries) => lock.retry(Backoff::fixed(ms(50)).max_retries(retries)),
+        };
+        let lock = match usage.renewals {
+            Renewals::Default => lock,
+            Renewals::Every(percent) => lock.renew_every(ms(usage.ttl) * percent.into() / 100),
+            Renewals::Timeout(limit) => lock.renewal_timeout(ms(limit)),
+            Renewals::MaxFailures(max) => lock.max_renewal_failures(NonZeroU32::new(max).unwrap()),
+        };
+        let lock = usage.max_hold.map(ms).into_iter().fold(lock, Acquire::max_hold);
         if usage.renews { lock.auto_renew() } else { lock }.ttl(ms(usage.ttl))
     }
 
     /// Does the work, and returns the guard unless it was detached and could not be resumed.
     async fn hold(&self, mut guard: LockGuard, usage: LockUse) -> Option<LockGuard> {
-        let is_renewed = usage.renews && !matches!(usage.extra, Extra::RenewTo(_));
-        let mut holder = Holder::new(self, &guard, usage.mode, is_renewed);
-        let has_lasted = holder.work(usage.work / 2).await;
+        let terms = Terms {
+            attention: usage.attention,
+            renewals: usage.renews.then_some(usage.renewals),
+            max_hold: usage.max_hold.map(ms),
+            ..Terms::default()
+        };
+        let mut holder = Holder::new(self, &guard, usage.mode, terms);
+        let has_lasted = tokio::select! {
+            biased;
+            has_lasted = holder.work(usage.work / 2) => has_lasted,
+            Some(_) = guard.at_risk(), if usage.is_nervous => true,
+        };
         match usage.extra {
             // A write under a lease that was lost is what fencing is for.
             Extra::Count => drop(self.count(&guard).await),
-            Extra::RenewTo(ttl) if has_lasted => drop(guard.renew_to(ms(ttl)).await),
-            Extra::DetachAndResume if has_lasted => {
+            Extra::RenewTo(ttl) if has_lasted => {
+                self.log(format_args!("renews {} to {ttl} ms", guard.key()));
+                self.world().history().holds[holder.index].ttls.push(ms(ttl));
+                let _ = guard.renew_to(ms(ttl)).await;
+            }
+            Extra::DetachAndResume | Extra::ResumeWith(_) if has_lasted => {
                 drop(holder);
-                let owner = guard.detach().await;
-                guard = self.options(usage).owner_token(owner).resume().await.ok()?;
-                holder = Holder::new(self, &guard, usage.mode, is_renewed);
+                let kind = CallKind::Detach(guard.owner());
+                let detach = async { Ok(guard.detach().await) };
+                let owner = self.call(kind, vec![key_name(usage.key)], detach).await?;
+                self.sleep(1).await;
+                let ttl = if let Extra::ResumeWith(ttl) = usage.extra { ttl } else { usage.ttl };
+                let resume = self.options(LockUse { ttl, ..usage }).owner_token(owner).resume();
+                guard = resume.await.ok()?;
+                holder = Holder::new(self, &guard, usage.mode, terms);
             }
             _ => {}
         }
@@ -84,6 +112,7 @@ impl App {
     }
 
     async fn count(&self, lease: &Lease) -> Result<()> {
+        let began = self.world().now();
         let seen = lease.value().await?;
         let number = seen.bytes().map_or(0, |bytes| u64::from_be_bytes(bytes.try_into().unwrap()));
         let number = number + 1;
@@ -91,30 +120,26 @@ impl App {
         let (key, token) = (lease.key().to_string(), lease.fencing_token().unwrap());
         self.log(format_args!("has set {key} to {number}"));
         let (process, at) = (self.process.id, self.world().now());
-        self.world().history().counts.push(Count { process, at, key, number, token });
+        self.world().history().counts.push(Count { process, began, at, key, number, token });
         Ok(())
-    }
-
-    pub(super) async fn use_set(&self, keys: &[u32], work: Millis) {
-        let keys: Vec<_> = keys.iter().copied().map(key_name).collect();
-        let _use = self.begin(CallKind::Use, keys.clone());
-        let run = LockSet::new(&self.locks, &keys).wait_forever().run(async |set| {
-            let hold = |lease| Holder::new(self, lease, Mode::Exclusive, true);
-            let holders: Vec<_> = set.leases().iter().map(hold).collect();
-            join_all(holders.iter().map(|holder| holder.work(work))).await;
-        });
-        self.call(CallKind::Recipe, keys, run).await;
     }
 
     /// Revokes a grant, as an operator would.
     pub(super) async fn revoke(&self, key: u32) {
         let key = key_name(key);
+        let began = self.world().now();
         let Ok(occupancy) = self.locks.inspect(&*key).await else { return };
+        self.world().history().inspections.push(Inspection {
+            process: self.process.id,
+            key: key.clone(),
+            period: began..=self.world().now(),
+            holders: occupancy.holders().iter().map(lock_core::Holder::owner).collect(),
+        });
         let Some(holder) = occupancy.holder() else { return };
         let Some(token) = holder.fencing() else { return };
         self.world().count("revocation");
         let (at, owner) = (self.world().now(), holder.owner());
         self.world().history().revocations.push(Revocation { at, key: key.clone(), owner, token });
-        self.call(CallKind::Recipe, vec![key.clone()], self.locks.revoke(&*key, token)).await;
+        self.call(CallKind::Operate, vec![key.clone()], self.locks.revoke(&*key, token)).await;
     }
 }

@@ -1,8 +1,9 @@
-//! The applications: they use the client as the manual describes, and record what they see.
+//! The applications: they use the client in every way that the manual allows, and record what they see.
 
 mod holder;
 mod locks;
 mod recipes;
+mod runs;
 mod served;
 
 use std::fmt;
@@ -12,14 +13,12 @@ use std::task::Poll;
 
 use futures_util::future::join_all;
 use lock_core::clock::Clock as _;
-use lock_core::{Error, LockClient};
+use lock_core::{CancellationToken, Error, LockClient};
 
-use crate::history::{Call, CallKind};
+use crate::history::{Call, CallKind, Returned};
 use crate::process::Process;
-use crate::scenario::{Action, LockUse, Millis, Step, ms};
+use crate::scenario::{Action, LockUse, Millis, Shutdown, Step, ms};
 use crate::world::World;
-
-pub(crate) use self::locks::key_name;
 
 /// One life of a process, with its client.
 #[derive(Clone)]
@@ -46,9 +45,10 @@ impl App {
                 let keys = each.key..each.key + keys;
                 join_all(keys.map(|key| self.use_lock(LockUse { key, ..each }))).await;
             }
-            Action::Set { keys, work } => self.use_set(&keys, work).await,
+            Action::Set { keys, work, wait } => self.use_set(&keys, work, wait).await,
+            Action::Run(usage) => self.run(usage).await,
             Action::Revoke { key } => self.revoke(key).await,
-            Action::Elect { lasts } => self.elect(lasts).await,
+            Action::Elect { lasts, lingers } => self.elect(lasts, lingers).await,
             Action::Serve { lasts, work, times, listens } => {
                 let job = self.served_job();
                 self.serve(if listens { job.accept_requests() } else { job }, lasts, work, times)
@@ -56,7 +56,9 @@ impl App {
             }
             Action::PauseJob { lasts } => self.pause_job(lasts).await,
             Action::AskJob { retry } => self.ask_job(retry).await,
-            Action::RunJob { occurrence, work } => self.run_job(occurrence, work).await,
+            Action::RunJob { occurrence, work, shutdown } => {
+                self.run_job(occurrence, work, shutdown).await;
+            }
             Action::Once { key, work } => self.once(key, work).await,
             Action::Request { key, payload, work } => self.request(key, payload, work).await,
         }
@@ -101,16 +103,17 @@ impl App {
     /// Records the start of a call. Dropping the result records its end.
     fn begin(&self, kind: CallKind, keys: Vec<String>) -> Calling<'_> {
         match kind {
-            CallKind::Acquire { wait, ttl } => {
-                self.log(format_args!("acquires {} for {ttl:?}, waiting: {wait:?}", keys[0]));
+            CallKind::Acquire(LockUse { wait, ttl, .. }) => {
+                self.log(format_args!("acquires {} for {ttl} ms, waiting: {wait:?}", keys[0]));
             }
             CallKind::Release { .. } => self.log(format_args!("releases {}", keys[0])),
-            CallKind::Recipe => self.log(format_args!("starts to use {}", keys.join(" "))),
+            CallKind::Detach(_) => self.log(format_args!("detaches {}", keys[0])),
             CallKind::Use | CallKind::UseAndLeave => {}
+            _ => self.log(format_args!("calls {kind:?} on {}", keys.join(" "))),
         }
         let (process, began) = (self.process.id, self.world().now());
         let calls = &mut self.world().history().calls;
-        calls.push(Call { process, kind, keys, began, ended: None, result: None });
+        calls.push(Call { process, kind, keys, began, ended: None, result: None, shutdown: None });
         Calling { app: self, index: calls.len() - 1 }
     }
 
@@ -122,19 +125,51 @@ impl App {
         call: impl Future<Output = Result<T, Error>>,
     ) -> Option<T> {
         let calling = self.begin(kind, keys);
-        let result = call.await;
-        if let Err(error) = &result {
-            self.log(format_args!("gets an error: {error}"));
-        }
-        let recorded = result.as_ref().map(drop).map_err(Error::clone);
-        self.world().history().calls[calling.index].result = Some(recorded);
-        result.ok()
+        calling.finish(call.await, |_| Returned::Ok)
     }
 }
 
 struct Calling<'a> {
     app: &'a App,
     index: usize,
+}
+
+impl Calling<'_> {
+    /// Records the call's result.
+    fn finish<T>(self, result: Result<T, Error>, describe: impl Fn(&T) -> Returned) -> Option<T> {
+        let recorded = result.as_ref().map(describe).map_err(Error::clone);
+        match &recorded {
+            Ok(Returned::Ok) => {}
+            Ok(returned) => self.app.log(format_args!("gets {returned:?}")),
+            Err(error) => self.app.log(format_args!("gets an error: {error}")),
+        }
+        self.app.world().history().calls[self.index].result = Some(recorded);
+        result.ok()
+    }
+
+    /// Awaits the call, and meanwhile cancels its token when the time has come.
+    async fn with_shutdown<T>(
+        &self,
+        shutdown: Option<Shutdown>,
+        token: &CancellationToken,
+        call: impl Future<Output = T>,
+    ) -> T {
+        let cancel = async {
+            if let Some(Shutdown { after, grace }) = shutdown {
+                self.app.sleep(after).await;
+                self.app.log(format_args!("shuts a call down"));
+                let world = self.app.world();
+                world.history().calls[self.index].shutdown = Some((world.now(), ms(grace)));
+                token.cancel();
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            biased;
+            never = cancel => never,
+            output = call => output,
+        }
+    }
 }
 
 impl Drop for Calling<'_> {

@@ -3,17 +3,18 @@
 use std::time::Duration;
 
 use lock_core::CancellationToken;
-use lock_recipes::{CatchUp, Job, JobBuilder, Schedule};
+use lock_recipes::{CatchUp, JobBuilder, Schedule};
 
 use super::App;
-use crate::history::{CallKind, Recipe, Replica};
-use crate::scenario::{JobSetup, Millis, Times, Work, ms};
+use super::recipes::Purpose;
+use crate::history::{CallKind, Recipe, Replica, Returned};
+use crate::scenario::{Attention, JobSetup, Millis, Shutdown, Times, Work, ms};
 use crate::world::date;
 
 impl App {
     pub(super) fn served_job(&self) -> JobBuilder {
         let JobSetup { attempts, catches_up_all, .. } = self.world().scenario.setup.job;
-        let job = Job::builder(&self.locks, "served").note("replica").attempts(attempts);
+        let job = self.job("served").attempts(attempts);
         let job = job.catch_up(if catches_up_all { CatchUp::All } else { CatchUp::Latest });
         job.backoff(ms(500), ms(4_000)).starting_at(date(ms(1)))
     }
@@ -29,24 +30,30 @@ impl App {
         if times != Times::Usual {
             world.count("changed schedule");
         }
-        let (replica, serves) =
-            (world.history().replicas.len(), world.now()..=world.now() + ms(lasts));
-        world.history().replicas.push(Replica { process: self.process.id, serves, times });
-        let serve = async |shutdown: CancellationToken| {
-            let job = job.cancelled_by(shutdown.clone(), ms(1_000)).build()?;
-            let attempt = async |run: lock_recipes::JobRun| {
-                let item = millis(run.scheduled().duration_since(date(Duration::ZERO)).unwrap());
-                let is_scheduled = !run.occurrence().to_string().starts_with("run-");
-                let is_requested = run.is_requested();
-                if is_requested {
-                    world.count("requested attempt");
-                }
-                let recipe = Recipe::Serve { replica, is_scheduled, is_requested };
-                self.work(recipe, item, run.lease(), work, &shutdown).await
-            };
-            Box::pin(job.serve(schedule, attempt)).await
+        let calling = self.begin(CallKind::Serve, vec!["served".into()]);
+        let call = calling.index;
+        let replica = world.history().replicas.len();
+        let serves = world.now()..=world.now() + ms(lasts);
+        world.history().replicas.push(Replica { process: self.process.id, serves, times, call });
+        let token = CancellationToken::new();
+        let crash = token.clone().drop_guard(); // ends the background tasks of a dead process
+        let shutdown = Shutdown { after: lasts, grace: 1_000 };
+        let job = job.cancelled_by(token.clone(), ms(shutdown.grace)).build().unwrap();
+        let attempt = async |run: lock_recipes::JobRun| {
+            let item = millis(run.scheduled().duration_since(date(Duration::ZERO)).unwrap());
+            let is_scheduled = !run.occurrence().to_string().starts_with("run-");
+            let is_requested = run.is_requested();
+            if is_requested {
+                world.count("requested attempt");
+            }
+            let recipe = Recipe::Serve { replica, is_scheduled, is_requested };
+            let marker = format!("served/done/{}", run.occurrence());
+            self.work(Purpose { recipe, item, marker, call }, run.lease(), work).await
         };
-        self.until_shutdown("served", lasts, serve).await;
+        let serve = Box::pin(job.serve(schedule, attempt));
+        let result = calling.with_shutdown(Some(shutdown), &token, serve).await;
+        calling.finish(result, |()| Returned::Ok);
+        drop(crash);
     }
 
     /// Serves the job until it is up to date, and records how many occurrences it accounts for.
@@ -63,6 +70,7 @@ impl App {
                 let due = millis(world.now()) / period;
                 let counted = status.succeeded + status.failed + status.missed + status.paused;
                 world.history().occurrences = Some((due, counted));
+                world.history().successes = status.succeeded;
                 let is_up_to_date = was_due == due
                     && status.next > Some(status.now)
                     && status.running.is_none()
@@ -72,8 +80,8 @@ impl App {
                 }
             }
         };
-        let (replica, work) =
-            (self.served_job().catch_up(CatchUp::Latest), Work { takes: 0, fails: 0 });
+        let replica = self.served_job().catch_up(CatchUp::Latest).at_least(Duration::ZERO);
+        let work = Work { takes: 0, fails: 0, attention: Attention::Stops };
         tokio::select! {
             biased;
             () = observe => {}
@@ -85,8 +93,10 @@ impl App {
         let (world, job) = (self.world(), self.served_job().build().unwrap());
         // It ends by itself if the operator cannot resume it.
         let end = world.now() + 2 * ms(lasts);
+        world.history().widest_pause = Some(world.now()..=end);
         self.log(format_args!("pauses the job"));
-        if self.call(CallKind::Recipe, keys(), job.pause("test", Some(date(end)))).await.is_some() {
+        if self.call(CallKind::Operate, keys(), job.pause("test", Some(date(end)))).await.is_some()
+        {
             world.count("paused job");
             world.history().pause = Some(world.now()..=end);
             self.sleep(lasts).await;
@@ -94,12 +104,12 @@ impl App {
             history.pause = history.pause.take().map(|pause| *pause.start()..=world.now().min(end));
         }
         self.log(format_args!("resumes the job"));
-        self.call(CallKind::Recipe, keys(), job.resume()).await;
+        self.call(CallKind::Operate, keys(), job.resume()).await;
     }
 
     pub(super) async fn ask_job(&self, retry: bool) {
         let (world, job) = (self.world(), self.served_job().build().unwrap());
-        world.history().requests.push((world.now(), retry));
+        world.history().asked.push((world.now(), retry));
         self.log(format_args!("asks for a {}", if retry { "retry" } else { "run" }));
         let ask = async {
             let request = if retry { job.request_retry().await } else { job.request_run().await };
@@ -108,7 +118,7 @@ impl App {
         tokio::select! {
             biased;
             () = self.sleep(60_000) => {}
-            _ = self.call(CallKind::Recipe, keys(), ask) => {}
+            _ = self.call(CallKind::Operate, keys(), ask) => {}
         }
     }
 }

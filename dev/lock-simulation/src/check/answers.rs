@@ -1,0 +1,181 @@
+//! The rules that acquisitions and releases end in time, and with the right error.
+
+use std::time::Duration;
+
+use lock_core::Error;
+
+use super::facts::{SECOND, TICK, at_least, at_most};
+use super::{Excuse, Facts, Rule, Verdict};
+use crate::history::{Answer, Call, CallKind, Period, Request, Revocation, Time, meet};
+use crate::scenario::{FaultKind, LockUse, Retry, Store, Wait, ms};
+
+/// The shortest grace period for the final attempt of a wait.
+const MIN_GRACE: Duration = ms(100);
+
+pub(super) fn check(facts: &Facts<'_>, verdict: &mut Verdict) {
+    for call in &facts.history.calls {
+        let Some(ended) = call.ended else { continue };
+        let error = call.result.as_ref().and_then(|result| result.as_ref().err());
+        match (call.kind, error) {
+            (CallKind::Acquire(usage), Some(error)) if error.is_held_by_another() => {
+                refused(facts, verdict, call, usage, error);
+            }
+            (CallKind::Acquire(usage), Some(error)) => {
+                unanswered(facts, verdict, call, error, patience(facts, call, usage));
+            }
+            (CallKind::Release { .. }, Some(error)) if !error.is_lost() => {
+                unanswered(facts, verdict, call, error, facts.setup.timeout(call.process));
+            }
+            _ => {}
+        }
+        if let CallKind::Acquire(LockUse { wait: Wait::AtMost(wait), .. }) = call.kind {
+            deadline(facts, verdict, call, ms(wait), ended);
+        }
+    }
+}
+
+/// Returns how long an acquisition gives its first attempt at least.
+fn patience(facts: &Facts<'_>, call: &Call, usage: LockUse) -> Duration {
+    let limit = facts.setup.timeout(call.process).min(ms(usage.ttl).mul_f64(0.98));
+    if let Wait::AtMost(wait) = usage.wait { limit.min(ms(wait) + MIN_GRACE) } else { limit }
+}
+
+/// Returns a process's requests for a call's key that were in flight during a period.
+fn own_requests<'a>(
+    facts: &Facts<'a>,
+    call: &'a Call,
+    period: Period,
+) -> impl Iterator<Item = &'a Request> {
+    let all = facts.requests(&call.keys[0]).iter();
+    all.filter(move |one| one.process == call.process && meet(&one.period(), &period))
+}
+
+/// Checks an error that says that another owner holds the key.
+fn refused(facts: &Facts<'_>, verdict: &mut Verdict, call: &Call, usage: LockUse, error: &Error) {
+    let ended = *call.period().end();
+    let mut all = facts.requests(&call.keys[0]).iter().take_while(|one| one.began <= ended);
+    let first_owner = facts.requests(&call.keys[0]).first().and_then(|one| one.owner);
+    let has_rival = all.any(|one| one.owner != first_owner);
+    let may_give_up = usage.wait == Wait::No || matches!(usage.retry, Retry::Few(_));
+    let was_told = || own_requests(facts, call, call.period()).any(|one| one.answer == Answer::No);
+    // A wait also counts the races that it has lost, but a single attempt must have seen a holder.
+    let has_raced = usage.wait != Wait::No
+        && (facts.setup.nodes() > 1 && has_rival
+            || facts.conflicts(call.process, call.key_set(), &call.period()) > 0);
+    let has_rival = has_rival || has_raced;
+    if !has_rival || error.is_contended() && !(may_give_up && (has_raced || was_told())) {
+        verdict
+            .charge(Rule::Answered, ended, call.process, format!("fails without a reason: {error}"))
+            .unless(
+                Excuse::Fault,
+                has_rival && facts.is_disturbed(call.process, call.key_set(), &call.period()),
+            );
+    }
+    if !error.is_timed_out() {
+        return;
+    }
+    let deadline = if let Wait::AtMost(wait) = usage.wait {
+        call.began + at_least(ms(wait))
+    } else {
+        Time::MAX
+    };
+    if ended < deadline {
+        verdict.charge(Rule::Deadline, ended, call.process, format!("gives up too early: {error}"));
+    } else if own_requests(facts, call, deadline..=ended).next().is_none() {
+        // Requests keep their slots while they wait for a new password.
+        let is_rotating = facts.history.faults.iter().any(|fault| {
+            fault.kind == FaultKind::Rotation
+                && meet(&(fault.start()..=fault.end() + SECOND), &call.period())
+        });
+
+        verdict
+            .charge(Rule::Deadline, ended, call.process, format!("makes no final attempt: {error}"))
+            .unless(Excuse::Crowded, facts.is_crowded(call.process, &(deadline..=ended)))
+            .unless(Excuse::Paused, facts.was_paused(call.process, &(deadline..=ended)))
+            .unless(Excuse::Fault, is_rotating);
+    }
+}
+
+/// Checks any other error. Each request had at least the time `limit`.
+fn unanswered(
+    facts: &Facts<'_>,
+    verdict: &mut Verdict,
+    call: &Call,
+    error: &Error,
+    limit: Duration,
+) {
+    let (process, period) = (call.process, call.period());
+    let mut charge =
+        verdict.charge(Rule::Answered, *period.end(), process, format!("fails: {error}"));
+    let has_rotated = facts.history.faults.iter().any(|one| one.kind == FaultKind::Rotation);
+    if !(error.is_unavailable() || error.is_denied() && has_rotated) {
+        return;
+    }
+    let is_release = matches!(call.kind, CallKind::Release { .. });
+    // A call shares its time with the client's earlier requests for the key.
+    let is_earlier = |one: &&Request| one.began <= call.began && one.ended > call.began;
+    let earlier = own_requests(facts, call, period.clone()).filter(is_earlier).count();
+    let others = own_requests(facts, call, period.clone()).filter(|one| !one.is_attempt()).count();
+    let turns = u32::try_from(earlier + if is_release { 1 } else { others }).unwrap().max(1);
+    let steps = match facts.setup.store {
+        // A batch may skip the operation, and a quorum may have to raise its token.
+        Store::Memory(features) => 1 + u32::from(features.batch),
+        Store::Register(setup) => 1 + u32::from(setup.batches),
+        Store::Quorum { batches, .. } => 2 + u32::from(batches),
+    };
+    let alone = facts.setup.operation(process) * (turns + steps - 1);
+    let conflicts = facts.conflicts(process, call.key_set(), &period);
+    let is_bounded = matches!(call.kind, CallKind::Acquire(LockUse { wait: Wait::AtMost(_), .. }))
+        && limit < facts.setup.timeout(process).min(ms(580));
+    // A quorum repeats a split vote for most of a second, and a register backs off after each race.
+    let with_races = if facts.setup.nodes() > 1 { alone * 4 } else { alone * (1 + 3 * conflicts) };
+    let is_revoked = |one: &Revocation| {
+        call.keys.contains(&one.key)
+            && one.at <= *period.end()
+            && one.at + SECOND + 4 * facts.slowest() >= call.began
+    };
+    // One key gets only a fifth of the slots.
+    let in_flight = own_requests(facts, call, *period.end()..=*period.end());
+    let in_flight = in_flight.filter(|one| one.ended > *period.end()).count();
+    let is_key_full = facts.setup.max_requests.is_some_and(|slots| in_flight >= (slots / 5).max(1));
+    charge
+        .unless(Excuse::Fault, facts.is_disturbed(process, call.key_set(), &period))
+        .unless(Excuse::Crowded, is_key_full || facts.is_crowded(process, &period))
+        .unless(Excuse::SlowLink, alone >= at_least(limit))
+        .unless(
+            Excuse::Races,
+            !is_bounded && alone < at_least(limit) && with_races >= at_least(limit),
+        )
+        // An operator can revoke a grant before its owner has it.
+        .unless(Excuse::Revoked, !is_release && facts.history.revocations.iter().any(is_revoked));
+}
+
+fn deadline(facts: &Facts<'_>, verdict: &mut Verdict, call: &Call, wait: Duration, ended: Time) {
+    let (process, took) = (call.process, ended - call.began);
+    if took <= at_most(wait + MIN_GRACE) {
+        return;
+    }
+    // The grace period follows from the latest latency, which is not the slowest.
+    let attempts = facts
+        .history
+        .requests
+        .values()
+        .flatten()
+        .filter(|one| one.process == process && one.is_attempt() && one.ended <= ended);
+    let slowest = attempts.clone().map(|one| one.ended - one.began).max().unwrap_or_default();
+    let is_measured = attempts
+        .clone()
+        .any(|one| one.ended < call.began && matches!(one.answer, Answer::Yes | Answer::No));
+    let mut hits = facts.history.hits.iter();
+    let grace = match hits.any(|hit| hit.process == process && *hit.period.start() <= ended) {
+        true => SECOND,
+        false => at_most(2 * slowest).clamp(if is_measured { MIN_GRACE } else { ms(500) }, SECOND),
+    };
+    let limit = at_most(wait + grace) + TICK;
+    if took > limit {
+        let text = format!("waits {took:.3?} for {}, with a limit of {wait:?}", call.keys[0]);
+        verdict
+            .charge(Rule::Deadline, call.began + limit, process, text)
+            .unless(Excuse::Paused, facts.was_paused(process, &call.period()));
+    }
+}

@@ -1,0 +1,210 @@
+//! The rules for work that a call supervises: when it is dropped, and what its call returns.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use lock_core::loss::Loss;
+
+use super::facts::{SECOND, TICK, at_least, at_most};
+use super::{Excuse, Facts, Rule, Verdict};
+use crate::history::{Call, CallKind, Hold, Time, Verb, meet};
+use crate::scenario::{Attention, ms};
+
+pub(super) fn check(facts: &Facts<'_>, verdict: &mut Verdict) {
+    let mut work = vec![Vec::new(); facts.history.calls.len()];
+    for hold in &facts.history.holds {
+        outlived(facts, verdict, hold);
+        if let Some(index) = hold.terms.supervisor {
+            work[index].push(hold);
+            stopped(facts, verdict, hold, &facts.history.calls[index]);
+        }
+    }
+    for (call, work) in facts.history.calls.iter().zip(work) {
+        returned(facts, verdict, call, &work);
+        match call.kind {
+            CallKind::Run(takes) | CallKind::Set(takes, _) => {
+                reported(facts, verdict, call, &work, takes);
+            }
+            CallKind::Drain(run) => drained(facts, verdict, call, run),
+            _ => {}
+        }
+    }
+}
+
+fn outlived(facts: &Facts<'_>, verdict: &mut Verdict, hold: &Hold) {
+    let mut releases = facts.requests_of(hold.owner).filter(|one| one.verb == Verb::Release);
+    if let Some(release) = releases.next().filter(|release| release.began < hold.ended) {
+        verdict.charge(
+            Rule::Outlived,
+            release.began,
+            hold.process,
+            format!("releases {} while it is in use", hold.key),
+        );
+    }
+}
+
+/// Checks that work was dropped when its lock was lost, or its grace period had ended.
+fn stopped(facts: &Facts<'_>, verdict: &mut Verdict, hold: &Hold, call: &Call) {
+    let after_loss = hold.loss.as_ref().map(|(at, loss)| match loss {
+        None | Some(Loss::Expired { .. } | Loss::GaveUp { .. }) => *at + at_most(hold.ttls[0] / 10),
+        _ => *at + TICK,
+    });
+    let after_shutdown = call.shutdown.map(|(at, grace)| at.max(hold.received) + at_most(grace));
+    if let Some(limit) =
+        after_loss.into_iter().chain(after_shutdown).min().filter(|limit| hold.ended > *limit)
+    {
+        verdict
+            .charge(
+                Rule::Stopped,
+                limit,
+                hold.process,
+                format!("goes on with its work on {}", hold.key),
+            )
+            .unless(Excuse::Paused, facts.was_paused(hold.process, &(hold.received..=hold.ended)));
+    }
+}
+
+/// Checks that a call returns soon after its shutdown, and a replica or candidate no sooner.
+fn returned(facts: &Facts<'_>, verdict: &mut Verdict, call: &Call, work: &[&Hold]) {
+    let (process, ended) = (call.process, *call.period().end());
+    let Some((shutdown, grace)) = call.shutdown else {
+        if let (CallKind::Elect | CallKind::Serve, Some(result)) = (call.kind, &call.result) {
+            let is_denied = result.as_ref().is_err_and(lock_core::Error::is_denied);
+            verdict
+                .charge(
+                    Rule::Reported,
+                    ended,
+                    process,
+                    format!("leaves {} unasked: {result:?}", call.keys[0]),
+                )
+                .unless(
+                    Excuse::Fault,
+                    is_denied && facts.is_disturbed(process, call.key_set(), &call.period()),
+                );
+        }
+        return;
+    };
+    let mut requests = facts.requests(&call.keys[0]).iter();
+    let is_active = requests.any(|one| {
+        one.process == process
+            && one.verb == Verb::Release
+            && meet(&one.period(), &(shutdown..=ended))
+    }) || work.iter().any(|hold| hold.ended >= shutdown)
+        || call.kind == CallKind::Serve;
+    // A release may wait for a renewal and has to undo strays. A replica also records its attempt.
+    let writes = if call.kind == CallKind::Serve { 10 * SECOND } else { Duration::ZERO };
+    let limit = shutdown
+        + at_most(
+            grace
+                + if is_active {
+                    writes + 5 * facts.setup.timeout(process)
+                } else {
+                    Duration::ZERO
+                },
+        );
+    if ended > limit {
+        let period = shutdown..=ended;
+        // Work that has succeeded is recorded even if its lock was lost.
+        let is_recording = work.iter().any(|hold| hold.loss.is_some())
+            && facts.is_disturbed(process, call.key_set(), &period);
+        verdict
+            .charge(
+                Rule::Stopped,
+                limit,
+                process,
+                format!("has not returned from {:?} since {shutdown:.3?}", call.kind),
+            )
+            .unless(Excuse::Paused, facts.was_paused(process, &period))
+            .unless(Excuse::Unrecorded, is_recording)
+            .unless(Excuse::Crowded, facts.is_crowded(process, &period));
+    }
+}
+
+/// Checks the result of `run`, on one key or a set.
+fn reported(
+    facts: &Facts<'_>,
+    verdict: &mut Verdict,
+    call: &Call,
+    work: &[&Hold],
+    takes: Duration,
+) {
+    let (Some(result), Some(ended)) = (&call.result, call.ended) else { return };
+    let (process, period) = (call.process, call.period());
+    let keys: BTreeSet<_> = call.keys.iter().collect();
+    let has_all = work.iter().map(|hold| &hold.key).collect::<BTreeSet<_>>() == keys;
+    let is_whole = has_all && work.iter().all(|hold| hold.ended >= hold.received + takes);
+    let was_told = |hold: &&Hold| {
+        hold.terms.attention != Attention::Blind
+            && hold.loss.as_ref().is_some_and(|(at, _)| *at < hold.ended)
+    };
+    let is_possible = (has_all || work.is_empty())
+        && match result {
+            Ok(_) => is_whole && !work.iter().any(was_told),
+            Err(error) if error.is_cancelled() => call.shutdown.is_some_and(|(at, grace)| {
+                work.iter().all(|hold| hold.ended >= at + at_least(grace))
+            }),
+            Err(error) if error.is_timed_out() => {
+                let wait = if let CallKind::Set(_, wait) = call.kind {
+                    wait
+                } else {
+                    Some(Duration::ZERO)
+                };
+                work.is_empty() && wait.is_some_and(|wait| ended >= call.began + at_least(wait))
+            }
+            // `Kept` and `FalseLoss` judge a loss that the work was told of.
+            Err(error) => error.is_lost() && work.iter().any(|hold| hold.loss.is_some()),
+        };
+    if is_possible {
+        return;
+    }
+    let mut charge = verdict.charge(
+        Rule::Reported,
+        ended,
+        process,
+        format!("gets {result:?} from {:?}", call.kind),
+    );
+    if result
+        .as_ref()
+        .is_err_and(|error| error.is_lost() || work.is_empty() && !error.is_timed_out())
+    {
+        let mut revocations = facts.history.revocations.iter();
+        let is_hasty = matches!(call.kind, CallKind::Set(_, Some(_)))
+            && facts.setup.operation(process) * 3 > ms(100);
+        charge
+            .unless(Excuse::Fault, facts.is_disturbed(process, call.key_set(), &period))
+            .unless(Excuse::Crowded, facts.is_crowded(process, &period))
+            .unless(
+                Excuse::Revoked,
+                revocations.any(|one| call.keys.contains(&one.key) && one.at <= ended),
+            )
+            .unless(Excuse::DataLoss, facts.lost_data(&period))
+            .unless(Excuse::Races, facts.conflicts(process, call.key_set(), &period) > 0)
+            .unless(Excuse::SlowLink, is_hasty || facts.setup.operation(process) * 6 > ms(600));
+    }
+}
+
+/// Checks that `drain` has waited for the tasks and the release of a run.
+fn drained(facts: &Facts<'_>, verdict: &mut Verdict, call: &Call, run: usize) {
+    let returned: Time = *call.period().end();
+    let holds = facts.history.holds.iter().filter(|_| call.result.is_some());
+    for hold in holds.filter(|hold| [hold.terms.supervisor, hold.terms.parent].contains(&Some(run)))
+    {
+        let mut requests = facts.requests_of(hold.owner);
+        if hold.ended > returned
+            || !requests.any(|one| one.verb == Verb::Release && one.ended <= returned)
+        {
+            verdict
+                .charge(
+                    Rule::Freed,
+                    returned,
+                    call.process,
+                    format!("has drained while it holds {}", hold.key),
+                )
+                .unless(
+                    Excuse::Fault,
+                    hold.ended <= returned
+                        && facts.is_disturbed(call.process, call.key_set(), &call.period()),
+                );
+        }
+    }
+}
