@@ -37,7 +37,19 @@ pub(super) fn check(facts: &Facts<'_>, verdict: &mut Verdict) {
 /// Returns how long an acquisition gives its first attempt at least.
 fn patience(facts: &Facts<'_>, call: &Call, usage: LockUse) -> Duration {
     let limit = facts.setup.timeout(call.process).min(ms(usage.ttl).mul_f64(0.98));
-    if let Wait::AtMost(wait) = usage.wait { limit.min(ms(wait) + MIN_GRACE) } else { limit }
+    let Wait::AtMost(wait) = usage.wait else { return limit };
+    // Behind another waiter of its client, it has only the grace period of its final attempt.
+    let is_ahead = |other: &Call| {
+        matches!(
+            other.kind,
+            CallKind::Acquire(LockUse { wait: Wait::AtMost(_) | Wait::Forever, .. })
+        ) && other.process == call.process
+            && other.keys == call.keys
+            && other.began < call.began
+            && other.period().contains(call.period().end())
+    };
+    let wait = if facts.history.calls.iter().any(is_ahead) { 0 } else { wait };
+    limit.min(ms(wait) + MIN_GRACE)
 }
 
 /// Returns a process's requests for a call's key that were in flight during a period.
