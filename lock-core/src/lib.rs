@@ -2,6 +2,8 @@
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 #[doc(hidden)]
+pub mod __client;
+#[doc(hidden)]
 pub mod __private;
 mod acquiring;
 pub mod backend;

@@ -72,7 +72,7 @@ pub(crate) async fn beside(coordinator: &Arc<Coordinator>, ttl: Ttl) -> Option<R
     }
     kept_by(coordinator, &votes, shortest)?;
     members.strays.confirm(claim, ttl);
-    Some(Err(renewed_only_for(shortest)))
+    Some(Err(renewed_only_for(shortest.as_duration())))
 }
 
 /// Returns the claim's grant if a majority has renewed it, and vouches for this TTL.

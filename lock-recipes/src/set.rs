@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
-use lock_core::__private::release_after_tasks;
+use lock_core::__client::release_after_tasks;
 use lock_core::clock::{Clock, Moment};
 use lock_core::loss::Loss;
 use lock_core::{

@@ -17,6 +17,7 @@ const SEEDS: u64 = 3_000;
 /// Covers E1, F1, G1, G2, G3, G4, G5, G6, I1, J1, J2, J3, J4, J5, J6, J7.
 /// Covers L1, L2, L3, L4, M1, M3, P1, S1, S2, S3, S4, U1, V2, W1, W2, W3.
 #[test]
+#[ignore = "needs optimization; `cargo xtask test ci` runs it"]
 fn fixed_seeds_keep_the_guarantees() {
     let campaign = Campaign::run(0..SEEDS, 1);
     if let Some((seed, violation)) = campaign.failures.first_key_value() {

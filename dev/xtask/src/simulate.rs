@@ -4,6 +4,11 @@ use std::process::{Command, ExitCode};
 
 use crate::run::{Result, cargo};
 
+/// Prepares the test of the fixed seeds, which would take ten times as long without optimization.
+pub(crate) fn fixed_seeds() -> Command {
+    cargo("test --package lock-simulation --profile simulation --test simulation -- --ignored")
+}
+
 /// Prepares the simulation's command, which parses its own arguments.
 pub(crate) fn command(arguments: &[&str]) -> Command {
     let mut simulate = cargo("run --package lock-simulation --profile simulation --");

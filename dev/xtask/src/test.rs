@@ -21,6 +21,7 @@ use std::{
 };
 
 use crate::run::{Result, cargo};
+use crate::simulate;
 use background::Background;
 use binaries::{Binary, Build, build, select};
 use budget::Counts;
@@ -93,8 +94,9 @@ pub(crate) fn ci() -> Result<ExitCode> {
         let tests =
             select(&build.binaries, |binary, test| in_ci(test) && !tiers::is_quick(binary, test));
         let mut schedule = Schedule::new(&tests, Pace::CI).with_examples(&build.examples);
-        // These share the build directory, which Cargo locks, so one goes first and the other last.
         let queue = &mut schedule.background.jobs;
+        queue.insert(0, Job::new("simulation", simulate::fixed_seeds()).in_background());
+        // These share the build directory, which Cargo locks, so one goes first and the other last.
         queue.insert(0, Job::new("check", xtask("check")?).in_background());
         queue.push(Job::new("doctests", doctests("--workspace")).in_background());
         session.run_jobs(schedule)?;

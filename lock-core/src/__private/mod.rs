@@ -8,7 +8,6 @@ mod silence;
 #[cfg(feature = "__tls")]
 pub mod tls;
 
-pub use crate::client::{is_fully_renewed, release_after_tasks, spawn_before_drain};
 pub use crate::error::{incomplete_batch, is_partial, renewed_only_for};
 pub use crate::mutex::lock as locked;
 pub use lasting::{Work, lasting};
@@ -16,8 +15,3 @@ pub use link::{Link, Linked};
 pub use renewing::{as_renewal, renewing_since};
 pub use sessions::{Busy, Sessions};
 pub use silence::{Health, Probes, Silence, Waiting};
-
-/// Returns whether a grant is [marked as repeated](crate::backend::Grant::with_repeated).
-pub fn is_repeated(grant: crate::backend::Grant) -> bool {
-    grant.is_repeated
-}

@@ -3,8 +3,9 @@
 //! They are [`Unavailable`](ErrorKind::Unavailable) with an unknown effect, which is safe for any
 //! caller that does not recognize them.
 
+use std::time::Duration;
+
 use super::{Error, ErrorKind};
-use crate::value::Ttl;
 
 /// What a request has achieved, although it returned an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -12,7 +13,7 @@ pub(crate) enum Partial {
     /// The store responded, but the operations of the batch must be sent again individually.
     Batch,
     /// The lease was renewed, but an earlier renewal may yet reset it to this TTL.
-    Renewal(Ttl),
+    Renewal(Duration),
 }
 
 /// Builds the error for a batch whose operations the client should send again individually.
@@ -21,7 +22,7 @@ pub fn incomplete_batch(message: &'static str) -> Error {
 }
 
 /// Builds the error for a renewal that took effect, but guarantees only this shorter TTL.
-pub fn renewed_only_for(ttl: Ttl) -> Error {
+pub fn renewed_only_for(ttl: Duration) -> Error {
     let message = "an earlier renewal with a shorter TTL may still arrive, for up to a minute";
     let partial = Some(Partial::Renewal(ttl));
     Error::new(ErrorKind::Unavailable, message).edit(|inner| inner.partial = partial)

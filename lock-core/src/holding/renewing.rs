@@ -43,8 +43,8 @@ impl<'a> Renewing<'a> {
                 renewing.confirm(ttl);
             }
             Ok(Renewal::Renewed(_) | Renewal::Lost) => hold.end(HoldOutcome::Lost(Loss::NotYours)),
-            Err(error) => match error.partial() {
-                Some(Partial::Renewal(vouched)) if renewing.would_extend(vouched) => {
+            Err(error) => match vouched_despite(error) {
+                Some(vouched) if renewing.would_extend(vouched) => {
                     renewing.confirm(vouched);
                     return Ok(Renewal::Renewed(Grant::new(hold.fencing)));
                 }
@@ -96,6 +96,14 @@ impl<'a> Renewing<'a> {
         self.hold.stop_if_due();
         let state = self.hold.state();
         Some((self.sent.take_if(|_| state.over.is_none())?, state))
+    }
+}
+
+/// Returns the shorter TTL that a renewal guarantees, if its error reports a partial success.
+fn vouched_despite(error: &Error) -> Option<Ttl> {
+    match error.partial()? {
+        Partial::Renewal(ttl) => Ttl::new(ttl).ok(),
+        Partial::Batch => None,
     }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use lock_core::__private::{is_fully_renewed, spawn_before_drain};
+use lock_core::__client::{is_fully_renewed, spawn_before_drain};
 use lock_core::clock::{Clock, Moment};
 use lock_core::{LockGuard, Result};
 use tokio::task::JoinHandle;

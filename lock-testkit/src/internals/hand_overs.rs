@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use lock_core::__private::is_repeated;
+use lock_core::__client::is_repeated;
 use lock_core::LockProvider;
 use lock_core::backend::{Attempt, Claim, Limit, Mode, Transfer};
 

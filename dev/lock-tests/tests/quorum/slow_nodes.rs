@@ -128,7 +128,8 @@ async fn reader_is_rejected_while_writers_split_the_vote() {
 async fn contention_is_not_reported_as_an_outage() {
     let stores = [(); 3].map(|()| MemoryProvider::new());
     let holder = LockClient::new(Quorum::new(stores.clone()).unwrap());
-    let _held = holder.lock("k").acquire().await.unwrap();
+    let _held = holder.lock("k").ttl(600 * SECOND).acquire().await.unwrap();
+    sleep(SECOND).await; // the last node responds
     stores[2].expire_now("k");
     let nodes = stores.into_iter().zip([40, 40, 4]).map(|(store, millis)| {
         let faults = Faults::new();
@@ -138,8 +139,10 @@ async fn contention_is_not_reported_as_an_outage() {
         faults.around(store)
     });
     let locks = LockClient::new(Quorum::new(nodes).unwrap());
-    locks.lock("other").acquire().await.unwrap().release().await.unwrap();
-    let error =
-        locks.lock("k").wait_at_most(Duration::from_millis(50)).acquire().await.unwrap_err();
-    assert!(error.is_timed_out(), "{error:#}");
+    for wait in (1..50).map(Duration::from_millis) {
+        locks.lock("other").acquire().await.unwrap().release().await.unwrap();
+        let error = locks.lock("k").wait_at_most(wait).acquire().await.unwrap_err();
+        assert!(error.is_timed_out(), "{error:#}");
+        sleep(SECOND / 4).await;
+    }
 }

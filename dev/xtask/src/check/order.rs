@@ -28,6 +28,7 @@ const ORDERS: [(&str, &[&str]); 3] = [
             "holding",
             "acquiring",
             "client",
+            "__client",
             "registry",
             "recipes",
         ],

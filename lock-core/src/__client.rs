@@ -1,0 +1,11 @@
+//! What this workspace's crates need from the client's internals. It is not public API.
+//!
+//! This is separate from `__private`, on which the client itself depends.
+
+use crate::backend::Grant;
+pub use crate::client::{is_fully_renewed, release_after_tasks, spawn_before_drain};
+
+/// Returns whether a grant is [marked as repeated](Grant::with_repeated).
+pub fn is_repeated(grant: Grant) -> bool {
+    grant.is_repeated
+}
