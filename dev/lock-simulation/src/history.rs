@@ -298,7 +298,7 @@ pub(crate) struct Replay {
     pub(crate) process: usize,
     pub(crate) at: Time,
     pub(crate) key: u32,
-    /// Its own payload, and that of the request that produced the response.
+    /// The payloads of this request and of the request that produced the response.
     pub(crate) payloads: [u8; 2],
     /// The index of the run that produced it.
     pub(crate) run: usize,

@@ -18,7 +18,7 @@ pub(super) fn check(facts: &Facts<'_>, verdict: &mut Verdict) {
         let error = call.result.as_ref().and_then(|result| result.as_ref().err());
         match (call.kind, error) {
             (CallKind::Acquire(usage), Some(error)) if error.is_held_by_another() => {
-                refused(facts, verdict, call, usage, error);
+                rejected(facts, verdict, call, usage, error);
             }
             (CallKind::Acquire(usage), Some(error)) => {
                 unanswered(facts, verdict, call, error, patience(facts, call, usage));
@@ -63,7 +63,7 @@ fn own_requests<'a>(
 }
 
 /// Checks an error that says that another owner holds the key.
-fn refused(facts: &Facts<'_>, verdict: &mut Verdict, call: &Call, usage: LockUse, error: &Error) {
+fn rejected(facts: &Facts<'_>, verdict: &mut Verdict, call: &Call, usage: LockUse, error: &Error) {
     let ended = *call.period().end();
     let mut all = facts.requests(&call.keys[0]).iter().take_while(|one| one.began <= ended);
     let first_owner = facts.requests(&call.keys[0]).first().and_then(|one| one.owner);
@@ -116,7 +116,8 @@ fn unanswered(
     error: &Error,
     limit: Duration,
 ) {
-    let (process, period) = (call.process, call.period());
+    let process = call.process;
+    let period = call.period();
     let mut charge =
         verdict.charge(Rule::Answered, *period.end(), process, format!("fails: {error}"));
     let has_rotated = facts.history.faults.iter().any(|one| one.kind == FaultKind::Rotation);
@@ -163,7 +164,8 @@ fn unanswered(
 }
 
 fn deadline(facts: &Facts<'_>, verdict: &mut Verdict, call: &Call, wait: Duration, ended: Time) {
-    let (process, took) = (call.process, ended - call.began);
+    let process = call.process;
+    let took = ended - call.began;
     if took <= at_most(wait + MIN_GRACE) {
         return;
     }

@@ -116,7 +116,8 @@ fn warned(facts: &Facts<'_>, verdict: &mut Verdict, hold: &Hold) {
 
 fn kept(facts: &Facts<'_>, verdict: &mut Verdict, hold: &Hold) {
     let (Some(settings), Some((noticed, loss))) = (hold.terms.renewals, &hold.loss) else { return };
-    let (process, keys) = (hold.process, Keys::of(&hold.key));
+    let process = hold.process;
+    let keys = Keys::of(&hold.key);
     let has_ended = |limit| *noticed >= facts.asked(hold) + at_least(limit);
     // `FalseLoss` judges what the store says about a valid lease.
     if matches!(loss, Some(Loss::MaxHold))

@@ -35,8 +35,10 @@ fn repeat(facts: &Facts<'_>, verdict: &mut Verdict, run: &WorkRun, earlier: &[Wo
     let Some(success) = earlier.iter().rfind(|one| one.is_same_work(run) && one.succeeded) else {
         return;
     };
-    let (first, second) = (&facts.history.holds[success.hold], &facts.history.holds[run.hold]);
-    let (process, keys) = (success.process, Keys::of(&first.key));
+    let first = &facts.history.holds[success.hold];
+    let second = &facts.history.holds[run.hold];
+    let process = success.process;
+    let keys = Keys::of(&first.key);
     let granted = facts
         .requests_of(second.owner)
         .filter(|one| one.is_grant())
@@ -94,7 +96,8 @@ fn spacing(facts: &Facts<'_>, verdict: &mut Verdict, run: &WorkRun, earlier: &[W
     if run.began >= last.began + at_least(ms(facts.setup.job.at_least)) || is_settling {
         return;
     }
-    let (process, pause) = (last.process, format!("{}/pause", key(run)));
+    let process = last.process;
+    let pause = format!("{}/pause", key(run));
     let grants =
         facts.requests(&pause).iter().filter(|one| one.process == process && one.is_grant());
     let grant = grants.take_while(|one| one.ended <= last.began).last();
@@ -136,14 +139,16 @@ fn spacing(facts: &Facts<'_>, verdict: &mut Verdict, run: &WorkRun, earlier: &[W
 
 /// Checks that a run is stopped at `at_most`, and otherwise only for a reason.
 fn duration(facts: &Facts<'_>, verdict: &mut Verdict, run: &WorkRun) {
-    let (took, period) = (run.ended - run.began, run.began..=run.ended);
+    let took = run.ended - run.began;
+    let period = run.began..=run.ended;
     let limit = facts.setup.job.at_most.map(ms).filter(|_| is_job(run));
     if limit.is_some_and(|limit| took > at_most(limit)) {
         verdict
             .charge(Rule::Stopped, run.ended, run.process, format!("runs for {took:.3?}"))
             .unless(Excuse::Paused, facts.was_paused(run.process, &period));
     }
-    let (call, hold) = (&facts.history.calls[run.call], &facts.history.holds[run.hold]);
+    let call = &facts.history.calls[run.call];
+    let hold = &facts.history.holds[run.hold];
     let is_near_its_end = hold
         .samples
         .last()
@@ -174,7 +179,8 @@ fn reported(facts: &Facts<'_>, verdict: &mut Verdict, index: usize, call: &Call)
         return;
     };
     let history = facts.history;
-    let (process, period) = (call.process, call.period());
+    let process = call.process;
+    let period = call.period();
     let own: Vec<_> = history.runs.iter().filter(|run| run.call == index).collect();
     let same = || {
         history
@@ -183,7 +189,7 @@ fn reported(facts: &Facts<'_>, verdict: &mut Verdict, index: usize, call: &Call)
             .filter(|run| (run.recipe, run.item) == (recipe, item) && run.began <= ended)
     };
     let is_done = same().any(|run| run.succeeded && run.ended <= ended);
-    let was_refused = |key: &str| {
+    let was_rejected = |key: &str| {
         facts.requests(key).iter().any(|one| {
             one.process == process
                 && one.is_attempt()
@@ -192,13 +198,13 @@ fn reported(facts: &Facts<'_>, verdict: &mut Verdict, index: usize, call: &Call)
         })
     };
     let has_waited = |time| ended >= call.began + at_least(time);
-    let was_busy = was_refused(&call.keys[0]);
+    let was_busy = was_rejected(&call.keys[0]);
     let is_true = match (result, &own[..]) {
         (Ok(Returned::Done { is_recorded }), [run]) => {
             // Another run's marker counts too.
             let is_marked = same()
                 .any(|one| one.succeeded && recorded_at(facts, one).is_some_and(|at| at <= ended))
-                || was_refused(&run.marker) && same().filter(|one| one.succeeded).count() > 1;
+                || was_rejected(&run.marker) && same().filter(|one| one.succeeded).count() > 1;
             run.succeeded
                 && (recipe == Recipe::RunNow
                     || if *is_recorded { is_marked } else { call.shutdown.is_some() })
@@ -210,7 +216,7 @@ fn reported(facts: &Facts<'_>, verdict: &mut Verdict, index: usize, call: &Call)
             was_busy && (recipe != Recipe::RunJob || has_waited(60 * SECOND))
         }
         (Ok(Returned::Skipped(Skipped::TooSoon)), []) => {
-            was_refused("job/pause") && (recipe == Recipe::RunNow || has_waited(60 * SECOND))
+            was_rejected("job/pause") && (recipe == Recipe::RunNow || has_waited(60 * SECOND))
         }
         (Ok(Returned::Rejected(Rejection::InProgress)), []) => was_busy && has_waited(3 * SECOND),
         (Ok(Returned::Rejected(Rejection::Mismatch)), []) => history.calls.iter().any(|other| {

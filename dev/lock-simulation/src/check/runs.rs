@@ -66,7 +66,8 @@ fn stopped(facts: &Facts<'_>, verdict: &mut Verdict, hold: &Hold, call: &Call) {
 
 /// Checks that a call returns soon after its shutdown, and a replica or candidate no sooner.
 fn returned(facts: &Facts<'_>, verdict: &mut Verdict, call: &Call, work: &[&Hold]) {
-    let (process, ended) = (call.process, *call.period().end());
+    let process = call.process;
+    let ended = *call.period().end();
     let Some((shutdown, grace)) = call.shutdown else {
         if let (CallKind::Elect | CallKind::Serve, Some(result)) = (call.kind, &call.result) {
             let is_denied = result.as_ref().is_err_and(lock_core::Error::is_denied);
@@ -129,7 +130,8 @@ fn reported(
     takes: Duration,
 ) {
     let (Some(result), Some(ended)) = (&call.result, call.ended) else { return };
-    let (process, period) = (call.process, call.period());
+    let process = call.process;
+    let period = call.period();
     let keys: BTreeSet<_> = call.keys.iter().collect();
     let has_all = work.iter().map(|hold| &hold.key).collect::<BTreeSet<_>>() == keys;
     let is_whole = has_all && work.iter().all(|hold| hold.ended >= hold.received + takes);

@@ -38,7 +38,7 @@ fn is_wiped_out(facts: &Facts<'_>, hold: &Hold, by: Time) -> bool {
     facts.setup.nodes() == 1 && facts.was_wiped(hold, by)
 }
 
-/// Whether a lock was resumed with a longer TTL than that of a renewal that may still arrive.
+/// Whether a lock was resumed with a longer TTL than a renewal that may still arrive has.
 fn has_late_renewal(facts: &Facts<'_>, hold: &Hold) -> bool {
     let mut renewals = facts.requests_of(hold.owner).filter(|one| one.verb == Verb::Renew);
     renewals.any(|one| {

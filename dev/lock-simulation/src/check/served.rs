@@ -184,7 +184,8 @@ fn owed(
     earlier: &[Attempt<'_>],
     next: Option<Attempt<'_>>,
 ) {
-    let (history, job) = (facts.history, facts.setup.job);
+    let history = facts.history;
+    let job = facts.setup.job;
     let has_halved = history.replicas.iter().any(|one| one.times == Times::Halved);
     let interval = ms(job.period) * if has_halved { 2 } else { 1 };
     let last = earlier.last();

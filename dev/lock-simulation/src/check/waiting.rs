@@ -48,7 +48,8 @@ fn served(facts: &Facts<'_>, verdict: &mut Verdict, index: usize, call: &Call) {
         _ => return,
     };
     // A waiter behind the head checks the queue after three delays.
-    let (key, limit) = (&call.keys[0], 3 * delay.max(default) + ms(100) + 10 * facts.slowest());
+    let key = &call.keys[0];
+    let limit = 3 * delay.max(default) + ms(100) + 10 * facts.slowest();
     let end = call.shutdown.map_or(*call.period().end(), |(at, _)| at);
     let end = facts.history.runs.iter().find(|run| run.call == index).map_or(end, |run| run.began);
     let audits = facts.history.audits.get(key).into_iter().flatten();

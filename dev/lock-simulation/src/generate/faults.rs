@@ -91,9 +91,11 @@ impl Generator {
     }
 
     fn fault(&mut self, kind: FaultKind) -> Fault {
-        let (one, nodes) = (Some(self.process()), self.setup.nodes());
+        let one = Some(self.process());
+        let nodes = self.setup.nodes();
         let rng = &mut self.rng;
-        let (at, node) = (rng.u64(..self.span), Some(rng.usize(..nodes)).filter(|_| nodes > 1));
+        let at = rng.u64(..self.span);
+        let node = Some(rng.usize(..nodes)).filter(|_| nodes > 1);
         let lasts = pick(rng, [any_scale(&mut rng.clone(), 40_000), self.span / 4, self.span]);
         let mut fault = Fault { at, lasts, kind, process: None, node: None, aim: None };
         match kind {

@@ -17,11 +17,13 @@ impl Generator {
             // Steps that begin together contend, and share batches.
             at = if one_in(&mut self.rng, 3) { at } else { self.rng.u64(..self.span) };
             let kind = self.rng.choice(&kinds).unwrap();
-            let (action, process) = (self.action(*kind), self.process());
+            let action = self.action(*kind);
+            let process = self.process();
             let cancel = (self.rng.u32(..100) < cancels).then(|| self.rng.u32(1..16));
             // Replicas of a service tend to do the same thing at about the same time.
             if one_in(&mut self.rng, 5) {
-                let (at, process) = (at + any_scale(&mut self.rng, 4_000), self.process());
+                let at = at + any_scale(&mut self.rng, 4_000);
+                let process = self.process();
                 steps.push(Step { at, process, action: action.clone(), cancel: None });
             }
             let step = Step { at, process, action, cancel };
@@ -44,7 +46,8 @@ impl Generator {
 
     /// Returns the job's replicas, one of which may be broken, and what its operators do.
     fn served_job(&mut self, faults: &[Fault]) -> Vec<Step> {
-        let (span, processes) = (self.span, self.setup.processes.len());
+        let span = self.span;
+        let processes = self.setup.processes.len();
         let restarts = faults.iter().filter(|fault| fault.kind == FaultKind::Crash);
         let restarts = restarts.map(|crash| (crash.at + crash.lasts, crash.process.unwrap()));
         let mut starts: Vec<_> = (0..processes).map(|one| (0, one)).chain(restarts).collect();
@@ -52,13 +55,16 @@ impl Generator {
         if changed != Times::Usual {
             starts.push((self.rng.u64(1..2 * span), self.rng.usize(..processes)));
         }
-        let (broken, mut steps) = (self.rng.usize(..2 * processes), Vec::new());
+        let broken = self.rng.usize(..2 * processes);
+        let mut steps = Vec::new();
         for (at, process) in starts {
-            let (lasts, mut work) = (self.rng.u64(span / 2..span * 2), self.work());
+            let lasts = self.rng.u64(span / 2..span * 2);
+            let mut work = self.work();
             if process == broken {
                 work.fails = 100;
             }
-            let (times, listens) = (if at == 0 { Times::Usual } else { changed }, self.rng.bool());
+            let times = if at == 0 { Times::Usual } else { changed };
+            let listens = self.rng.bool();
             let action = Action::Serve { lasts, work, times, listens };
             steps.push(Step { at, process, action, cancel: None });
         }
@@ -79,11 +85,13 @@ impl Generator {
 
     /// Returns a step in which the next process waits for the same keys while they are held.
     fn rival(&mut self, step: &Step) -> Option<Step> {
-        let (mut action, rng) = (step.action.clone(), &mut self.rng);
+        let mut action = step.action.clone();
+        let rng = &mut self.rng;
         let is_single = matches!(action, Action::Lock(_));
         let (Action::Lock(each) | Action::Burst { each, .. }) = &mut action else { return None };
         let round_trip = Millis::try_from(self.setup.round_trip(step.process).as_millis()).unwrap();
-        let (at, work) = (step.at + 2 * round_trip + rng.u64(..=each.work / 2), each.work);
+        let at = step.at + 2 * round_trip + rng.u64(..=each.work / 2);
+        let work = each.work;
         let wait = if is_single && rng.bool() { round_trip / 2 + 10 } else { work + 10_000 };
         let times = (work / wait).clamp(1, 150).try_into().unwrap();
         *each = LockUse { wait: Wait::AtMost(wait), times, work: 1, ..*each };
@@ -92,7 +100,8 @@ impl Generator {
     }
 
     fn action(&mut self, kind: u32) -> Action {
-        let (mut each, work) = (self.lock_use(), self.work());
+        let mut each = self.lock_use();
+        let work = self.work();
         let rng = &mut self.rng;
         // The most delicate time is when the work is about to end.
         let grace = pick(rng, [0, 100, 1_000]);
@@ -217,7 +226,8 @@ impl Generator {
             _ => Mode::Exclusive,
         };
         let ttl = if rng.bool() { self.setup.ttl } else { pick(rng, TTLS) };
-        let (wait, work) = (any_scale(rng, 20_000), any_scale(rng, 2 * ttl));
+        let wait = any_scale(rng, 20_000);
+        let work = any_scale(rng, 2 * ttl);
         // Without any work, each request follows the last one at once, and may overtake parts of
         // it.
         let work = if one_in(rng, 5) { 0 } else { work };

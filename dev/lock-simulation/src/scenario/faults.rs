@@ -36,7 +36,7 @@ pub(crate) struct Aim {
 pub(crate) enum Target {
     Acquire,
     Renew,
-    /// A renewal with another TTL than that of the grant.
+    /// A renewal that changes the grant's TTL.
     ChangeTtl,
     Release,
     /// Writing a recipe's marker.

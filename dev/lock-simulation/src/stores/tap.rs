@@ -173,7 +173,7 @@ impl Log {
         if load.calls > max && !self.process.is_dead() {
             history.excesses.push((*id, world.now()));
         }
-        // This is the share of retries, and one less than that of attempts.
+        // Retries may use this many slots, and attempts one more.
         let is_crowded = load.calls + 1 >= max - max.div_ceil(5) || load.parts >= FULL_BATCHES;
         if is_crowded && load.crowd.is_none() {
             load.crowd = Some(history.crowds.len());

@@ -185,7 +185,8 @@ fn run_with_task(locks: &LockClient, token: &CancellationToken) -> JoinHandle<Re
 /// Covers G5.
 #[tokio::test(start_paused = true)]
 async fn cancelled_run_returns_at_once_but_its_task_keeps_the_lock() {
-    let (locks, token) = (LockClient::new(MemoryProvider::new()), CancellationToken::new());
+    let locks = LockClient::new(MemoryProvider::new());
+    let token = CancellationToken::new();
     let began = Instant::now();
     let run = run_with_task(&locks, &token);
     sleep(ms(100)).await;
