@@ -72,10 +72,9 @@ impl Marker {
         // The login worked before the work started, so a password is probably being rotated.
         let is_transient = |error: &Error| error.is_unavailable() || error.is_denied();
         let acquire = async || match lock.clone().acquire().await {
-            // The wait may have met only a probe, or lost only races.
-            Err(error) if error.is_held_by_another() && !self.exists().await? => {
-                Err(Error::new(ErrorKind::Unavailable, "the key was busy").with_source(error))
-            }
+            // A wait also times out if it has only lost races, but a single attempt is definite.
+            Err(error) if error.is_held_by_another() => lock.clone().no_wait().acquire().await,
+
             result => result,
         };
         match self.retry(is_transient, acquire).await {
