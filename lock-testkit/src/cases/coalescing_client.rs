@@ -64,7 +64,9 @@ impl Unreliable {
         }
         Self {
             singles: faults.around(Arc::clone(&store)),
-            info: store.info().clone().with_resending(true),
+            // The first two requests take every slot, so the others wait and share one. Otherwise
+            // a busy machine can let each of them leave before the next has started.
+            info: store.info().clone().with_resending(true).with_max_requests(2),
             clock: Arc::clone(subject.clock()),
             script: Mutex::default(),
             store,
