@@ -69,6 +69,6 @@ bugs! {
     KeyIsHash,
     /// E3: owners are compared by the XOR of the two halves of their tokens.
     OwnerIsFolded,
-    /// U1: a tombstone stores a 12-bit hash of its owner, so it also blocks colliding owners.
+    /// U1: a tombstone stores a 10-bit hash of its owner, so it also blocks colliding owners.
     TombstoneIsHash,
 }

@@ -250,7 +250,7 @@ impl Step<'_> {
 
     fn tombstone(&self, key: &str, owner: &OwnerToken) -> String {
         if self.has(Bug::TombstoneIsHash) {
-            return format!("{:03x}", owner.fingerprint().as_u64() & 0xfff);
+            return format!("{:03x}", owner.fingerprint().as_u64() & 0x3ff);
         }
         format!("{} {key}", owner.expose())
     }
