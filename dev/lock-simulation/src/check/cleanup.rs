@@ -48,7 +48,7 @@ pub(super) fn check(facts: &Facts<'_>, verdict: &mut Verdict) {
 fn freed(facts: &Facts<'_>, verdict: &mut Verdict, key: &str, at: Time, lease: Stored) {
     let (process, asked) = facts.history.owners[&lease.owner];
     let keys = Keys::of(key);
-    // The owner belongs to one of the uses that were under way when its token was generated.
+    // The owner belongs to one of the uses that were in progress when its token was generated.
     let uses = facts.history.calls.iter().filter(|call| {
         (call.kind.uses_keys() || call.kind == CallKind::UseAndLeave)
             && call.process == process

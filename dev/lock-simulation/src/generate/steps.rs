@@ -110,7 +110,8 @@ impl Generator {
         let shutdown = Shutdown { after, grace };
         match kind {
             1 => {
-                (each.key, each.times) = (each.key * 4, 1);
+                each.key *= 4;
+                each.times = 1;
                 Action::Burst { keys: pick(rng, [3, 8, 8, 20, 70]), each }
             }
             2 => {

@@ -1,4 +1,5 @@
-//! The applications: they use the client in every way that the manual allows, and record what they see.
+//! The applications: they use the client in every way that the manual allows, and record what they
+//! see.
 
 mod holder;
 mod locks;
