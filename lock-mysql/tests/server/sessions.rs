@@ -32,6 +32,17 @@ fn pool_without_reset(server: &Server) -> Pool {
     Pool::new(OptsBuilder::from_opts(server.opts()).pool_opts(options))
 }
 
+/// Starts a server on which the user can have only one connection at a time.
+///
+/// The tables are created first. Finding them missing closes a borrowed connection, and the server
+/// may still count that one when the pool opens the next.
+async fn server_for_one_connection() -> Server {
+    let server = Server::start();
+    provider(server.config()).await;
+    server.run("ALTER USER app WITH MAX_USER_CONNECTIONS 1");
+    server
+}
+
 #[tokio::test]
 async fn locks_work_on_an_application_pool() {
     let server = Server::common();
@@ -74,9 +85,8 @@ async fn connection_that_starts_inside_a_transaction_is_rejected() {
 /// Covers G3.
 #[tokio::test]
 async fn pool_stays_in_use_if_no_dedicated_connection_can_be_opened() {
-    let server = Server::start();
+    let server = server_for_one_connection().await;
     let pool = pool_without_reset(&server);
-    server.run("ALTER USER app WITH MAX_USER_CONNECTIONS 1");
     let store = provider(MysqlConfig::pool(pool.clone())).await;
     let in_use = pool.get_conn().await.unwrap();
     let error = store.lock(claim("k")).try_acquire().await.unwrap_err();
@@ -88,9 +98,8 @@ async fn pool_stays_in_use_if_no_dedicated_connection_can_be_opened() {
 /// Covers G3.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn request_keeps_waiting_for_the_pool_if_the_server_is_full() {
-    let server = Server::start();
+    let server = server_for_one_connection().await;
     let pool = pool_without_reset(&server);
-    server.run("ALTER USER app WITH MAX_USER_CONNECTIONS 1");
     let config = MysqlConfig::pool(pool.clone()).connect_timeout(Duration::from_secs(180));
     let store = provider(config).await;
     let in_use = pool.get_conn().await.unwrap();
