@@ -7,7 +7,7 @@ use lock_core::loss::Loss;
 
 use super::facts::{SECOND, TICK, at_least, at_most};
 use super::{Excuse, Facts, Rule, Verdict};
-use crate::history::{Call, CallKind, Hold, Time, Verb, meet};
+use crate::history::{Answer, Call, CallKind, Hold, Request, Time, Verb, meet};
 use crate::scenario::{Attention, ms};
 
 pub(super) fn check(facts: &Facts<'_>, verdict: &mut Verdict) {
@@ -28,6 +28,38 @@ pub(super) fn check(facts: &Facts<'_>, verdict: &mut Verdict) {
             CallKind::Drain(run) => drained(facts, verdict, call, run),
             _ => {}
         }
+    }
+    let requests = facts.history.requests.iter();
+    for (key, renewal) in requests.flat_map(|(key, all)| all.iter().map(move |one| (key, one))) {
+        if renewal.verb == Verb::Renew && renewal.answer == Answer::No {
+            waited_after_loss(facts, verdict, key, renewal);
+        }
+    }
+}
+
+/// Checks that a set stops waiting for further keys once the renewal of one has been rejected.
+fn waited_after_loss(facts: &Facts<'_>, verdict: &mut Verdict, key: &str, renewal: &Request) {
+    let history = facts.history;
+    let owner = renewal.owner.unwrap();
+    if history.holds.iter().any(|hold| hold.owner == owner) {
+        return;
+    }
+    // The owner belongs to one of the uses that were in progress when its token was generated.
+    let (process, asked) = history.owners[&owner];
+    let uses = history.calls.iter().filter(|call| {
+        call.process == process
+            && call.period().contains(&asked)
+            && call.keys.iter().any(|one| one == key)
+    });
+    let first = uses.min_by_key(|call| *call.period().end());
+    let Some(set) = first.filter(|call| matches!(call.kind, CallKind::Set(..))) else { return };
+    let period = renewal.began..=renewal.ended + SECOND + 10 * facts.slowest();
+    if set.period().contains(period.end()) {
+        let text = format!("goes on waiting for its set, although it has lost {key}");
+        verdict
+            .charge(Rule::Stopped, *period.end(), process, text)
+            .unless(Excuse::Fault, facts.is_disturbed(process, set.key_set(), &period))
+            .unless(Excuse::Crowded, facts.is_crowded(process, &period));
     }
 }
 
