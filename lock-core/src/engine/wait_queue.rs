@@ -337,12 +337,12 @@ impl Waiter {
     }
 
     /// After this reader is granted the key, wakes the readers behind it so that they can share it.
-    /// Stops at the first waiter in another mode.
+    /// Stops at the first waiter in another mode, even one that this reader's final attempt passed.
     pub(crate) fn invite_readers(&self) {
         let reader = |mailbox: &Arc<Mailbox>| mailbox.claim.mode() == Mode::Shared;
         self.with_queue(|queue| {
-            let behind = queue.waiters.range(self.number + 1..).map(|(_, one)| one);
-            for one in behind.take_while(|one| reader(one)) {
+            let readers = queue.waiters.iter().take_while(|(_, one)| reader(one));
+            for (_, one) in readers.filter(|(number, _)| **number > self.number) {
                 // Wake each reader only once, even if many are granted the key concurrently.
                 if !std::mem::replace(&mut one.mail().invited, true) {
                     one.put(|mail| mail.should_attempt = true);
