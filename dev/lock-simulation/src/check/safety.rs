@@ -208,10 +208,10 @@ fn release(facts: &Facts<'_>, verdict: &mut Verdict, call: &Call) {
         .last()
         .is_some_and(|last| ended + margin < last.trusted_until && ended < last.at + shortest);
     // Renewals go on, and can reach their limit on failures, while a release waits for a slot.
-    let has_given_up = matches!(hold.terms.renewals, Some(Renewals::MaxFailures(_)))
-        && facts
-            .requests_of(owner)
-            .any(|one| one.verb == Verb::Renew && one.answer == Answer::Unknown);
+    let mut requests = facts.requests_of(owner);
+    let has_failed = requests.any(|one| one.verb == Verb::Renew && one.answer == Answer::Unknown)
+        || facts.is_crowded(call.process, &call.period());
+    let has_given_up = has_failed && matches!(hold.terms.renewals, Some(Renewals::MaxFailures(_)));
     if error.is_lost()
         && is_valid
         && !has_given_up
