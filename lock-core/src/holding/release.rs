@@ -283,7 +283,7 @@ impl Hold {
     fn begin_release_request(&self) -> (bool, bool) {
         let now = self.now();
         let mut state = self.state();
-        let late = now >= state.validity.deadline();
+        let late = now >= state.deadline();
         let late = *state.releasing.late.get_or_insert(late);
         // If the caller stops waiting, `unconfirmed` stays true.
         (late, std::mem::replace(&mut state.releasing.unconfirmed, true))
