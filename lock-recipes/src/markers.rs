@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use lock_core::__client::wait_for_undos;
 use lock_core::backend::{Mode, Ttl};
 use lock_core::observe::RecipeEvent;
 use lock_core::{Acquire, Capability, Error, ErrorKind, LockClient, LockKey, Result};
@@ -72,9 +73,12 @@ impl Marker {
         // The login worked before the work started, so a password is probably being rotated.
         let is_transient = |error: &Error| error.is_unavailable() || error.is_denied();
         let acquire = async || match lock.clone().acquire().await {
-            // A wait also times out if it has only lost races, but a single attempt is definite.
-            Err(error) if error.is_held_by_another() => lock.clone().no_wait().acquire().await,
-
+            // A wait also times out if it has only lost races, or met an earlier attempt of its own
+            // that is about to be undone. A single attempt after that is definite.
+            Err(error) if error.is_held_by_another() => {
+                wait_for_undos(&self.locks, &LockKey::new(&self.key)?).await;
+                lock.clone().no_wait().acquire().await
+            }
             result => result,
         };
         match self.retry(is_transient, acquire).await {

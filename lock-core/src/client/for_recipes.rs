@@ -6,8 +6,10 @@ use tokio::task::JoinHandle;
 
 use super::guard::LockGuard;
 use super::lease::Lease;
+use super::lock_client::LockClient;
 use crate::engine::Engine;
 use crate::error::Result;
+use crate::value::LockKey;
 
 /// Releases a lock whose work was interrupted. If tasks from [`Lease::spawn`] are still running,
 /// this returns at once and leaves the release to them.
@@ -22,6 +24,12 @@ pub async fn release_after_tasks(guard: LockGuard) -> Result<()> {
 /// Returns whether the lease lasts for its whole TTL, because no shorter renewal can still arrive.
 pub fn is_fully_renewed(lease: &Lease) -> bool {
     !lease.hold.may_be_shortened()
+}
+
+/// Waits until the client has stopped undoing its attempts on a key. Until then, one of them may
+/// hold the key and look like another owner.
+pub async fn wait_for_undos(locks: &LockClient, key: &LockKey) {
+    locks.engine.own.wait_for_undos(key).await;
 }
 
 /// Spawns a task on the lease's runtime, for which [`drain`](crate::LockClient::drain) waits.

@@ -14,7 +14,7 @@ mod values;
 
 pub use acquire::Acquire;
 pub use builder::ClientBuilder;
-pub use for_recipes::{is_fully_renewed, release_after_tasks, spawn_before_drain};
+pub use for_recipes::{is_fully_renewed, release_after_tasks, spawn_before_drain, wait_for_undos};
 pub use guard::{LockGuard, ReleaseError};
 pub use lease::Lease;
 pub use listing::Listing;

@@ -81,7 +81,7 @@ impl Bound {
         work: impl FnOnce(PendingRelease) -> F,
     ) {
         let background = Background::begin(&self.engine, &self.claim);
-        let work = work(PendingRelease::begin(&self.engine, self.key()));
+        let work = work(PendingRelease::first_request(&self.engine, self.key()));
         self.runtime.spawn(async move {
             work.await;
             background.finish();

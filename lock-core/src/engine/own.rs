@@ -16,7 +16,9 @@ use crate::value::LockKey;
 pub(crate) struct OwnKeys {
     held: Keys,
     releasing: Keys,
-    /// Notified when a key is removed from `releasing`.
+    /// The keys with an undo in progress, including its retries.
+    undoing: Keys,
+    /// Notified when a key is removed from `releasing` or `undoing`.
     released: Notify,
     /// Claims whose background release was lost when its runtime shut down.
     orphans: Mutex<Vec<Claim>>,
@@ -82,9 +84,18 @@ impl OwnKeys {
 
     /// Waits until this client has no background release of the key in flight.
     pub(crate) async fn wait_for_release(&self, key: &LockKey) {
+        self.wait_for_removal(&self.releasing, key).await;
+    }
+
+    /// Waits until this client's undos of the key have succeeded or given up.
+    pub(crate) async fn wait_for_undos(&self, key: &LockKey) {
+        self.wait_for_removal(&self.undoing, key).await;
+    }
+
+    async fn wait_for_removal(&self, keys: &Keys, key: &LockKey) {
         loop {
             let released = self.released.notified();
-            if !self.is_releasing(key) {
+            if !keys.has(key) {
                 return;
             }
             released.await;
@@ -92,22 +103,33 @@ impl OwnKeys {
     }
 }
 
-/// Marks a key as being released in the background. Dropped when the first request finishes.
+/// Marks a key as being released in the background, until this is dropped.
 pub(crate) struct PendingRelease {
     engine: Arc<Engine>,
     key: LockKey,
+    keys: fn(&OwnKeys) -> &Keys,
 }
 
 impl PendingRelease {
-    pub(super) fn begin(engine: &Arc<Engine>, key: &LockKey) -> Self {
-        engine.own.releasing.add(key);
-        Self { engine: Arc::clone(engine), key: key.clone() }
+    /// Marks the first request of a release or an undo.
+    pub(super) fn first_request(engine: &Arc<Engine>, key: &LockKey) -> Self {
+        Self::begin(engine, key, |own| &own.releasing)
+    }
+
+    /// Marks a whole undo.
+    pub(super) fn undo(engine: &Arc<Engine>, key: &LockKey) -> Self {
+        Self::begin(engine, key, |own| &own.undoing)
+    }
+
+    fn begin(engine: &Arc<Engine>, key: &LockKey, keys: fn(&OwnKeys) -> &Keys) -> Self {
+        keys(&engine.own).add(key);
+        Self { engine: Arc::clone(engine), key: key.clone(), keys }
     }
 }
 
 impl Drop for PendingRelease {
     fn drop(&mut self) {
-        self.engine.own.releasing.remove(&self.key);
+        (self.keys)(&self.engine.own).remove(&self.key);
         self.engine.own.released.notify_waiters();
     }
 }

@@ -32,7 +32,9 @@ impl Bound {
     /// arrived. If it arrives later, the tombstone left by the release blocks it.
     pub(crate) fn undo(&self, queued: bool, event: bool) {
         let bound = self.clone();
+        let undoing = PendingRelease::undo(&self.engine, self.key());
         self.spawn_release(|pending_release| async move {
+            let _undoing = undoing;
             // A lease expires with its TTL, but a queue entry does not and may block others.
             let lasts = if queued { Duration::MAX } else { bound.claim.ttl().as_duration() };
             let give_up = bound.engine.clock.now().after(lasts);
