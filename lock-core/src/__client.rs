@@ -3,7 +3,9 @@
 //! This is separate from `__private`, on which the client itself depends.
 
 use crate::backend::Grant;
-pub use crate::client::{is_fully_renewed, release_after_tasks, spawn_before_drain, wait_for_undos};
+pub use crate::client::{
+    is_fully_renewed, release_after_tasks, spawn_before_drain, wait_for_undos,
+};
 
 /// Returns whether a grant is [marked as repeated](Grant::with_repeated).
 pub fn is_repeated(grant: Grant) -> bool {

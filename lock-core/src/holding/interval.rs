@@ -61,8 +61,8 @@ impl Hold {
             (After::Grant, None) => (start, ttl / 3, 0.5 * rng.f64()),
             (After::Renewal, None) => (start, ttl / 3, 0.0),
         };
-        let varied = from.after(interval.mul_f64(0.9 + 0.2 * rng.f64() - early)).since(now);
-        let pause = varied.min(stop_at.since(now) / 2).max(MIN_INTERVAL);
+        let varied = interval.mul_f64(0.9 + 0.2 * rng.f64() - early);
+        let pause = from.after(varied.min(stop_at.since(from) / 2)).since(now).max(MIN_INTERVAL);
         let at = now.after(pause);
         let has_batches = engine.provider.as_renew_batch().is_some();
         let earliest = if has_batches { at.before(pause / 10) } else { at };
