@@ -257,7 +257,13 @@ impl<E: Clone> Campaign<E> {
     }
 
     /// Retries the release on those nodes. No operation waits for the responses.
+    ///
+    /// Nothing is sent while a release is undecided. If only the first response was lost, the retry
+    /// would find nothing held, and that would count as a vote against.
     pub(crate) fn release_again(&mut self) -> Vec<Request> {
+        if self.operation == Operation::Release && self.outcome.is_none() {
+            return Vec::new();
+        }
         let left: Vec<_> = (0..self.peers.len()).filter(|node| self.is_unreleased(*node)).collect();
         let requests = left.into_iter().map(|node| {
             let request = self.request(node, Command::Release);
