@@ -67,7 +67,10 @@ fn rejected(facts: &Facts<'_>, verdict: &mut Verdict, call: &Call, usage: LockUs
     let ended = *call.period().end();
     let mut all = facts.requests(&call.keys[0]).iter().take_while(|one| one.began <= ended);
     let first_owner = facts.requests(&call.keys[0]).first().and_then(|one| one.owner);
-    let has_rival = all.any(|one| one.owner != first_owner);
+    // A waiter behind another of its client may not have sent anything.
+    let mut holds = facts.history.holds.iter();
+    let has_rival = all.any(|one| one.owner != first_owner)
+        || holds.any(|hold| hold.key == call.keys[0] && hold.received <= ended);
     let may_give_up = usage.wait == Wait::No || matches!(usage.retry, Retry::Few(_));
     let was_told = || own_requests(facts, call, call.period()).any(|one| one.answer == Answer::No);
     // A wait also counts the races that it has lost, but a single attempt must have seen a holder.

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use lock_core::Error;
 use lock_core::loss::Loss;
 
 use super::facts::{SECOND, TICK, at_least, at_most};
@@ -102,7 +103,7 @@ fn returned(facts: &Facts<'_>, verdict: &mut Verdict, call: &Call, work: &[&Hold
     let ended = *call.period().end();
     let Some((shutdown, grace)) = call.shutdown else {
         if let (CallKind::Elect | CallKind::Serve, Some(result)) = (call.kind, &call.result) {
-            let is_denied = result.as_ref().is_err_and(lock_core::Error::is_denied);
+            let is_denied = result.as_ref().is_err_and(Error::is_denied);
             verdict
                 .charge(
                     Rule::Reported,
@@ -204,7 +205,14 @@ fn reported(
         let mut revocations = facts.history.revocations.iter();
         let is_hasty = matches!(call.kind, CallKind::Set(_, Some(_)))
             && facts.setup.operation(process) * 3 > ms(100);
+        let is_slow_grant = call.keys.iter().flat_map(|key| facts.requests(key)).any(|one| {
+            one.process == process
+                && one.is_grant()
+                && period.contains(&one.ended)
+                && one.ended - one.began > one.ttl / 3
+        });
         charge
+            .unless(Excuse::SlowGrant, is_slow_grant && result.as_ref().is_err_and(Error::is_lost))
             .unless(Excuse::Fault, facts.is_disturbed(process, call.key_set(), &period))
             .unless(Excuse::Crowded, facts.is_crowded(process, &period))
             .unless(
