@@ -196,13 +196,14 @@ impl Acquisition {
         if waiter.is_head() || now >= self.schedule.deadline {
             return true;
         }
-        let QueueState { next_request, in_flight, last_request, .. } = waiter.queue_state();
+        let QueueState { next_request, in_flight, last_request, ours, .. } = waiter.queue_state();
         // Another waiter, perhaps the head, has completed a request since the delay began.
         if last_request >= began {
             return false;
         }
         if next_request.after(OVERDUE_TOLERANCE) <= now {
-            return true;
+            // While this client holds the key, the time may be that of an earlier head.
+            return !ours || waiter.wake_head(now);
         }
         if !in_flight && self.schedule.is_far(next_request, now) {
             waiter.wake_head(now);

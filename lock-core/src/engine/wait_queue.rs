@@ -327,13 +327,17 @@ impl Waiter {
     }
 
     /// Wakes the head to make an attempt now, and records that a request is imminent.
-    pub(crate) fn wake_head(&self, now: Moment) {
+    ///
+    /// Returns whether the head has yet to react to an earlier wake-up.
+    pub(crate) fn wake_head(&self, now: Moment) -> bool {
+        let mut was_woken = false;
         self.with_queue(|queue| {
             queue.state.next_request = now;
             if let Some(head) = queue.waiters.values().next() {
-                head.put(|mail| mail.should_attempt = true);
+                head.put(|mail| was_woken = std::mem::replace(&mut mail.should_attempt, true));
             }
         });
+        was_woken
     }
 
     /// After this reader is granted the key, wakes the readers behind it so that they can share it.
