@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use lock_core::OwnerFingerprint;
 
-use crate::history::{Call, History, Hit, Hold, Period, Request, Time, meet};
+use crate::history::{Answer, Call, History, Hit, Hold, Period, Request, Time, Verb, meet};
 use crate::keys::Keys;
 use crate::scenario::{FaultKind, Setup, Store, ms};
 
@@ -180,6 +180,20 @@ impl<'a> Facts<'a> {
     /// Whether a node may have lost a lease along with its data.
     pub(super) fn was_wiped(&self, hold: &Hold, by: Time) -> bool {
         self.lost_data(&(self.asked(hold)..=by))
+    }
+
+    /// Whether a lock was resumed with a longer TTL than a renewal that may still arrive has.
+    pub(super) fn has_late_renewal(&self, hold: &Hold) -> bool {
+        let mut renewals = self.requests_of(hold.owner).filter(|one| one.verb == Verb::Renew);
+        renewals.any(|one| {
+            // A quorum does not wait for its slowest nodes.
+            let is_open =
+                matches!(one.answer, Answer::Unknown | Answer::Skipped) || self.setup.nodes() > 1;
+            is_open
+                && one.ttl < hold.ttls[0]
+                && one.began < hold.received
+                && hold.received < one.ended + 60 * SECOND
+        })
     }
 
     /// Whether a recipe cannot count on a process's requests to finish within a lease or a timeout.

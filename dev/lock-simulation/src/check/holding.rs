@@ -178,6 +178,10 @@ fn kept(facts: &Facts<'_>, verdict: &mut Verdict, hold: &Hold) {
         .charge(Rule::Kept, *noticed, process, text)
         .unless(Excuse::Revoked, facts.was_revoked(hold, *noticed))
         .unless(Excuse::DataLoss, facts.setup.nodes() == 1 && facts.was_wiped(hold, *noticed))
+        .unless(
+            Excuse::LateRenewal,
+            matches!(loss, Some(Loss::NotYours)) && facts.has_late_renewal(hold),
+        )
         .unless(Excuse::SlowGrant, is_slow_grant)
         .unless(Excuse::Outage, is_out)
         .unless(Excuse::SlowLink, alone > ttl / 3 || response > LONGEST_RESPONSE)

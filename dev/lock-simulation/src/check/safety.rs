@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use lock_core::loss::Loss;
 
-use super::facts::{SECOND, TICK};
+use super::facts::TICK;
 use super::{Excuse, Facts, Rule, Verdict};
 use crate::history::{Answer, Call, CallKind, Hold, Period, Sample, Time, Verb};
 use crate::scenario::{FaultKind, Mode, Renewals, Store, ms};
@@ -38,20 +38,6 @@ fn is_wiped_out(facts: &Facts<'_>, hold: &Hold, by: Time) -> bool {
     facts.setup.nodes() == 1 && facts.was_wiped(hold, by)
 }
 
-/// Whether a lock was resumed with a longer TTL than a renewal that may still arrive has.
-fn has_late_renewal(facts: &Facts<'_>, hold: &Hold) -> bool {
-    let mut renewals = facts.requests_of(hold.owner).filter(|one| one.verb == Verb::Renew);
-    renewals.any(|one| {
-        // A quorum does not wait for its slowest nodes.
-        let is_open =
-            matches!(one.answer, Answer::Unknown | Answer::Skipped) || facts.setup.nodes() > 1;
-        is_open
-            && one.ttl < hold.ttls[0]
-            && one.began < hold.received
-            && hold.received < one.ended + 60 * SECOND
-    })
-}
-
 fn are_compatible(one: Mode, other: Mode) -> bool {
     matches!((one, other), (Mode::Shared, Mode::Shared) | (Mode::Permit(_), Mode::Permit(_)))
 }
@@ -77,7 +63,7 @@ fn exclusion(
             .charge(Rule::Exclusion, at, hold.process, text)
             .unless(Excuse::Revoked, any(&|one| facts.was_revoked(one, at)))
             .unless(Excuse::DataLoss, any(&|one| is_wiped_out(facts, one, at)))
-            .unless(Excuse::LateRenewal, any(&|one| has_late_renewal(facts, one)));
+            .unless(Excuse::LateRenewal, any(&|one| facts.has_late_renewal(one)));
     };
     for other in live.iter().copied().filter(conflicts) {
         charge(format!("gets {} while p{} holds it", hold.key, other.process), &[other]);
@@ -147,7 +133,7 @@ fn validity(facts: &Facts<'_>, verdict: &mut Verdict, hold: &Hold) {
         .charge(Rule::Validity, sample.at, hold.process, text)
         .unless(Excuse::Revoked, facts.was_revoked(hold, sample.at))
         .unless(Excuse::DataLoss, facts.setup.nodes() == 1 && facts.lost_data(&(since..=sample.at)))
-        .unless(Excuse::LateRenewal, has_late_renewal(facts, hold));
+        .unless(Excuse::LateRenewal, facts.has_late_renewal(hold));
 }
 
 fn false_loss(facts: &Facts<'_>, verdict: &mut Verdict, hold: &Hold) {
@@ -165,7 +151,7 @@ fn charge_false_loss(facts: &Facts<'_>, verdict: &mut Verdict, hold: &Hold, at: 
         .charge(Rule::FalseLoss, at, hold.process, text)
         .unless(Excuse::Revoked, facts.was_revoked(hold, at))
         .unless(Excuse::DataLoss, facts.was_wiped(hold, at))
-        .unless(Excuse::LateRenewal, has_late_renewal(facts, hold));
+        .unless(Excuse::LateRenewal, facts.has_late_renewal(hold));
 }
 
 fn release(facts: &Facts<'_>, verdict: &mut Verdict, call: &Call) {

@@ -167,6 +167,11 @@ fn notified(facts: &Facts<'_>, verdict: &mut Verdict, key: &str, waiters: &[Wait
     }
 }
 
+/// Whether a grant from the store's queue can lapse before a process has confirmed it.
+fn is_too_slow_to_confirm(facts: &Facts<'_>, process: usize) -> bool {
+    facts.setup.operation(process) * 3 > SECOND
+}
+
 /// Checks that a client stops passing a key among its own waiters while another is queued.
 fn turns(facts: &Facts<'_>, verdict: &mut Verdict, key: &str, waiters: &[Waiter<'_>]) {
     for waiter in waiters
@@ -197,7 +202,8 @@ fn turns(facts: &Facts<'_>, verdict: &mut Verdict, key: &str, waiters: &[Waiter<
                     .unless(
                         Excuse::Fault,
                         facts.is_disturbed(waiter.joined.process, Keys::of(key), &period),
-                    );
+                    )
+                    .unless(Excuse::Lapsed, is_too_slow_to_confirm(facts, waiter.joined.process));
                 return;
             }
         }
@@ -259,7 +265,7 @@ fn order(
             processes.iter().any(|id| facts.is_disturbed(*id, first.key_set(), &period)),
         )
         .unless(Excuse::Crowded, facts.is_crowded(first.process, &period))
-        .unless(Excuse::Lapsed, facts.setup.operation(first.process) * 3 > SECOND)
+        .unless(Excuse::Lapsed, is_too_slow_to_confirm(facts, first.process))
         .unless(
             Excuse::Chosen,
             has_timed_out && facts.setup.processes[first.process].timeout.is_some(),
