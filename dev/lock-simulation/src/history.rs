@@ -197,6 +197,8 @@ pub(crate) struct Hold {
     pub(crate) seat: Option<u32>,
     /// The TTL of the grant, and any other that the holder has asked for.
     pub(crate) ttls: Vec<Duration>,
+    /// Whether the holder was told that its change of TTL had failed.
+    pub(crate) is_change_failed: bool,
     pub(crate) terms: Terms,
     pub(crate) received: Time,
     pub(crate) ended: Time,

@@ -98,8 +98,9 @@ impl Hold {
             return if self.over().is_some() { Err(self.lost_error()) } else { Ok(()) };
         };
         let error = self.record_failure(error, began);
-        // The caller has been told that a new TTL failed, so it must not be adopted later.
-        if ttl == self.ttl() {
+        if ttl >= self.ttl() {
+            // A late response extends the lease, but the caller is told that a new TTL failed.
+            self.state().validity.keep_ttl();
             unanswered.keep_waiting(slot, vec![Arc::clone(self)]);
         }
         Err(error)

@@ -65,10 +65,11 @@ impl<'a> Renewing<'a> {
         let Some((sent, mut state)) = self.take() else { return };
         let now = hold.now();
         let is_latest = !state.validity.is_renewed_after(sent.at);
+        let ttl = sent.ttl.min(state.validity.ttl());
         if let Some(cold) = state.cold.as_mut().filter(|_| is_latest) {
             cold.failing = None;
             // After half of the lease, a retry is further along than a new renewal would be.
-            if cold.overdue > 0 && now.since(sent.at) < sent.ttl.as_duration() / 2 {
+            if cold.overdue > 0 && now.since(sent.at) < ttl.as_duration() / 2 {
                 cold.retries_needless_at = now;
             }
         }

@@ -35,6 +35,8 @@ struct Entry {
     vouches_for: Ttl,
     /// The last time at which it can take effect. `NEVER` while its response is awaited.
     until: Moment,
+    /// Whether later renewals use its TTL once it is confirmed.
+    sets_ttl: bool,
 }
 
 /// A renewal that awaits its response.
@@ -98,11 +100,16 @@ impl Validity {
         if self.account.is_empty() {
             let sent = Sent { id: 0, at: self.start(margins), ttl: self.ttl };
             self.account.reserve_exact(2);
-            self.account.push(Entry { sent, vouches_for: self.ttl, until: sent.at });
+            self.account.push(Entry {
+                sent,
+                vouches_for: self.ttl,
+                until: sent.at,
+                sets_ttl: true,
+            });
         }
         let id = self.account.iter().map(|entry| entry.sent.id).max().unwrap_or(0).wrapping_add(1);
         let sent = Sent { id, at, ttl };
-        self.account.push(Entry { sent, vouches_for: ttl, until: Moment::NEVER });
+        self.account.push(Entry { sent, vouches_for: ttl, until: Moment::NEVER, sets_ttl: true });
         self.deadline = self.deadline.min(at.after(margins.validity(ttl)));
         sent
     }
@@ -115,12 +122,19 @@ impl Validity {
             later.vouches_for = later.vouches_for.min(sent.ttl);
         }
         if !self.is_renewed_after(sent.at) {
-            let vouches_for = entry.vouches_for.min(vouched);
-            self.ttl = sent.ttl;
-            self.account[0] = Entry { sent, vouches_for, until: sent.at };
+            if entry.sets_ttl {
+                self.ttl = sent.ttl;
+            }
+            let vouches_for = entry.vouches_for.min(vouched).min(self.ttl);
+            self.account[0] = Entry { vouches_for, until: sent.at, ..entry };
             self.account.retain(|other| other.until >= sent.at);
         }
         self.update(margins);
+    }
+
+    /// Keeps the current TTL even if a renewal that is still unanswered has asked for another.
+    pub(crate) fn keep_ttl(&mut self) {
+        self.account.iter_mut().for_each(|entry| entry.sets_ttl = false);
     }
 
     /// Records that a renewal had no effect, and never will.

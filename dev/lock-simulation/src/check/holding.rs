@@ -49,7 +49,8 @@ fn earned(facts: &Facts<'_>, hold: &Hold, now: Time) -> Option<(Time, Duration)>
         }
         Answer::Yes | Answer::No | Answer::Refused => one.ended >= latest.began,
     };
-    let ttl = sent.filter(may_follow).map(|one| one.ttl).min()?;
+    let kept = hold.is_change_failed.then_some(hold.ttls[0]);
+    let ttl = sent.filter(may_follow).map(|one| one.ttl).chain(kept).min()?;
     // The renewal that resumes a lock may have been sent earlier on another connection.
     (latest.began > hold.received).then(|| (latest.began + at_least(ttl.mul_f64(0.99)) - TICK, ttl))
 }

@@ -40,6 +40,7 @@ impl Holder {
             token,
             seat: lease.seat(),
             ttls: vec![lease.ttl()],
+            is_change_failed: false,
             terms,
             received: world.now(),
             ended: world.now(),

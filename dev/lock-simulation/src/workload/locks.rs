@@ -91,7 +91,8 @@ impl App {
             Extra::RenewTo(ttl) if has_lasted => {
                 self.log(format_args!("renews {} to {ttl} ms", guard.key()));
                 self.world().history().holds[holder.index].ttls.push(ms(ttl));
-                let _ = guard.renew_to(ms(ttl)).await;
+                let renewed = guard.renew_to(ms(ttl)).await;
+                self.world().history().holds[holder.index].is_change_failed = renewed.is_err();
             }
             Extra::DetachAndResume | Extra::ResumeWith(_) if has_lasted => {
                 drop(holder);
