@@ -263,6 +263,21 @@ async fn each_member_reports_its_own_request() {
     assert_eq!(next(), (Verb::Release, RequestOutcome::Released, ROUND_TRIP));
 }
 
+/// A failed request would feed the alerts, although the store has responded.
+///
+/// Covers T4.
+#[tokio::test(start_paused = true)]
+async fn incomplete_batch_is_resent_and_not_reported_as_a_failure() {
+    let (sender, events) = channel();
+    let store = Store::new(10);
+    store.state().trouble = Some(Trouble::Incomplete);
+    let locks = LockClient::builder(store).observer(Requests(sender)).build().unwrap();
+    let _guards = acquire(&locks, 10).await;
+    let next = || events.recv_timeout(30 * SECOND).unwrap();
+    assert_eq!(next(), (Verb::TryAcquire, RequestOutcome::Answered, ROUND_TRIP));
+    assert_eq!(next(), (Verb::TryAcquire, RequestOutcome::Granted, ROUND_TRIP));
+}
+
 /// Covers T4.
 #[tokio::test(start_paused = true)]
 async fn batches_count_by_their_operations() {

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use lock_core::__private::incomplete_batch;
 use lock_core::backend::{
     Attempt, Batch, BatchOperation, BatchResponse, Claim, Effect, Grant, ProviderInfo, Release,
     RenewBatch, Renewal, Ttl, async_trait,
@@ -22,6 +23,8 @@ pub(super) enum Trouble {
     FailsAfterCommit(ErrorKind),
     /// The batch takes effect, and then its connection closes, once.
     DisconnectsAfterCommit,
+    /// The batch takes effect, and the store asks for its operations to be sent individually.
+    Incomplete,
     LacksAResult,
     /// Nothing is applied, but acquisitions are reported as released and releases as granted.
     SwapsKinds,
@@ -151,6 +154,7 @@ impl Batch for Store {
                 self.state().trouble = None;
                 return Err(Error::new(ErrorKind::Unavailable, "closed").with_disconnected(true));
             }
+            Some(Trouble::Incomplete) => return Err(incomplete_batch("incomplete")),
             Some(Trouble::LacksAResult) => drop(responses.remove(0)),
             _ => {}
         }
