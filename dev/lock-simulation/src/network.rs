@@ -100,6 +100,12 @@ impl Link {
         self.faults().filter(|fault| closes(fault.kind) && fault.start() <= now).count()
     }
 
+    /// Records that a closed connection has ended a subscription.
+    pub(crate) fn record_closing(&self, keys: Keys) {
+        let now = self.world().now();
+        self.hit(FaultKind::Reset, keys, now, now);
+    }
+
     fn hit(&self, kind: FaultKind, keys: Keys, from: Time, until: Time) {
         self.world().hit(kind, self.process.id, Some(self.node), keys, from..=until);
     }

@@ -130,13 +130,23 @@ fn kept(facts: &Facts<'_>, verdict: &mut Verdict, hold: &Hold) {
     let longest = *hold.ttls.iter().max().unwrap();
     // A blind holder notices only after the stop margin, and at its next step.
     let delay = if loss.is_none() { longest / 4 } else { Duration::ZERO };
-    let last_lease = noticed.saturating_sub(longest + delay)..=*noticed;
+    let last_look = hold.samples.last().map_or(*noticed, |sample| sample.at);
+    let last_lease = noticed.saturating_sub(longest + delay).min(last_look)..=*noticed;
     let hits = facts.hits(process, keys, last_lease.clone());
     let response = facts.setup.round_trip(process) + slowdown(facts, process, &last_lease);
     // A renewal may have to wait for the request ahead of it, or be repeated after its batch.
     let was_skipped = renewals(facts, hold)
         .any(|one| one.answer == Answer::Skipped && meet(&one.period(), &last_lease));
-    let turns = 1 + u32::from(facts.is_crowded(process, &last_lease)) + u32::from(was_skipped);
+    // A register sends a process's requests for one key one at a time.
+    let is_behind = matches!(facts.setup.store, Store::Register(_))
+        && facts.requests(&hold.key).iter().any(|one| {
+            one.process == process
+                && one.verb == Verb::Renew
+                && one.owner != Some(hold.owner)
+                && meet(&one.period(), &last_lease)
+        });
+    let has_waited = is_behind || facts.is_crowded(process, &last_lease);
+    let turns = 1 + u32::from(has_waited) + u32::from(was_skipped);
     let alone = response * facts.setup.round_trips() * turns;
     let renewal = alone * (1 + facts.conflicts(process, keys, &last_lease));
     // The last quarter of a lease is for stopping, and for replacing a dead connection.

@@ -346,7 +346,11 @@ impl Hints for RemoteLock {
 /// Carries a subscription's signals over the link, until either side or the connection closes.
 async fn relay(link: Arc<Link>, claim: Claim, mut source: Subscription, sender: SignalSender) {
     let generation = link.generation();
-    while !sender.is_closed() && link.generation() == generation {
+    let keys = Keys::of(claim.key().as_str());
+    while !sender.is_closed() {
+        if link.generation() != generation {
+            return link.record_closing(keys);
+        }
         let signal = match timeout(NOTICE, source.next()).await {
             Ok(Some(signal)) => signal,
             Ok(None) => return,
@@ -355,7 +359,7 @@ async fn relay(link: Arc<Link>, claim: Claim, mut source: Subscription, sender: 
         if signal == Signal::Granted {
             tokio::spawn(count_lapse(Arc::clone(&link), *claim.owner_token()));
         }
-        if link.push(Keys::of(claim.key().as_str())).await {
+        if link.push(keys).await {
             link.log(&describe(&claim), format_args!("gets the signal {signal:?}"));
             sender.send(signal);
         }
