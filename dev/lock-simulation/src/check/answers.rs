@@ -179,10 +179,18 @@ fn deadline(facts: &Facts<'_>, verdict: &mut Verdict, call: &Call, wait: Duratio
         .values()
         .flatten()
         .filter(|one| one.process == process && one.is_attempt() && one.ended <= ended);
-    let slowest = attempts.clone().map(|one| one.ended - one.began).max().unwrap_or_default();
-    let is_measured = attempts
-        .clone()
-        .any(|one| one.ended < call.began && matches!(one.answer, Answer::Yes | Answer::No));
+    let slowest = attempts.map(|one| one.ended - one.began).max().unwrap_or_default();
+    // A batch is answered even if its members have been cancelled, and then nobody measures it.
+    let is_measured = facts.history.calls.iter().any(|other| {
+        let is_answered = other
+            .result
+            .as_ref()
+            .is_some_and(|result| result.as_ref().err().is_none_or(Error::is_contended));
+        matches!(other.kind, CallKind::Acquire(_))
+            && other.process == process
+            && is_answered
+            && *other.period().end() < call.began
+    });
     let mut hits = facts.history.hits.iter();
     let grace = match hits.any(|hit| hit.process == process && *hit.period.start() <= ended) {
         true => SECOND,
