@@ -21,19 +21,8 @@ pub(super) fn check(facts: &Facts<'_>, verdict: &mut Verdict) {
     }
     if let Some(at) = history.stuck_at {
         for call in history.calls.iter().filter(|call| call.period().contains(&at)) {
-            // On a link that is too slow for the request timeout, an unlimited wait may not end.
-            let is_slow = |process| {
-                facts.setup.operation(process)
-                    >= facts.setup.timeout(process).min(crate::scenario::ms(facts.setup.ttl))
-            };
-            verdict
-                .charge(
-                    Rule::Leftovers,
-                    at,
-                    call.process,
-                    format!("never returns from {:?} on {:?}", call.kind, call.keys),
-                )
-                .unless(Excuse::SlowLink, facts.processes().any(is_slow));
+            let text = format!("never returns from {:?} on {:?}", call.kind, call.keys);
+            verdict.charge(Rule::Leftovers, at, call.process, text);
         }
     }
     for text in &history.leftovers {
@@ -104,7 +93,5 @@ fn freed(facts: &Facts<'_>, verdict: &mut Verdict, key: &str, at: Time, lease: S
         .unless(Excuse::Fault, facts.hits(process, keys, last_retry..=at).next().is_some())
         .unless(Excuse::Crashed, facts.has_crashed(process, &(asked..=at)))
         .unless(Excuse::DataLoss, facts.lost_data(&(asked..=at)))
-        .unless(Excuse::Races, at < ended + allowed + queued)
-        .unless(Excuse::Crowded, at < ended + allowed + facts.crowded_time(process, &period))
-        .unless(Excuse::SlowLink, facts.setup.operation(process) >= facts.setup.timeout(process));
+        .unless(Excuse::Races, at < ended + allowed + queued);
 }

@@ -134,17 +134,11 @@ impl<'a> Facts<'a> {
         crashes.any(|crash| crash.affects(process) && period.contains(&crash.start()))
     }
 
-    /// Returns for how long in a period a process had so many requests in flight that others waited.
-    pub(super) fn crowded_time(&self, process: usize, period: &Period) -> Duration {
-        let crowds = self.history.crowds.iter().filter(|(one, _)| *one == process);
-        let overlap = |crowd: &Period| {
-            (*crowd.end().min(period.end())).saturating_sub(*crowd.start().max(period.start()))
-        };
-        crowds.map(|(_, crowd)| overlap(crowd)).sum()
-    }
-
+    /// Whether a process had so many requests in flight in a period that others waited.
     pub(super) fn is_crowded(&self, process: usize, period: &Period) -> bool {
-        !self.crowded_time(process, period).is_zero()
+        self.history.crowds.iter().any(|(one, crowd)| {
+            *one == process && crowd.start().max(period.start()) < crowd.end().min(period.end())
+        })
     }
 
     pub(super) fn is_any_crowded(&self, period: &Period) -> bool {

@@ -74,10 +74,6 @@ fn repeat(facts: &Facts<'_>, verdict: &mut Verdict, run: &WorkRun, earlier: &[Wo
             Excuse::DataLoss,
             facts.lost_data(&(facts.asked(first).min(facts.asked(second))..=run.began)),
         )
-        .unless(
-            Excuse::Crashed,
-            is_unrecorded && facts.has_crashed(process, &(success.ended..=run.began)),
-        )
         .unless(Excuse::Unrecorded, is_unrecorded && has_cause && has_tried)
         .unless(Excuse::Shutdown, is_unrecorded && has_cause && !has_tried && has_shut_down);
 }
@@ -133,7 +129,6 @@ fn spacing(facts: &Facts<'_>, verdict: &mut Verdict, run: &WorkRun, earlier: &[W
             format!("starts {} too soon after {:.3?}", key(run), last.began),
         )
         .unless(Excuse::DataLoss, facts.lost_data(&period))
-        .unless(Excuse::Crashed, facts.has_crashed(process, &period))
         .unless(Excuse::Outage, has_lapsed && is_struck && (!is_renewed || was_paused));
 }
 
@@ -266,7 +261,6 @@ fn reported(facts: &Facts<'_>, verdict: &mut Verdict, index: usize, call: &Call)
     charge
         .unless(Excuse::Fault, is_failure && facts.is_disturbed(culprit, call.key_set(), &period))
         .unless(Excuse::Crowded, is_failure && facts.is_crowded(culprit, &period))
-        .unless(Excuse::DataLoss, is_failure && facts.lost_data(&period))
         .unless(Excuse::SlowLink, is_failure && facts.is_slow_for_recipes(culprit))
         .unless(Excuse::Races, is_failure && facts.setup.nodes() > 1 && was_busy && rounds > limit);
 }

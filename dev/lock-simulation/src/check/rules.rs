@@ -102,7 +102,7 @@ pub(crate) enum Excuse {
     Resent,
     /// A renewal from before `detach` had an unknown outcome and a shorter TTL.
     LateRenewal,
-    /// A waiter ahead gave up or was too slow to confirm its grant.
+    /// A waiter ahead was too slow to confirm its grant.
     Lapsed,
     /// The lock was lost, or recording failed for a minute, before a success was recorded.
     Unrecorded,

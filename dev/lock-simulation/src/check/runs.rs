@@ -219,7 +219,6 @@ fn reported(
                 Excuse::Revoked,
                 revocations.any(|one| call.keys.contains(&one.key) && one.at <= ended),
             )
-            .unless(Excuse::DataLoss, facts.lost_data(&period))
             .unless(Excuse::Races, facts.conflicts(process, call.key_set(), &period) > 0)
             .unless(Excuse::SlowLink, is_hasty || facts.setup.operation(process) * 6 > ms(600));
     }

@@ -171,9 +171,7 @@ fn turns(facts: &Facts<'_>, verdict: &mut Verdict, one: Attempt<'_>, earlier: &[
                 Excuse::SlowLink,
                 both.iter().any(|id| facts.setup.operation(*id) * 10 >= BACKOFF),
             )
-            .unless(Excuse::Fault, facts.is_any_disturbed(keys(), &period))
-            .unless(Excuse::Crowded, facts.is_any_crowded(&period))
-            .unless(Excuse::DataLoss, facts.lost_data(&period));
+            .unless(Excuse::Fault, facts.is_any_disturbed(keys(), &period));
     }
 }
 
@@ -228,18 +226,12 @@ fn owed(
     });
     let Some((at, process, text)) = late.or(skipping) else { return };
     let since = scheduled.map_or(Time::ZERO, |one| *one.until(facts, at).start());
-    let period = since..=at;
     let is_paused = history.widest_pause.as_ref().is_some_and(|pause| {
         meet(
             &(*pause.start()..=*pause.end() + 6 * SECOND),
             &(scheduled.map_or(since, |one| ms(one.run.item).min(since))..=at),
         )
     });
-    // A dropped replica counts as a crash, and its attempt is used up before the work starts.
-    let is_dropped =
-        history.replicas.iter().map(|one| &history.calls[one.call]).any(|call| {
-            call.result.is_none() && call.ended.is_some_and(|end| period.contains(&end))
-        });
     if !is_paused {
         verdict
             .charge(Rule::Owed, at, process, text)
@@ -247,9 +239,6 @@ fn owed(
                 Excuse::Fault,
                 facts.is_any_disturbed(keys(), &(since.saturating_sub(ms(facts.setup.ttl))..=at)),
             )
-            .unless(Excuse::Crashed, is_dropped)
-            .unless(Excuse::Crowded, facts.is_any_crowded(&period))
-            .unless(Excuse::DataLoss, facts.lost_data(&period))
             .unless(Excuse::SlowLink, facts.processes().any(|id| facts.is_slow_for_recipes(id)));
     }
 }

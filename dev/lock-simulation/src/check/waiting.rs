@@ -100,7 +100,6 @@ struct Waiter<'a> {
     period: Period,
     /// The number of the request that ended the wait.
     last: u64,
-    has_left: bool,
 }
 
 fn waiters<'a>(facts: &Facts<'a>, requests: &'a [Request]) -> Vec<Waiter<'a>> {
@@ -114,7 +113,7 @@ fn waiters<'a>(facts: &Facts<'a>, requests: &'a [Request]) -> Vec<Waiter<'a>> {
         let end = later.find(|one| one.is_grant() || one.verb == Verb::Release);
         let period = joined.ended..=end.map_or(Time::MAX, |end| end.began);
         let last = end.map_or(u64::MAX, |end| end.number);
-        Waiter { joined, period, last, has_left: !end.is_some_and(Request::is_grant) }
+        Waiter { joined, period, last }
     };
     first_joins.map(waiter).collect()
 }
@@ -144,16 +143,12 @@ fn notified(facts: &Facts<'_>, verdict: &mut Verdict, key: &str, waiters: &[Wait
         }
         // The key is offered to a waiter for a second, even if it has just given up.
         let recently = release.began.saturating_sub(SECOND + 4 * facts.slowest())..=*period.end();
-        let is_gone = |one: &Waiter<'_>| one.has_left && recently.contains(one.period.end());
         let first = waiters
             .iter()
             .filter(|one| one.period.end() >= recently.start())
             .map(|one| one.joined.began)
             .min();
         let since = first.unwrap_or(release.began)..=*period.end();
-        let is_dead = |one: &Waiter<'_>| {
-            facts.has_crashed(one.joined.process, &(one.joined.began..=*period.end()))
-        };
         verdict
             .charge(
                 Rule::Notified,
@@ -162,8 +157,7 @@ fn notified(facts: &Facts<'_>, verdict: &mut Verdict, key: &str, waiters: &[Wait
                 format!("has not tried {key}, which was released at {:.3?}", release.ended),
             )
             .unless(Excuse::Fault, facts.is_any_disturbed(Keys::of(key), &since))
-            .unless(Excuse::Crowded, facts.is_any_crowded(&recently))
-            .unless(Excuse::Lapsed, waiters.iter().any(|one| is_gone(one) || is_dead(one)));
+            .unless(Excuse::Crowded, facts.is_any_crowded(&recently));
     }
 }
 
