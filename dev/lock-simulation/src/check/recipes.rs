@@ -258,11 +258,13 @@ fn reported(facts: &Facts<'_>, verdict: &mut Verdict, index: usize, call: &Call)
     // An attempt on a quorum repeats a split vote, and each time also has to roll it back.
     let rounds = facts.setup.operation(process) * 8;
     let limit = ms(facts.setup.ttl).min(facts.setup.timeout(process));
+    let has_raced = facts.setup.nodes() > 1 && was_busy && rounds > limit
+        || facts.conflicts(process, call.key_set(), &period) > 0;
     charge
         .unless(Excuse::Fault, is_failure && facts.is_disturbed(culprit, call.key_set(), &period))
         .unless(Excuse::Crowded, is_failure && facts.is_crowded(culprit, &period))
         .unless(Excuse::SlowLink, is_failure && facts.is_slow_for_recipes(culprit))
-        .unless(Excuse::Races, is_failure && facts.setup.nodes() > 1 && was_busy && rounds > limit);
+        .unless(Excuse::Races, is_failure && has_raced);
 }
 
 fn replays(facts: &Facts<'_>, verdict: &mut Verdict) {
