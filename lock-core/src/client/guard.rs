@@ -279,8 +279,8 @@ impl LockGuard {
     /// [`LockClient::resume`](crate::LockClient::resume) takes it over, in this or another process.
     ///
     /// If a renewal is in flight, this method first waits for it, for up to the request timeout,
-    /// and then drops it. The lease keeps running out meanwhile. A renewal that has left the
-    /// process can still reach the store after the lock is resumed, and reset the lease to the old
+    /// and then drops it. The lease keeps running out meanwhile. A renewal that the driver has
+    /// accepted can still reach the store after the lock is resumed, and reset the lease to the old
     /// TTL. If a renewal may have timed out, do not resume with a longer TTL than it used.
     ///
     /// # Cancel safety
