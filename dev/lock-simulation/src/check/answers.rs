@@ -6,7 +6,7 @@ use lock_core::Error;
 
 use super::facts::{SECOND, TICK, at_least, at_most};
 use super::{Excuse, Facts, Rule, Verdict};
-use crate::history::{Answer, Call, CallKind, Period, Request, Time, meet};
+use crate::history::{Answer, Call, CallKind, Period, Request, Revocation, Time, meet};
 use crate::scenario::{FaultKind, LockUse, Retry, Store, Wait, ms};
 
 /// The shortest grace period for the final attempt of a wait.
@@ -145,6 +145,11 @@ fn unanswered(
         && limit < facts.setup.timeout(process).min(ms(580));
     // A quorum repeats a split vote for most of a second, and a register backs off after each race.
     let with_races = if facts.setup.nodes() > 1 { alone * 4 } else { alone * (1 + 3 * conflicts) };
+    let is_revoked = |one: &Revocation| {
+        call.keys.contains(&one.key)
+            && one.at <= *period.end()
+            && one.at + SECOND + 4 * facts.slowest() >= call.began
+    };
     // One key gets only a fifth of the slots.
     let in_flight = own_requests(facts, call, *period.end()..=*period.end());
     let in_flight = in_flight.filter(|one| one.ended > *period.end()).count();
@@ -156,7 +161,9 @@ fn unanswered(
         .unless(
             Excuse::Races,
             !is_bounded && alone < at_least(limit) && with_races >= at_least(limit),
-        );
+        )
+        // An operator can revoke a grant before its owner has it.
+        .unless(Excuse::Revoked, !is_release && facts.history.revocations.iter().any(is_revoked));
 }
 
 fn deadline(facts: &Facts<'_>, verdict: &mut Verdict, call: &Call, wait: Duration, ended: Time) {
