@@ -8,6 +8,7 @@ use lock_core::backend::{Mode, limited};
 use lock_core::{Error, ErrorKind, Holder, LockKey, Occupancy, OwnerFingerprint, Result};
 
 use crate::campaign::Campaign;
+use crate::coordinator::LATE_RESPONSE_TIMEOUT;
 use crate::members::Members;
 use crate::node::{Pending, Requests};
 
@@ -32,7 +33,7 @@ struct Seen {
 pub(crate) async fn inspect(members: &Members, key: &LockKey) -> Result<Occupancy> {
     let (mut last, mut unlisted) = (Vec::new(), None);
     for _ in 0..=INSPECT_RETRIES {
-        (last, unlisted) = query(members, key).await?;
+        (last, unlisted) = query_patiently(members, key).await?;
         if last.iter().all(|seen| seen.agreed) {
             break;
         }
@@ -44,13 +45,29 @@ pub(crate) async fn inspect(members: &Members, key: &LockKey) -> Result<Occupanc
     })
 }
 
+/// Queries the nodes, and gives the slow ones more time if the others cannot decide.
+async fn query_patiently(members: &Members, key: &LockKey) -> Result<(Vec<Seen>, Option<usize>)> {
+    let Members { clock, node_timeout, .. } = members;
+    let timed_out_at = clock.now().after(*node_timeout);
+    match query(members, key, *node_timeout).await {
+        Err(_) if clock.now() >= timed_out_at && *node_timeout < LATE_RESPONSE_TIMEOUT => {
+            query(members, key, LATE_RESPONSE_TIMEOUT).await
+        }
+        found => found,
+    }
+}
+
 /// Queries the healthy nodes, and the rest only if that is inconclusive.
 ///
 /// Several holders are returned only for readers. If the nodes' reader lists are truncated, the
 /// second value is the reader count that a majority confirms.
-async fn query(members: &Members, key: &LockKey) -> Result<(Vec<Seen>, Option<usize>)> {
+async fn query(
+    members: &Members,
+    key: &LockKey,
+    limit: Duration,
+) -> Result<(Vec<Seen>, Option<usize>)> {
     let Members { nodes, clock, .. } = members;
-    let ask = |node: usize| query_node(members, key, node);
+    let ask = |node: usize| query_node(members, key, node, limit);
     let majority = Campaign::<Error>::majority_of(nodes.len());
     let (healthy, mut others): (Vec<_>, Vec<_>) =
         (0..nodes.len()).partition(|number| nodes[*number].is_healthy());
@@ -102,9 +119,11 @@ fn query_node(
     members: &Members,
     key: &LockKey,
     number: usize,
+    limit: Duration,
 ) -> Pending<(usize, Result<Occupancy>)> {
     let provider = Arc::clone(&members.nodes[number].provider);
-    let (clock, limit, key) = (Arc::clone(&members.clock), members.node_timeout, key.clone());
+    let clock = Arc::clone(&members.clock);
+    let key = key.clone();
     Box::pin(async move {
         let response = match provider.as_inspect() {
             Some(inspect) => limited(&*clock, limit, inspect.inspect(&key)).await,

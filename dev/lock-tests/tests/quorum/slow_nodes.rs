@@ -31,6 +31,17 @@ async fn quorum_without_a_majority_keeps_listening() {
     guard.release().await.unwrap();
 }
 
+/// Covers I1, A1.
+#[tokio::test(start_paused = true)]
+async fn slow_quorum_can_be_inspected() {
+    let (quorum, faults) = quorum();
+    let locks = LockClient::new(quorum);
+    let guard = locks.lock("k").acquire().await.unwrap();
+    faults.iter().for_each(|node| node.always(Verb::Inspect, Fault::DelayAnswer(SECOND / 3)));
+    assert_eq!(locks.inspect("k").await.unwrap().holder().unwrap().owner(), guard.owner());
+    assert!(locks.revoke("k", guard.fencing_token().unwrap()).await.unwrap());
+}
+
 /// Covers G3.
 #[tokio::test(start_paused = true)]
 async fn retry_does_not_wait_for_an_overdue_renewal() {
