@@ -276,7 +276,7 @@ impl<'a> Slot<'a> {
 
     /// Keeps the slot for a request that has timed out, and counts it as a retry from now on.
     ///
-    /// Returns whether the retries have so much room that it may stay for long.
+    /// Returns whether so few others are overdue that it may stay for long.
     pub(crate) fn keep_overdue(&mut self) -> bool {
         let Some((caller, entry)) = &mut self.taken else { return true };
         let now = caller.clock.now();

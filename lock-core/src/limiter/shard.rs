@@ -265,15 +265,15 @@ impl Shard {
         }
     }
 
-    /// Adds an in-flight request to the retries, even if their lane is full. Returns whether that
-    /// lane was less than half full.
+    /// Adds an in-flight request to the retries, even if their lane is full. Returns whether other
+    /// overdue requests take up less than half of that lane. Ordinary retries soon leave it.
     pub(super) fn keep_overdue(&mut self, entry: &mut Entry, now: Moment) -> bool {
         let Some(&request) = self.in_flight.get(entry) else { return false };
         let [of_key, _] = self.end(*entry);
-        let retries = self.usage.get(&Lane::Retries).map_or(0, |usage| usage.in_flight);
+        let overdue = self.in_flight.values().filter(|one| one.timeout == OVERDUE_TIMEOUT).count();
         let lanes = [of_key, Some(Lane::Retries)];
         *entry = self.begin(Request { lanes, timeout: OVERDUE_TIMEOUT, ..request }, now);
-        retries < self.widest_lane().div_ceil(2)
+        overdue < self.widest_lane().div_ceil(2)
     }
 
     fn full_lane(&self, request: Request) -> Option<Lane> {

@@ -14,6 +14,8 @@ use tokio::time::sleep;
 const SECOND: Duration = Duration::from_secs(1);
 
 /// A store with a pool, whose server waits for 50 seconds to renew a key that starts with `row`.
+///
+/// It takes six seconds to renew the key `slow`, and to acquire or release one under `slow/`.
 #[derive(Clone, Debug)]
 struct Pooled {
     memory: MemoryProvider,
@@ -30,9 +32,12 @@ impl Pooled {
         Self { memory, info, pool: Arc::new(Semaphore::new(size)), waits: Arc::default() }
     }
 
-    async fn send<T>(&self, request: impl Future<Output = T>) -> T {
+    async fn send<T>(&self, delay: Duration, request: impl Future<Output = T>) -> T {
         self.waits.fetch_add(usize::from(self.pool.available_permits() == 0), SeqCst);
         let _connection = self.pool.acquire().await.unwrap();
+        if !delay.is_zero() {
+            sleep(delay).await;
+        }
         request.await
     }
 }
@@ -43,36 +48,38 @@ impl LockProvider for Pooled {
     }
 
     fn lock(&self, claim: Claim) -> Arc<dyn Lock> {
-        let is_blocked = claim.key().as_str().starts_with("row");
-        Arc::new(PooledLock { store: self.clone(), is_blocked, lock: self.memory.lock(claim) })
+        let (renewals, others) = match claim.key().as_str() {
+            key if key.starts_with("row") => (50 * SECOND, Duration::ZERO),
+            key if key.starts_with("slow/") => (Duration::ZERO, 6 * SECOND),
+            "slow" => (6 * SECOND, Duration::ZERO),
+            _ => (Duration::ZERO, Duration::ZERO),
+        };
+        let lock = self.memory.lock(claim);
+        Arc::new(PooledLock { store: self.clone(), renewals, others, lock })
     }
 }
 
 #[derive(Debug)]
 struct PooledLock {
     store: Pooled,
-    is_blocked: bool,
+    /// How long renewals and the other operations take.
+    renewals: Duration,
+    others: Duration,
     lock: Arc<dyn Lock>,
 }
 
 #[async_trait]
 impl Lock for PooledLock {
     async fn try_acquire(&self) -> Result<Attempt> {
-        self.store.send(self.lock.try_acquire()).await
+        self.store.send(self.others, self.lock.try_acquire()).await
     }
 
     async fn renew(&self, ttl: Ttl) -> Result<Renewal> {
-        let renew = async {
-            if self.is_blocked {
-                sleep(50 * SECOND).await;
-            }
-            self.lock.renew(ttl).await
-        };
-        self.store.send(renew).await
+        self.store.send(self.renewals, self.lock.renew(ttl)).await
     }
 
     async fn release(&self) -> Result<Release> {
-        self.store.send(self.lock.release()).await
+        self.store.send(self.others, self.lock.release()).await
     }
 }
 
@@ -99,4 +106,19 @@ async fn overdue_renewals_count_towards_the_limit() {
     sleep(240 * SECOND).await;
     assert!(guards.iter().any(|guard| !guard.is_held()), "the store should have been overloaded");
     assert_eq!(store.waits.load(SeqCst), 0);
+}
+
+/// The attempts time out, and so do the retries of their undos.
+///
+/// Covers G6.
+#[tokio::test(start_paused = true)]
+async fn retries_of_other_keys_do_not_cut_a_slow_renewal_short() {
+    let locks = LockClient::new(Pooled::new(20));
+    let guard = locks.lock("slow").auto_renew().acquire().await.unwrap();
+    for number in 0..60 {
+        tokio::spawn(locks.lock(format!("slow/{number}")).try_acquire());
+        sleep(SECOND / 2).await;
+    }
+    sleep(30 * SECOND).await;
+    guard.release().await.unwrap();
 }
