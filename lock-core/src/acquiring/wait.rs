@@ -202,7 +202,8 @@ impl Acquisition {
             return false;
         }
         if next_request.after(OVERDUE_TOLERANCE) <= now {
-            // While this client holds the key, the time may be that of an earlier head.
+            // A waiter that becomes the head while this client holds the key is not woken, so it
+            // can look overdue. It is overtaken only if it also ignores a wake-up.
             return !ours || waiter.wake_head(now);
         }
         if !in_flight && self.schedule.is_far(next_request, now) {

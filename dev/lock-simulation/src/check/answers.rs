@@ -67,7 +67,7 @@ fn rejected(facts: &Facts<'_>, verdict: &mut Verdict, call: &Call, usage: LockUs
     let ended = *call.period().end();
     let mut all = facts.requests(&call.keys[0]).iter().take_while(|one| one.began <= ended);
     let first_owner = facts.requests(&call.keys[0]).first().and_then(|one| one.owner);
-    // A waiter behind another of its client may not have sent anything.
+    // A waiter that is queued behind another one of its client may not have sent any request.
     let mut holds = facts.history.holds.iter();
     let has_rival = all.any(|one| one.owner != first_owner)
         || holds.any(|hold| hold.key == call.keys[0] && hold.received <= ended);
@@ -180,7 +180,7 @@ fn deadline(facts: &Facts<'_>, verdict: &mut Verdict, call: &Call, wait: Duratio
         .flatten()
         .filter(|one| one.process == process && one.is_attempt() && one.ended <= ended);
     let slowest = attempts.map(|one| one.ended - one.began).max().unwrap_or_default();
-    // A batch is answered even if its members have been cancelled, and then nobody measures it.
+    // A batch gets a response even if its members were cancelled, but its latency is then unknown.
     let is_measured = facts.history.calls.iter().any(|other| {
         let is_answered = other
             .result

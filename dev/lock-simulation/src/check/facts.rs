@@ -176,7 +176,7 @@ impl<'a> Facts<'a> {
         self.lost_data(&(self.asked(hold)..=by))
     }
 
-    /// Whether a lock was resumed with a longer TTL than a renewal that may still arrive has.
+    /// Whether a lock was resumed while a renewal with a shorter TTL could still arrive.
     pub(super) fn has_late_renewal(&self, hold: &Hold) -> bool {
         let mut renewals = self.requests_of(hold.owner).filter(|one| one.verb == Verb::Renew);
         renewals.any(|one| {

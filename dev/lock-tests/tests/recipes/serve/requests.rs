@@ -15,7 +15,8 @@ async fn retry(world: &World) -> lock_core::Result<RunRecord> {
     world.job().request_retry().await?.finished().await
 }
 
-/// Serves a job whose scheduled attempts fail until the one with this number. Requested runs succeed.
+/// Serves a job whose scheduled attempts fail until the one with this number. Requested runs
+/// succeed.
 fn succeeding_at(world: &World, limit: u32, attempt: u32) -> Replica {
     let work = move |run: JobRun, _| async move {
         let is_scheduled = !run.occurrence().to_string().starts_with("run-");
