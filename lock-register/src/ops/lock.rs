@@ -94,8 +94,10 @@ pub(crate) struct RegisterLock<R> {
     pub(crate) has_queue: bool,
     traces: Traces,
     has_attempted: AtomicBool,
-    /// Whether the latest attempt has lost a race.
+    /// Whether the latest attempt has lost a race, and has not finished.
     has_met_rival: AtomicBool,
+    /// The same for the attempt before it.
+    was_outraced: AtomicBool,
 }
 
 impl<R: Register> RegisterLock<R> {
@@ -108,7 +110,6 @@ impl<R: Register> RegisterLock<R> {
         let name = name::of_lock(register, claim.key().as_str());
         let (register, shared, queues) =
             (Arc::clone(register), Arc::clone(shared), shared.keys.of(&name));
-        let (traces, has_attempted, has_met_rival) = Default::default();
         Self {
             register,
             shared,
@@ -116,9 +117,10 @@ impl<R: Register> RegisterLock<R> {
             name,
             queues,
             has_queue,
-            traces,
-            has_attempted,
-            has_met_rival,
+            traces: Traces::default(),
+            has_attempted: AtomicBool::new(false),
+            has_met_rival: AtomicBool::new(false),
+            was_outraced: AtomicBool::new(false),
         }
     }
 
@@ -158,7 +160,11 @@ impl<R: Register> RegisterLock<R> {
         mut remembered: Option<Found<R::Version>>,
         step: impl Fn(&Claim, &mut Record, &Time) -> Result<Step<T>> + Clone + Send + 'static,
     ) -> Result<T> {
-        let mut exclusive = priority != Priority::Acquire && self.queues.take_exclusive_write();
+        let mut exclusive = match priority {
+            // On a slow link, an attempt can time out before it has lost `ACQUIRE_RACES` races.
+            Priority::Acquire => self.was_outraced.load(Ordering::Relaxed),
+            _ => self.queues.take_exclusive_write(),
+        };
         let mut pending = PendingWrite::new();
         let mut races = 0;
         loop {
@@ -274,12 +280,14 @@ impl<R: Register> RegisterLock<R> {
             return Err(Error::new(ErrorKind::Unavailable, message).with_effect(Effect::NotApplied));
         }
         let max_holders = self.register.limits().holders();
-        self.has_met_rival.store(false, Ordering::Relaxed);
+        let was_outraced = self.has_met_rival.swap(false, Ordering::Relaxed);
+        self.was_outraced.store(was_outraced, Ordering::Relaxed);
         let _attempting = self.traces.begin_attempt();
         let attempt = self.step(Priority::Acquire, move |claim, record, time| {
             record.attempt(claim, request, max_holders, time)
         });
         let attempt = attempt.await?;
+        self.has_met_rival.store(false, Ordering::Relaxed);
         if matches!(attempt, Attempt::Granted(_)) {
             self.stop_waiting();
         }
