@@ -79,6 +79,7 @@ impl Server<'_> {
             return Ok(Prepared::Wait(wait));
         }
         Plan::note_if_behind(&mut view.record, now);
+        let mut control_read_at = now;
         if self.must_write(&view) {
             self.restore_and_register(lease, &mut view).await?;
         }
@@ -86,6 +87,12 @@ impl Server<'_> {
             let step = match self.step(&view) {
                 // `Job::run` may have held the lock until it was too late, and done the work.
                 Step::Miss(last) if self.has_marker(last).await? => Step::Start(last),
+                // The writes have taken so long that a pause may have begun before this occurrence.
+                Step::Start(time) if time > control_read_at => {
+                    self.read_control().await?;
+                    control_read_at = self.now(&view).shared.max(time);
+                    continue;
+                }
                 step => step,
             };
             let now = self.now(&view);
