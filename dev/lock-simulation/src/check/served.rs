@@ -98,9 +98,11 @@ fn limited(facts: &Facts<'_>, verdict: &mut Verdict, one: Attempt<'_>, earlier: 
         .last()
         .filter(|last| last.run.has_failed && last.counts(facts) && !last.run.was_shut_down);
     // The store's clock may show only whole seconds.
-    let backoff = if facts.has_whole_seconds() { Time::ZERO } else { at_least(BACKOFF) };
+    let failure = failure.filter(|_| !facts.has_whole_seconds());
+    // The replica's own clock has measured the time since the attempt began.
+    let earliest = |last: &WorkRun| last.began + at_least(last.ended - last.began + BACKOFF);
     if let Some(failure) =
-        failure.filter(|last| one.run.began + 2 * facts.slowest() < last.run.ended + backoff)
+        failure.filter(|last| one.run.began + 2 * facts.slowest() < earliest(last.run))
     {
         one.charge(verdict, Rule::Attempts, "without a backoff")
             .unless(Excuse::DataLoss, is_lost(failure))

@@ -47,9 +47,17 @@ fn served(facts: &Facts<'_>, verdict: &mut Verdict, index: usize, call: &Call) {
         CallKind::Elect | CallKind::Work { recipe: Recipe::RunJob, .. } => default + SECOND,
         _ => return,
     };
-    // A waiter behind the head checks the queue after three delays.
     let key = &call.keys[0];
-    let limit = 3 * delay.max(default) + ms(100) + 10 * facts.slowest();
+    let is_behind_slower = facts.history.calls[..index].iter().any(|other| {
+        let CallKind::Acquire(usage) = other.kind else { return false };
+        matches!(usage.retry, Retry::Fixed(theirs) if ms(theirs) > delay)
+            && (other.process, &other.keys) == (call.process, &call.keys)
+            && other.period().contains(&call.began)
+    });
+    // A waiter behind the head checks the queue after three delays. It lets a slower head skip one
+    // such check.
+    let delays = if is_behind_slower { 6 } else { 3 };
+    let limit = delays * delay.max(default) + ms(100) + 10 * facts.slowest();
     let end = call.shutdown.map_or(*call.period().end(), |(at, _)| at);
     let end = facts.history.runs.iter().find(|run| run.call == index).map_or(end, |run| run.began);
     let audits = facts.history.audits.get(key).into_iter().flatten();
