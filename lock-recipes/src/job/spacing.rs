@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use lock_core::__client::{is_fully_renewed, spawn_before_drain};
 use lock_core::clock::{Clock, Moment};
-use lock_core::{LockGuard, Result};
+use lock_core::{Acquire, LockGuard, Result};
 use tokio::task::JoinHandle;
 
 use super::{Job, with_clock_margin};
@@ -40,7 +40,8 @@ impl Job {
 ///
 /// During the run it has the TTL of the job's lock, so that a crash does not delay the retry.
 pub(crate) struct Spacing {
-    pause: Option<LockGuard>,
+    /// The marker, and how to acquire it again.
+    pause: Option<(LockGuard, Acquire)>,
     clock: Arc<dyn Clock>,
     until: Moment,
 }
@@ -49,7 +50,7 @@ impl Spacing {
     /// Starts the time between two runs. There is no marker if the job has no `at_least`.
     pub(crate) fn begin(job: &Job, pause: Option<LockGuard>) -> Self {
         let clock = Arc::clone(job.locks.clock());
-        Self { pause, until: clock.now().after(job.at_least), clock }
+        Self { pause: pause.zip(job.pause.clone()), until: clock.now().after(job.at_least), clock }
     }
 
     /// Waits until the store keeps the marker by itself. That continues if this future is dropped.
@@ -60,8 +61,9 @@ impl Spacing {
     }
 
     fn spawn(&mut self) -> Option<JoinHandle<()>> {
-        let pause = self.pause.take()?;
-        Some(spawn_before_drain(&pause.lease(), keep(pause, Arc::clone(&self.clock), self.until)))
+        let (pause, lock) = self.pause.take()?;
+        let lease = pause.lease();
+        Some(spawn_before_drain(&lease, keep(pause, lock, Arc::clone(&self.clock), self.until)))
     }
 }
 
@@ -71,7 +73,7 @@ impl Drop for Spacing {
     }
 }
 
-async fn keep(pause: LockGuard, clock: Arc<dyn Clock>, until: Moment) {
+async fn keep(pause: LockGuard, lock: Acquire, clock: Arc<dyn Clock>, until: Moment) {
     loop {
         let rest = until.since(clock.now());
         if rest < MIN_STORED_PAUSE {
@@ -83,8 +85,14 @@ async fn keep(pause: LockGuard, clock: Arc<dyn Clock>, until: Moment) {
             Ok(()) if is_fully_renewed(&pause) => return pause.forget(),
             // An earlier renewal may still arrive, and reset the marker to its old TTL.
             Ok(()) => clock.sleep(MIN_STORED_PAUSE).await,
-            Err(error) if error.is_lost() => return,
+            Err(error) if error.is_lost() => break,
             Err(_) => clock.sleep(RETRY_DELAY).await,
         }
+    }
+    // The marker can be lost on its own, while the job's lock still keeps the next run away.
+    let _ = pause.release().await;
+    let rest = until.since(clock.now()).max(MIN_STORED_PAUSE);
+    if let Ok(pause) = lock.ttl(with_clock_margin(rest)).no_wait().acquire().await {
+        pause.forget();
     }
 }

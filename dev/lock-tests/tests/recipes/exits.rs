@@ -48,6 +48,23 @@ async fn work(time: Duration) -> Result<()> {
 
 /// Covers J3.
 #[tokio::test(start_paused = true)]
+async fn lost_marker_does_not_cancel_at_least() {
+    let replicas = Replicas::new(HOUR);
+    let began = Instant::now();
+    let lose_marker = async |_| {
+        let marker = replicas.locks.inspect("job/pause").await?;
+        replicas
+            .locks
+            .revoke("job/pause", marker.holder().unwrap().fencing().unwrap())
+            .await
+            .map(drop)
+    };
+    assert_eq!(replicas.first.run_now(lose_marker).await.unwrap(), Run::Done(()));
+    replicas.assert_hour_passes(began).await;
+}
+
+/// Covers J3.
+#[tokio::test(start_paused = true)]
 async fn late_renewal_does_not_cancel_at_least() {
     let replicas = Replicas::new(HOUR);
     let began = Instant::now();
