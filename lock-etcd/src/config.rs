@@ -143,6 +143,8 @@ impl EtcdConfig {
     }
 
     /// Sets the maximum number of concurrent operations, from 1 to 4,096. The default is 32.
+    ///
+    /// Batches count by their operations, but four full ones with 128 in total are always allowed.
     #[must_use]
     pub fn max_requests(mut self, max: usize) -> Self {
         self.max_requests = max;

@@ -83,7 +83,12 @@ async fn open(config: Config) -> Result<SqliteProvider> {
 }
 
 fn parse(url: &ProviderUrl) -> Result<Config> {
-    let queue = url.options(&["queue"])?.switch("queue")?.unwrap_or(false);
+    let options = url.options_or(&["queue"], &[("mode", "mode")])?;
+    let queue = options.switch("queue")?.unwrap_or(false);
+    // sqlx needs this option to create the file.
+    if options.get("mode").is_some_and(|mode| mode != "rwc") {
+        return Err(Error::misconfigured("the file is always created and written; remove `mode`"));
+    }
     if !url.hosts().is_empty()
         || url.username().is_some()
         || url.path().trim_matches('/').is_empty()

@@ -53,6 +53,7 @@ pub(crate) async fn doctor(store: &Store, json: bool) -> Result<u8> {
         Finding::fine(format!("connected to {store}{created}")),
         Finding::fine(format!("{kind} supports {capabilities}")),
     ]);
+    report(store.findings());
     if !capabilities.has(Capability::CrossProcess) {
         report(vec![Finding::problem(
             "the locks are visible to only one process",

@@ -3,6 +3,7 @@
 mod lasting;
 mod link;
 mod renewing;
+mod reports;
 mod sessions;
 mod silence;
 #[cfg(feature = "__tls")]
@@ -13,5 +14,6 @@ pub use crate::mutex::lock as locked;
 pub use lasting::{Work, lasting};
 pub use link::{Link, Linked};
 pub use renewing::{as_renewal, renewing_since};
+pub use reports::{unless_unreadable, without_settings};
 pub use sessions::{Busy, Sessions};
 pub use silence::{Health, Probes, Silence, Waiting};

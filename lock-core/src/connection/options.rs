@@ -12,8 +12,8 @@ const SPELLINGS: [(&str, &[&str]); 9] = [
     ("user", &["user", "username"]),
     ("password", &["password"]),
     ("connect_timeout", &["connect_timeout", "connect-timeout"]),
-    ("sslmode", &["sslmode", "ssl-mode", "ssl_mode", "sslMode", "ssl", "tls"]),
-    ("ca", &["ca", "sslrootcert", "ssl-root-cert", "sslca", "ssl-ca", "ssl_ca", "ssl_ca_certs"]),
+    ("sslmode", &TLS_MODE),
+    ("ca", &CA),
     ("cert", &["cert", "sslcert", "ssl-cert", "ssl_cert", "ssl_certfile"]),
     ("key", &["key", "sslkey", "ssl-key", "ssl_key", "ssl_keyfile"]),
     ("ssl_cert_reqs", &["ssl_cert_reqs"]),
@@ -21,18 +21,66 @@ const SPELLINGS: [(&str, &[&str]); 9] = [
     ("statement-cache-capacity", &["statement-cache-capacity"]),
 ];
 
+const TLS_MODE: [&str; 11] = [
+    "sslmode",
+    "ssl-mode",
+    "ssl_mode",
+    "sslMode",
+    "ssl",
+    "tls",
+    "useSSL",
+    "useSsl",
+    "requireSSL",
+    "require_ssl",
+    "sslaccept",
+];
+
+const CA: [&str; 7] =
+    ["ca", "sslrootcert", "ssl-root-cert", "sslca", "ssl-ca", "ssl_ca", "ssl_ca_certs"];
+
 /// Spellings of options that only some stores have.
 const OPTIONAL: [(&str, &str); 3] =
     [("connection_limit", "connections"), ("pool", "connections"), ("unix_socket", "socket")];
 
+pub(super) fn is_tls_mode(name: &str) -> bool {
+    TLS_MODE.contains(&name)
+}
+
+/// Returns the value of an option that is given in two spellings, if they mean the same. JDBC's
+/// URLs often ask for TLS in several ways.
+pub(super) fn agree(name: &str, first: &str, second: &str) -> Option<String> {
+    let [one, other] = [first, second].map(|mode| TlsMode::parse(name, mode).ok());
+    let verifies_name = ["full", "identity"].iter().any(|end| second.to_lowercase().ends_with(end));
+    let stricter = if verifies_name { second } else { first };
+    (name == "sslmode" && one.is_some() && one == other).then(|| stricter.to_owned())
+}
+
+/// Returns advice for an unknown option that seems to concern TLS. Just removing it could turn TLS
+/// off.
+pub(super) fn tls_advice(name: &str) -> Option<&'static str> {
+    let name = name.to_lowercase();
+    let is_about_tls = ["ssl", "tls", "verify", "cert", "trust"].iter().any(|it| name.contains(it));
+    is_about_tls.then_some(
+        "for TLS, write `sslmode=require`, which verifies the server's certificate against `ca` or \
+         the system's roots; ",
+    )
+}
+
 impl ProviderUrl {
+    /// Returns whether the URL asks for the system's roots, and for a mode that does not use them.
+    pub(super) fn has_unused_system_roots(&self) -> bool {
+        let mode = TLS_MODE.iter().find_map(|name| TlsMode::parse(name, &self.option(name)?).ok());
+        CA.iter().any(|name| self.option(name).as_deref() == Some("system"))
+            && mode.is_some_and(|mode| mode != TlsMode::Require)
+    }
+
     /// Like [`options_or`](Self::options_or), but also accepts the common connection options.
     ///
     /// | option | also spelled | read with |
     /// |---|---|---|
     /// | `user`, `password` | `username` | [`UrlOptions::credentials`] |
     /// | `connect_timeout` | `connect-timeout` | [`UrlOptions::connect_timeout`] |
-    /// | `sslmode` | `ssl-mode`, `ssl_mode`, `sslMode`, `ssl`, `tls` | [`UrlOptions::tls_mode`] |
+    /// | `sslmode` | `ssl-mode`, `ssl_mode`, `sslMode`, `ssl`, `tls`, `useSSL`, `useSsl`, `requireSSL`, `require_ssl`, `sslaccept` | [`UrlOptions::tls_mode`] |
     /// | `ca` | `sslrootcert`, `ssl-root-cert`, `sslca`, `ssl-ca`, `ssl_ca`, `ssl_ca_certs` | [`UrlOptions::tls_files`] |
     /// | `cert` | `sslcert`, `ssl-cert`, `ssl_cert`, `ssl_certfile` | the same |
     /// | `key` | `sslkey`, `ssl-key`, `ssl_key`, `ssl_keyfile` | the same |
@@ -94,13 +142,18 @@ impl UrlOptions {
         Ok(timeout)
     }
 
-    /// Parses `sslmode`.
+    /// Parses `sslmode`. Without one, `ca=system` means [`TlsMode::Require`], as in libpq, unless
+    /// the URL names a `socket`.
     ///
     /// # Errors
     ///
     /// See [`TlsMode::parse`].
     pub fn tls_mode(&self) -> Result<Option<TlsMode>> {
-        self.get("sslmode").map(|mode| TlsMode::parse("sslmode", mode)).transpose()
+        let Some(mode) = self.get("sslmode") else {
+            let is_local = self.get("socket").is_some_and(|socket| socket.starts_with('/'));
+            return Ok((self.get("ca") == Some("system") && !is_local).then_some(TlsMode::Require));
+        };
+        TlsMode::parse(self.spelling("sslmode"), mode).map(Some)
     }
 
     /// Returns the paths in `ca`, `cert` and `key`. As in libpq, `ca=system` selects the default
@@ -140,6 +193,34 @@ mod tests {
         }
         assert_eq!(parse("unix_socket=/s").unwrap().get("socket"), Some("/s"));
         assert!(parse("sslrootcert=system").unwrap().tls_files().unwrap().is_empty());
+    }
+
+    #[test]
+    fn other_ways_to_ask_for_tls_never_mean_plain_text() {
+        for query in [
+            "sslrootcert=system",
+            "useSSL=true&requireSSL=true",
+            "sslaccept=strict",
+            "require_ssl=true",
+            "ssl=true&sslmode=verify-full",
+        ] {
+            let mode = parse(query).unwrap().tls_mode().unwrap();
+            assert_eq!(mode, Some(TlsMode::Require), "{query}");
+        }
+        for query in ["ssl=true&sslmode=verify-full", "sslmode=verify-full&ssl=true"] {
+            assert_eq!(parse(query).unwrap().get("sslmode"), Some("verify-full"));
+        }
+        let explicit = parse("sslrootcert=system&sslmode=disable").unwrap();
+        assert_eq!(explicit.tls_mode().unwrap(), Some(TlsMode::Disable));
+        for (query, says) in [
+            ("verifyServerCertificate=true", "write `sslmode=require`"),
+            ("password=a&verify_ca=true", "write `sslmode=require`"),
+            (r#"ssl={"rejectUnauthorized":true}"#, "invalid value for `ssl`"),
+            ("sslaccept=accept_invalid_certs", "certificates are always verified"),
+        ] {
+            let error = parse(query).and_then(|options| options.tls_mode()).unwrap_err();
+            assert!(error.to_string().contains(says), "{query}: {error}");
+        }
     }
 
     #[test]

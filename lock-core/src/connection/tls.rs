@@ -5,6 +5,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
+use crate::__private::without_settings;
 use crate::error::{Error, Result};
 
 /// Whether connections use TLS. No mode skips certificate verification.
@@ -29,7 +30,7 @@ impl TlsMode {
     /// |---|---|
     /// | `Disable` | `disable`, `disabled`, `false`, `0`, and `allow`, which sqlx also treats as plain text |
     /// | `Prefer` | `prefer`, `preferred` |
-    /// | `Require` | `require`, `required`, `verify-ca`, `verify-full`, `verify-identity`, `true`, `1` |
+    /// | `Require` | `require`, `required`, `verify-ca`, `verify-full`, `verify-identity`, `strict`, `true`, `1` |
     ///
     /// # Errors
     ///
@@ -38,10 +39,11 @@ impl TlsMode {
         match &*value.to_lowercase().replace('_', "-") {
             "disable" | "disabled" | "false" | "0" | "allow" => Ok(Self::Disable),
             "prefer" | "preferred" => Ok(Self::Prefer),
-            "require" | "required" | "verify-ca" | "verify-full" | "verify-identity" | "true"
-            | "1" => Ok(Self::Require),
+            "require" | "required" | "verify-ca" | "verify-full" | "verify-identity" | "strict"
+            | "true" | "1" => Ok(Self::Require),
             _ => Err(Error::misconfigured(format!(
-                "invalid value for `{name}`: expected `disable`, `prefer` or `require`"
+                "invalid value for `{name}`: expected `disable`, `prefer` or `require`; with \
+                 `require`, certificates are always verified, against `ca` if that is set"
             ))),
         }
     }
@@ -96,7 +98,8 @@ fn read(option: &str, file: &Path) -> Result<Vec<u8>> {
         return Ok(pem.trim().into());
     }
     crate::text::read_file(file).map_err(|error| {
-        let message = format!("the `{option}` file `{}` cannot be read", file.display());
+        let file = file.to_string_lossy();
+        let message = format!("the `{option}` file `{}` cannot be read", without_settings(&file));
         Error::misconfigured(message).with_source(error)
     })
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use lock_core::__private::without_settings;
 use lock_core::Result;
 use lock_core::backend::{ProviderUrl, UrlOptions};
 use lock_core::connection::TlsMode;
@@ -186,7 +187,7 @@ impl RedisConfig {
         }
         if let Some(count) = given.get("replicas") {
             let Ok(count) = count.parse() else {
-                let count = count.escape_debug();
+                let count = if_a_word(count);
                 return misconfigured(format!("`replicas` is `{count}`; expected a number"));
             };
             let limit = given.duration("replicas_timeout")?;
@@ -229,7 +230,7 @@ fn sentinels(url: &ProviderUrl, given: &UrlOptions) -> Result<RedisConfig> {
         );
     }
     if service.contains('/') {
-        let service = service.escape_debug();
+        let service = without_settings(&service);
         return misconfigured(format!(
             "`{service}` is not a valid service name; select a database with `?db=1`"
         ));
@@ -270,9 +271,14 @@ fn database(number: &str) -> Result<u32> {
     number.parse().or_else(|_| {
         misconfigured(format!(
             "`{}` is not a database number; expected an integer such as `0`",
-            number.escape_debug()
+            if_a_word(number)
         ))
     })
+}
+
+/// Hides anything but a short word, since a password may have been pasted after a number.
+fn if_a_word(text: &str) -> &str {
+    if text.len() <= 8 && text.bytes().all(|byte| byte.is_ascii_lowercase()) { text } else { "…" }
 }
 
 #[cfg(test)]

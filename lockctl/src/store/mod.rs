@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
+use leasehold::backend::Finding;
 use leasehold::memory::MemoryProvider;
 use leasehold::registry::{LocksConfig, ProviderConfig, ProviderRegistry};
 use leasehold::{ClientBuilder, LockClient, LockProvider, OwnerToken};
@@ -146,6 +147,11 @@ impl Store {
         self.url()?.database()
     }
 
+    /// Returns what is probably wrong with the URL.
+    pub(crate) fn findings(&self) -> Vec<Finding> {
+        self.url().map(Url::findings).unwrap_or_default()
+    }
+
     /// Returns the value of one of the URL's options.
     pub(crate) fn option(&self, name: &str) -> Option<&str> {
         self.url()?.option(name)
@@ -256,7 +262,7 @@ impl Store {
 
 impl fmt::Display for Store {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let location = self.location();
+        let location = self.url().map_or_else(|| self.location(), Url::describe);
         match &self.source {
             Source::Url(_) => f.write_str(&location),
             Source::Provider { name, .. } => write!(f, "provider `{name}` ({location})"),

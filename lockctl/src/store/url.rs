@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use leasehold::backend::ProviderUrl;
+use leasehold::backend::{Finding, ProviderUrl};
 
 use crate::args::Database;
 use crate::end::Failure;
@@ -40,8 +40,7 @@ pub(super) struct Url {
 impl Url {
     /// Parses a URL. `origin` tells the user where it came from.
     pub(super) fn parse(text: &str, origin: &str) -> Result<Self, Failure> {
-        // The library joins all lines, which would turn a second URL or a comment into part of a
-        // path or prefix, and thus silently select other locks.
+        // This is stricter than the library, which lets a host or a password span two lines.
         let lines: Vec<_> =
             tidy(text).split(['\r', '\n']).filter(|line| !line.is_empty()).collect();
         let is_wrapped =
@@ -71,6 +70,23 @@ impl Url {
         let options =
             self.options.iter().filter(|option| LOCATION_OPTIONS.contains(&split(option).0));
         with_options(self.parsed.to_string(), options)
+    }
+
+    /// Returns the location for messages. Text that follows an option by mistake may be a password.
+    pub(super) fn describe(&self) -> String {
+        let options =
+            self.options.iter().filter(|option| LOCATION_OPTIONS.contains(&split(option).0));
+        let cut = |option: &String| match option.split_once([' ', '?', ';']) {
+            Some((start, rest)) if rest.contains(['=', '-']) => format!("{start}…"),
+            _ => option.clone(),
+        };
+        with_options(self.parsed.to_string(), options.map(cut).collect::<Vec<_>>().iter())
+    }
+
+    /// Returns what is probably wrong with the URL.
+    pub(super) fn findings(&self) -> Vec<Finding> {
+        let warnings = self.parsed.warnings().into_iter();
+        warnings.map(|(what, advice)| Finding::problem(what, advice)).collect()
     }
 
     /// Returns an option's value, without percent-decoding it.

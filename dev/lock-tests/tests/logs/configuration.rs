@@ -167,3 +167,10 @@ fn election_on_a_shared_store_is_not_logged() {
     });
     assert_eq!(logged, [""; 0]);
 }
+
+#[test]
+fn suspicious_prefix_is_logged_once() {
+    let registry = ProviderRegistry::new().register(lock_memory::factory()).unwrap();
+    let connect = async { drop(registry.connect("memory://?prefix=${APP}:").await.unwrap()) };
+    assert_one(&warnings(connect), &["`prefix`", "a variable that was not expanded"]);
+}

@@ -1,11 +1,13 @@
 //! A store's URL and its components.
 
+mod mistakes;
 mod options;
 mod parse;
 mod query;
 
 use std::borrow::Cow;
 use std::fmt;
+use std::sync::{Arc, OnceLock};
 
 use percent_encoding::percent_decode_str;
 use url::Url;
@@ -32,8 +34,14 @@ use crate::error::{Error, Result};
 /// ```
 #[derive(Clone)]
 pub struct ProviderUrl {
-    /// The URL with only the first host and without credentials.
+    /// The URL with only the first host, and without credentials or options.
     url: Url,
+    /// The path and the options as they were written, which shows what the user has escaped.
+    written_path: String,
+    query: String,
+    /// The options whose value had a line break.
+    wrapped_options: Vec<String>,
+    has_warned: Arc<OnceLock<()>>,
     username: String,
     password: String,
     hosts: Vec<(String, Option<u16>)>,
@@ -113,8 +121,9 @@ impl ProviderUrl {
     pub fn require_scheme_only(&self) -> Result<()> {
         let bare = format!("{}://", self.scheme());
         let has_user = !(self.username.is_empty() && self.password.is_empty());
-        if !has_user && self.url.as_str().trim_end_matches('/') == bare.trim_end_matches('/') {
-            return Ok(());
+        let is_bare = self.url.as_str().trim_end_matches('/') == bare.trim_end_matches('/');
+        if !has_user && is_bare && self.written().next().is_none() {
+            return self.options(&[]).map(drop);
         }
         Err(Error::misconfigured(format!(
             "this store has nothing to configure; write `{bare}` and nothing else"

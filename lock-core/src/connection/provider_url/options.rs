@@ -28,12 +28,19 @@ use crate::text::time;
 #[derive(Clone, Default)]
 pub struct UrlOptions {
     pub(super) options: BTreeMap<String, String>,
+    /// The name that the URL uses for each option.
+    pub(super) spellings: BTreeMap<String, String>,
 }
 
 impl UrlOptions {
     /// Returns an option's decoded value.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.options.get(name).map(String::as_str)
+    }
+
+    /// Returns the name that the URL uses for an option.
+    pub(crate) fn spelling<'a>(&'a self, name: &'a str) -> &'a str {
+        self.spellings.get(name).map_or(name, String::as_str)
     }
 
     /// Iterates over the keys and values of the options written as `name[key]=value`.

@@ -1,17 +1,20 @@
 //! Parsing a URL, with specific errors for common mistakes.
 
+use std::sync::Arc;
+
 use url::Url;
 
-use super::{ProviderUrl, decoded};
+use super::{ProviderUrl, decoded, mistakes};
 use crate::error::{Error, Result};
 use crate::text::tidy;
 
 impl ProviderUrl {
     /// Parses `scheme://[user[:password]@][host[:port],…][/path][?option=value&…]`.
     ///
-    /// Surrounding whitespace and quotes, embedded line breaks and a leading `jdbc:` are ignored.
-    /// Every component is percent-decoded and otherwise left unchanged. In particular, `+` is a
-    /// plus sign and not a space.
+    /// Surrounding whitespace and quotes and a leading `jdbc:` are ignored. So are line breaks,
+    /// except that one within the path, a prefix, a schema or a namespace is an error. Every
+    /// component is percent-decoded and otherwise left unchanged. In particular, `+` is a plus sign
+    /// and not a space.
     ///
     /// # Errors
     ///
@@ -33,7 +36,10 @@ impl ProviderUrl {
     /// ```
     pub fn parse(text: &str) -> Result<Self> {
         // A long URL may be wrapped across several lines.
-        let text = tidy(text).replace(['\t', '\r', '\n'], "");
+        let text = tidy(text).replace('\t', "");
+        let lines: Vec<_> = text.split(['\r', '\n']).collect();
+        let wrapped_options = mistakes::check_line_breaks(&lines)?;
+        let text = lines.concat();
         let text = text.strip_prefix("jdbc:").unwrap_or(&text);
         let (scheme, rest) = split_scheme(text)?;
         let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
@@ -45,15 +51,17 @@ impl ProviderUrl {
                  password or option as `%2F`, `%3F`, `%23` and `%40`",
             ));
         }
-        let path = tail.split('?').next().unwrap_or_default();
-        if path.contains('=') && path.contains(['&', ';', ',']) {
-            // Do not echo the options, since one may be a password.
+        let (user, hosts) = authority.rsplit_once('@').unwrap_or(("", authority));
+        if hosts.contains('=') {
+            // Azure's connection strings have the access key here.
             return Err(Error::misconfigured(
-                "the path of the provider URL contains options; write `?` before the first one \
-                 and `&` between them",
+                "a host in the provider URL contains `=`; write settings as in \
+                 `rediss://:password@host:6380?option=value`, or `%3D` for a `=` in the path of a \
+                 socket",
             ));
         }
-        let (user, hosts) = authority.rsplit_once('@').unwrap_or(("", authority));
+        let (path, query) = tail.split_once('?').unwrap_or((tail, ""));
+        mistakes::check_path(&scheme.to_lowercase(), path)?;
         let (username, password) = user.split_once(':').unwrap_or((user, ""));
         let one = |host: &str| {
             Url::parse(&format!("{scheme}://{host}{tail}")).map_err(|source| {
@@ -78,7 +86,7 @@ impl ProviderUrl {
                 _ => {}
             }
         }
-        let Some(url) = urls.into_iter().next() else {
+        let Some(mut url) = urls.into_iter().next() else {
             return Err(Error::misconfigured("the provider URL is malformed"));
         };
         if url.fragment().is_some() {
@@ -94,7 +102,12 @@ impl ProviderUrl {
             return Err(Error::misconfigured(message));
         }
         decoded("the path", url.path())?;
+        url.set_query(None);
         Ok(Self {
+            written_path: path.to_owned(),
+            query: query.to_owned(),
+            wrapped_options,
+            has_warned: Arc::default(),
             username: decoded("the user name", username)?,
             password: decoded("the password", password)?,
             url,
@@ -145,7 +158,7 @@ fn split_scheme(text: &str) -> Result<(&str, &str)> {
              `scheme://user:password@host1,host2/path`",
         );
     }
-    if scheme.contains([' ', '=', '"', '\'']) {
+    if scheme.contains([' ', '=', '"', '\'', '@']) {
         return reject(
             "there is other text in front of the provider URL, such as a variable name or a \
              command; remove it",

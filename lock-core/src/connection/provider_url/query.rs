@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::{ProviderUrl, UrlOptions, decoded};
+use super::{ProviderUrl, UrlOptions, decoded, mistakes};
+use crate::connection::options::{agree, tls_advice};
 use crate::error::{Error, Result};
 use crate::text::listed;
 
@@ -16,14 +17,11 @@ impl ProviderUrl {
     pub(crate) fn without(&self, name: &str) -> Result<(Self, Option<String>)> {
         let mut url = self.clone();
         url.separated.push(name.to_owned());
-        let (mut taken, mut kept) = (Vec::new(), Vec::new());
-        for option in self.written() {
-            match read(option)? {
-                (option, value) if option == name => taken.push(value),
-                _ => kept.push(option),
-            }
+        let mut taken = Vec::new();
+        for (_, option) in self.written() {
+            let (option, value) = read(option)?;
+            taken.extend((option == name).then_some(value));
         }
-        url.url.set_query((!kept.is_empty()).then(|| kept.join("&")).as_deref());
         if taken.len() > 1 {
             return Err(given_twice(name));
         }
@@ -32,13 +30,20 @@ impl ProviderUrl {
 
     /// Returns one option's value without validating the others.
     pub(crate) fn option(&self, name: &str) -> Option<String> {
-        let mut options = self.written().filter_map(|option| read(option).ok());
+        let mut options = self.written().filter_map(|(_, option)| read(option).ok());
         options.find(|(option, _)| option == name).map(|(_, value)| value)
     }
 
-    /// Returns the raw, undecoded options.
-    fn written(&self) -> impl Iterator<Item = &str> {
-        self.url.query().unwrap_or_default().split('&').filter(|option| !option.is_empty())
+    /// Returns the options as they were written, including those that the registry has removed.
+    pub(crate) fn all_written(&self) -> impl Iterator<Item = &str> {
+        self.query.split('&').filter(|option| !option.is_empty())
+    }
+
+    /// Returns the remaining options as they were written, each with its position in the URL.
+    pub(super) fn written(&self) -> impl Iterator<Item = (usize, &str)> {
+        let is_separated =
+            |option| read(option).is_ok_and(|(name, _)| self.separated.contains(&name));
+        (1..).zip(self.all_written()).filter(move |(_, option)| !is_separated(option))
     }
 
     /// Returns the URL's options, rejecting any that are not in `known`.
@@ -51,6 +56,7 @@ impl ProviderUrl {
     /// |---|---|
     /// | an option is unknown | the known options |
     /// | an option is given twice | its name |
+    /// | a value other than a password contains `?` and a known option, as in `a=1?b=2` | both names |
     /// | an option that determines where keys are stored, such as `prefix`, contains a bare `+` | how to write a plus sign and a space |
     ///
     /// # Examples
@@ -87,49 +93,77 @@ impl ProviderUrl {
     /// # Ok::<(), lock_core::Error>(())
     /// ```
     pub fn options_or(&self, known: &[&str], others: &[(&str, &str)]) -> Result<UrlOptions> {
-        let mut options = BTreeMap::new();
+        let own_name = |given: &str| {
+            let alias = others.iter().find(|(other, _)| *other == given);
+            let base = given.strip_suffix(']').and_then(|rest| rest.split_once('['));
+            let is_bracketed = base.is_some_and(|(base, _)| {
+                others.iter().any(|(other, _)| other.strip_suffix("[]") == Some(base))
+            });
+            let own = (is_bracketed || known.contains(&given)).then(|| given.to_owned());
+            alias.map(|(_, name)| (*name).to_owned()).or(own)
+        };
+        let mut options = BTreeMap::<String, String>::new();
+        let mut spellings = BTreeMap::new();
         let mut before: Option<String> = None;
-        for option in self.written() {
+        for (position, option) in self.written() {
             let (given, value) = read(option)?;
-            let other = others.iter().find(|(other, _)| *other == given);
-            let name = other.map_or(&*given, |(_, name)| name);
-            let is_bracketed = given
-                .strip_suffix(']')
-                .and_then(|rest| rest.split_once('['))
-                .is_some_and(|(base, _)| {
-                    others.iter().any(|(other, _)| other.strip_suffix("[]") == Some(base))
-                });
-            if other.is_none() && !is_bracketed && !known.contains(&name) {
-                if let Some(before) = before.as_ref().filter(|_| !option.contains('=')) {
-                    return Err(Error::misconfigured(format!(
-                        "`{before}` is followed by `&` and text that is not an option; write `&` \
-                         in a value as `%26`"
-                    )));
-                }
-                let is_safe = is_safe_to_show(name, option.contains('='), before.as_deref());
-                let shown = if is_safe { name } else { "…" };
+            let Some(name) = own_name(&given) else {
                 let separated = self.separated.iter().map(String::as_str);
                 let separated = separated.filter(|name| !known.contains(name));
-                return Err(Error::misconfigured(format!(
-                    "unknown option `{shown}`; available: {}",
-                    listed(known.iter().copied().chain(separated))
-                )));
-            }
-            if options.insert(name.to_owned(), value).is_some() {
-                return Err(given_twice(name));
-            }
+                let available = listed(known.iter().copied().chain(separated));
+                let has_tls = own_name("sslmode").is_some();
+                return Err(unknown(position, option, before.as_deref(), &available, has_tls));
+            };
+            let value = match options.get(&name) {
+                Some(_) if spellings.get(&name) == Some(&given) => return Err(given_twice(&name)),
+                Some(first) => agree(&name, first, &value).ok_or_else(|| given_twice(&name))?,
+                None => value,
+            };
+            spellings.insert(name.clone(), given.clone());
+            options.insert(name, value);
             before = Some(given);
         }
-        Ok(UrlOptions { options })
+        let is_known = |name: &str| {
+            own_name(name).is_some() || self.separated.iter().any(|separated| separated == name)
+        };
+        for option in self.all_written() {
+            mistakes::check_value(option, !self.wrapped_options.is_empty(), is_known)?;
+        }
+        self.warn();
+        Ok(UrlOptions { options, spellings })
     }
 }
 
-/// Returns whether an unknown option's name cannot be part of a secret, such as the rest of a
-/// password with an unescaped `&` in the option `before` it.
-fn is_safe_to_show(name: &str, has_value: bool, before: Option<&str>) -> bool {
+/// Builds the error for an unknown option, which follows the option named `before`.
+fn unknown(
+    position: usize,
+    option: &str,
+    before: Option<&str>,
+    available: &str,
+    has_tls: bool,
+) -> Error {
+    if let Some(before) = before.filter(|_| !option.contains('=')) {
+        return Error::misconfigured(format!(
+            "`{before}` is followed by `&` and text that is not an option; write `&` in a value \
+             as `%26`"
+        ));
+    }
+    let (name, value) = read(option).unwrap_or_default();
+    let shown = match is_safe_to_show(&name, &value, before) {
+        true => format!("`{name}`"),
+        false => format!("at position {position}, whose name could be part of a secret"),
+    };
+    let advice = tls_advice(&name).filter(|_| has_tls).unwrap_or_default();
+    Error::misconfigured(format!("unknown option {shown}; {advice}available: {available}"))
+}
+
+/// Returns whether an unknown option's name cannot be part of a secret, such as a key in base64, or
+/// the rest of a password with an unescaped `&` in the option `before` it.
+fn is_safe_to_show(name: &str, value: &str, before: Option<&str>) -> bool {
+    let has_value = !value.trim_matches('=').is_empty();
     let fits = |b: u8| match b {
-        b'0'..=b'9' | b'.' | b'[' | b']' => has_value,
-        _ => b.is_ascii_alphabetic() || b == b'_' || b == b'-',
+        b'0'..=b'9' | b'A'..=b'Z' | b'.' | b'[' | b']' => has_value,
+        _ => b.is_ascii_lowercase() || b == b'_' || b == b'-',
     };
     // PostgreSQL's `listen` is an address, which may include a password.
     let holds_secret = |option: &str| option.contains("password") || option == "listen";
@@ -141,14 +175,15 @@ fn read(option: &str) -> Result<(String, String)> {
     let (name, value) = option.split_once('=').unwrap_or((option, ""));
     let name = decoded("the name of an option", name)?;
     if LOCATION_OPTIONS.contains(&&*name) && value.contains('+') {
+        let shown = if mistakes::is_quotable(option) { option } else { "+" };
         return Err(Error::misconfigured(format!(
-            "`{name}={value}` has a `+`, which earlier versions read as a space; write \
-             `{name}={}` for a plus sign, or `{name}={}` for a space",
-            value.replace('+', "%2B"),
-            value.replace('+', "%20"),
+            "the option `{name}` has a `+`, which earlier versions read as a space; write `{}` \
+             for a plus sign, or `{}` for a space",
+            shown.replace('+', "%2B"),
+            shown.replace('+', "%20"),
         )));
     }
-    let value = decoded(&format!("the option `{name}`"), value)?;
+    let value = decoded("the value of an option", value)?;
     Ok((name, value))
 }
 
@@ -184,6 +219,16 @@ mod tests {
             let url = ProviderUrl::parse(&format!("s://u:p@h?{name}=1")).unwrap();
             let error = url.options(&[]).unwrap_err().to_string();
             assert!(error.starts_with(&format!("unknown option `{name}`")), "{error}");
+        }
+    }
+
+    #[test]
+    fn gives_the_position_of_an_option_that_it_cannot_name() {
+        for query in ["prefix=a&password=b&useUnicode=true", "prefix=a&a=b&SHVudGVy=="] {
+            let (url, _) =
+                ProviderUrl::parse(&format!("s://h?{query}")).unwrap().without("prefix").unwrap();
+            let error = url.options(&["a", "password"]).unwrap_err().to_string();
+            assert!(error.starts_with("unknown option at position 3,"), "{error}");
         }
     }
 
