@@ -9,7 +9,7 @@ use lock_core::__private::locked;
 use lock_core::backend::Effect;
 use lock_core::connection::{Credentials, Login, timed_out, wrong_protocol};
 use lock_core::{Error, ErrorKind, Result};
-use lock_register::{HttpClock, Time};
+use lock_register::{HttpClock, Throttle, Time};
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
@@ -21,17 +21,13 @@ use crate::error;
 /// request a denial is considered temporary.
 const RESTART_GRACE: Duration = Duration::from_secs(30);
 
-/// The longest `Retry-After` that is honored. A waiter that is silent for longer loses its place.
-const MAX_RETRY_AFTER: Duration = Duration::from_secs(20);
-
 pub(crate) struct Api {
     clients: Clients,
     /// Makes a rejection temporary if earlier requests were accepted.
     login: Login,
     clock: HttpClock,
     last_outage: Mutex<Option<Instant>>,
-    /// The end of the latest `Retry-After`.
-    throttled_until: Mutex<Instant>,
+    throttle: Throttle,
     pub(crate) namespace: String,
     /// The server's address, which the application's client does not reveal.
     pub(crate) address: Option<String>,
@@ -51,8 +47,16 @@ impl Api {
         check_namespace(&namespace)?;
         let login = Login::new(address.as_deref().unwrap_or("kubernetes"), Credentials::default());
         let clock = HttpClock::new().with_skew(config.skew);
-        let (last_outage, throttled_until) = (Mutex::default(), Mutex::new(Instant::now()));
-        Ok(Self { clients, login, clock, last_outage, throttled_until, namespace, address })
+        let throttle = Throttle::default();
+        Ok(Self {
+            clients,
+            login,
+            clock,
+            last_outage: Mutex::default(),
+            throttle,
+            namespace,
+            address,
+        })
     }
 
     /// Sends a request, and reads the whole response.
@@ -82,14 +86,16 @@ impl Api {
         if response.as_ref().map_or_else(has_failed, is_down) {
             *self.last_outage() = Some(Instant::now());
         }
-        if let Some(pause) = response.as_ref().ok().and_then(retry_after) {
-            *locked(&self.throttled_until) = Instant::now() + pause.min(MAX_RETRY_AFTER);
+        if let Ok(response) = &response {
+            let header = |name| response.headers().get(name).and_then(|value| value.to_str().ok());
+            let status = response.status().as_u16();
+            self.throttle.record(status, header(header::RETRY_AFTER), header(header::DATE));
         }
         self.login.observe(response)
     }
 
     pub(crate) fn throttled_for(&self) -> Duration {
-        locked(&self.throttled_until).saturating_duration_since(Instant::now())
+        self.throttle.remaining()
     }
 
     /// Returns the error for a timeout while connecting.
@@ -130,10 +136,4 @@ impl Api {
         // The parser's error is left out, because it can quote owner tokens.
         serde_json::from_slice(&reply.body).map_err(|_| wrong_protocol("Kubernetes"))
     }
-}
-
-fn retry_after(response: &Response<Body>) -> Option<Duration> {
-    let is_overloaded = matches!(response.status().as_u16(), 429 | 503);
-    let seconds = response.headers().get(header::RETRY_AFTER).filter(|_| is_overloaded)?;
-    Some(Duration::from_secs(seconds.to_str().ok()?.parse().ok()?))
 }

@@ -34,7 +34,7 @@ pub(crate) fn response(code: StatusCode, body: &[u8], verb: &str, namespace: &st
             "the API server received no credentials; check the user of the kubeconfig's context"
                 .into(),
         ),
-        403 if said.contains(" cannot ") => (
+        403 if is_from_rbac(&said) => (
             ErrorKind::Denied,
             format!(
                 "{said}; check that the namespace `{namespace}` exists, and bind a Role there that \
@@ -61,6 +61,11 @@ pub(crate) fn response(code: StatusCode, body: &[u8], verb: &str, namespace: &st
         _ => (ErrorKind::Misconfigured, format!("the API server rejected the request: {said}")),
     };
     Error::new(kind, message).with_effect(Effect::NotApplied)
+}
+
+/// Returns whether the message of a 403 response says that the user's Roles lack a permission.
+pub(crate) fn is_from_rbac(message: &str) -> bool {
+    message.contains("\" cannot ") && message.contains(" resource ")
 }
 
 /// Translates a request's failure to get a response.

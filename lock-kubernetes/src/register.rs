@@ -7,6 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use http::{Method, StatusCode};
 use http_body_util::BodyExt as _;
+use lock_core::__private::incomplete_batch;
 use lock_core::backend::Examine;
 use lock_core::connection::wrong_protocol;
 use lock_core::{Error, ErrorKind, Result};
@@ -216,34 +217,47 @@ impl Records for Leases {
 
 #[async_trait]
 impl Sweep<Version> for Leases {
-    /// Needs no position, because the server selects the idle Leases.
-    async fn scan(&self, _after: &str, limit: usize) -> Result<Scanned<Version>> {
+    /// Examines only idle Leases, which the server selects and returns in the order of their names.
+    async fn scan(&self, after: &str, limit: usize) -> Result<Scanned<Version>> {
         let (selector, mut token) = (format!("{IDLE_AFTER}<{}", now().as_secs()), String::new());
         loop {
-            let (mut leases, time, next) = self.list(&selector, &token).await?;
+            let (mut leases, time, more) = self.list(&selector, &token).await?;
             leases.retain(|lease| lease.is_idle(time.lease()) && !lease.is_terminating());
-            if let Some(next) = next.filter(|_| leases.is_empty()) {
-                token = next;
+            leases.retain(|lease| lease.metadata.name.as_str() > after);
+            if let Some(more) = more.clone().filter(|_| leases.is_empty()) {
+                token = more;
                 continue;
             }
+            let has_more = more.is_some() || leases.len() > limit;
+            leases.truncate(limit);
+            let next = leases.last().filter(|_| has_more).map(|last| last.metadata.name.clone());
             let named =
                 |(lease, record): (Version, _)| (lease.metadata.name.clone(), lease, record);
-            let idle = leases.into_iter().take(limit).map(Lease::split).map(named).collect();
-            return Ok(Scanned { idle, next: None, time });
+            let idle = leases.into_iter().map(Lease::split).map(named).collect();
+            return Ok(Scanned { idle, next, time });
         }
     }
 
     async fn delete(&self, leases: Vec<(String, Version)>) -> Result<()> {
+        let mut protected = Vec::new();
         for (name, lease) in leases {
             let (uid, version) = (&lease.metadata.uid, &lease.metadata.resource_version);
             let body = json!({ "preconditions": { "uid": uid, "resourceVersion": version } });
             let path = self.path(&format!("/{name}"));
             let reply = self.0.call(Method::DELETE, &path, body.to_string().into_bytes()).await?;
-            if !matches!(reply.code.as_u16(), 200 | 202 | 404 | 409) {
-                return Err(self.0.error(&reply, "delete"));
+            match reply.code.as_u16() {
+                200 | 202 | 404 | 409 => {}
+                // An admission policy can protect single Leases, unlike a Role that lacks the verb.
+                400 | 403 | 422 if !error::is_from_rbac(&status(&reply).message) => {
+                    protected.push((name, self.0.error(&reply, "delete")));
+                }
+                _ => return Err(self.0.error(&reply, "delete")),
             }
         }
-        Ok(())
+        let Some((name, error)) = protected.first() else { return Ok(()) };
+        let count = protected.len();
+        tracing::warn!(lease = name, count, %error, "the cleanup skips Leases that it cannot delete");
+        Err(incomplete_batch("some Leases cannot be deleted"))
     }
 
     async fn sample(&self) -> Result<Option<String>> {

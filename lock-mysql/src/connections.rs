@@ -1,11 +1,14 @@
 //! Provides a connection for each request, and replaces connections that can no longer be trusted.
 
+mod checkout;
+
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use lock_core::__private::{
-    Busy, Health, Probes, Sessions, Silence, lasting, locked, renewing_since,
+    Busy, Health, Probes, Sessions, Silence, lasting, locked, open_patiently, renewing_since,
 };
 use lock_core::backend::Effect;
 use lock_core::{Error, ErrorKind, Result};
@@ -13,9 +16,9 @@ use mysql_async::{Opts, Pool};
 use tokio::runtime::{Handle, Id};
 use tokio::time::{Instant, sleep, timeout};
 
+use self::checkout::Checkout;
 use crate::config::{MysqlConfig, Source};
 use crate::dial::Dialer;
-use crate::error::{is_broken, is_read_only, translate};
 use crate::renewals::Renewals;
 use crate::session::Session;
 use crate::statement::{Response, Statement};
@@ -26,6 +29,9 @@ const POOL_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long to avoid the application's pool after a problem. Its idle connections may have the same
 /// problem, and cannot be closed from here.
 const POOL_BYPASS: Duration = Duration::from_secs(30);
+
+/// How often a request that cannot open a connection looks for an idle one.
+const IDLE_POLL: Duration = Duration::from_millis(10);
 
 /// How long a responsive server can take to finish a statement or time it out. Lock waits last one
 /// second, which MySQL checks only once a second.
@@ -45,6 +51,7 @@ pub(crate) struct Connections {
     /// Whether the pool may have replaced its TCP connections with a local socket.
     pool_prefers_socket: OnceLock<bool>,
     sessions: Arc<Sessions>,
+    dedicated_in_use: AtomicUsize,
     renewals: Renewals<Checkout>,
     state: Mutex<State>,
     silence: Silence,
@@ -78,6 +85,7 @@ impl Connections {
             dialer: dialer.map_or_else(OnceLock::new, OnceLock::from),
             pool_prefers_socket: OnceLock::new(),
             sessions: Sessions::new(config.connections),
+            dedicated_in_use: AtomicUsize::new(0),
             renewals: Renewals::new(),
             state: Mutex::default(),
             silence: Silence::default(),
@@ -131,27 +139,35 @@ impl Connections {
             Box::pin(self.probes.run(|| self.silence.health(), || Arc::clone(self).probe())).await;
         }
         if let Some(session) = self.take_idle() {
-            return Ok(self.check_out(session, busy, true));
+            return Ok(Checkout::new(self, session, busy, true));
         }
         // If this request leaves, a later one can use the connection. Opening has its own timeouts.
         let opening = Box::pin(Arc::clone(self).open(busy));
         let opening = lasting(opening, |rest| async { drop(rest.await) });
         tokio::select! {
             biased;
-            opened = self.silence.open_patiently(opening) => opened,
+            opened = open_patiently(opening, || self.has_open()) => opened,
             returned = self.next_idle(row) => Ok(returned),
         }
+    }
+
+    /// Returns whether a request can expect [`next_idle`](Self::next_idle) to find a connection.
+    fn has_open(&self) -> bool {
+        let runtime = Handle::current().id();
+        self.dedicated_in_use.load(Ordering::SeqCst) > 0
+            || self.usable_pool().is_none() && self.state().idle.iter().any(|one| one.0 == runtime)
     }
 
     /// Waits for another request to return its connection, which may be sooner than a new one
     /// opens.
     async fn next_idle(self: &Arc<Self>, row: Option<&str>) -> Checkout {
         loop {
-            self.sessions.freed().await;
+            // A connection that returns just before this wait begins does not end it.
+            let _ = timeout(IDLE_POLL, self.sessions.freed()).await;
             if let Some(busy) = self.sessions.try_take(row, SERVER_TIMEOUT)
                 && let Some(session) = self.take_idle()
             {
-                return self.check_out(session, busy, true);
+                return Checkout::new(self, session, busy, true);
             }
         }
     }
@@ -168,7 +184,7 @@ impl Connections {
         if is_better {
             self.distrust_idle();
         }
-        drop(self.check_out(session, busy, false));
+        drop(Checkout::new(&self, session, busy, false));
         if is_better {
             self.silence.reset();
         }
@@ -193,9 +209,10 @@ impl Connections {
 
     /// Takes the most recently used idle connection, unless it is the pool's turn.
     fn take_idle(&self) -> Option<Session> {
-        if self.usable_pool().is_some() {
-            return None;
-        }
+        self.usable_pool().is_none().then(|| self.take_dedicated())?
+    }
+
+    fn take_dedicated(&self) -> Option<Session> {
         let (runtime, mut state) = (Handle::current().id(), self.state());
         if let Some(index) = state.idle.iter().rposition(|(id, _)| *id == runtime) {
             return Some(state.idle.remove(index).1);
@@ -217,7 +234,7 @@ impl Connections {
         let session = self.borrow_or_connect().await?;
         busy.restart(SERVER_TIMEOUT);
         let is_reused = session.is_borrowed();
-        Ok(self.check_out(session, busy, is_reused))
+        Ok(Checkout::new(&self, session, busy, is_reused))
     }
 
     async fn borrow_or_connect(&self) -> Result<Session> {
@@ -225,12 +242,18 @@ impl Connections {
         let (dialer, borrowed) = match (self.dialer.get(), pool) {
             (Some(dialer), Some(pool)) => tokio::select! {
                 biased;
-                borrowed = Session::borrow(pool) => (dialer, borrowed),
+                borrowed = borrow_patiently(pool) => (dialer, borrowed),
                 dedicated = Box::pin(self.overtake_pool(dialer)) => return dedicated,
             },
-            (Some(dialer), None) => return self.dial(dialer).await,
+            (Some(dialer), None) => match (self.dial(dialer).await, self.usable_pool()) {
+                (Err(error), Some(pool)) if !is_rejected_login(&error) && has_open(pool) => {
+                    let borrowed = timeout(self.config.connect_timeout, borrow_patiently(pool));
+                    (dialer, borrowed.await.unwrap_or(Err(error)))
+                }
+                (opened, _) => return opened,
+            },
             (None, Some(pool)) => {
-                let first = timeout(self.config.connect_timeout, Session::borrow(pool)).await;
+                let first = timeout(self.config.connect_timeout, borrow_patiently(pool)).await;
                 let first = first.map_err(|_| pool_timed_out())??;
                 (self.adopt(first.options())?, Ok(first))
             }
@@ -263,11 +286,14 @@ impl Connections {
     async fn overtake_pool(&self, dialer: &Dialer) -> Result<Session> {
         sleep(POOL_TIMEOUT).await;
         let pool_timeout = sleep(self.config.connect_timeout);
-        let opened = self.silence.open_patiently(self.dial(dialer)).await;
+        let opened = match self.take_dedicated() {
+            Some(idle) => Ok(idle),
+            None => self.dial(dialer).await,
+        };
         match &opened {
             Ok(_) => self.state().bypass_pool_until = Some(Instant::now() + POOL_BYPASS),
             // The client resends the request, and may have a new password by then.
-            Err(error) if is_rejected_login(error) => {}
+            Err(error) if error.is_login_pending() => {}
             Err(_) => pool_timeout.await,
         }
         opened
@@ -277,8 +303,9 @@ impl Connections {
         let (began, outcome) = (Instant::now(), dialer.open().await);
         if outcome.is_ok() {
             self.probes.record_opening(began.elapsed());
-        }
-        if outcome.as_ref().is_err_and(is_rejected_login) {
+        } else if self.dedicated_in_use.load(Ordering::SeqCst) == 0
+            || outcome.as_ref().is_err_and(is_rejected_login)
+        {
             // The pool's open connections may be the only ones that still work.
             self.state().bypass_pool_until = None;
         }
@@ -299,11 +326,6 @@ impl Connections {
         Ok(self.dialer.get_or_init(|| dialer))
     }
 
-    fn check_out(self: &Arc<Self>, session: Session, busy: Busy, is_reused: bool) -> Checkout {
-        let (connections, session) = (Arc::clone(self), Some(session));
-        Checkout { connections, session, is_reused, is_renewing: false, busy }
-    }
-
     /// Makes the next request use a new connection, because whatever went wrong with one connection
     /// has probably affected the idle ones too.
     fn distrust_idle(&self) {
@@ -319,6 +341,29 @@ impl Connections {
     }
 }
 
+/// Borrows a connection. If the pool fails to open another, waits for one of those that it has.
+async fn borrow_patiently(pool: &Pool) -> Result<Session> {
+    loop {
+        let error = match Session::borrow(pool).await {
+            Err(error) if !is_rejected_login(&error) => error,
+            borrowed => return borrowed,
+        };
+        loop {
+            sleep(IDLE_POLL).await;
+            if pool.metrics().connections_in_pool.load(Ordering::Relaxed) > 0 {
+                break;
+            }
+            if !has_open(pool) {
+                return Err(error);
+            }
+        }
+    }
+}
+
+fn has_open(pool: &Pool) -> bool {
+    pool.metrics().connection_count.load(Ordering::Relaxed) > 0
+}
+
 fn is_rejected_login(error: &Error) -> bool {
     error.is_denied() || error.is_misconfigured() || error.is_login_pending()
 }
@@ -328,100 +373,4 @@ fn pool_timed_out() -> Error {
                    application's pool is exhausted, or the link is slow and needs a larger \
                    `connect_timeout`";
     Error::new(ErrorKind::Unavailable, message).with_effect(Effect::NotApplied)
-}
-
-/// A session in use. Dropping it returns the connection if it is clean, and closes it otherwise.
-struct Checkout {
-    connections: Arc<Connections>,
-    session: Option<Session>,
-    /// Whether the connection may predate a switchover.
-    is_reused: bool,
-    /// A renewal does not pass its connection to another, because its own write may come next.
-    is_renewing: bool,
-    busy: Busy,
-}
-
-impl Checkout {
-    async fn run<T>(
-        mut self,
-        work: impl FnOnce(&mut Session) -> BoxFuture<'_, mysql_async::Result<T>>,
-    ) -> Result<T> {
-        let Some(session) = &mut self.session else { unreachable!("taken only when discarded") };
-        let connections = Arc::clone(&self.connections);
-        session.may_prepare = connections.latency() < MAX_LATENCY_TO_PREPARE;
-        let (waiting, outcome) = (connections.silence.begin(), work(session).await);
-        if !outcome.as_ref().is_err_and(is_broken) {
-            waiting.answered();
-        }
-        match outcome {
-            Ok(_) if session.is_clean() && session.autocommits() == Some(false) => {
-                let message = "a connection has an open transaction or `autocommit` off, so \
-                               nothing would be committed; check the driver's `init` and `setup`";
-                // If `autocommit` is off globally, MySQL reports it as on until a statement opens a
-                // transaction. A borrowed connection can then be replaced with a dedicated one.
-                let error = if session.is_borrowed() {
-                    Error::new(ErrorKind::Unavailable, message).with_disconnected(true)
-                } else {
-                    Error::misconfigured(message)
-                };
-                self.discard();
-                Err(error.with_effect(Effect::Unknown))
-            }
-            Ok(output) => Ok(output),
-            Err(error) if is_broken(&error) => {
-                self.discard();
-                // The client resends after a disconnect, and may then reach the new primary.
-                let should_resend = self.is_reused && is_read_only(&error);
-                let error = translate(error);
-                Err(if should_resend { error.with_disconnected(true) } else { error })
-            }
-            Err(error) => Err(self.after_error(translate(error)).await),
-        }
-    }
-
-    /// Replaces the connections after a denial, if the credentials have changed.
-    async fn after_error(&mut self, error: Error) -> Error {
-        let used = self.session.as_ref().and_then(|session| session.secrets.clone());
-        let (Some(dialer), Some(used), true) =
-            (self.connections.dialer.get(), used, error.is_denied())
-        else {
-            return error;
-        };
-        let error = Box::pin(dialer.login.after_denial(&used, error)).await;
-        if error.is_disconnected() {
-            self.discard();
-        }
-        error
-    }
-
-    fn discard(&mut self) {
-        self.session.take().into_iter().for_each(Session::close);
-        self.connections.distrust_idle();
-    }
-}
-
-impl Drop for Checkout {
-    fn drop(&mut self) {
-        match (self.session.take(), Handle::try_current()) {
-            (None, _) => {}
-            (Some(session), Ok(runtime)) if session.is_clean() => {
-                if !self.is_renewing
-                    && let Some((renewal, busy)) =
-                        self.connections.renewals.next(runtime.id(), &self.busy, SERVER_TIMEOUT)
-                {
-                    // If the renewal has just left, dropping the checkout passes it on again.
-                    return drop(renewal.send(self.connections.check_out(session, busy, true)));
-                }
-                if session.is_borrowed() {
-                    return; // the pool resets it as usual
-                }
-                let mut state = self.connections.state();
-                state.idle.push((runtime.id(), session));
-                if state.idle.len() > self.connections.config.connections {
-                    state.idle.remove(0).1.close();
-                }
-            }
-            (Some(session), _) => session.close(),
-        }
-    }
 }

@@ -6,6 +6,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use lock_core::__private::incomplete_batch;
 use lock_core::backend::{Effect, Examine};
 use lock_core::{Error, Result};
 use lock_register::{
@@ -38,6 +39,45 @@ impl Table {
         Snapshot::decode(self.connections.execute(statement).await?)
     }
 
+    /// Reads many rows. Those that another session has locked are left without their record.
+    async fn select_unlocked(&self, names: &[&str]) -> Result<Snapshot> {
+        // With a single name, the server would lock its row before it sends anything.
+        let names = if let [one] = names { &[*one, ""] } else { names };
+        let list: Vec<_> = padded(names).map(|&name| Parameter::from(name)).collect();
+        let rows = format!(
+            "FROM lock_records FORCE INDEX (PRIMARY) WHERE name IN ({})",
+            vec!["?"; list.len()].join(", ")
+        );
+        // Rows stay locked until the response has been sent, which depends on the client. The
+        // locking read therefore comes last, and returns only versions.
+        let sql = format!(
+            "{}, NULL, NULL, NULL UNION ALL (SELECT 0, name, version, record {rows}) \
+             UNION ALL (SELECT 0, NULL, version, NULL {rows} FOR UPDATE SKIP LOCKED)",
+            select_if_writable(NOW)
+        );
+        let statement = Statement::checked_read(sql, [list.clone(), list].concat()).frequent();
+        let mut snapshot = Snapshot::decode(self.execute_for_batch(statement).await?)?;
+        for (version, record) in snapshot.rows.values_mut() {
+            record.take_if(|_| !snapshot.unlocked.contains(version));
+        }
+        Ok(snapshot)
+    }
+
+    /// Runs a statement for many rows. Trouble with one row leaves all of them to single requests.
+    async fn execute_for_batch(&self, statement: Statement) -> Result<Response> {
+        let running = self.connections.run(None, move |session| {
+            Box::pin(async move {
+                match session.execute(statement).await {
+                    Err(error) if is_duplicate(&error) => Ok(Some(Response::default())),
+                    Err(error) if is_conflict(&error) || is_lock_timeout(&error) => Ok(None),
+                    outcome => outcome.map(Some),
+                }
+            })
+        });
+        let skipped = || incomplete_batch("a row is in use").with_effect(Effect::NotApplied);
+        running.await?.ok_or_else(skipped)
+    }
+
     /// Runs a conditional write, and returns `true` if it changed `count` rows.
     async fn write(&self, row: Option<&str>, statement: Statement, count: usize) -> Result<bool> {
         let writing = self.connections.run(row, move |session| {
@@ -50,6 +90,8 @@ impl Table {
 /// The rows that a query found, by name, and the server's clock.
 struct Snapshot {
     rows: BTreeMap<Vec<u8>, (u64, Option<Vec<u8>>)>,
+    /// The versions that were listed without a name, which a locking read has found.
+    unlocked: Vec<u64>,
     time: Time,
 }
 
@@ -57,16 +99,15 @@ impl Snapshot {
     fn decode(response: Response) -> Result<Self> {
         type Row = (u64, Option<Vec<u8>>, Option<u64>, Option<Vec<u8>>);
         let (mut rows, mut now) = (BTreeMap::new(), 0);
+        let mut unlocked = Vec::new();
         for (time, name, version, record) in response.decode::<Row>()? {
             now = now.max(time);
-            // If a query lists a row twice, the copy with the record counts.
-            if let Some((name, version)) = name.zip(version)
-                && (record.is_some() || !rows.contains_key(&name))
-            {
-                rows.insert(name, (version, record));
+            match (name, version) {
+                (Some(name), Some(version)) => drop(rows.insert(name, (version, record))),
+                (_, version) => unlocked.extend(version),
             }
         }
-        Ok(Self { rows, time: Time::of_day(Duration::from_micros(now)) })
+        Ok(Self { rows, unlocked, time: Time::of_day(Duration::from_micros(now)) })
     }
 
     fn take(&mut self, name: &str) -> Found<u64> {
@@ -197,9 +238,8 @@ impl Register for Table {
         updating.await?
     }
 
-    fn version_of(&self, write: Write<'_>) -> Option<u64> {
-        Some(write.nonce)
-    }
+    // There is no `version_of`, because the driver does not notice a closed connection. A release
+    // has to find that out with a read.
 
     fn limits(&self) -> Limits {
         Limits::default().with_record_locks(true)
@@ -237,14 +277,7 @@ fn unchanged(count: usize) -> String {
 impl Batches<u64> for Table {
     async fn read_all(&self, names: &[&str]) -> Result<Vec<Found<u64>>> {
         // A write that waits for one row keeps the preceding ones locked, so leave locked rows out.
-        let parameters: Vec<_> = padded(names).map(|&name| name.into()).collect();
-        let sql = format!(
-            "{}, name, version, record FROM (SELECT 1) AS one \
-             LEFT JOIN lock_records FORCE INDEX (PRIMARY) ON name IN ({}) FOR UPDATE SKIP LOCKED",
-            select_if_writable(NOW),
-            vec!["?"; parameters.len()].join(", ")
-        );
-        let mut snapshot = self.select(Statement::checked_read(sql, parameters).frequent()).await?;
+        let mut snapshot = self.select_unlocked(names).await?;
         Ok(names.iter().map(|name| snapshot.take(name)).collect())
     }
 
@@ -271,7 +304,7 @@ impl Batches<u64> for Table {
         );
         let statement =
             Statement::checked_write(sql, lists.into_iter().flatten().collect()).frequent();
-        self.write(None, statement, replacements.len()).await
+        Ok(self.execute_for_batch(statement).await?.affected == replacements.len() as u64)
     }
 
     fn as_coalesce(&self) -> Option<&dyn Coalesce<u64>> {
@@ -282,19 +315,7 @@ impl Batches<u64> for Table {
 #[async_trait]
 impl Coalesce<u64> for Table {
     async fn read_unlocked(&self, names: &[&str]) -> Result<Vec<Option<Found<u64>>>> {
-        // The second part lists every row without its record, and the third the unlocked ones.
-        let list: Vec<_> = padded(names).map(|&name| Parameter::from(name)).collect();
-        let rows = format!(
-            "FROM lock_records FORCE INDEX (PRIMARY) WHERE name IN ({})",
-            vec!["?"; list.len()].join(", ")
-        );
-        let sql = format!(
-            "{}, NULL, NULL, NULL UNION ALL (SELECT 0, name, version, NULL {rows}) \
-             UNION ALL (SELECT 0, name, version, record {rows} FOR UPDATE SKIP LOCKED)",
-            select_if_writable(NOW)
-        );
-        let statement = Statement::checked_read(sql, [list.clone(), list].concat());
-        let mut snapshot = self.select(statement.frequent()).await?;
+        let mut snapshot = self.select_unlocked(names).await?;
         let find = |name: &&str| {
             let is_locked = matches!(snapshot.rows.get(name.as_bytes()), Some((_, None)));
             (!is_locked).then(|| snapshot.take(name))
@@ -315,16 +336,7 @@ impl Coalesce<u64> for Table {
             columns(new.as_write()).into_iter().chain([name.as_str().into()])
         });
         let statement = Statement::checked_write(sql, parameters.collect());
-        let creating = self.connections.run(None, move |session| {
-            Box::pin(async move {
-                match session.execute(statement).await {
-                    // No read reveals a locked gap, and it must not fail the keys outside it.
-                    Err(error) if is_lock_timeout(&error) => Ok(false),
-                    outcome => has_changed(outcome, count),
-                }
-            })
-        });
-        creating.await
+        Ok(self.execute_for_batch(statement).await?.affected == count as u64)
     }
 }
 

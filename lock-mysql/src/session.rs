@@ -112,7 +112,8 @@ impl Session {
         // The pool discards prepared statements whenever it resets a connection.
         if self.is_borrowed {
             let (before, after) = (shorten(&LOCK_TIMEOUTS), restore(&LOCK_TIMEOUTS));
-            return self.script(&[&before], Some(&statement), &[], Some(&after)).await;
+            let response = self.script(&[&before], Some(&statement), &[], Some(&after)).await;
+            return self.recover(response, &after).await;
         }
         self.is_clean = false;
         let response = match self.prepare(&statement).await {
@@ -161,7 +162,8 @@ impl Session {
     /// Until [`commit`](Self::commit), the server closes the connection if the client stalls.
     pub(crate) async fn begin(&mut self, first: &Statement) -> mysql_async::Result<Response> {
         let before = shorten(&self.transaction_timeouts());
-        self.script(&[&before, "START TRANSACTION"], Some(first), &[], None).await
+        let response = self.script(&[&before, "START TRANSACTION"], Some(first), &[], None).await;
+        self.recover(response, &restore(&self.transaction_timeouts())).await
     }
 
     /// Runs the transaction's last statement, if any, and commits, in one request.
@@ -171,7 +173,23 @@ impl Session {
     ) -> mysql_async::Result<Response> {
         let after = restore(&self.transaction_timeouts());
         // Spelled out because `completion_type` can change what a plain `COMMIT` does.
-        self.script(&[], last, &["COMMIT AND NO CHAIN NO RELEASE"], Some(&after)).await
+        let commit = ["COMMIT AND NO CHAIN NO RELEASE"];
+        let response = self.script(&[], last, &commit, Some(&after)).await;
+        self.recover(response, &after).await
+    }
+
+    /// Makes the session clean again after a statement has failed. Closing it would give up a
+    /// connection that a full server may not grant again.
+    async fn recover(
+        &mut self,
+        response: mysql_async::Result<Response>,
+        cleanup: &str,
+    ) -> mysql_async::Result<Response> {
+        if response.as_ref().is_err_and(|error| !is_broken(error)) {
+            let rollback = ["ROLLBACK AND NO CHAIN NO RELEASE"];
+            let _ = self.script(&rollback, None, &[], Some(cleanup)).await;
+        }
+        response
     }
 
     fn transaction_timeouts(&self) -> Vec<&'static str> {

@@ -30,6 +30,9 @@ pub(crate) trait Driver: Send + Sync {
     /// Returns the number of idle connections.
     fn idle(&self) -> usize;
 
+    /// Returns the number of open connections, idle or not.
+    fn size(&self) -> usize;
+
     /// Gets rid of idle connections that may have gone silent within the last `time`.
     fn evict_silent(&self, time: Duration);
 }
@@ -54,6 +57,11 @@ pub(crate) trait Connection: Send {
 
     /// Returns whether the connection is known to be unusable.
     fn is_closed(&self) -> bool;
+
+    /// Returns whether the server may have closed the connection without the driver noticing.
+    fn may_be_closed(&self) -> bool {
+        false
+    }
 
     /// Closes the connection instead of returning it to its pool.
     fn close(self: Box<Self>);

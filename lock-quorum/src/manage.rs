@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
+use lock_core::__private::unless_unreadable;
 use lock_core::backend::{Effect, Finding, Page, Release, limited};
 use lock_core::{
     Error, ErrorKind, FencingToken, Holder, LockKey, LockProvider, OwnerFingerprint, Result,
@@ -81,17 +82,14 @@ pub(crate) async fn list(members: &Members, prefix: &str, page: Option<&str>) ->
         None => Some(format!("{} {}", cursor.node + 1, cursor.listed + 1)),
     };
     let inspections = found.held.into_iter().map(async |(key, _)| {
-        let occupancy = inspect(members, &key).await;
-        occupancy.map(|occupancy| (key, occupancy))
+        let occupancy = unless_unreadable(key.as_str(), inspect(members, &key).await);
+        occupancy.map(|occupancy| Some((key, occupancy?)))
     });
     let mut inspected =
         futures_util::stream::iter(inspections).buffer_unordered(CONCURRENT_INSPECTIONS);
     let mut held = Vec::new();
     while let Some(one) = inspected.next().await {
-        let (key, occupancy) = one?;
-        if !occupancy.is_free() {
-            held.push((key, occupancy));
-        }
+        held.extend(one?.filter(|(_, occupancy)| !occupancy.is_free()));
     }
     Ok(Page { held, next })
 }

@@ -18,6 +18,8 @@ pub use contract::name::{Names, VALUE_SUFFIX};
 pub use contract::records::{Listed, Records};
 pub use contract::register::{Batches, Change, Found, NewRecord, Register, Replacement, Write};
 pub use contract::sweep::{Scanned, Sweep};
+#[doc(hidden)]
+pub use contract::throttle::Throttle;
 pub use contract::time::Time;
 pub use contract::watch::{Changes, Watch};
 pub use factory::RegisterFactory;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use async_trait::async_trait;
-use lock_core::__private::as_renewal;
+use lock_core::__private::{as_renewal, unless_unreadable};
 use lock_core::backend::{
     Batch, BatchOperation, BatchResponse, Claim, Examine, Grant, Inspect, List, Page, ProviderInfo,
     Release, RenewBatch, Revoke, Ttl, ValueWrite, Values,
@@ -258,19 +258,20 @@ impl<R: Register> List for RegisterProvider<R> {
         let (listed, next) = records.page(&names, page.unwrap_or_default()).await?;
         let mut held = Vec::new();
         for (name, bytes) in &listed.records {
-            let record = match Record::decode_any(bytes) {
-                Ok(record) if record.key().starts_with(prefix) => record,
-                Err(error) if error.kind() != ErrorKind::Foreign => {
-                    let message = format!("failed to decode the record `{name}`");
-                    return Err(Error::new(error.kind(), message).with_source(error));
-                }
-                _ => continue,
+            let read = || {
+                let record = Record::decode_any(bytes).map_err(|error| match error.kind() {
+                    // A later format is no reason to fail the listing either.
+                    ErrorKind::Misconfigured => {
+                        Error::new(ErrorKind::Unsupported, error.to_string())
+                    }
+                    _ => error,
+                })?;
+                Ok((LockKey::new(record.key())?, record.inspect(self.has_queue, &listed.time)))
             };
-            let key = LockKey::new(record.key())?;
-            let occupancy = record.inspect(self.has_queue, &listed.time);
-            if !occupancy.is_free() {
-                held.push((key, occupancy));
-            }
+            let found = unless_unreadable(name, read())?;
+            held.extend(
+                found.filter(|(key, it)| key.as_str().starts_with(prefix) && !it.is_free()),
+            );
         }
         Ok(Page { held, next })
     }

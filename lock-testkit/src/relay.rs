@@ -52,6 +52,7 @@ pub(crate) struct Shape {
 ///         async |relay| connect(relay.addresses()[0]).await,
 ///     )
 ///     .cut_with(async |relay| relay.cut().await)
+///     .close_with(async |relay| relay.cut().await)
 ///     .mute_with(async |relay, on| relay.mute(on))
 ///     .blackhole_with(async |relay| relay.blackhole())
 /// }

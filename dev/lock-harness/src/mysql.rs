@@ -83,6 +83,9 @@ impl Server {
         command.args(["--innodb-buffer-pool-size=64M", "--innodb-flush-log-at-trx-commit=0"]);
         if is_oracle() {
             command.args(["--mysqlx=OFF", "--sync-binlog=0"]);
+        } else {
+            // The default since MariaDB 11.6.2.
+            command.arg("--loose-innodb-snapshot-isolation=ON");
         }
         let log = directory.path().join("log");
         let mut process = Process::server(command.args(arguments), &log, Signal::KILL);

@@ -139,6 +139,13 @@ impl Proxy {
         self.change_open(|faults| faults.cut = true);
     }
 
+    /// Like [`cut`](Self::cut), but blocks until the clients' sockets have been closed.
+    pub fn close(&self) {
+        self.cut();
+        let open = self.state().connections.clone();
+        crate::wait_until(|| open.iter().all(|connection| connection.0.is_closed()));
+    }
+
     /// Holds back all traffic, on new connections too, or delivers it again.
     pub fn mute(&self, on: bool) {
         self.shared.muted.send_replace(on);
@@ -213,6 +220,7 @@ impl<F: FnMut(Direction, &[u8]) -> Action> Relay<F> {
             _ = faults.wait_for(|faults| faults.cut) => {}
             _ = relay => {}
         }
+        drop(client); // before `faults`, which `Proxy::close` waits for
     }
 
     async fn pump(

@@ -8,9 +8,10 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use tokio::task::yield_now;
 use tokio::time::{Instant, sleep};
 
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::mutex::lock;
 
 /// A connection is suspect after this long without a response, or after twice as long as its last
@@ -24,6 +25,9 @@ const MAX_HEAD_START: Duration = Duration::from_secs(1);
 /// How often that request looks at the suspect connection. Even the first look comes before the
 /// probe, because the response may have arrived while this process was not running.
 const CHECK_EVERY: Duration = Duration::from_millis(10);
+
+/// Requests that follow a response more closely than this skip the check for a closed connection.
+const IDLE_AFTER: Duration = Duration::from_micros(500);
 
 /// How a connection is responding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,6 +56,7 @@ struct State {
     /// The time that was spent waiting earlier in this round.
     waited: Duration,
     last_response_took: Duration,
+    answered_at: Option<Instant>,
 }
 
 impl Silence {
@@ -85,27 +90,21 @@ impl Silence {
         }
     }
 
-    /// Opens a pool's connection, for a request that also waits for one to be returned.
+    /// Lets the driver notice whether the server has closed an idle connection. Returns whether the
+    /// connection was idle.
     ///
-    /// On a slow link, connecting times out although the open connections work. The error is then
-    /// held back, so that the request can still get one of those.
-    ///
-    /// # Errors
-    ///
-    /// Returns the error from `opening`.
-    pub async fn open_patiently<T>(&self, opening: impl Future<Output = Result<T>>) -> Result<T> {
-        let (began, opened) = (Instant::now(), opening.await);
-        let is_in_use = || {
-            let state = lock(&self.0);
-            state.waiting.is_some() || state.last_response_took >= SUSPECT_AFTER
-        };
-        if opened.as_ref().is_err_and(Error::is_unavailable)
-            && began.elapsed() >= Duration::from_secs(1)
-            && is_in_use()
-        {
-            sleep(2 * Self::LONGEST_RESPONSE).await;
+    /// A driver's task finds that out only while its runtime runs. A request that is written to
+    /// such a connection may have arrived for all the client knows, and a release could then no
+    /// longer report a loss (guarantee G4).
+    pub async fn notice_closure(&self) -> bool {
+        let answered_at = lock(&self.0).answered_at;
+        let is_idle = answered_at.is_none_or(|at| at.elapsed() >= IDLE_AFTER);
+        if is_idle {
+            // The runtime first polls its sockets, and then runs the tasks that they have woken.
+            yield_now().await;
+            yield_now().await;
         }
-        opened
+        is_idle
     }
 
     /// Forgets the requests so far, because their connections have been replaced.
@@ -122,6 +121,29 @@ impl State {
     fn next_round(&mut self) {
         (self.round, self.waiting, self.waited) = (self.round + 1, None, Duration::ZERO);
     }
+}
+
+/// Opens an extra connection, for a request that also waits for an open one to become free.
+///
+/// The server may be full, or the link too slow to connect, while the open connections work. A
+/// failure is therefore held back for as long as `has_others` is true.
+///
+/// # Errors
+///
+/// Returns the error from `opening`.
+pub async fn open_patiently<T>(
+    opening: impl Future<Output = Result<T>>,
+    has_others: impl Fn() -> bool,
+) -> Result<T> {
+    let opened = opening.await;
+    // After a pending login the client resends the request, and may have a new password by then.
+    if opened.as_ref().is_err_and(|error| !error.is_login_pending()) {
+        let give_up = Instant::now() + 2 * Silence::LONGEST_RESPONSE;
+        while has_others() && Instant::now() < give_up {
+            sleep(CHECK_EVERY).await;
+        }
+    }
+    opened
 }
 
 /// A request that waits for its response.
@@ -145,7 +167,9 @@ impl Drop for Waiting<'_> {
     fn drop(&mut self) {
         let mut state = lock(&self.silence.0);
         if self.is_answered {
-            state.last_response_took = self.since.elapsed();
+            let now = Instant::now();
+            state.last_response_took = now - self.since;
+            state.answered_at = Some(now);
             state.next_round();
         } else if state.round == self.round {
             match &mut state.waiting {

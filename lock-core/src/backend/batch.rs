@@ -61,6 +61,8 @@ pub trait Batch: RenewBatch {
     /// trip, so confirm held keys and releases that serve a waiter too, if that is cheap.
     ///
     /// * **Atomicity.** Each operation must be atomic, but the batch as a whole need not be.
+    /// * **Time.** All members share one timeout, so skip them rather than make more round trips
+    ///   than they would need on their own.
     /// * **The same key twice.** The confirmed operations must behave as if they ran one after
     ///   another, in order. It is enough to handle the first for each key and skip the rest.
     /// * **Repeats.** A batch may arrive again after it took effect. A repeated acquisition is
@@ -84,8 +86,8 @@ pub trait Batch: RenewBatch {
         operations: &[BatchOperation],
     ) -> Result<Vec<Option<BatchResponse>>>;
 
-    /// Returns whether grants take longer than releases, for example because they wait for a
-    /// replica. The client then sends releases in separate batches. This is not public API.
+    /// Returns whether grants take longer than releases, for example because they need another
+    /// round trip. The client then sends releases in separate batches. This is not public API.
     #[doc(hidden)]
     fn has_slow_grants(&self) -> bool {
         false

@@ -39,6 +39,7 @@ pub trait List: Send + Sync {
     ///   the request finishes within its timeout.
     /// * Omit unrelated data. That includes other libraries' locks, which cannot be told apart from
     ///   it.
+    /// * Skip a record that cannot be read, and log a warning.
     ///
     /// # Errors
     ///

@@ -202,7 +202,8 @@ impl LockGuard {
     /// A release request may be sent twice, either because the first got no response or because the
     /// driver [resends requests](crate::backend::ProviderInfo::with_resending). The first copy may
     /// then have freed the key, so "not held" does not prove a loss. In that case the release
-    /// succeeds as long as the lease was still valid when the first copy was sent.
+    /// succeeds as long as the lease was still valid when the first copy was sent. This does not
+    /// apply if the server had closed the connection beforehand, as after a failover.
     ///
     /// # Cancel safety
     ///

@@ -1,6 +1,7 @@
 //! Logging in to a server whose credentials and certificates may change at any time.
 
 use std::fmt;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use tokio::time::Instant;
 use super::calls::{Call, Callback, Calls};
 use super::credentials::Origin;
 use super::errors::unavailable;
-use super::{Certificates, CredentialRequest, CredentialSource, Credentials, TlsFiles};
+use super::{Certificates, CredentialRequest, CredentialSource, Credentials, Secrets, TlsFiles};
 use crate::error::{Effect, Error, Result};
 use crate::mutex::lock;
 
@@ -30,36 +31,9 @@ const DENIAL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long to wait for a callback if there are credentials that have worked.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// What one connection attempt logs in with.
-#[derive(Clone, Debug)]
-pub struct Secrets {
-    credentials: Credentials,
-    certificates: Arc<Certificates>,
-    obtained: Instant,
-}
-
-impl PartialEq for Secrets {
-    fn eq(&self, other: &Self) -> bool {
-        self.credentials == other.credentials && self.certificates == other.certificates
-    }
-}
-
-impl Secrets {
-    /// Returns the user name.
-    pub fn user(&self) -> Option<&str> {
-        self.credentials.user.as_deref()
-    }
-
-    /// Returns the password.
-    pub fn password(&self) -> Option<&str> {
-        self.credentials.password.as_deref()
-    }
-
-    /// Returns the contents of the certificate files.
-    pub fn certificates(&self) -> &Certificates {
-        &self.certificates
-    }
-}
+/// Looks up a user's password in a file.
+type PasswordFile =
+    dyn Fn(Option<&str>) -> Option<String> + Send + Sync + UnwindSafe + RefUnwindSafe;
 
 /// Supplies the secrets for each new connection to one server, and handles their rotation.
 ///
@@ -71,6 +45,9 @@ impl Secrets {
 /// | no login has worked yet | the store's own, so a wrong password fails at startup | unlimited |
 /// | for the first [30 seconds](Self::GRACE_PERIOD) | [`Unavailable`](crate::ErrorKind::Unavailable) and [pending](Error::is_login_pending), so the client keeps trying | four per second |
 /// | after that, until a login works | the store's own | one every two seconds |
+///
+/// Each change of the secrets starts a new grace period. A callback may return another token each
+/// time, so its changes count only after 30 seconds without a login.
 ///
 /// Between those logins, `open` fails without contacting the server, unless the URL file has
 /// changed. While connecting fails for other reasons, the source is reread every five seconds, in
@@ -87,6 +64,7 @@ pub struct Login {
     source: Option<CredentialSource>,
     calls: Calls,
     files: TlsFiles,
+    password_file: Option<Box<PasswordFile>>,
     state: Mutex<State>,
 }
 
@@ -96,6 +74,8 @@ struct State {
     credentials: Option<Credentials>,
     /// The credentials of the last login that the server accepted.
     accepted: Option<Credentials>,
+    /// What the last login used.
+    tried: Option<Secrets>,
     /// Whether the callback failed when it was last asked.
     is_source_failing: bool,
     certificates: Option<Arc<Certificates>>,
@@ -113,7 +93,7 @@ struct Rejection {
     last_login: Instant,
     /// Whether the last login followed a long time without any.
     was_idle: bool,
-    credentials: Option<Credentials>,
+    tried: Option<Secrets>,
     error: Error,
 }
 
@@ -124,8 +104,15 @@ impl Login {
     /// Creates the login for `server`, which is passed to callbacks as
     /// [`CredentialRequest::server`].
     pub fn new(server: impl Into<String>, credentials: Credentials) -> Self {
-        let (source, calls, files, state) = Default::default();
-        Self { server: server.into().into(), configured: credentials, source, calls, files, state }
+        Self {
+            server: server.into().into(),
+            configured: credentials,
+            source: None,
+            calls: Calls::default(),
+            files: TlsFiles::default(),
+            password_file: None,
+            state: Mutex::default(),
+        }
     }
 
     /// Sets the source whose credentials take precedence over the configured ones.
@@ -139,6 +126,15 @@ impl Login {
     #[must_use]
     pub fn with_files(mut self, files: TlsFiles) -> Self {
         self.files = files;
+        self
+    }
+
+    /// Sets where to look for a user's password if the credentials have none. This is not public
+    /// API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_password_file(mut self, look_up: Box<PasswordFile>) -> Self {
+        self.password_file = Some(look_up);
         self
     }
 
@@ -168,7 +164,7 @@ impl Login {
         match result.as_ref().err().map(is_rejection) {
             Some(true) if !refresh => {
                 let fetched = self.replace(&secrets, pending).await;
-                let fresh = fetched.and_then(|fetched| self.with_certificates(fetched, true));
+                let fresh = fetched.and_then(|fetched| self.with_files_read(fetched, true));
                 let fresh = fresh.map_err(|error| self.reject(error))?;
                 if fresh != secrets {
                     secrets = fresh;
@@ -185,21 +181,26 @@ impl Login {
 
     /// Handles the error of a request on a connection that logged in with `used`.
     ///
-    /// If the request was [denied](Error::is_denied), this asks the source again, and calls a
-    /// callback at most once a second. If the source has other credentials by now, the result is a
-    /// [disconnected](Error::is_disconnected) error. The store should then close the connection,
-    /// and the client resends the request. Otherwise the result is `error`.
+    /// If the request was [denied](Error::is_denied), this rereads the source and the certificate
+    /// files, and calls a callback at most once a second. If the secrets have changed, the result
+    /// is a [disconnected](Error::is_disconnected) error. The store should then close the
+    /// connection, and the client resends the request. Otherwise the result is `error`.
     pub async fn after_denial(&self, used: &Secrets, error: Error) -> Error {
-        let Some(source) = self.source.as_ref().filter(|_| error.is_denied()) else { return error };
-        let fetched = match source.origin() {
-            Origin::File(file) => file.try_read().ok(),
-            Origin::Callback(callback) => {
-                let call = self.call((callback, source.timeout()), true, Some(DENIAL_INTERVAL));
+        if !error.is_denied() {
+            return error;
+        }
+        let fetched = match self.source.as_ref().map(|source| (source.origin(), source.timeout())) {
+            None => None,
+            Some((Origin::File(file), _)) => file.try_read().ok(),
+            Some((Origin::Callback(callback), timeout)) => {
+                let call = self.call((callback, timeout), true, Some(DENIAL_INTERVAL));
                 // Some callbacks return another token each time, so an older one proves nothing.
                 call.wait(PATIENCE).await.ok().filter(|_| call.began > used.obtained)
             }
         };
-        if fetched.is_none() || self.remember(fetched) == used.credentials {
+        let credentials =
+            if fetched.is_some() { self.remember(fetched) } else { used.credentials.clone() };
+        if !self.with_files_read(credentials, true).is_ok_and(|current| current != *used) {
             return error;
         }
         tracing::info!(server = %self.server, "reconnecting with new credentials after a denial");
@@ -211,8 +212,9 @@ impl Login {
         let mut state = self.state();
         state.may_be_rejected = error.is_some_and(|error| !is_rejection(error));
         if error.is_none() {
-            state.accepted = Some(secrets.credentials);
+            state.accepted = Some(secrets.credentials.clone());
         }
+        state.tried = Some(secrets);
     }
 
     /// Applies the grace period to the result of a login that [`open`](Self::open) cannot perform,
@@ -285,7 +287,7 @@ impl Login {
             }
             (fetched, _) => fetched?,
         };
-        self.with_certificates(credentials, after_rejection)
+        self.with_files_read(credentials, after_rejection)
     }
 
     /// Returns the credentials to try after these were rejected.
@@ -338,9 +340,12 @@ impl Login {
         state.credentials.clone().unwrap_or_default().or(&self.configured)
     }
 
-    fn with_certificates(&self, credentials: Credentials, reread: bool) -> Result<Secrets> {
+    fn with_files_read(&self, credentials: Credentials, reread: bool) -> Result<Secrets> {
         let certificates = self.certificates(reread)?;
-        Ok(Secrets { credentials, certificates, obtained: Instant::now() })
+        let password_file = self.password_file.as_ref().filter(|_| credentials.password.is_none());
+        let stored_password =
+            password_file.and_then(|look_up| look_up(credentials.user.as_deref()));
+        Ok(Secrets { credentials, stored_password, certificates, obtained: Instant::now() })
     }
 
     fn certificates(&self, reread: bool) -> Result<Arc<Certificates>> {
@@ -368,18 +373,16 @@ impl Login {
         if !state.has_worked {
             return error;
         }
-        let (now, credentials) = (Instant::now(), state.credentials.clone());
-        // If no connection was needed since the previous rotation, this is a new one.
-        let is_same = |earlier: &Rejection| !earlier.was_idle || earlier.credentials == credentials;
+        let now = Instant::now();
+        let tried = state.tried.clone();
+        // The previous rotation may have ended unnoticed, because no connection was needed.
+        let has_callback = self.source.as_ref().is_some_and(CredentialSource::is_callback);
+        let is_same =
+            |earlier: &Rejection| earlier.tried == tried || has_callback && !earlier.was_idle;
         let ongoing = state.rejection.take().filter(is_same);
         let since = ongoing.as_ref().map_or(now, |earlier| earlier.since);
-        let rejection = Rejection {
-            since,
-            last_login: now,
-            was_idle: false,
-            credentials,
-            error: error.clone(),
-        };
+        let rejection =
+            Rejection { since, last_login: now, was_idle: false, tried, error: error.clone() };
         let reported = state.rejection.insert(rejection).error();
         drop(state);
         if ongoing.is_none() {

@@ -38,10 +38,12 @@ mod errors;
 mod login;
 mod options;
 pub(crate) mod provider_url;
+mod secrets;
 mod tls;
 mod url_file;
 
 pub use credentials::{CredentialRequest, CredentialSource, Credentials};
 pub use errors::{explain, no_crypto_provider, timed_out, tls_not_enabled, wrong_protocol};
-pub use login::{Login, Secrets};
+pub use login::Login;
+pub use secrets::Secrets;
 pub use tls::{Certificates, TlsFiles, TlsMode};

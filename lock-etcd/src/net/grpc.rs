@@ -124,6 +124,7 @@ impl Connection {
             true => Arc::default(),
             false => Arc::clone(locked(&self.silences).entry(R::METHOD).or_default()),
         };
+        silence.notice_closure().await;
         let waiting = silence.begin();
         let mut ready = self.requests.clone().ready().await.map_err(unsent)?;
         let (response, mut sender) = ready.send_request(head, false).map_err(unsent)?;

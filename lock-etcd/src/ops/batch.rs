@@ -1,15 +1,17 @@
 //! Acquiring or releasing many locks in one transaction.
 //!
 //! A transaction has the conditions of all its members, so one key that is not as expected fails
-//! it. Its response then shows which keys those are, and it is sent once more without them. Nested
-//! transactions would avoid that, but older etcd releases check neither permissions nor the quota
-//! for them.
+//! it. Its response then shows which keys those are, and it is sent once more without them if there
+//! is time. Nested transactions would avoid that, but older etcd releases check neither permissions
+//! nor the quota for them.
 //!
 //! Every claim still has its own lease, and etcd has no request that grants several.
 
 use std::collections::HashSet;
+use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
+use lock_core::__private::has_time_for;
 use lock_core::Result;
 use lock_core::backend::{Batch, BatchOperation, BatchResponse, Claim, Effect, Mode, async_trait};
 
@@ -95,10 +97,12 @@ impl Store {
             Ok((member, lease, Spare(self, Some(lease))))
         });
         let mut left = join_all(grants).await.into_iter().collect::<Result<Vec<_>>>()?;
+        let mut took = Duration::ZERO;
         for _ in 0..ROUNDS {
-            if left.is_empty() {
+            if left.is_empty() || !has_time_for(took) {
                 break;
             }
+            let began = Instant::now();
             let (base, mut txn) = self.on_base(stored_base, revision);
             txn.failure.push(self.keys.base().get());
             let mut claims = Vec::new();
@@ -116,6 +120,7 @@ impl Store {
                 Err(error) if Reason::of(&error) == Some(Reason::NoLease) => break,
                 response => response?,
             };
+            took = began.elapsed();
             revision = response.header.revision;
             if response.succeeded {
                 self.set_base(Some(base));
@@ -140,10 +145,12 @@ impl Store {
 
     async fn release_together(&self, members: &[Member<'_>]) -> Result<Confirmed> {
         let mut left: Vec<_> = members.iter().collect();
+        let mut took = Duration::ZERO;
         for _ in 0..ROUNDS {
-            if left.is_empty() {
+            if left.is_empty() || !has_time_for(took) {
                 break;
             }
+            let began = Instant::now();
             let keys = || left.iter().map(|member| &member.key);
             let txn = Txn::when(
                 keys().flat_map(|key| is_held(key, Mode::Exclusive)),
@@ -151,6 +158,7 @@ impl Store {
                 keys().map(Span::get),
             );
             let response = self.client.txn(txn).await?;
+            took = began.elapsed();
             let has_succeeded = response.succeeded;
             let mut entries = response.reads().map(|mut keys| keys.pop().map(Entry::new));
             if has_succeeded {

@@ -154,3 +154,23 @@ async fn burst_succeeds_if_the_server_rejects_large_transactions() {
     join_all(guards.map(async |guard| guard.release().await.unwrap())).await;
     assert_eq!(admin.keys(&format!("{PREFIX}k")), []);
 }
+
+/// Covers T4.
+#[tokio::test]
+async fn held_key_costs_the_other_members_no_time_on_a_slow_link() {
+    let (cluster, prefix) = (Cluster::common(), unique_prefix());
+    let port = cluster.members[0].port;
+    let relay = lock_testkit::Relay::start([lock_harness::loopback(port)]);
+    let _holder = grant(&provider(&[port], &prefix).await, "k7").await;
+    let store = provider(&[relay.addresses()[0].port()], &prefix).await;
+    grant(&store, "first").await;
+    let locks = LockClient::new(store);
+    // An acquisition takes two round trips, and the default timeout leaves no time for a third.
+    lock_testkit::internals::delay_responses(
+        &relay,
+        LockClient::DEFAULT_REQUEST_TIMEOUT.mul_f64(0.36),
+    );
+    let attempts = (0..8).map(|number| locks.lock(format!("k{number}")).try_acquire());
+    let results = join_all(attempts).await;
+    assert!(results[..7].iter().all(Result::is_ok), "{results:?}");
+}

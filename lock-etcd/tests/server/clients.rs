@@ -31,6 +31,7 @@ client_conformance!(
     )
     .distant_with(async |it| Ok(provider(&[it.distant.port], PREFIX).await))
     .cut_with(async |it| it.near.cut())
+    .close_with(async |it| it.near.close())
     .blackhole_with(async |it| it.near.blackhole())
     .mute_with(async |it, on| it.near.mute(on))
     .url_with(lock_etcd::factory(), |it| it.cluster.url())

@@ -115,6 +115,35 @@ async fn client_certificate_names_the_user() {
 }
 
 #[tokio::test]
+async fn new_certificate_is_used_once_the_old_user_is_deleted() {
+    let tls = Options { size: 1, tls: Some(Tls::ANY), ..Options::default() };
+    let cluster = Cluster::with(Options { client_certificates: true, ..tls });
+    for user in ["localhost", "chain"] {
+        cluster.run(&format!("user add {user} --no-password"));
+        cluster.run(&format!("user grant-role {user} locks"));
+    }
+    let files = directory();
+    let [cert, key] = ["crt", "key"].map(|kind| files.path().join(kind));
+    let install = |name: &str| {
+        std::fs::copy(certificate(&format!("{name}.crt")), &cert).unwrap();
+        std::fs::copy(certificate(&format!("{name}.key")), &key).unwrap();
+    };
+    install("server");
+    let url = format!(
+        "etcds://localhost:{}?prefix={PREFIX}&ca={}&cert={}&key={}",
+        cluster.members[0].port,
+        ca().display(),
+        cert.display(),
+        key.display()
+    );
+    let (lock, granted) = grant(&when_available(async || connect(&url).await).await, "k").await;
+    install("chain");
+    cluster.run("user delete localhost");
+    assert_eq!(renew(&*lock).await, Renewal::Renewed(granted));
+    release(&*lock).await;
+}
+
+#[tokio::test]
 async fn logs_in_when_authentication_is_enabled_and_the_certificate_is_no_user() {
     let tls = Options { size: 1, tls: Some(Tls::ANY), ..Options::default() };
     let cluster = Cluster::with(Options { client_certificates: true, ..tls });

@@ -91,6 +91,7 @@ client_conformance!(
     kubernetes_clients,
     ClientSubject::new(Proxied::create, async |it| connect(&it.namespace, it.near.port).await)
         .cut_with(async |it| it.near.cut())
+        .close_with(async |it| it.near.close())
         .blackhole_with(async |it| it.near.blackhole())
         .mute_with(async |it, on| it.near.mute(on))
         .url_with(lock_kubernetes::factory(), |Proxied { namespace, .. }| {

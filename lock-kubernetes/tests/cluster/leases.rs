@@ -322,6 +322,40 @@ async fn short_lived_processes_delete_idle_leases_behind_finalizers() {
     .await;
 }
 
+/// The hook stands for an admission policy.
+///
+/// Covers G5.
+#[tokio::test]
+async fn leases_that_cannot_be_read_or_deleted_do_not_block_the_cleanup() {
+    let namespace = Namespace::create().await;
+    cycle(&namespace.locks().await, "z").await.unwrap();
+    namespace.edit_record("z", |record| record["fencing"] = 1.into()).await;
+    let labels = json!({"leasehold/idle-after": "1"});
+    let idle = namespace.lease("z").await["metadata"]["annotations"]["leasehold/record"].take();
+    for number in 0..130 {
+        let (kind, record) =
+            if number < 65 { ("later", &json!("{\"format\":2}")) } else { ("protected", &idle) };
+        let name = format!("{kind}-{number}");
+        let metadata =
+            json!({"name": name, "labels": labels, "annotations": {"leasehold/record": record}});
+        namespace.expect(Method::POST, &namespace.leases(), json!({"metadata": metadata})).await;
+    }
+    namespace.patch("z", json!({"metadata": {"labels": labels}})).await;
+    let config = namespace.intercepted(|request, real| async move {
+        if request.method() != Method::DELETE || !request.uri().path().contains("protected") {
+            return real.send(request).await;
+        }
+        let denial = json!({"reason": "Forbidden", "message": "the policy denied the request"});
+        Ok(http::Response::builder()
+            .status(403)
+            .body(denial.to_string().into_bytes().into())
+            .unwrap())
+    });
+    let locks = patient(config).await;
+    cycle(&locks, "new").await.unwrap();
+    until(async || namespace.lease("z").await.is_null()).await;
+}
+
 /// The fixture is a dump of the Lease that the first version wrote. Never change it.
 #[tokio::test]
 async fn a_stored_lease_still_holds_its_key() {

@@ -201,3 +201,80 @@ async fn listing_leaves_out_the_contents_of_values() {
     let listed = table.records("listed", "").await.unwrap().records;
     assert_eq!(listed, [("listed".into(), b"{}".into()), ("listed=1fvalue".into(), vec![])]);
 }
+
+fn assert_skipped(error: &Error) {
+    let is_partial = lock_core::__private::is_partial(error);
+    assert!(is_partial && error.effect() == Effect::NotApplied, "{error:?}");
+}
+
+/// Covers T4.
+#[tokio::test]
+async fn row_that_is_locked_after_the_read_fails_no_other() {
+    let (table, mut batch) = (table().await, Vec::new());
+    for name in ["late-free", "late-locked"] {
+        batch.push(Replacement::new(name, create(&table, name, DAY).await, record(DAY)));
+    }
+    let mut operator = Conn::new(options(&SERVER)).await.unwrap();
+    operator
+        .query_drop("BEGIN; DELETE FROM lock_records WHERE name = 'late-locked'")
+        .await
+        .unwrap();
+    assert_skipped(&table.swap_all(batch).await.unwrap_err());
+}
+
+/// With `innodb_snapshot_isolation`, MariaDB rejects a locking read of a row that has changed since
+/// the statement's snapshot.
+///
+/// Covers T4.
+#[tokio::test]
+async fn row_that_changes_during_the_read_fails_no_other() {
+    let table = table().await;
+    let names: Vec<_> = (0..32).map(|number| format!("hot-{number:02}")).collect();
+    for name in &names {
+        create(&table, name, DAY).await;
+    }
+    let mut rival = Conn::new(options(&SERVER)).await.unwrap();
+    let rewrite = "UPDATE lock_records SET version = version ^ 1 WHERE name = 'hot-31';".repeat(50);
+    let names: Vec<_> = names.iter().map(String::as_str).collect();
+    let rewriting = async {
+        loop {
+            rival.query_drop(&rewrite).await.unwrap();
+        }
+    };
+    let reading = async {
+        for _ in 0..200 {
+            match table.read_unlocked(&names).await {
+                Ok(found) => assert!(found[..31].iter().all(Option::is_some)),
+                Err(error) => assert_skipped(&error),
+            }
+        }
+    };
+    tokio::select! {
+        () = rewriting => {}
+        () = reading => {}
+    }
+}
+
+/// The response is larger than the sockets' buffers, and its client has stopped reading.
+///
+/// Covers T4.
+#[tokio::test]
+async fn client_stalled_in_a_batch_read_has_locked_no_row() {
+    let server = Server::start();
+    let table = connect(MysqlConfig::new(options(&server))).await;
+    let names: Vec<_> = (0..32).map(|number| format!("large-{number:02}")).collect();
+    let names: Vec<_> = names.iter().map(String::as_str).collect();
+    table.read_unlocked(&names).await.unwrap(); // prepares the statement
+    for name in &names {
+        let large = Write::new(&[b' '; 1 << 19], fastrand::u64(..), DAY);
+        assert!(table.swap(name, None, large).await.unwrap());
+    }
+    let mut stalled = table.read_unlocked(&names);
+    let is_sending = "SELECT COUNT(*) FROM information_schema.processlist \
+                      WHERE state IN ('Writing to net', 'Sending to client') AND user = 'app'";
+    assert!(futures_util::FutureExt::now_or_never(&mut stalled).is_none());
+    lock_harness::wait_until(|| server.run(is_sending) == "1");
+    let unlocked =
+        "SELECT COUNT(*) FROM (SELECT name FROM app.lock_records FOR UPDATE SKIP LOCKED) t";
+    assert_eq!(server.run(unlocked), "32");
+}

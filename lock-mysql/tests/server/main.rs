@@ -13,6 +13,7 @@ mod connecting;
 mod duplicates;
 mod failover;
 mod fence;
+mod full_server;
 mod limits;
 mod logins;
 mod queue;

@@ -19,28 +19,17 @@ async fn cycle(store: &MysqlProvider, key: &str) {
     let _ = grant(store, key).await.release().await.unwrap();
 }
 
-fn status(server: &Server, name: &str) -> u64 {
+pub(crate) fn status(server: &Server, name: &str) -> u64 {
     let row = server.run(&format!("SHOW GLOBAL STATUS LIKE '{name}'"));
     row.split_whitespace().last().unwrap().parse().unwrap()
 }
 
 /// A pool with one connection, which it hands out in whatever state it was left.
-fn pool_without_reset(server: &Server) -> Pool {
+pub(crate) fn pool_without_reset(server: &Server) -> Pool {
     let options = PoolOpts::default()
         .with_reset_connection(false)
         .with_constraints(PoolConstraints::new(1, 1).unwrap());
     Pool::new(OptsBuilder::from_opts(server.opts()).pool_opts(options))
-}
-
-/// Starts a server on which the user can have only one connection at a time.
-///
-/// The tables are created first. Finding them missing closes a borrowed connection, and the server
-/// may still count that one when the pool opens the next.
-async fn server_for_one_connection() -> Server {
-    let server = Server::start();
-    provider(server.config()).await;
-    server.run("ALTER USER app WITH MAX_USER_CONNECTIONS 1");
-    server
 }
 
 #[tokio::test]
@@ -80,34 +69,6 @@ async fn connection_that_starts_inside_a_transaction_is_rejected() {
     let options = OptsBuilder::from_opts(server.opts()).setup(vec!["BEGIN"]);
     let error = MysqlProvider::connect(MysqlConfig::new(options)).await.unwrap_err();
     assert!(error.is_misconfigured() && error.to_string().contains("committed"), "{error}");
-}
-
-/// Covers G3.
-#[tokio::test]
-async fn pool_stays_in_use_if_no_dedicated_connection_can_be_opened() {
-    let server = server_for_one_connection().await;
-    let pool = pool_without_reset(&server);
-    let store = provider(MysqlConfig::pool(pool.clone())).await;
-    let in_use = pool.get_conn().await.unwrap();
-    let error = store.lock(claim("k")).try_acquire().await.unwrap_err();
-    assert!(error.is_unavailable(), "{error}");
-    drop(in_use);
-    grant(&store, "k").await;
-}
-
-/// Covers G3.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn request_keeps_waiting_for_the_pool_if_the_server_is_full() {
-    let server = server_for_one_connection().await;
-    let pool = pool_without_reset(&server);
-    let config = MysqlConfig::pool(pool.clone()).connect_timeout(Duration::from_secs(180));
-    let store = provider(config).await;
-    let in_use = pool.get_conn().await.unwrap();
-    let rejected = status(&server, "Aborted_connects");
-    let attempt = tokio::spawn(async move { drop(grant(&store, "k").await) });
-    wait_until(|| status(&server, "Aborted_connects") > rejected);
-    drop(in_use);
-    attempt.await.unwrap();
 }
 
 #[tokio::test]
@@ -164,7 +125,7 @@ async fn statements_do_not_leak_without_a_statement_cache() {
 }
 
 #[tokio::test]
-async fn uncontended_cycle_takes_three_requests() {
+async fn uncontended_cycle_takes_four_requests() {
     let (server, requests) = (Server::common(), Arc::new(AtomicUsize::new(0)));
     let counter = Arc::clone(&requests);
     let proxy = Proxy::with_filter(Some(server.port), move |_| {
@@ -187,7 +148,7 @@ async fn uncontended_cycle_takes_three_requests() {
         let (before, connections) = (requests.load(Ordering::Relaxed), proxy.accepted());
         cycle(&store, "counted").await;
         let sent = requests.load(Ordering::Relaxed) - before;
-        assert_eq!((sent, proxy.accepted()), (3, connections));
+        assert_eq!((sent, proxy.accepted()), (4, connections));
     }
 }
 

@@ -210,6 +210,7 @@ pub(crate) fn client_subject(queue: bool) -> ClientSubject<Proxied> {
     )
     .renewal_round_trips(4)
     .cut_with(async |it| it.db.cut().await)
+    .close_with(async |it| it.near.close())
     .blackhole_with(async |it| it.near.blackhole())
     .mute_with(async |it, on| it.near.mute(on))
     .stall_with(async |it, key, on| it.stall(key, on).await)

@@ -1,7 +1,6 @@
 //! Opens single connections with the current credentials, trying every address.
 
 use std::future::poll_fn;
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
@@ -52,20 +51,41 @@ impl Messages {
 pub(crate) struct Dialer {
     server: Config,
     pub(super) login: Arc<Login>,
-    /// Whether to ignore the user from the credential source.
-    keeps_user: bool,
-    /// The database, if none is configured. The server would derive it from each user name, so a
-    /// rotation to another user would move the locks.
-    default_database: Arc<OnceLock<String>>,
-    password_files: Vec<PathBuf>,
+    account: Account,
     tls: Tls,
     /// Whether `prefer` has already fallen back to plain text.
     has_fallen_back: Arc<AtomicBool>,
 }
 
+/// Chooses the user and the database of each connection.
+#[derive(Clone)]
+struct Account {
+    /// Whether to ignore the user from the credential source.
+    keeps_user: bool,
+    /// The database, if none is configured. The server would derive it from each user name, so a
+    /// rotation to another user would move the locks.
+    default_database: Arc<OnceLock<String>>,
+}
+
+impl Account {
+    /// Returns `configured` with the credential source's user, and with a database.
+    fn apply(&self, configured: &Config, user: Option<&str>) -> Config {
+        let mut server = configured.clone();
+        if let Some(user) = user.filter(|_| !self.keeps_user) {
+            server.user(user);
+        }
+        if server.get_dbname().is_none() {
+            let first_user = || pgpass::user(configured.get_user().or(server.get_user()));
+            let database = self.default_database.get_or_init(first_user);
+            server.dbname(database);
+        }
+        server
+    }
+}
+
 impl Dialer {
     pub(crate) fn new(server: &Config, config: &PostgresConfig) -> Self {
-        Self::with_source(server, config, config.credentials.clone())
+        Self::with_source(server, config, config.credentials.clone(), false)
     }
 
     /// Creates the dialer for `listen`. It follows the pool's credentials where it has no others.
@@ -77,13 +97,14 @@ impl Dialer {
         // A URL file names the pool's user, whereas a callback is told which server is asking.
         let keeps_user = listen.get_user() != pool.get_user()
             && !source.as_ref().is_some_and(CredentialSource::is_callback);
-        Self { keeps_user, ..Self::with_source(listen, config, source) }
+        Self::with_source(listen, config, source, keeps_user)
     }
 
     fn with_source(
         server: &Config,
         config: &PostgresConfig,
         source: Option<CredentialSource>,
+        keeps_user: bool,
     ) -> Self {
         let mut credentials = Credentials::default();
         credentials.user = server.get_user().map(str::to_owned);
@@ -93,7 +114,17 @@ impl Dialer {
             TlsMode::Disable => TlsFiles::default(),
             _ => config.tls.files.clone(),
         };
-        let login = Login::new(address(server), credentials).with_source(source).with_files(files);
+        let account = Account { keeps_user, default_database: Arc::default() };
+        let look_up = {
+            let account = account.clone();
+            let server = server.clone();
+            let files = config.password_files.clone();
+            move |user: Option<&str>| pgpass::lookup(&files, &account.apply(&server, user))
+        };
+        let login = Login::new(address(server), credentials)
+            .with_source(source)
+            .with_files(files)
+            .with_password_file(Box::new(look_up));
         let mut server = server.clone();
         if server.get_application_name().is_none() {
             server.application_name("lock-postgres");
@@ -105,9 +136,7 @@ impl Dialer {
         Self {
             server,
             login: Arc::new(login),
-            keeps_user: false,
-            default_database: Arc::default(),
-            password_files: config.password_files.clone(),
+            account,
             tls: config.tls.clone(),
             has_fallen_back: Arc::default(),
         }
@@ -136,17 +165,8 @@ impl Dialer {
     }
 
     async fn attempt(&self, secrets: &Secrets) -> Result<(Client, Messages)> {
-        let mut server = self.server.clone();
-        if let Some(user) = secrets.user().filter(|_| !self.keeps_user) {
-            server.user(user);
-        }
-        if server.get_dbname().is_none() {
-            let first_user = || pgpass::user(self.server.get_user().or(server.get_user()));
-            let database = self.default_database.get_or_init(first_user);
-            server.dbname(database);
-        }
-        let password = secrets.password().map(str::to_owned);
-        if let Some(password) = password.or_else(|| pgpass::lookup(&self.password_files, &server)) {
+        let mut server = self.account.apply(&self.server, secrets.user());
+        if let Some(password) = secrets.password() {
             server.password(password);
         }
         let mode = self.tls.mode(&server);

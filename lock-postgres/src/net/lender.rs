@@ -6,7 +6,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use lock_core::__private::{Busy, Health, Probes, Sessions, Silence, Waiting, lasting, locked};
+use lock_core::__private::{
+    Busy, Health, Probes, Sessions, Silence, Waiting, lasting, locked, open_patiently,
+};
 use lock_core::backend::Effect;
 use lock_core::{Error, ErrorKind, Result};
 use tokio::runtime::Handle;
@@ -24,6 +26,10 @@ const RESERVE_AFTER_EXHAUSTED: Duration = Duration::from_millis(50);
 /// How long other requests wait for an application's pool. It is shorter than the request timeout,
 /// so that the client learns that nothing was sent.
 const SHARED_POOL_TIMEOUT: Duration = Duration::from_millis(1500);
+
+/// How often a request that found no idle connection looks again. The pool does not pass one on to
+/// a request for which it is opening another, and a full server never accepts that.
+const IDLE_POLL: Duration = Duration::from_millis(10);
 
 /// The number of reserve connections. It is small so that a burst cannot exhaust the server's.
 const MAX_RESERVE: usize = 4;
@@ -47,6 +53,9 @@ pub(crate) struct Purpose<'a> {
     pub(crate) key: Option<&'a str>,
     /// Whether a held lock depends on the request, which entitles it to the reserve.
     pub(crate) is_for_holder: bool,
+    /// Whether the request may release a lock. If that is written to a closed connection, its
+    /// repeat cannot report a loss (guarantee G4).
+    pub(crate) releases: bool,
     /// Whether an earlier try reached the lock timeout, so a delay does not suggest a silent
     /// connection.
     pub(crate) is_blocked: bool,
@@ -97,21 +106,52 @@ impl Lender {
 
     /// Lends a connection. An error means that the request was not sent.
     pub(crate) async fn lend<'a>(self: &'a Arc<Self>, purpose: Purpose<'a>) -> Result<Lent<'a>> {
+        loop {
+            let mut lent = self.find(purpose).await?;
+            let connection = lent.connection()?;
+            if !(purpose.releases && connection.may_be_closed()) || connection.ping().await {
+                return Ok(lent);
+            }
+            lent.close();
+        }
+    }
+
+    async fn find<'a>(self: &'a Arc<Self>, purpose: Purpose<'a>) -> Result<Lent<'a>> {
         if !purpose.is_for_holder {
             self.abandoned.wait_for_room(purpose.key).await;
         }
+        self.silence.notice_closure().await;
         if self.silence.health() != Health::Responsive {
             Box::pin(self.probes.run(|| self.silence.health(), || Arc::clone(self).probe())).await;
         }
         if let Some(reserve) = self.take_reserve() {
             return Ok(Lent::new(self, reserve, purpose));
         }
-        let is_exhausted = self.is_shared && self.pool.idle() == 0;
+        let has_no_idle = self.pool.idle() == 0;
+        let is_exhausted = self.is_shared && has_no_idle;
         tokio::select! {
             biased;
-            pooled = self.silence.open_patiently(self.lend_pooled(purpose)) => pooled,
+            pooled = open_patiently(self.lend_pooled(purpose), || self.has_open()) => pooled,
             returned = self.next_returned() => Ok(Lent::new(self, returned, purpose)),
+            idle = self.next_idle(purpose), if has_no_idle => Ok(idle),
             reserve = self.bypass_pool(purpose, is_exhausted) => Ok(Lent::new(self, reserve?, purpose)),
+        }
+    }
+
+    /// Returns whether any connection is open, or a reserve connection is being opened.
+    fn has_open(&self) -> bool {
+        self.pool.size() > 0 || self.reserve_permits.available_permits() < MAX_RESERVE
+    }
+
+    /// Waits for a connection to return to the pool.
+    async fn next_idle<'a>(self: &'a Arc<Self>, purpose: Purpose<'a>) -> Lent<'a> {
+        loop {
+            sleep(IDLE_POLL).await;
+            if self.pool.idle() > 0
+                && let Ok(lent) = Box::pin(self.lend_pooled(purpose)).await
+            {
+                return lent;
+            }
         }
     }
 
@@ -132,7 +172,7 @@ impl Lender {
         let Ok(permit) = Arc::clone(&self.reserve_permits).acquire_owned().await else {
             return pending().await;
         };
-        Box::pin(self.silence.open_patiently(self.open_reserve(permit))).await
+        Box::pin(open_patiently(self.open_reserve(permit), || self.has_open())).await
     }
 
     async fn open_reserve(&self, permit: OwnedSemaphorePermit) -> Result<Checkout> {

@@ -158,6 +158,10 @@ impl<M: Kind<Type: Sync>> Driver for NativePool<M> {
         self.0.pool.status().available
     }
 
+    fn size(&self) -> usize {
+        self.0.pool.status().size
+    }
+
     /// Recently used connections stay, so an overloaded server is not burdened with reconnects.
     fn evict_silent(&self, time: Duration) {
         drop(self.0.pool.retain(|_, metrics| metrics.last_used() < time));

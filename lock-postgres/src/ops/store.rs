@@ -35,6 +35,11 @@ const READ_ONLY: &str = "pg_catalog.current_setting('transaction_read_only')::bo
 const HAS_STANDBY: &str =
     "pg_catalog.current_setting('synchronous_standby_names') <> '' AS has_standby";
 
+/// The keys of a batch, or none if the server has been given a synchronous standby since the last
+/// response.
+const KEYS_WITHOUT_STANDBY: &str =
+    "CASE WHEN pg_catalog.current_setting('synchronous_standby_names') = '' THEN $2 ELSE '{}' END";
+
 /// How long after being sent a request may still take effect. Tombstones outlive it.
 const MAX_REQUEST_AGE: Duration = Duration::from_secs(20);
 
@@ -98,7 +103,8 @@ impl Store {
     ) -> Result<Row> {
         // A lock must not be lost or stay held because the application is using the whole pool. The
         // holder may even be what would free the pool.
-        let purpose = Purpose { key, is_for_holder, is_blocked: false };
+        let releases = is_for_holder && matches!(function, "release" | "hand_over" | "apply_batch");
+        let purpose = Purpose { key, is_for_holder, releases, is_blocked: false };
         let mut is_retry = false;
         loop {
             let deadline = self.clock.now() + micros(MAX_REQUEST_AGE);
@@ -168,7 +174,11 @@ impl Store {
     /// an application's connections. Doing so in an argument makes it precede the call. A scalar
     /// result is in the column `f`.
     fn invocation(&self, function: &str, arguments: usize) -> String {
-        let (schema, arguments) = (&self.schema, ARGUMENTS[..arguments].join(", "));
+        let schema = &self.schema;
+        let mut arguments = ARGUMENTS[..arguments].join(", ");
+        if function == "apply_batch" {
+            arguments = arguments.replace("$2", KEYS_WITHOUT_STANDBY);
+        }
         // The function's `held` is also true if only the next owner has the key. This subquery uses
         // the statement's snapshot, so it sees the holders from before the call.
         let extra = match function {

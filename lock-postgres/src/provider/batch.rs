@@ -1,7 +1,5 @@
 //! Renews, acquires or releases many locks with a single statement and commit.
 
-use std::sync::atomic::Ordering;
-
 use async_trait::async_trait;
 use lock_core::backend::{
     Batch, BatchOperation, BatchResponse, Busy, Claim, Grant, Mode, RenewBatch,
@@ -41,10 +39,6 @@ impl RenewBatch for PostgresProvider {
 
 #[async_trait]
 impl Batch for PostgresProvider {
-    fn has_slow_grants(&self) -> bool {
-        self.store.has_standby.load(Ordering::Relaxed)
-    }
-
     async fn apply_batch(
         &self,
         operations: &[BatchOperation],

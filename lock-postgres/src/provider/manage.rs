@@ -1,9 +1,11 @@
 //! Inspecting, listing and revoking locks.
 
 use async_trait::async_trait;
+use lock_core::__private::unless_unreadable;
 use lock_core::backend::{Claim, Inspect, List, Page, Release, Revoke, Ttl, release_for_good};
 use lock_core::{
-    FencingToken, Holder, LockKey, LockProvider as _, Metadata, Occupancy, OwnerFingerprint, Result,
+    Error, ErrorKind, FencingToken, Holder, LockKey, LockProvider as _, Metadata, Occupancy,
+    OwnerFingerprint, Result,
 };
 use tokio_postgres::types::Type;
 
@@ -67,10 +69,11 @@ impl List for PostgresProvider {
         let (mut held, mut next) = (Vec::new(), None);
         for rows in rows.chunk_by(|a, b| column::<&str>(a, "key").ok() == column(b, "key").ok()) {
             let key: &str = column(&rows[0], "key")?;
-            let occupancy = occupancy(rows)?;
-            if !occupancy.is_free() {
-                held.push((LockKey::new(key)?, occupancy));
-            }
+            let damaged =
+                |cause| Error::new(ErrorKind::Corrupt, "the row is damaged").with_source(cause);
+            let read = || Ok((LockKey::new(key)?, occupancy(rows).map_err(damaged)?));
+            let found = unless_unreadable(key, read())?;
+            held.extend(found.filter(|(_, occupancy)| !occupancy.is_free()));
             next = Some(key.to_owned());
         }
         Ok(Page { held, next })

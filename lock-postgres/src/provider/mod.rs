@@ -6,6 +6,7 @@ pub(crate) mod manage;
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use lock_core::backend::{
     Batch, Claim, Examine, Inspect, List, ProviderInfo, RenewBatch, Revoke, Values, require_runtime,
@@ -120,7 +121,10 @@ impl LockProvider for PostgresProvider {
     }
 
     fn as_batch(&self) -> Option<&dyn Batch> {
-        (self.store.version >= FIRST_WITH_APPLY_BATCH).then_some(self)
+        // While a commit waits for a standby, it keeps every key of its batch locked, even those
+        // that other clients hold and want to release.
+        let has_standby = self.store.has_standby.load(Ordering::Relaxed);
+        (self.store.version >= FIRST_WITH_APPLY_BATCH && !has_standby).then_some(self)
     }
 
     fn as_revoke(&self) -> Option<&dyn Revoke> {

@@ -35,6 +35,8 @@ pub(super) struct SqlxConnection {
     /// Whether a response may be pending, or the connection is broken.
     is_busy: bool,
     in_transaction: bool,
+    /// Whether it has run a request since it was checked out.
+    is_reused: bool,
     /// The application's pool, even if this is a reserve connection.
     pool: PgPool,
     /// sqlx spawns a task when a connection is dropped, and panics if that is outside a runtime.
@@ -44,7 +46,7 @@ pub(super) struct SqlxConnection {
 impl SqlxConnection {
     pub(super) fn new(inner: PoolConnection, pool: &PgPool) -> Self {
         let (inner, pool, runtime) = (Some(inner), pool.clone(), Handle::current());
-        Self { inner, is_busy: false, in_transaction: false, pool, runtime }
+        Self { inner, is_busy: false, in_transaction: false, is_reused: false, pool, runtime }
     }
 
     /// Fails if the connection is broken or inside a transaction.
@@ -125,6 +127,7 @@ impl Connection for SqlxConnection {
         arguments: &[Argument<'_>],
         prepare: bool,
     ) -> Result<Vec<Row>> {
+        self.is_reused = true;
         let rows = self.fetch(sql, arguments, prepare).await;
         Ok(self.finish(rows).await?.into_iter().map(Row::from).collect())
     }
@@ -140,6 +143,11 @@ impl Connection for SqlxConnection {
 
     fn is_closed(&self) -> bool {
         self.is_busy || self.pool.is_closed()
+    }
+
+    /// sqlx reads from a connection only during a request.
+    fn may_be_closed(&self) -> bool {
+        self.is_reused
     }
 
     fn close(mut self: Box<Self>) {

@@ -83,6 +83,10 @@ impl Driver for SqlxPool {
         self.pool.num_idle()
     }
 
+    fn size(&self) -> usize {
+        self.pool.size() as usize
+    }
+
     /// sqlx does not say when a connection was last used, so all idle ones are pinged concurrently.
     fn evict_silent(&self, _: Duration) {
         let Ok(runtime) = Handle::try_current() else { return };

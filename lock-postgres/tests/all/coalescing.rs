@@ -219,3 +219,25 @@ async fn releases_do_not_wait_for_the_replication_of_other_grants() {
     let releases: JoinSet<_> = guards.into_iter().map(LockGuard::release).collect();
     assert!(soon(releases.join_all()).await.iter().all(Result::is_ok));
 }
+
+/// The clients have had no response since the setting changed, so they still send batches.
+///
+/// Covers T4.
+#[tokio::test]
+async fn batch_locks_no_key_while_a_standby_is_missing() {
+    let server = Server::start();
+    let (holder, rival) = (provider(server.config()).await, provider(server.config()).await);
+    let (held, admin) = (claim("held"), connect(&server.config()).await);
+    assert_eq!(outcomes(&holder, &[Acquire(held.clone())]).await, ["granted"]);
+    admin.batch_execute("ALTER SYSTEM SET synchronous_standby_names = 'absent'").await.unwrap();
+    admin.batch_execute("SELECT pg_reload_conf()").await.unwrap();
+    until(async || server.psql("SHOW synchronous_standby_names") == "absent").await;
+
+    let tries = ["held", "free"].map(claim).map(Acquire);
+    assert_eq!(outcomes(&rival, &tries).await, ["skipped"; 2]);
+    let mixed = [Release(held.clone()), Acquire(claim("other"))];
+    assert_eq!(outcomes(&holder, &mixed).await, ["skipped"; 2]);
+    assert!(holder.as_batch().is_none());
+    let released = soon(holder.lock(held).release()).await.unwrap();
+    assert_eq!(released, lock_core::backend::Release::Released);
+}

@@ -130,3 +130,19 @@ async fn listing_does_not_inspect_idle_keys() {
         admin.query_one("SELECT last_value FROM locks.calls", &[]).await.unwrap().get(0);
     assert!(calls <= 2, "`inspect` was called {calls} times for one held key");
 }
+
+/// Covers I2.
+#[tokio::test]
+async fn damaged_row_does_not_stop_a_listing() {
+    let database = crate::support::Database::create().await;
+    let config = lock_postgres::PostgresConfig::new(database.config()).migrate(true);
+    let locks = crate::support::unhurried(config).await;
+    let _guard = locks.lock("sound").acquire().await.unwrap();
+    let damage = "
+        INSERT INTO locks.keys SELECT key, 1,
+            ARRAY[('owner', mode, NULL, 1, locks.now() + 3600e6, note)::locks.holder], '{}', 0
+        FROM (VALUES ('mode', -7, ''::bytea), ('note', 0, NULL), (E'key\\n', 0, '')) v (key, mode, note)";
+    database.run(damage).await;
+    let page = locks.list("").next_page().await.unwrap().unwrap();
+    assert_eq!(Vec::from_iter(page.iter().map(|(key, _)| key.as_str())), ["sound"]);
+}

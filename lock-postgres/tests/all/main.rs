@@ -21,6 +21,7 @@ mod events;
 mod factories;
 mod failover;
 mod fence;
+mod full_server;
 mod hand_overs;
 mod long_transactions;
 mod mistakes;

@@ -63,6 +63,7 @@ pub(crate) fn subject(
         .cut_with(async |case| {
             case.run(&format!("SELECT pg_terminate_backend(pid, 60000) {SESSIONS}")).await;
         })
+        .close_with(async |case| case.near.close())
         .blackhole_with(async |case| case.near.blackhole())
         .mute_with(async |case, on| case.near.mute(on))
         .stall_with(async |case, key, on| match on {

@@ -2,12 +2,13 @@
 
 use std::convert::Infallible;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::pin::pin;
+use std::sync::{Arc, Weak};
+use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
-use lock_core::__private::{Health, Probes, Silence, locked};
+use lock_core::__private::{Health, Probes, Silence};
 use lock_core::backend::Effect;
-use lock_core::connection::Secrets;
 use lock_core::{Error, Result};
 use redis::aio::{ConnectionLike as _, MultiplexedConnection};
 use redis::{ErrorKind, PushInfo, PushKind, RedisError, RedisResult, ServerErrorKind};
@@ -17,6 +18,7 @@ use super::checks::{ServerChecks, translate_info_error};
 use super::endpoint::Endpoint;
 use super::identity::Database;
 use super::listener::{Hook, Listener};
+use super::slot::{Opened, Peers, Slot, State};
 use crate::config::timeouts::Timeouts;
 use crate::error::{is_read_only, translate};
 
@@ -39,22 +41,6 @@ pub(crate) struct Settings {
     pub(crate) listener: Option<Arc<dyn Listener>>,
 }
 
-/// The connections that take the same route to a server, and therefore tend to go silent together.
-#[derive(Clone, Default)]
-pub(crate) struct Peers(Arc<Mutex<Vec<Weak<Slot>>>>);
-
-impl Peers {
-    /// Closes the connections that were opened before `moment`.
-    pub(crate) fn close_if_older(&self, moment: Instant) {
-        for slot in locked(&self.0).iter().filter_map(Weak::upgrade) {
-            let mut state = slot.lock();
-            if state.since.is_some_and(|since| since < moment) {
-                state.discard();
-            }
-        }
-    }
-}
-
 /// A single connection shared by any number of concurrent requests.
 ///
 /// The connection is discarded when it closes, when a request fails with a connection error, or
@@ -72,119 +58,11 @@ pub(crate) struct Connection {
     probes: Arc<Probes>,
 }
 
-/// An open connection, with the server's run ID if the server was checked.
-#[derive(Clone)]
-struct Opened {
-    connection: MultiplexedConnection,
-    process: Option<Arc<str>>,
-    silence: Arc<Silence>,
-    secrets: Option<Arc<Secrets>>,
-}
-
-/// The current connection and its state.
-#[derive(Default)]
-struct Slot(Mutex<State>);
-
-#[derive(Default)]
-struct State {
-    /// Counts connection attempts.
-    attempts: u64,
-    /// The number of the attempt that is in use. Events carry their connection's generation, so a
-    /// stale event cannot close a newer connection.
-    generation: u64,
-    /// The latest generation that the driver has reported closed, perhaps before it was installed.
-    closed: u64,
-    /// The current generation's connection, or `None` while connecting and after it has broken.
-    opened: Option<Opened>,
-    /// When the connection was opened.
-    since: Option<Instant>,
-    /// The run ID of the most recent server, if it was checked.
-    process: Option<Arc<str>>,
-    /// The database of the last connection, if its server was checked.
-    database: Option<Database>,
-    /// Dropped together with the connection. See [`RuntimeWatch`].
-    watched: Option<oneshot::Sender<Infallible>>,
-    /// The number of requests that have neither completed nor been abandoned.
-    in_flight: usize,
-    /// When the previous connection was discarded for not responding.
-    found_silent: Option<Instant>,
-}
-
-impl Slot {
-    fn lock(&self) -> MutexGuard<'_, State> {
-        locked(&self.0)
-    }
-
-    fn opened(&self) -> Option<(u64, Opened)> {
-        let state = self.lock();
-        state.opened.clone().map(|opened| (state.generation, opened))
-    }
-
-    /// Returns the generation of a new connection. It is current at once unless it is a probe.
-    fn begin(&self, is_probe: bool) -> u64 {
-        let mut state = self.lock();
-        state.attempts += 1;
-        if !is_probe {
-            state.generation = state.attempts;
-        }
-        state.attempts
-    }
-
-    /// Makes a probe's generation current, if the suspect one still is and has not responded.
-    fn prefer(&self, probe: u64, suspect: u64) -> bool {
-        let mut state = self.lock();
-        let is_better = state.generation == suspect && state.health() != Health::Responsive;
-        if is_better {
-            state.generation = probe;
-            state.found_silent.get_or_insert_with(Instant::now);
-        }
-        is_better
-    }
-
-    /// Updates the state, unless a newer connection has replaced this generation.
-    fn change(&self, generation: u64, change: impl FnOnce(&mut State)) {
-        let mut state = self.lock();
-        if state.generation == generation {
-            change(&mut state);
-        }
-    }
-
-    fn discard(&self, generation: u64) {
-        self.change(generation, State::discard);
-    }
-}
-
-impl State {
-    fn discard(&mut self) {
-        (self.opened, self.watched) = (None, None);
-    }
-
-    fn health(&self) -> Health {
-        self.opened.as_ref().map_or(Health::Silent, |opened| opened.silence.health())
-    }
-
-    fn discard_as_silent(&mut self) {
-        self.found_silent.get_or_insert_with(Instant::now);
-        self.discard();
-    }
-
-    /// Installs a new connection, and returns whether it may have reached a different server.
-    fn open(&mut self, opened: Opened) -> bool {
-        let process = opened.process.clone();
-        let same = process.is_some() && process == self.process;
-        let number = opened.connection.get_db();
-        self.database = process.as_deref().and_then(|run_id| Database::new(run_id, number));
-        (self.opened, self.process, self.since) = (Some(opened), process, Some(Instant::now()));
-        self.in_flight = 0;
-        !same
-    }
-}
-
 impl Connection {
     /// Creates a connection that the first request will open.
     pub(crate) fn new(settings: Settings) -> Self {
         let (slot, one_at_a_time, probes) = Default::default();
-        locked(&settings.peers.0).push(Arc::downgrade(&slot));
+        settings.peers.add(&slot);
         Self { settings: Arc::new(settings), slot, one_at_a_time, probes }
     }
 
@@ -200,7 +78,39 @@ impl Connection {
 
     /// Whether the connection is open, as far as the driver has reported.
     pub(crate) fn is_open(&self) -> bool {
-        self.slot.opened().is_some()
+        self.slot.lock().opened.is_some()
+    }
+
+    /// Like [`is_open`](Self::is_open), but first lets the driver look at an idle connection.
+    pub(crate) async fn is_still_open(&self) -> bool {
+        let silence = self.slot.lock().opened.as_ref().map(|opened| Arc::clone(&opened.silence));
+        let Some(silence) = silence else { return false };
+        if !silence.notice_closure().await {
+            return true;
+        }
+        if !self.settings.endpoint.reports_closure()
+            && let Some((generation, mut opened)) = self.slot.opened()
+            && has_ended(&mut opened.connection)
+        {
+            self.slot.discard(generation);
+        }
+        self.is_open()
+    }
+
+    /// Returns this connection, or `spare` if only that one is open and the server accepts no other.
+    pub(crate) async fn or<'a>(&'a self, spare: &'a Self) -> Result<&'a Self> {
+        if self.is_still_open().await {
+            return Ok(self);
+        }
+        match Box::pin(self.connect()).await {
+            Err(error) if spare.can_stand_in(&error) => Ok(spare),
+            connected => connected.map(|()| self),
+        }
+    }
+
+    /// Whether this connection can be used in place of one that failed to open with `error`.
+    pub(crate) fn can_stand_in(&self, error: &Error) -> bool {
+        self.is_open() && (error.is_unavailable() || error.is_denied())
     }
 
     /// Whether a request sent now is likely to get a quick response.
@@ -334,6 +244,14 @@ impl Drop for RuntimeWatch {
             self.listener.on_push(&PushInfo { kind: PushKind::Disconnection, data: Vec::new() });
         }
     }
+}
+
+/// Returns whether the driver's task has ended, which makes every command fail at once. Otherwise
+/// the command is dropped, usually before it is sent.
+fn has_ended(connection: &mut MultiplexedConnection) -> bool {
+    let ping = redis::cmd("PING");
+    let reply = pin!(connection.req_packed_command(&ping));
+    matches!(reply.poll(&mut Context::from_waker(Waker::noop())), Poll::Ready(Err(_)))
 }
 
 /// Translates an error from a request on an established connection.

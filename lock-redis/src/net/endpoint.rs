@@ -42,6 +42,11 @@ impl Endpoint {
         }
     }
 
+    /// Whether its connections are certain to report their disconnection.
+    pub(crate) fn reports_closure(&self) -> bool {
+        matches!(self, Self::Config(_))
+    }
+
     /// Opens a connection that passes push messages and its own disconnection to `report`. The
     /// driver detects that an idle connection has closed only with RESP3.
     pub(crate) async fn open(

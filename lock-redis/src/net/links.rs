@@ -19,11 +19,12 @@ use super::checks::check_server;
 use super::cluster::{Nodes, infos};
 #[cfg(feature = "deadpool")]
 use super::connection::translate_request_error;
-use super::connection::{Connection, Peers, Settings};
+use super::connection::{Connection, Settings};
 use super::endpoint::Endpoint;
 use super::identity::Database;
 use super::listener::Hook;
 use super::scan::{self, Scanned};
+use super::slot::Peers;
 #[cfg(feature = "cluster")]
 use crate::config::driver::Connector;
 #[cfg(feature = "cluster")]
@@ -94,24 +95,35 @@ impl Transport {
         matches!(self, Self::Connection(connection) if connection.is_responsive())
     }
 
-    async fn invoke(&self, mut call: Call<'_>) -> Result<Value> {
-        match self {
-            Self::Connection(connection) => {
-                let request = async |opened: &mut MultiplexedConnection, process: Option<&str>| {
-                    call.bind(process);
-                    call.run(opened).await
-                };
-                connection.run(request).await
-            }
+    /// Runs a script, on `spare` if no connection can be opened for it.
+    async fn invoke(&self, mut call: Call<'_>, spare: &Self) -> Result<Value> {
+        let connection = match (self, spare) {
+            (Self::Connection(own), Self::Connection(spare)) => own.or(spare).await?,
+            #[cfg(any(feature = "deadpool", feature = "cluster"))]
+            (Self::Connection(own), _) => match (own.is_still_open().await, spare) {
+                #[cfg(feature = "deadpool")]
+                (false, Self::Pool(pool)) => match Box::pin(own.connect()).await {
+                    Err(error) if error.is_unavailable() && pool.status().size > 0 => {
+                        return Box::pin(run_pooled(pool, &call)).await?;
+                    }
+                    connected => connected.map(|()| own)?,
+                },
+                _ => own,
+            },
+            // Boxed so that the large connect future does not inflate every request's future.
             #[cfg(feature = "deadpool")]
-            Self::Pool(pool) => {
-                // Boxed so that the large connect future does not inflate every request's future.
-                let mut connection = Box::pin(take(pool)).await?;
-                call.run(&mut *connection).await.map_err(translate_request_error)
-            }
+            (Self::Pool(pool), _) => match (Box::pin(run_pooled(pool, &call)).await, spare) {
+                (Err(error), Self::Connection(spare)) if spare.can_stand_in(&error) => spare,
+                (reply, _) => return reply?,
+            },
             #[cfg(feature = "cluster")]
-            Self::Cluster(nodes) => nodes.run(&call).await,
-        }
+            (Self::Cluster(nodes), _) => return nodes.run(&call).await,
+        };
+        let request = async |opened: &mut MultiplexedConnection, process: Option<&str>| {
+            call.bind(process);
+            call.run(opened).await
+        };
+        connection.run(request).await
     }
 
     async fn scan(&self, pattern: &str, from: &str) -> Result<Scanned> {
@@ -273,13 +285,13 @@ impl Links {
 
     /// Runs a script.
     pub(crate) async fn invoke(&self, purpose: Purpose, call: Call<'_>) -> Result<Value> {
-        let transport = match purpose {
-            Purpose::Acquire => &self.acquire,
-            Purpose::Release if self.acquire.is_responsive() => &self.acquire,
-            Purpose::Hold | Purpose::Release => &self.hold,
+        let (transport, spare) = match purpose {
+            Purpose::Acquire => (&self.acquire, &self.hold),
+            Purpose::Release if self.acquire.is_responsive() => (&self.acquire, &self.hold),
+            Purpose::Hold | Purpose::Release => (&self.hold, &self.acquire),
         };
         let sent = Instant::now();
-        let reply = transport.invoke(call).await;
+        let reply = transport.invoke(call, spare).await;
         self.close_after(sent, &reply);
         reply
     }
@@ -349,7 +361,10 @@ impl Links {
         let Some(Replicated { acquire, hold, replicas }) = &self.replicated else {
             return self.invoke(purpose, call).await.map(|reply| (reply, Ok(())));
         };
-        let connection = if purpose == Purpose::Acquire { acquire } else { hold };
+        let connection = match purpose {
+            Purpose::Acquire => acquire.or(hold).await?,
+            Purpose::Hold | Purpose::Release => hold.or(acquire).await?,
+        };
         let Replicas { count, limit } = *replicas;
         let request = async |opened: &mut MultiplexedConnection, _: Option<&str>| {
             call.run_and_wait(opened, count, limit).await
@@ -384,9 +399,25 @@ impl fmt::Debug for Links {
     }
 }
 
+/// Runs a script on a connection from the pool. The outer error means that the pool failed to open
+/// one.
+#[cfg(feature = "deadpool")]
+async fn run_pooled(pool: &Pool, call: &Call<'_>) -> Result<Result<Value>> {
+    match pool.get().await {
+        Ok(mut connection) => Ok(call.run(&mut *connection).await.map_err(translate_request_error)),
+        Err(error @ deadpool_redis::PoolError::Backend(_)) => Err(translate_pool_error(error)),
+        Err(error) => Ok(Err(translate_pool_error(error))),
+    }
+}
+
 #[cfg(feature = "deadpool")]
 async fn take(pool: &Pool) -> Result<deadpool_redis::Connection> {
-    pool.get().await.map_err(|source| match source {
+    pool.get().await.map_err(translate_pool_error)
+}
+
+#[cfg(feature = "deadpool")]
+fn translate_pool_error(error: deadpool_redis::PoolError) -> Error {
+    match error {
         deadpool_redis::PoolError::Backend(error) => {
             crate::error::translate(error).with_effect(Effect::NotApplied)
         }
@@ -395,5 +426,5 @@ async fn take(pool: &Pool) -> Result<deadpool_redis::Connection> {
                 .with_effect(Effect::NotApplied)
                 .with_source(other)
         }
-    })
+    }
 }

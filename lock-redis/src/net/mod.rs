@@ -20,3 +20,4 @@ mod node;
 pub(crate) mod scan;
 #[cfg(feature = "cluster")]
 mod shards;
+pub(crate) mod slot;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use lock_core::__private::unless_unreadable;
 use lock_core::backend::{Claim, Mode, Page, Ttl};
 use lock_core::{Error, ErrorKind, FencingToken, Holder, LockKey, Occupancy, OwnerToken, Result};
 use redis::Value;
@@ -103,12 +104,9 @@ impl Store {
                 let message = "an inspection task was cancelled or panicked";
                 Error::new(ErrorKind::Unavailable, message).with_source(gone)
             })?;
-            match occupancy {
-                Ok(found) if found.holder().is_some_and(|holder| !holder.is_foreign()) => {
-                    held.push((key, found));
-                }
-                Err(error) if error.kind() != ErrorKind::Foreign => return Err(error),
-                _ => {}
+            let is_ours = |found: &Occupancy| found.holder().is_some_and(|one| !one.is_foreign());
+            if let Some(found) = unless_unreadable(key.as_str(), occupancy)?.filter(is_ours) {
+                held.push((key, found));
             }
         }
         Ok(Page { held, next: scanned.next })
@@ -136,7 +134,9 @@ impl Store {
                 (Occupancy::held_by(holder(value, *left, token)), waiting)
             }
             (b"joint", [letter, Value::Int(waiting), live, listed @ ..]) => {
-                (joint_holders(letter, live, listed).ok_or_else(|| unexpected(&reply))?, waiting)
+                let damaged =
+                    || Error::new(ErrorKind::Corrupt, "the entry of a reader or permit is damaged");
+                (joint_holders(letter, live, listed).ok_or_else(damaged)?, waiting)
             }
             _ => return Err(unexpected(&reply)),
         };

@@ -12,9 +12,10 @@ use super::follow::Followers;
 use super::waiters::{WaiterId, Waiters};
 use crate::config::timeouts::Timeouts;
 use crate::keys::Keys;
-use crate::net::connection::{Connection, Peers, Settings};
+use crate::net::connection::{Connection, Settings};
 use crate::net::endpoint::Endpoint;
 use crate::net::listener::{Hook, Listener};
+use crate::net::slot::Peers;
 
 /// A channel shared by all of a provider's waiters, so that a wait needs no new subscription. The
 /// first waiter opens the connection.

@@ -227,3 +227,17 @@ async fn hand_over_that_releases_nothing_is_marked() {
     let server = Server::start();
     assert_repeats_are_marked(&server.provider().await).await;
 }
+
+/// Covers I2.
+#[tokio::test]
+async fn damaged_reader_does_not_stop_a_listing() {
+    let server = Server::start();
+    let locks = server.client().await;
+    let reader = locks.lock("damaged").shared().acquire().await.unwrap();
+    let _sound = locks.lock("sound").acquire().await.unwrap();
+    let damage = "return redis.call('HSET', redis.call('KEYS', '*records*')[1], ARGV[1], '?')";
+    server.send(&["EVAL", damage, "0", reader.owner_token().expose()]);
+    assert_eq!(locks.inspect("damaged").await.unwrap_err().kind(), lock_core::ErrorKind::Corrupt);
+    let page = locks.list("").next_page().await.unwrap().unwrap();
+    assert_eq!(Vec::from_iter(page.iter().map(|(key, _)| key.as_str())), ["sound"]);
+}

@@ -18,6 +18,7 @@ mod cut_replies;
 mod duplicates;
 mod factories;
 mod frozen;
+mod full_server;
 mod joint;
 mod migration;
 mod outages;

@@ -48,6 +48,7 @@ pub(crate) fn subject<const N: usize, P: LockProvider>(
     )
     .renewal_round_trips(2)
     .cut_with(async |all| all.iter().for_each(Proxied::cut))
+    .close_with(async |all| all.iter().for_each(|one| one.near.close()))
     .blackhole_with(async |all| all.iter().for_each(|one| one.near.blackhole()))
     .mute_with(async |all, on| all.iter().for_each(|one| one.near.mute(on)))
 }

@@ -8,5 +8,6 @@ pub(crate) mod name;
 pub(crate) mod records;
 pub(crate) mod register;
 pub(crate) mod sweep;
+pub(crate) mod throttle;
 pub(crate) mod time;
 pub(crate) mod watch;

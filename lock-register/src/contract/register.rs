@@ -126,6 +126,10 @@ pub trait Register: Debug + Send + Sync + 'static {
     /// wrote last has no other holder and no waiter. If the record has changed since, the release
     /// reads it and tries again. A provider [with a queue](crate::RegisterProvider::with_queue)
     /// always reads, because a waiter that has joined would otherwise get the key a request later.
+    ///
+    /// **Implement this only if the driver notices that the server has closed an idle connection
+    /// before it writes to it.** Otherwise the swap fails with an unknown effect after a failover,
+    /// and the release can no longer report that the lock was lost (guarantee G4).
     fn version_of(&self, _write: Write<'_>) -> Option<Self::Version> {
         None
     }
@@ -172,7 +176,8 @@ pub trait Register: Debug + Send + Sync + 'static {
     }
 
     /// Returns for how much longer the store has asked this client to hold back, as HTTP's
-    /// `Retry-After` does. Waiters and sweeps send nothing meanwhile, but holders do.
+    /// `Retry-After` does. Waiters and sweeps send nothing meanwhile, but holders do. So does the
+    /// first attempt of an acquisition, and the first try to undo one.
     fn throttled_for(&self) -> Duration {
         Duration::ZERO
     }

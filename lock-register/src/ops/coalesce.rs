@@ -1,14 +1,15 @@
 //! Acquires and releases many keys with one read and one write (guarantee T4).
 //!
 //! A batch never retries. It skips an operation whose record is locked or has lost a race, and the
-//! client then sends that one individually. Releases always read here, because only the read keeps
-//! a locked record from blocking the write for all the others.
+//! client then sends that one individually. So it does with those whose write would come too late.
+//! Releases always read here, because only the read keeps a locked record from blocking the write
+//! for all the others.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use lock_core::__private::incomplete_batch;
+use lock_core::__private::{has_time_for, incomplete_batch, is_partial};
 use lock_core::backend::{Attempt, BatchOperation, BatchResponse, Claim, Effect, Release};
 use lock_core::{Error, Result};
 use tokio::time::Instant;
@@ -46,6 +47,28 @@ struct Sent<'a> {
     written: Option<Written>,
 }
 
+/// The outcome of one write of many records.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Wrote {
+    All,
+    Some,
+    Nothing,
+}
+
+impl Wrote {
+    fn from(outcome: Result<bool>) -> Result<Self> {
+        match outcome {
+            Ok(true) => Ok(Self::All),
+            Ok(false) => Ok(Self::Some),
+            // One of the records was locked, and the store has rolled the write back.
+            Err(error) if is_partial(&error) && error.effect() == Effect::NotApplied => {
+                Ok(Self::Nothing)
+            }
+            Err(error) => Err(error),
+        }
+    }
+}
+
 pub(crate) async fn apply<R: Register>(
     register: &Arc<R>,
     shared: &Shared,
@@ -65,6 +88,7 @@ pub(crate) async fn apply<R: Register>(
     let names: Vec<_> = indexes.keys().map(String::as_str).collect();
     let found = coalesce.read_unlocked(&names).await;
     let found = found.map_err(|error| error.with_effect(Effect::NotApplied))?;
+    let round_trip = started.elapsed();
 
     // The records together get as much room as a single acquisition does.
     let mut room = register.limits().record() - register.limits().record() / 8;
@@ -98,12 +122,22 @@ pub(crate) async fn apply<R: Register>(
     }
 
     let writing = async {
-        let replaced = replacements.is_empty() || batches.swap_all(replacements).await?;
-        let created = creations.is_empty() || coalesce.create_all(creations).await?;
-        let (mut written, doubtful): (Vec<_>, Vec<_>) = sent
-            .into_iter()
-            .partition(|one| if one.old_nonce.is_some() { replaced } else { created });
+        let mut replaced = Wrote::Nothing;
+        if !replacements.is_empty() && has_time_for(round_trip) {
+            replaced = Wrote::from(batches.swap_all(replacements).await)?;
+        }
+        let mut created = Wrote::Nothing;
+        if !creations.is_empty() && has_time_for(round_trip) {
+            created = Wrote::from(coalesce.create_all(creations).await)?;
+        }
+        let wrote = |one: &Sent<'_>| if one.old_nonce.is_some() { replaced } else { created };
+        sent.retain(|one| wrote(one) != Wrote::Nothing);
+        let (mut written, doubtful): (Vec<_>, Vec<_>) =
+            sent.into_iter().partition(|one| wrote(one) == Wrote::All);
         if !doubtful.is_empty() {
+            if !has_time_for(round_trip) {
+                return Err(incomplete_batch("there is no time to confirm a partial write"));
+            }
             written.extend(read_back(&**register, coalesce, doubtful).await?);
         }
         Ok(written)

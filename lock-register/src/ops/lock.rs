@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -11,17 +11,17 @@ use lock_core::backend::{
     Attempt, Claim, Effect, FencingFloor, Hints, Mode, ProviderInfo, Queue, Release, Renewal, Ttl,
     check_raise,
 };
-use lock_core::clock::{Clock, Moment, SystemClock};
+use lock_core::clock::{Clock, SystemClock};
 use lock_core::{Error, ErrorKind, FencingToken, Lock, Result};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
 use crate::contract::name;
-use crate::contract::register::{Change, Found, NewRecord, Register};
+use crate::contract::register::{Change, Found, Register};
 use crate::contract::time::Time;
 use crate::contract::watch::State;
-use crate::ops::last_write::Written;
-use crate::ops::pending::{Next, PendingWrite, Swap};
+use crate::ops::pending::{PendingWrite, Swap};
+use crate::ops::plan::{Plan, Planned, plan};
 use crate::ops::queues::{KeyQueues, QueueMap, Renewing, STALL_TIMEOUT};
 use crate::ops::sweeper::Sweeper;
 use crate::ops::traces::Traces;
@@ -94,9 +94,10 @@ pub(crate) struct RegisterLock<R> {
     pub(crate) has_queue: bool,
     traces: Traces,
     has_attempted: AtomicBool,
-    /// Whether the latest attempt has lost a race, and has not finished.
-    has_met_rival: AtomicBool,
-    /// The same for the attempt before it.
+    /// The key's count of lost races when the latest attempt began, or `u64::MAX` if it has
+    /// finished. The races of the attempts that it waits behind count too.
+    races_before: AtomicU64,
+    /// Whether the attempt before it was cut short after a lost race.
     was_outraced: AtomicBool,
 }
 
@@ -119,7 +120,7 @@ impl<R: Register> RegisterLock<R> {
             has_queue,
             traces: Traces::default(),
             has_attempted: AtomicBool::new(false),
-            has_met_rival: AtomicBool::new(false),
+            races_before: AtomicU64::new(u64::MAX),
             was_outraced: AtomicBool::new(false),
         }
     }
@@ -228,7 +229,7 @@ impl<R: Register> RegisterLock<R> {
                 }
             }
             if priority == Priority::Acquire {
-                self.has_met_rival.store(true, Ordering::Relaxed);
+                self.queues.races_lost.fetch_add(1, Ordering::Relaxed);
             }
             let has_rival =
                 priority != Priority::Acquire && renewing.is_none_or(|one| one.is_alone());
@@ -276,98 +277,33 @@ impl<R: Register> RegisterLock<R> {
             if self.queues.waiters.is_subscribed(self.claim.owner_token()) {
                 return Ok(Attempt::held(pause));
             }
-            let message = format!("the store is throttling this client for another {pause:.1?}");
-            return Err(Error::new(ErrorKind::Unavailable, message).with_effect(Effect::NotApplied));
+            throttled(pause)?;
         }
         let max_holders = self.register.limits().holders();
-        let was_outraced = self.has_met_rival.swap(false, Ordering::Relaxed);
-        self.was_outraced.store(was_outraced, Ordering::Relaxed);
+        self.was_outraced.store(self.has_met_rival(), Ordering::Relaxed);
+        let races = self.queues.races_lost.load(Ordering::Relaxed);
+        self.races_before.store(races, Ordering::Relaxed);
         let _attempting = self.traces.begin_attempt();
         let attempt = self.step(Priority::Acquire, move |claim, record, time| {
             record.attempt(claim, request, max_holders, time)
         });
         let attempt = attempt.await?;
-        self.has_met_rival.store(false, Ordering::Relaxed);
+        self.races_before.store(u64::MAX, Ordering::Relaxed);
         if matches!(attempt, Attempt::Granted(_)) {
+            self.traces.record_grant();
             self.stop_waiting();
         }
         Ok(attempt)
     }
 }
 
-/// What an operation does after reading the record.
-enum Plan<T> {
-    Return(Result<T>),
-    /// Write a record with this nonce, and return `result` if that succeeds.
-    Write {
-        nonce: u64,
-        result: T,
-        creates: bool,
-        written: Option<Box<Written>>,
-    },
-}
-
-/// Receives an operation's plan, and records a write even if the operation is dropped.
-struct Planned<'a, T> {
-    receiver: oneshot::Receiver<Plan<T>>,
-    traces: &'a Traces,
-}
-
-impl<T> Planned<'_, T> {
-    fn take(&mut self) -> Option<Plan<T>> {
-        self.receiver.close(); // stops a store that applies the change later
-        let plan = self.receiver.try_recv().ok();
-        if matches!(plan, Some(Plan::Write { .. })) {
-            self.traces.record_write();
-        }
-        plan
+/// Fails without a request if the store has asked for a pause.
+fn throttled(pause: Duration) -> Result<()> {
+    if pause.is_zero() {
+        return Ok(());
     }
-}
-
-impl<T> Drop for Planned<'_, T> {
-    fn drop(&mut self) {
-        self.take();
-    }
-}
-
-/// Applies a transition to the record that was read, unless that record settles an earlier write.
-fn plan<R: Register, T: Clone>(
-    register: &R,
-    mut pending: PendingWrite<T, Error>,
-    claim: &Claim,
-    priority: Priority,
-    found: Found<R::Version>,
-    since: Moment,
-    step: impl Fn(&Claim, &mut Record, &Time) -> Result<Step<T>>,
-) -> Result<(Plan<T>, Option<NewRecord>)> {
-    let (Found { record: found, time }, max_size) = (found, register.limits().record());
-    let mut record = match Record::found(register, claim.key(), found.as_ref(), &time) {
-        Err(error) if pending.has_sent() => return Err(error.with_effect(Effect::Unknown)),
-        decoded => decoded?,
-    };
-    match pending.read(found.as_ref().map(|_| record.nonce)) {
-        Next::Done(result) => return Ok((Plan::Return(Ok(result)), None)),
-        Next::Unknown(error) => return Err(error),
-        Next::Step => {}
-    }
-    let before = record.entries();
-    let Step { result, writes } = step(claim, &mut record, &time)?;
-    if !writes {
-        return Ok((Plan::Return(Ok(result)), None));
-    }
-    // New holders leave room for tombstones, and both leave room for renewals and releases.
-    let reserved = match priority {
-        Priority::Acquire => max_size / 8,
-        _ if record.entries() > before => max_size / 16,
-        _ => 0,
-    };
-    let new = record.seal(Some(claim.owner_token()), max_size - reserved, &time)?;
-    let (nonce, written) =
-        (new.as_write().nonce, Written::new(register, claim, &new, &time, since));
-    Ok((
-        Plan::Write { nonce, result, creates: found.is_none(), written: written.map(Box::new) },
-        Some(new),
-    ))
+    let message = format!("the store is throttling this client for another {pause:.1?}");
+    Err(Error::new(ErrorKind::Unavailable, message).with_effect(Effect::NotApplied))
 }
 
 #[async_trait]
@@ -406,23 +342,35 @@ impl<R: Register> Lock for RegisterLock<R> {
         if self.claim.has_new_owner() && self.traces.has_only_read() && !may_be_batched {
             return Ok(Release::NotHeld);
         }
+        // The retries of a waiter's undo count as waiting.
+        if self.traces.repeats_undo() && self.claim.has_new_owner() {
+            throttled(self.register.throttled_for())?;
+        }
         let max_holders = self.register.limits().holders();
         let turn = self.queues.releases.wait(STALL_TIMEOUT).await;
         let now = self.shared.clock.now();
         let remembered = self.queues.last_write.take(&*self.register, &self.claim, now);
         // A waiter that has joined the queue would make the swap fail, and delay its own turn.
         let remembered = remembered.filter(|_| !self.has_queue);
+        let found_held = Arc::new(AtomicBool::new(false));
+        let has_seen = Arc::clone(&found_held);
         let release = self.apply(Priority::Holder, remembered, move |claim, record, time| {
-            Ok(record.release(claim, max_holders, time))
+            let step = record.release(claim, max_holders, time);
+            has_seen.fetch_or(step.result != Release::NotHeld, Ordering::Relaxed);
+            Ok(step)
         });
-        let released = release.await?;
+        let released = release.await.map_err(|error| match found_held.load(Ordering::Relaxed) {
+            true => error,
+            // At most a tombstone was written, which must not excuse the loss (guarantee G4).
+            false => error.with_effect(Effect::NotApplied),
+        })?;
         drop(turn);
         self.shared.sweeper.after_release().await;
         Ok(released)
     }
 
     fn has_met_rival(&self) -> bool {
-        self.has_met_rival.load(Ordering::Relaxed)
+        self.queues.races_lost.load(Ordering::Relaxed) > self.races_before.load(Ordering::Relaxed)
     }
 
     fn as_hints(&self) -> Option<&dyn Hints> {

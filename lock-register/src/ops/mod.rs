@@ -17,6 +17,7 @@ pub(crate) mod combine;
 pub(crate) mod last_write;
 pub(crate) mod lock;
 pub(crate) mod pending;
+pub(crate) mod plan;
 pub(crate) mod queues;
 pub(crate) mod quiet;
 pub(crate) mod sweeper;

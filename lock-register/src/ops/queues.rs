@@ -50,6 +50,8 @@ pub(crate) struct KeyQueues {
     pub(crate) acquisitions: Queue,
     pub(crate) waiters: Waiters,
     pub(crate) last_write: LastWrite,
+    /// How many races this provider's acquisitions have lost.
+    pub(crate) races_lost: AtomicU64,
     /// How many more renewals and releases lock the record from the start.
     exclusive_writes: AtomicUsize,
     /// How long the last successful read and write took together, in microseconds.

@@ -7,13 +7,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use lock_core::Result;
+use lock_core::__private::is_partial;
+use lock_core::{Error, Result};
 use tokio::runtime::Handle;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
 use crate::contract::register::Register;
-use crate::contract::sweep::Sweep;
+use crate::contract::sweep::{Scanned, Sweep};
+use crate::contract::time::Time;
 use crate::record::Record;
 use crate::record::value_record::ValueRecord;
 
@@ -38,8 +40,15 @@ pub(crate) struct Sweeper {
     created: AtomicUsize,
     /// Whether a release has yet to wait for the first sweep.
     is_first_awaited: AtomicBool,
-    /// The name to continue after, or `None` to start at random. Locked during a sweep.
-    cursor: Arc<Mutex<Option<String>>>,
+    /// Locked during a sweep.
+    progress: Arc<Mutex<Progress>>,
+}
+
+#[derive(Debug, Default)]
+struct Progress {
+    /// The name to continue after, or `None` to start at random.
+    cursor: Option<String>,
+    has_warned: bool,
 }
 
 impl Sweeper {
@@ -52,11 +61,11 @@ impl Sweeper {
             && register.throttled_for().is_zero()
             && register.as_sweep().is_some()
             && let Ok(runtime) = Handle::try_current()
-            && let Ok(mut cursor) = Arc::clone(&self.cursor).try_lock_owned()
+            && let Ok(mut progress) = Arc::clone(&self.progress).try_lock_owned()
         {
             let (register, name) = (Arc::clone(register), name.to_owned());
             runtime.spawn(async move {
-                let _ = timeout(SWEEP_TIMEOUT, sweep(&*register, &mut cursor, &name)).await;
+                let _ = timeout(SWEEP_TIMEOUT, sweep(&*register, &mut progress, &name)).await;
             });
         }
     }
@@ -70,15 +79,15 @@ impl Sweeper {
         if self.created.load(Ordering::Relaxed) > 0
             && self.is_first_awaited.swap(false, Ordering::Relaxed)
         {
-            let _ = timeout(FIRST_SWEEP_WAIT, self.cursor.lock()).await;
+            let _ = timeout(FIRST_SWEEP_WAIT, self.progress.lock()).await;
         }
     }
 
     /// Sweeps now, in place of the sweep that the next new record would start.
     pub(crate) async fn sweep_now<R: Register>(&self, register: &R) {
-        if let Ok(mut cursor) = self.cursor.try_lock() {
+        if let Ok(mut progress) = self.progress.try_lock() {
             self.created.store(1, Ordering::Relaxed);
-            let _ = sweep(register, &mut cursor, "").await;
+            let _ = sweep(register, &mut progress, "").await;
         }
     }
 }
@@ -95,65 +104,106 @@ fn random_start(name: &str) -> String {
 /// Sweeps the records after the cursor, wrapping around at the end. `near` is a name in use.
 ///
 /// A failure clears the cursor, so that the next sweep can get past whatever caused it.
-async fn sweep<R: Register>(register: &R, cursor: &mut Option<String>, near: &str) -> Result<()> {
+async fn sweep<R: Register>(register: &R, progress: &mut Progress, near: &str) -> Result<()> {
     let Some(store) = register.as_sweep() else { return Ok(()) };
-    let start = match cursor.take() {
+    let start = match progress.cursor.take() {
         None => store.sample().await?,
         resumed => resumed,
     };
     let is_guess = start.is_none();
     let limit = if is_guess { GUESSED_SCAN_LIMIT } else { SCAN_LIMIT };
     let start = start.unwrap_or_else(|| random_start(near));
-    let mut next = sweep_once(register, store, &start, limit).await?;
+    let mut pass = Pass { register, store, limit, has_warned: &mut progress.has_warned };
+    let mut next = pass.sweep_after(&start).await?;
     if next.is_none() && !start.is_empty() {
-        next = sweep_once(register, store, "", limit).await?;
+        next = pass.sweep_after("").await?;
     }
     // Going on by chance leaves no record out of reach, for one more scan on average.
     while let Some(after) = next.as_deref().filter(|_| is_guess && fastrand::bool()) {
-        next = sweep_once(register, store, after, limit).await?;
+        next = pass.sweep_after(after).await?;
     }
-    *cursor = Some(next.unwrap_or_default());
+    progress.cursor = Some(next.unwrap_or_default());
     Ok(())
 }
 
-/// Scans once and deletes what is safe to delete. Returns where to continue, unless at the end.
-async fn sweep_once<R: Register>(
-    register: &R,
-    store: &dyn Sweep<R::Version>,
-    after: &str,
+/// One sweep.
+struct Pass<'a, R: Register> {
+    register: &'a R,
+    store: &'a dyn Sweep<R::Version>,
     limit: usize,
-) -> Result<Option<String>> {
-    let scanned = store.scan(after, limit).await?;
-    let (mut obsolete, mut undated) = (Vec::new(), Vec::new());
-    for (name, version, bytes) in scanned.idle {
-        if register
-            .as_foreign_locks()
-            .is_some_and(|others| others.foreign_holder(&version).is_some())
-        {
-            continue;
-        }
-        let Ok(record) = Record::decode_any(&bytes) else {
-            if ValueRecord::decode(&bytes).is_ok_and(|value| value.is_obsolete(&scanned.time)) {
-                obsolete.push((name, version));
+    has_warned: &'a mut bool,
+}
+
+impl<R: Register> Pass<'_, R> {
+    /// Sweeps one scan's records, and more for as long as some cannot be deleted, since those would
+    /// otherwise hide the rest. Returns where to continue, unless at the end.
+    async fn sweep_after(&mut self, start: &str) -> Result<Option<String>> {
+        let mut after = start.to_owned();
+        loop {
+            let Scanned { idle, next, time } = self.store.scan(&after, self.limit).await?;
+            let is_stuck = self.delete_obsolete(idle, &time).await?;
+            match next {
+                Some(next) if is_stuck && next > after => after = next,
+                next => return Ok(next),
             }
-            continue;
-        };
-        // The store's verdict is not enough: older versions ignored the fencing token in `keep`.
-        if record.is_obsolete(&scanned.time) {
-            obsolete.push((name, version));
-        } else if record.clock(&scanned.time).is_none() {
-            undated.push((name, version, record));
         }
     }
-    for records in obsolete.chunks(SCAN_LIMIT) {
-        store.delete(records.to_vec()).await?;
+
+    /// Deletes what is safe to delete, and returns whether any record has to stay indefinitely.
+    async fn delete_obsolete(
+        &mut self,
+        idle: Vec<(String, R::Version, Vec<u8>)>,
+        time: &Time,
+    ) -> Result<bool> {
+        let register = self.register;
+        let mut is_stuck = false;
+        let (mut obsolete, mut undated) = (Vec::new(), Vec::new());
+        for (name, version, bytes) in idle {
+            let others = register.as_foreign_locks();
+            if others.is_some_and(|others| others.foreign_holder(&version).is_some()) {
+                continue;
+            }
+            match Record::decode_any(&bytes) {
+                // The store's verdict is not enough: older versions ignored the fencing token in
+                // `keep`.
+                Ok(record) if record.is_obsolete(time) => obsolete.push((name, version)),
+                Ok(record) if record.clock(time).is_none() => undated.push((name, version, record)),
+                Ok(_) => {}
+                Err(error) => match ValueRecord::decode(&bytes) {
+                    Ok(value) if value.is_obsolete(time) => obsolete.push((name, version)),
+                    Ok(_) => {}
+                    Err(_) => {
+                        is_stuck = true;
+                        self.warn(&name, &error);
+                    }
+                },
+            }
+        }
+        for records in obsolete.chunks(SCAN_LIMIT) {
+            match self.store.delete(records.to_vec()).await {
+                // The store has reported which records it could not delete.
+                Err(error) if is_partial(&error) => is_stuck = true,
+                deleted => deleted?,
+            }
+        }
+        // These never age until a write moves them into the current era.
+        for (name, version, mut record) in undated {
+            record.advance(time);
+            if let Ok(new) = record.seal(None, register.limits().record(), time) {
+                register.swap(&name, Some(&version), new.as_write()).await?;
+            }
+        }
+        Ok(is_stuck)
     }
-    // These never age until a write moves them into the current era.
-    for (name, version, mut record) in undated {
-        record.advance(&scanned.time);
-        if let Ok(new) = record.seal(None, register.limits().record(), &scanned.time) {
-            register.swap(&name, Some(&version), new.as_write()).await?;
+
+    /// Reports a provider's first unreadable record. Every sweep may meet the same ones.
+    fn warn(&mut self, name: &str, error: &Error) {
+        if !std::mem::replace(self.has_warned, true) {
+            tracing::warn!(
+                record = ?name,
+                %error,
+                "the cleanup skips a record that cannot be read, and any others like it"
+            );
         }
     }
-    Ok(scanned.next)
 }

@@ -25,6 +25,7 @@ macro_rules! __client_cases {
             }
             blocking runtimes {
                 the_first_request_after_a_disconnect_succeeds,
+                a_closed_connection_excuses_no_loss,
                 one_client_serves_many_runtimes,
             }
             recipe jobs {

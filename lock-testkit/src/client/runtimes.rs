@@ -3,10 +3,11 @@
 use std::sync::Barrier;
 use std::time::Instant;
 
-use lock_core::{Capability, Result};
+use lock_core::{Capability, Error, Result};
 use tokio::time::sleep;
 
-use super::store::{SOON, Store, Verdict, local_runtime, ms, scaled};
+use super::store::{SOON, Store, Verdict, local_runtime, ms, needs, scaled};
+use crate::skip::{Skip, SkipKind};
 
 /// The server closes every connection before each kind of request, which must succeed anyway.
 ///
@@ -41,6 +42,38 @@ pub(super) fn the_first_request_after_a_disconnect_succeeds(store: &Store) -> Ve
         let next = check("a waiter", runtime.block_on(waiter).unwrap());
         store.cut()?;
         check("a release", runtime.block_on(next.release()));
+    }
+    Ok(())
+}
+
+/// A holder loses its lock, and the server closes its idle connections, as in a failover. The
+/// release cannot have arrived on one of those, so it must report the loss.
+///
+/// Covers G4.
+pub(super) fn a_closed_connection_excuses_no_loss(store: &Store) -> Verdict {
+    let opt_in = |skip: Skip| Skip { kind: SkipKind::OptIn, ..skip };
+    let close = || store.server.close().ok_or_else(|| opt_in(needs("`ClientSubject::close_with`")));
+    drop(close()?);
+    let (runtime, other) = (local_runtime(), local_runtime());
+    let locks = runtime.block_on(store.client(&[]))?;
+    let operator = other.block_on(store.client(&[Capability::Revoke])).map_err(opt_in)?;
+    if locks.info().may_resend() {
+        return Err(opt_in(needs("a driver that does not resend requests")));
+    }
+    for round in 0..scaled(5) {
+        let key = format!("k{round}");
+        let guard = runtime.block_on(locks.lock(&key).try_acquire()).unwrap();
+        // A quorum's slowest node may still be granting the key.
+        runtime.block_on(guard.renew()).unwrap();
+        let token = guard.fencing_token().ok_or_else(|| opt_in(needs("fencing tokens")))?;
+        assert!(other.block_on(operator.revoke(&key, token)).unwrap(), "the key was not held");
+        store.background.block_on(close()?);
+        let released = runtime.block_on(guard.release());
+        assert!(
+            released.as_ref().is_err_and(Error::is_lost),
+            "guarantee G4: the release of a revoked lock returned {released:?}; find out whether \
+             an idle connection is closed before writing a release to it"
+        );
     }
     Ok(())
 }

@@ -70,6 +70,7 @@ pub struct ClientSubject<S> {
     connect: BoxHook<S, (), Connected>,
     connect_distant: Option<BoxHook<S, (), Connected>>,
     cut: Option<BoxHook<S>>,
+    close: Option<BoxHook<S>>,
     blackhole: Option<BoxHook<S>>,
     mute: Option<BoxHook<S, bool>>,
     stall: Option<BoxHook<S, (String, bool)>>,
@@ -98,6 +99,7 @@ impl<S: 'static> ClientSubject<S> {
             connect: connector(connect),
             connect_distant: None,
             cut: None,
+            close: None,
             blackhole: None,
             mute: None,
             stall: None,
@@ -120,6 +122,16 @@ impl<S: 'static> ClientSubject<S> {
     /// out.
     pub fn cut_with(mut self, cut: impl AsyncFn(&S) + Send + 'static) -> Self {
         self.cut = Some(boxed(cut));
+        self
+    }
+
+    /// Like [`cut_with`](Self::cut_with), but the hook must close real sockets, and return only once
+    /// the client's side has been told. [`Relay::cut`](crate::Relay::cut) does that.
+    ///
+    /// This enables a case in which the release of a lost lock follows such a disconnect. The
+    /// provider must not take it for a lost response, which would hide the loss (guarantee G4).
+    pub fn close_with(mut self, close: impl AsyncFn(&S) + Send + 'static) -> Self {
+        self.close = Some(boxed(close));
         self
     }
 
@@ -250,6 +262,7 @@ pub(super) trait Server {
     fn connect_through(&self, relays: &[SocketAddr]) -> BoxFuture<'_, Connected>;
     fn renewal_round_trips(&self) -> u32;
     fn cut(&self) -> Option<BoxFuture<'_, ()>>;
+    fn close(&self) -> Option<BoxFuture<'_, ()>>;
     fn blackhole(&self) -> Option<BoxFuture<'_, ()>>;
     fn mute(&self, on: bool) -> Option<BoxFuture<'_, ()>>;
     fn stall(&self, key: &str, on: bool) -> Option<BoxFuture<'_, ()>>;
@@ -288,6 +301,10 @@ impl<S> Server for Started<S> {
 
     fn cut(&self) -> Option<BoxFuture<'_, ()>> {
         Some(self.subject.cut.as_ref()?.call(&self.server, ()))
+    }
+
+    fn close(&self) -> Option<BoxFuture<'_, ()>> {
+        Some(self.subject.close.as_ref()?.call(&self.server, ()))
     }
 
     fn blackhole(&self) -> Option<BoxFuture<'_, ()>> {

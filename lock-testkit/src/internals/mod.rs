@@ -2,10 +2,20 @@
 
 pub mod batches;
 pub mod batching;
+pub mod full_server;
 pub mod hand_overs;
 pub mod logins;
 
+use std::time::Duration;
+
 use lock_core::LockKey;
+
+use crate::relay::{Relay, Shape};
+
+/// Makes every further response take this much longer.
+pub fn delay_responses(relay: &Relay, response_delay: Duration) {
+    relay.shape(Shape { response_delay, ..Shape::default() });
+}
 
 /// Returns the name under which `lock-register` stores the record of a short key.
 ///

@@ -79,6 +79,17 @@ fn doctor_counts_locks_among_other_keys() {
 }
 
 #[test]
+fn doctor_reports_a_suspicious_prefix() {
+    let (home, server) = (Home::new(), Server::start());
+    let url = format!("{}?connect_timeout=60s&prefix=${{APP}}:", server.url());
+    let report = home.run(&format!("--url {url} doctor"));
+    assert!(
+        report.out.contains("warn  the option `prefix` in the URL contains a var"),
+        "{report:?}"
+    );
+}
+
+#[test]
 fn store_can_be_tested_and_measured() {
     let home = Home::new();
     let tested = home.run("conformance e1_one_of_two_owners").assert(0, "");

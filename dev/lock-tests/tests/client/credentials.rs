@@ -190,6 +190,25 @@ async fn rotation_after_an_idle_period_gets_a_new_grace_period() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn each_change_of_a_password_file_gets_a_grace_period() {
+    for between in [40, 3600].map(Duration::from_secs) {
+        let (server, file) = (Server::default(), Arc::new(Mutex::new(String::new())));
+        let stored = Arc::clone(&file);
+        let look_up = move |_: Option<&str>| Some(stored.lock().unwrap().clone());
+        let login = Login::new("h:1", Credentials::default()).with_password_file(Box::new(look_up));
+        server.log_in(&login).await.unwrap();
+        for password in ["second", "third", "fourth"] {
+            server.set_password(password);
+            assert!(server.log_in(&login).await.unwrap_err().is_login_pending(), "{password}");
+            sleep(Duration::from_secs(20)).await;
+            assert!(server.log_in(&login).await.unwrap_err().is_login_pending(), "{password}");
+            *file.lock().unwrap() = password.into();
+            sleep(between - Duration::from_secs(20)).await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn file_is_ignored_while_logins_work_or_if_it_names_another_server() {
     let (server, file, locks) = connect("store://u:old@h").await;
     std::fs::write(&file, "store://u:early@h").unwrap();

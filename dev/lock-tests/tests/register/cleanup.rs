@@ -111,3 +111,22 @@ async fn a_hanging_sweep_delays_no_lock_and_no_later_sweep() {
     }
     assert_eq!(count(&server, "old"), 0);
 }
+
+/// Covers I2.
+#[tokio::test(start_paused = true)]
+async fn unreadable_record_is_left_out_of_a_listing_and_stays_unusable() {
+    let server = Server::start();
+    let client = server.connect(0);
+    for key in ["damaged", "later", "sound"] {
+        client.hold(key, Exclusive).await;
+    }
+    for (name, record) in [("damaged", r#"{"format":1}"#), ("later", r#"{"format":2}"#)] {
+        server.state().rows.get_mut(name).unwrap().record = record.into();
+    }
+    let locks = lock_core::LockClient::new(client.provider);
+    let page = locks.list("").next_page().await.unwrap().unwrap();
+    assert_eq!(Vec::from_iter(page.iter().map(|(key, _)| key.as_str())), ["sound"]);
+    for key in ["damaged", "later"] {
+        assert!(!locks.lock(key).try_acquire().await.unwrap_err().is_held_by_another());
+    }
+}

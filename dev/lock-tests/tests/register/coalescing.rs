@@ -194,3 +194,26 @@ async fn records_that_a_batch_creates_start_a_sweep() {
     sleep(ms(1)).await;
     assert_eq!(server.state().rows.keys().collect::<Vec<_>>(), ["new"]);
 }
+
+/// An acquisition takes two round trips, and the default timeout leaves no time for a third.
+///
+/// Covers T4.
+#[tokio::test(start_paused = true)]
+async fn new_key_or_lost_race_costs_the_other_members_no_time_on_a_slow_link() {
+    for has_rival in [false, true] {
+        let server = start();
+        let near = server.connect(0);
+        for number in 0..if has_rival { 8 } else { 7 } {
+            near.cycle(&format!("k{number}"), Mode::Exclusive).await;
+        }
+        let locks = LockClient::new(server.connect(720).provider);
+        let attempt = |number| locks.lock(format!("k{number}")).try_acquire();
+        let attempts: JoinSet<_> = (0..8).map(attempt).collect();
+        if has_rival {
+            sleep(ms(720)).await;
+            near.cycle("k7", Mode::Exclusive).await;
+        }
+        let results = attempts.join_all().await;
+        assert!(results.iter().all(Result::is_ok), "{results:?}");
+    }
+}

@@ -18,5 +18,6 @@ mod releases;
 mod renewals;
 mod server;
 mod support;
+mod throttling;
 mod values;
 mod watching;

@@ -6,12 +6,12 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use lock_core::backend::{Attempt, Claim, Mode, ProviderInfo};
+use lock_core::backend::{Attempt, Claim, Effect, Mode, ProviderInfo};
 use lock_core::clock::TokioClock;
 use lock_core::{Error, ErrorKind, Lock, LockProvider, Result};
 use lock_register::{
-    Batches, Change, Coalesce, Found, Limits, NewRecord, Register, RegisterProvider, Replacement,
-    Scanned, Sweep, Time, Write,
+    Batches, Change, Coalesce, Found, Limits, Listed, NewRecord, Records, Register,
+    RegisterProvider, Replacement, Scanned, Sweep, Throttle, Time, Write,
 };
 use tokio::time::{Instant, sleep};
 
@@ -43,6 +43,8 @@ pub(crate) struct State {
     pub(crate) locked: Vec<&'static str>,
     /// Whether [`Coalesce::create_all`] fails after it has taken effect.
     pub(crate) garbles_creations: bool,
+    /// The requests whose name starts with this are answered with `Retry-After: 8`.
+    pub(crate) throttles: Option<&'static str>,
 }
 
 impl State {
@@ -94,6 +96,7 @@ impl Server {
             coalesces: false,
             locked: Vec::new(),
             garbles_creations: false,
+            throttles: None,
         };
         Self { state: Arc::new(Mutex::new(state)), row_lock: Arc::default() }
     }
@@ -105,7 +108,12 @@ impl Server {
     /// Connects a new process, with this round-trip time.
     pub(crate) fn connect(&self, round_trip_ms: u64) -> Client {
         let round_trip = Duration::from_millis(round_trip_ms);
-        let link = Arc::new(Link { server: self.clone(), round_trip, calls: Mutex::default() });
+        let link = Arc::new(Link {
+            server: self.clone(),
+            round_trip,
+            calls: Mutex::default(),
+            throttle: Throttle::default(),
+        });
         let info = ProviderInfo::new("simulated").with_clock(Arc::new(TokioClock::new()));
         let provider = RegisterProvider::new(Arc::clone(&link), info);
         Client { provider: provider.with_values(), link }
@@ -152,6 +160,7 @@ pub(crate) struct Link {
     server: Server,
     round_trip: Duration,
     calls: Mutex<Vec<&'static str>>,
+    throttle: Throttle,
 }
 
 impl Link {
@@ -168,6 +177,12 @@ impl Link {
     ) -> Result<T> {
         self.calls.lock().unwrap().push(call);
         self.travel().await;
+        if self.server.state().throttles.is_some_and(|start| call.starts_with(start)) {
+            self.throttle.record(429, Some("8"), None);
+            return Err(
+                Error::new(ErrorKind::Unavailable, "throttled").with_effect(Effect::NotApplied)
+            );
+        }
         let writes = call.starts_with("swap");
         let row = if writes { Some(self.server.row_lock.lock().await) } else { None };
         let result = work(&mut self.server.state());
@@ -209,6 +224,14 @@ impl Register for Link {
 
     fn limits(&self) -> Limits {
         self.server.state().limits
+    }
+
+    fn throttled_for(&self) -> Duration {
+        self.throttle.remaining()
+    }
+
+    fn as_records(&self) -> Option<&dyn Records> {
+        Some(self)
     }
 
     fn as_batches(&self) -> Option<&dyn Batches<u64>> {
@@ -265,6 +288,17 @@ impl Coalesce<u64> for Link {
             }
         })
         .await?
+    }
+}
+
+#[async_trait]
+impl Records for Link {
+    async fn records(&self, prefix: &str, after: &str) -> Result<Listed> {
+        let state = self.server.state();
+        let rows =
+            state.rows.iter().filter(|(name, _)| name.starts_with(prefix) && name.as_str() > after);
+        let records = rows.map(|(name, row)| (name.clone(), row.record.clone())).collect();
+        Ok(Listed { records, time: state.time() })
     }
 }
 

@@ -58,6 +58,8 @@ pub(super) struct Entry {
 pub(super) struct Presence {
     progress: Arc<Mutex<Progress>>,
     pub(super) span: Span,
+    /// The member's timeout.
+    pub(super) limit: Duration,
 }
 
 impl Presence {
@@ -88,9 +90,11 @@ impl Entry {
             return None;
         }
         let waited = at.since(self.joined.max(slot.last_response()));
-        *progress = Progress::Sent { at, budget: slot.budget.after_waiting(waited) };
+        let budget = slot.budget.after_waiting(waited);
+        *progress = Progress::Sent { at, budget };
         drop(progress);
-        Some((self.operation, (self.report, Presence { progress: self.progress, span: self.span })))
+        let presence = Presence { progress: self.progress, span: self.span, limit: budget.limit() };
+        Some((self.operation, (self.report, presence)))
     }
 }
 

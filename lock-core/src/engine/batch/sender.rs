@@ -11,6 +11,7 @@ use tokio::sync::{Notify, watch};
 use super::coalescer::{Added, Kind, TrafficId};
 use super::member::{Entry, Presence, Report};
 use super::{Outcome, mismatch, one_each, request_outcome};
+use crate::__private::within;
 use crate::backend::{BatchOperation, BatchResponse};
 use crate::engine::Engine;
 use crate::error::{Effect, Result};
@@ -147,14 +148,16 @@ async fn send(engine: &Engine, id: TrafficId, mut slot: Slot<'_>, entries: Vec<E
         }
     };
     let spans = presences.iter().map(|presence| &presence.span).collect::<Vec<_>>().into_iter();
+    let limit = presences.iter().map(|presence| presence.limit).min().unwrap_or_default();
     let all_left = async {
         for member in &mut members {
             member.closed().await;
         }
     };
+    let sending = engine.send_batch("batch", operations.len(), spans, &mut slot, request);
     let responses = tokio::select! {
         biased;
-        responses = engine.send_batch("batch", operations.len(), spans, &mut slot, request) => responses,
+        responses = within(limit, sending) => responses,
         () = all_left => return,
     };
     drop((slot, presences));

@@ -1,0 +1,90 @@
+//! Decides what an operation writes, once it has read the record.
+
+use lock_core::backend::{Claim, Effect};
+use lock_core::clock::Moment;
+use lock_core::{Error, Result};
+use tokio::sync::oneshot;
+
+use crate::contract::register::{Found, NewRecord, Register};
+use crate::contract::time::Time;
+use crate::ops::last_write::Written;
+use crate::ops::lock::Priority;
+use crate::ops::pending::{Next, PendingWrite};
+use crate::ops::traces::Traces;
+use crate::record::Record;
+use crate::record::transition::Step;
+
+/// What an operation does after reading the record.
+pub(crate) enum Plan<T> {
+    Return(Result<T>),
+    /// Write a record with this nonce, and return `result` if that succeeds.
+    Write {
+        nonce: u64,
+        result: T,
+        creates: bool,
+        written: Option<Box<Written>>,
+    },
+}
+
+/// Receives an operation's plan, and records a write even if the operation is dropped.
+pub(crate) struct Planned<'a, T> {
+    pub(crate) receiver: oneshot::Receiver<Plan<T>>,
+    pub(crate) traces: &'a Traces,
+}
+
+impl<T> Planned<'_, T> {
+    pub(crate) fn take(&mut self) -> Option<Plan<T>> {
+        self.receiver.close(); // stops a store that applies the change later
+        let plan = self.receiver.try_recv().ok();
+        if matches!(plan, Some(Plan::Write { .. })) {
+            self.traces.record_write();
+        }
+        plan
+    }
+}
+
+impl<T> Drop for Planned<'_, T> {
+    fn drop(&mut self) {
+        self.take();
+    }
+}
+
+/// Applies a transition to the record that was read, unless that record settles an earlier write.
+pub(crate) fn plan<R: Register, T: Clone>(
+    register: &R,
+    mut pending: PendingWrite<T, Error>,
+    claim: &Claim,
+    priority: Priority,
+    found: Found<R::Version>,
+    since: Moment,
+    step: impl Fn(&Claim, &mut Record, &Time) -> Result<Step<T>>,
+) -> Result<(Plan<T>, Option<NewRecord>)> {
+    let (Found { record: found, time }, max_size) = (found, register.limits().record());
+    let mut record = match Record::found(register, claim.key(), found.as_ref(), &time) {
+        Err(error) if pending.has_sent() => return Err(error.with_effect(Effect::Unknown)),
+        decoded => decoded?,
+    };
+    match pending.read(found.as_ref().map(|_| record.nonce)) {
+        Next::Done(result) => return Ok((Plan::Return(Ok(result)), None)),
+        Next::Unknown(error) => return Err(error),
+        Next::Step => {}
+    }
+    let before = record.entries();
+    let Step { result, writes } = step(claim, &mut record, &time)?;
+    if !writes {
+        return Ok((Plan::Return(Ok(result)), None));
+    }
+    // New holders leave room for tombstones, and both leave room for renewals and releases.
+    let reserved = match priority {
+        Priority::Acquire => max_size / 8,
+        _ if record.entries() > before => max_size / 16,
+        _ => 0,
+    };
+    let new = record.seal(Some(claim.owner_token()), max_size - reserved, &time)?;
+    let (nonce, written) =
+        (new.as_write().nonce, Written::new(register, claim, &new, &time, since));
+    Ok((
+        Plan::Write { nonce, result, creates: found.is_none(), written: written.map(Box::new) },
+        Some(new),
+    ))
+}
