@@ -84,6 +84,11 @@ fn rejected(facts: &Facts<'_>, verdict: &mut Verdict, call: &Call, usage: LockUs
             .unless(
                 Excuse::Fault,
                 has_rival && facts.is_disturbed(call.process, call.key_set(), &call.period()),
+            )
+            // A quorum's first grants have expired by its second round.
+            .unless(
+                Excuse::SlowLink,
+                facts.setup.nodes() > 1 && facts.setup.operation(call.process) >= ms(usage.ttl),
             );
     }
     if !error.is_timed_out() {
