@@ -234,9 +234,9 @@ async fn batch_locks_no_key_while_a_standby_is_missing() {
     until(async || server.psql("SHOW synchronous_standby_names") == "absent").await;
 
     let tries = ["held", "free"].map(claim).map(Acquire);
-    assert_eq!(outcomes(&rival, &tries).await, ["skipped"; 2]);
+    assert_eq!(soon(outcomes(&rival, &tries)).await, ["skipped"; 2]);
     let mixed = [Release(held.clone()), Acquire(claim("other"))];
-    assert_eq!(outcomes(&holder, &mixed).await, ["skipped"; 2]);
+    assert_eq!(soon(outcomes(&holder, &mixed)).await, ["skipped"; 2]);
     assert!(holder.as_batch().is_none());
     let released = soon(holder.lock(held).release()).await.unwrap();
     assert_eq!(released, lock_core::backend::Release::Released);
