@@ -243,7 +243,7 @@ impl Connections {
             (Some(dialer), Some(pool)) => tokio::select! {
                 biased;
                 borrowed = borrow_patiently(pool) => (dialer, borrowed),
-                dedicated = Box::pin(self.overtake_pool(dialer)) => return dedicated,
+                dedicated = Box::pin(self.overtake_pool(pool, dialer)) => return dedicated,
             },
             (Some(dialer), None) => match (self.dial(dialer).await, self.usable_pool()) {
                 (Err(error), Some(pool)) if !is_rejected_login(&error) && has_open(pool) => {
@@ -282,21 +282,15 @@ impl Connections {
     /// Opens a dedicated connection for a request that the pool keeps waiting.
     ///
     /// The pool is bypassed only if that succeeds. If the link is slow or the server is full, its
-    /// connections may be the only ones that are available, so it gets its whole timeout.
-    async fn overtake_pool(&self, dialer: &Dialer) -> Result<Session> {
+    /// connections may be the only ones that are available, so the request keeps its place there.
+    async fn overtake_pool(&self, pool: &Pool, dialer: &Dialer) -> Result<Session> {
         sleep(POOL_TIMEOUT).await;
-        let pool_timeout = sleep(self.config.connect_timeout);
-        let opened = match self.take_dedicated() {
-            Some(idle) => Ok(idle),
-            None => self.dial(dialer).await,
+        let session = match self.take_dedicated() {
+            Some(idle) => idle,
+            None => open_patiently(self.dial(dialer), || has_open(pool)).await?,
         };
-        match &opened {
-            Ok(_) => self.state().bypass_pool_until = Some(Instant::now() + POOL_BYPASS),
-            // The client resends the request, and may have a new password by then.
-            Err(error) if error.is_login_pending() => {}
-            Err(_) => pool_timeout.await,
-        }
-        opened
+        self.state().bypass_pool_until = Some(Instant::now() + POOL_BYPASS);
+        Ok(session)
     }
 
     async fn dial(&self, dialer: &Dialer) -> Result<Session> {

@@ -34,8 +34,14 @@ impl Checkout {
     ) -> Self {
         let is_dedicated = !session.is_borrowed();
         connections.dedicated_in_use.fetch_add(is_dedicated.into(), Ordering::SeqCst);
-        let (connections, session) = (Arc::clone(connections), Some(session));
-        Self { connections, session, is_dedicated, is_reused, is_renewing: false, busy }
+        Self {
+            connections: Arc::clone(connections),
+            session: Some(session),
+            is_dedicated,
+            is_reused,
+            is_renewing: false,
+            busy,
+        }
     }
 
     pub(super) async fn run<T>(
@@ -45,7 +51,8 @@ impl Checkout {
         let Some(session) = &mut self.session else { unreachable!("taken only when discarded") };
         let connections = Arc::clone(&self.connections);
         session.may_prepare = connections.latency() < MAX_LATENCY_TO_PREPARE;
-        let (waiting, outcome) = (connections.silence.begin(), work(session).await);
+        let waiting = connections.silence.begin();
+        let outcome = work(session).await;
         if !outcome.as_ref().is_err_and(is_broken) {
             waiting.answered();
         }

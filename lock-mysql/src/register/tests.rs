@@ -210,7 +210,8 @@ fn assert_skipped(error: &Error) {
 /// Covers T4.
 #[tokio::test]
 async fn row_that_is_locked_after_the_read_fails_no_other() {
-    let (table, mut batch) = (table().await, Vec::new());
+    let table = table().await;
+    let mut batch = Vec::new();
     for name in ["late-free", "late-locked"] {
         batch.push(Replacement::new(name, create(&table, name, DAY).await, record(DAY)));
     }
