@@ -126,11 +126,28 @@ impl Connections {
         let since = renewing_since();
         let mut checkout = tokio::select! {
             biased;
-            checkout = self.find_or_open(row) => checkout?,
+            checkout = self.find_in_turn(row, since) => checkout?,
             Some(passed) = async { self.renewals.wait(since?, row).await } => passed,
         };
         checkout.is_renewing = since.is_some();
         self.finish_even_if_dropped(Box::pin(checkout.run(work))).await
+    }
+
+    /// Finds a connection that no older renewal is waiting for.
+    ///
+    /// The application's pool serves requests in the order of their arrival, which would put a
+    /// renewal's write behind the reads of all later renewals.
+    async fn find_in_turn(
+        self: &Arc<Self>,
+        row: Option<&str>,
+        since: Option<Instant>,
+    ) -> Result<Checkout> {
+        loop {
+            let mut checkout = self.find_or_open(row).await?;
+            if !since.is_some_and(|since| checkout.pass_to_renewal(Some(since))) {
+                return Ok(checkout);
+            }
+        }
     }
 
     async fn find_or_open(self: &Arc<Self>, row: Option<&str>) -> Result<Checkout> {

@@ -39,16 +39,18 @@ impl<T> Renewals<T> {
     }
 
     /// Removes the first renewal that can take over a session of this runtime, and counts the
-    /// session as busy with it for at most `limit`.
+    /// session as busy with it for at most `limit`. With `before`, only older renewals qualify.
     pub(crate) fn next(
         &self,
         runtime: Id,
+        before: Option<Instant>,
         session: &Busy,
         limit: Duration,
     ) -> Option<(oneshot::Sender<T>, Busy)> {
         let mut waiters = locked(&self.0);
         waiters.retain(|waiter| !waiter.sender.is_closed());
         let (index, busy) = (waiters.iter().enumerate())
+            .take_while(|(_, waiter)| before.is_none_or(|before| waiter.since < before))
             .filter(|(_, waiter)| waiter.runtime == runtime)
             .find_map(|(index, one)| Some((index, session.pass_on(one.row.as_deref(), limit)?)))?;
         Some((waiters.remove(index).sender, busy))
@@ -73,7 +75,9 @@ mod tests {
         let mut served = || waiters.each_mut().map(|waiter| waiter.now_or_never().is_some());
         assert_eq!(served(), [false; 3]);
 
-        let (sender, _busy) = renewals.next(Handle::current().id(), &ending, limit).unwrap();
+        let runtime = Handle::current().id();
+        assert!(renewals.next(runtime, Some(start + limit), &ending, limit).is_none());
+        let (sender, _busy) = renewals.next(runtime, None, &ending, limit).unwrap();
         sender.send(()).unwrap();
         assert_eq!(served(), [false, false, true]);
         drop(ending);

@@ -8,6 +8,7 @@ use lock_core::__private::Busy;
 use lock_core::backend::Effect;
 use lock_core::{Error, ErrorKind, Result};
 use tokio::runtime::Handle;
+use tokio::time::Instant;
 
 use super::{Connections, MAX_LATENCY_TO_PREPARE, SERVER_TIMEOUT};
 use crate::error::{is_broken, is_read_only, translate};
@@ -102,17 +103,31 @@ impl Checkout {
         self.connections.distrust_idle();
     }
 
+    /// Passes a clean connection to the oldest waiting renewal, if that began `before` this time.
+    /// Returns whether there was one.
+    pub(super) fn pass_to_renewal(&mut self, before: Option<Instant>) -> bool {
+        let Ok(runtime) = Handle::try_current() else { return false };
+        let Some(session) = self.session.take_if(|session| session.is_clean()) else {
+            return false;
+        };
+        let renewals = &self.connections.renewals;
+        let Some((renewal, busy)) = renewals.next(runtime.id(), before, &self.busy, SERVER_TIMEOUT)
+        else {
+            self.session = Some(session);
+            return false;
+        };
+        // If the renewal has just left, dropping the checkout passes it on again.
+        drop(renewal.send(Self::new(&self.connections, session, busy, true)));
+        true
+    }
+
     fn put_back(&mut self) {
+        if !self.is_renewing && self.pass_to_renewal(None) {
+            return;
+        }
         match (self.session.take(), Handle::try_current()) {
             (None, _) => {}
             (Some(session), Ok(runtime)) if session.is_clean() => {
-                if !self.is_renewing
-                    && let Some((renewal, busy)) =
-                        self.connections.renewals.next(runtime.id(), &self.busy, SERVER_TIMEOUT)
-                {
-                    // If the renewal has just left, dropping the checkout passes it on again.
-                    return drop(renewal.send(Self::new(&self.connections, session, busy, true)));
-                }
                 if session.is_borrowed() {
                     return; // the pool resets it as usual
                 }
