@@ -98,7 +98,8 @@ fn mistype(url: &mut String, rng: &mut fastrand::Rng) {
 
 #[tokio::test]
 async fn no_message_reveals_a_secret() {
-    let (registry, mut rng) = (registry(), fastrand::Rng::with_seed(1));
+    let registry = registry();
+    let mut rng = fastrand::Rng::with_seed(1);
     let mut leaks = Vec::new();
     for _ in 0..30_000 {
         let mut url = TEMPLATES[rng.usize(..TEMPLATES.len())].to_owned();

@@ -247,7 +247,7 @@ impl Sweep<Version> for Leases {
             let reply = self.0.call(Method::DELETE, &path, body.to_string().into_bytes()).await?;
             match reply.code.as_u16() {
                 200 | 202 | 404 | 409 => {}
-                // An admission policy can protect single Leases, unlike a Role that lacks the verb.
+                // An admission policy can protect some Leases, whereas a Role applies to all.
                 400 | 403 | 422 if !error::is_from_rbac(&status(&reply).message) => {
                     protected.push((name, self.0.error(&reply, "delete")));
                 }

@@ -227,7 +227,8 @@ async fn releases_do_not_wait_for_the_replication_of_other_grants() {
 async fn batch_locks_no_key_while_a_standby_is_missing() {
     let server = Server::start();
     let (holder, rival) = (provider(server.config()).await, provider(server.config()).await);
-    let (held, admin) = (claim("held"), connect(&server.config()).await);
+    let admin = connect(&server.config()).await;
+    let held = claim("held");
     assert_eq!(outcomes(&holder, &[Acquire(held.clone())]).await, ["granted"]);
     admin.batch_execute("ALTER SYSTEM SET synchronous_standby_names = 'absent'").await.unwrap();
     admin.batch_execute("SELECT pg_reload_conf()").await.unwrap();

@@ -97,7 +97,7 @@ impl Connection {
         self.is_open()
     }
 
-    /// Returns this connection, or `spare` if only that one is open and the server accepts no other.
+    /// Returns this connection, or `spare` if only that one is open and the server is full.
     pub(crate) async fn or<'a>(&'a self, spare: &'a Self) -> Result<&'a Self> {
         if self.is_still_open().await {
             return Ok(self);

@@ -30,7 +30,7 @@ impl Throttle {
         let mut state = locked(&self.0);
         let pause = match (status, retry_after.and_then(|text| parse(text.trim(), date))) {
             (429 | 500.., Some(pause)) => pause.min(MAX_PAUSE),
-            // Concurrent requests and those of holders do not count again.
+            // A request that was sent during the pause does not extend it.
             (429, None) if is_paused => return,
             (429, None) => {
                 state.last_guess = (2 * state.last_guess).clamp(MIN_GUESS, MAX_GUESS);

@@ -59,7 +59,8 @@ pub(crate) fn plan<R: Register, T: Clone>(
     since: Moment,
     step: impl Fn(&Claim, &mut Record, &Time) -> Result<Step<T>>,
 ) -> Result<(Plan<T>, Option<NewRecord>)> {
-    let (Found { record: found, time }, max_size) = (found, register.limits().record());
+    let Found { record: found, time } = found;
+    let max_size = register.limits().record();
     let mut record = match Record::found(register, claim.key(), found.as_ref(), &time) {
         Err(error) if pending.has_sent() => return Err(error.with_effect(Effect::Unknown)),
         decoded => decoded?,

@@ -125,8 +125,8 @@ impl<S: 'static> ClientSubject<S> {
         self
     }
 
-    /// Like [`cut_with`](Self::cut_with), but the hook must close real sockets, and return only once
-    /// the client's side has been told. [`Relay::cut`](crate::Relay::cut) does that.
+    /// Like [`cut_with`](Self::cut_with), but the hook must close real sockets, and return only
+    /// once the client's side has been told. [`Relay::cut`](crate::Relay::cut) does that.
     ///
     /// This enables a case in which the release of a lost lock follows such a disconnect. The
     /// provider must not take it for a lost response, which would hide the loss (guarantee G4).

@@ -192,7 +192,8 @@ async fn rotation_after_an_idle_period_gets_a_new_grace_period() {
 #[tokio::test(start_paused = true)]
 async fn each_change_of_a_password_file_gets_a_grace_period() {
     for between in [40, 3600].map(Duration::from_secs) {
-        let (server, file) = (Server::default(), Arc::new(Mutex::new(String::new())));
+        let server = Server::default();
+        let file = Arc::new(Mutex::new(String::new()));
         let stored = Arc::clone(&file);
         let look_up = move |_: Option<&str>| Some(stored.lock().unwrap().clone());
         let login = Login::new("h:1", Credentials::default()).with_password_file(Box::new(look_up));
