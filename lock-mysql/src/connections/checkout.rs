@@ -8,9 +8,9 @@ use lock_core::__private::Busy;
 use lock_core::backend::Effect;
 use lock_core::{Error, ErrorKind, Result};
 use tokio::runtime::Handle;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
-use super::{Connections, MAX_LATENCY_TO_PREPARE, SERVER_TIMEOUT};
+use super::{Connections, IDLE_POLL, MAX_LATENCY_TO_PREPARE, POOL_TIMEOUT, SERVER_TIMEOUT};
 use crate::error::{is_broken, is_read_only, translate};
 use crate::session::Session;
 
@@ -71,7 +71,10 @@ impl Checkout {
                 self.discard();
                 Err(error.with_effect(Effect::Unknown))
             }
-            Ok(output) => Ok(output),
+            Ok(output) => {
+                self.linger_if_slow();
+                Ok(output)
+            }
             Err(error) if is_broken(&error) => {
                 self.discard();
                 // The client resends after a disconnect, and may then reach the new primary.
@@ -80,6 +83,18 @@ impl Checkout {
                 Err(if should_resend { error.with_disconnected(true) } else { error })
             }
             Err(error) => Err(self.after_error(translate(error)).await),
+        }
+    }
+
+    /// Keeps a renewal's borrowed connection until its next request has joined the queue. The pool
+    /// would reset the connection first, which doubles the round trips.
+    fn linger_if_slow(mut self) {
+        if self.is_renewing && !self.is_dedicated && self.connections.latency() >= POOL_TIMEOUT {
+            self.is_renewing = false;
+            tokio::spawn(async move {
+                sleep(IDLE_POLL).await;
+                drop(self);
+            });
         }
     }
 

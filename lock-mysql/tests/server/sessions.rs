@@ -1,9 +1,10 @@
 //! How dedicated and borrowed connections are configured, reused and closed.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use lock_core::backend::Renewal;
 use lock_core::{FencingToken, LockClient, LockProvider as _};
 use lock_harness::mysql::Server;
 use lock_harness::proxy::{Action, Direction};
@@ -14,6 +15,9 @@ use lock_mysql::{MysqlConfig, MysqlProvider, fence};
 use tokio::time::timeout;
 
 use crate::support::{Connect as _, claim, configs, grant, provider};
+
+/// The `COM_RESET_CONNECTION` that a pool sends by itself.
+const RESET: [u8; 5] = [1, 0, 0, 0, 0x1f];
 
 async fn cycle(store: &MysqlProvider, key: &str) {
     let _ = grant(store, key).await.release().await.unwrap();
@@ -131,8 +135,7 @@ async fn uncontended_cycle_takes_four_requests() {
     let proxy = Proxy::with_filter(Some(server.port), move |_| {
         let counter = Arc::clone(&counter);
         move |direction, bytes: &[u8]| {
-            // Leaves out the `COM_RESET_CONNECTION` that a pool sends by itself.
-            if direction == Direction::Request && bytes != [1, 0, 0, 0, 0x1f] {
+            if direction == Direction::Request && bytes != RESET {
                 counter.fetch_add(1, Ordering::Relaxed);
             }
             Action::Forward
@@ -150,6 +153,34 @@ async fn uncontended_cycle_takes_four_requests() {
         let sent = requests.load(Ordering::Relaxed) - before;
         assert_eq!((sent, proxy.accepted()), (4, connections));
     }
+}
+
+/// Covers G6.
+#[tokio::test]
+async fn pool_resets_no_connection_within_a_slow_renewal() {
+    let commands = Arc::new(Mutex::new(Vec::new()));
+    let recorded = Arc::clone(&commands);
+    let server = Server::common();
+    let proxy = Proxy::with_filter(Some(server.port), move |_| {
+        let recorded = Arc::clone(&recorded);
+        move |direction, bytes: &[u8]| {
+            if direction == Direction::Request {
+                recorded.lock().unwrap().push(if bytes == RESET { "reset" } else { "query" });
+            }
+            Action::Forward
+        }
+    });
+    let single = PoolOpts::default().with_constraints(PoolConstraints::new(1, 1).unwrap());
+    let options = OptsBuilder::from_opts(server.opts_via(&proxy)).pool_opts(single);
+    provider(server.config()).await;
+    let store = provider(MysqlConfig::pool(Pool::new(options))).await;
+    let lock = grant(&store, "slow-renewal").await;
+    proxy.delay_connecting(Duration::from_secs(600));
+    proxy.delay(Duration::from_millis(600));
+    commands.lock().unwrap().clear();
+
+    assert_ne!(lock.renew(claim("slow-renewal").ttl()).await.unwrap(), Renewal::Lost);
+    assert!(commands.lock().unwrap().ends_with(&["query", "query"]), "{commands:?}");
 }
 
 ///
