@@ -4,8 +4,9 @@
 
 use std::collections::BTreeMap;
 
-use lock_core::Result;
+use lock_core::__private::is_partial;
 use lock_core::backend::{Claim, Effect, Grant, Renewal};
+use lock_core::{Error, Result};
 
 use crate::contract::name;
 use crate::contract::register::{Batches, Register, Replacement};
@@ -45,8 +46,10 @@ pub(crate) async fn renew<R: Register>(
     let names: Vec<_> = indexes.keys().map(String::as_str).collect();
     let renewing: Vec<_> =
         names.iter().map(|name| keys.get(name).as_ref().map(Renewing::begin)).collect();
-    let found = batches.read_all(&names).await;
-    let found = found.map_err(|error| error.with_effect(Effect::NotApplied))?;
+    let found = match batches.read_all(&names).await {
+        Err(error) if is_skipped(&error) => return Ok(grants),
+        found => found.map_err(|error| error.with_effect(Effect::NotApplied))?,
+    };
 
     // The store accepts a request with one maximum-size record, so cap the total at that size.
     let (mut replacements, mut sent, mut room) = (Vec::new(), Vec::new(), limits.record());
@@ -74,9 +77,13 @@ pub(crate) async fn renew<R: Register>(
             sent.push(Sent { name, old_nonce, new_nonce, renewing, renewed, written });
         }
     }
-    let unknown = |error: lock_core::Error| error.with_effect(Effect::Unknown);
-    if !replacements.is_empty() && !batches.swap_all(replacements).await.map_err(unknown)? {
-        sent = confirm(batches, keys, sent).await;
+    if !replacements.is_empty() {
+        match batches.swap_all(replacements).await {
+            Ok(true) => {}
+            Ok(false) => sent = confirm(batches, keys, sent).await,
+            Err(error) if is_skipped(&error) => return Ok(grants),
+            Err(error) => return Err(error.with_effect(Effect::Unknown)),
+        }
     }
     for one in sent {
         keys.set_last_write(&one.name, one.written);
@@ -85,6 +92,11 @@ pub(crate) async fn renew<R: Register>(
         }
     }
     Ok(grants)
+}
+
+/// Returns whether one record made the store drop a request, whose members should be sent alone.
+pub(crate) fn is_skipped(error: &Error) -> bool {
+    is_partial(error) && error.effect() == Effect::NotApplied
 }
 
 /// Reads the records back after a partial write, and returns those that carry the batch's nonce.

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use lock_core::__private::{has_time_for, incomplete_batch, is_partial};
+use lock_core::__private::{has_time_for, incomplete_batch};
 use lock_core::backend::{Attempt, BatchOperation, BatchResponse, Claim, Effect, Release};
 use lock_core::{Error, Result};
 use tokio::time::Instant;
@@ -18,6 +18,7 @@ use crate::contract::coalesce::Coalesce;
 use crate::contract::name;
 use crate::contract::register::{Batches, Found, Register, Replacement};
 use crate::contract::time::Time;
+use crate::ops::batch::is_skipped;
 use crate::ops::last_write::Written;
 use crate::ops::lock::Shared;
 use crate::record::Record;
@@ -61,9 +62,7 @@ impl Wrote {
             Ok(true) => Ok(Self::All),
             Ok(false) => Ok(Self::Some),
             // One of the records was locked, and the store has rolled the write back.
-            Err(error) if is_partial(&error) && error.effect() == Effect::NotApplied => {
-                Ok(Self::Nothing)
-            }
+            Err(error) if is_skipped(&error) => Ok(Self::Nothing),
             Err(error) => Err(error),
         }
     }
