@@ -87,7 +87,7 @@ pub(crate) fn with_hooks(
         })
         .refuse_with(move |on| {
             for mut server in refusing.all() {
-                if on { server.take_down() } else { restart(&mut server, permissions) }
+                if on { server.take_down() } else { server.start_again_with_user(permissions) }
             }
             async {}
         })
@@ -104,12 +104,6 @@ pub(crate) fn with_hooks(
             let count = counting.in_use();
             async move { count }
         })
-}
-
-/// Restarts a server with its data and recreates the user, which is not persisted.
-fn restart(server: &mut Server, permissions: &str) {
-    server.start_again();
-    server.add_user(permissions);
 }
 
 pub(crate) fn subject(providers: [impl LockProvider; 3]) -> Subject {

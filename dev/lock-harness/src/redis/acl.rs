@@ -27,15 +27,24 @@ impl Server {
 
     /// Gives the user `locks` the permissions [`ACL`], followed by `changes`.
     pub fn add_user(&self, changes: &str) {
-        let before_7 = if *VERSION < (7, 0) { "+zrangebyscore" } else { "" };
-        // Channel permissions came with 6.2, and revoking a subcommand with 7.0.
-        let is_supported = |rule: &&str| {
-            (*VERSION >= (6, 2) || !(rule.starts_with('&') || *rule == "resetchannels"))
-                && (*VERSION >= (7, 0) || !(rule.starts_with('-') && rule.contains('|')))
-        };
-        for rules in [&*format!("on >{PASSWORD} {ACL} {before_7}"), changes] {
-            let rules = rules.split_whitespace().filter(is_supported);
-            self.ok(&["ACL", "SETUSER", "locks"].into_iter().chain(rules).collect::<Vec<_>>());
-        }
+        let rules = rules(changes);
+        let words = ["ACL", "SETUSER", "locks"].into_iter().chain(rules.iter().map(String::as_str));
+        self.ok(&words.collect::<Vec<_>>());
     }
+
+    /// Restarts the server with that user, who would otherwise be rejected until added again.
+    pub fn start_again_with_user(&mut self, changes: &str) {
+        self.start_again_with(&[vec!["--user".into(), "locks".into()], rules(changes)].concat());
+    }
+}
+
+fn rules(changes: &str) -> Vec<String> {
+    let before_7 = if *VERSION < (7, 0) { "+zrangebyscore" } else { "" };
+    // Channel permissions came with 6.2, and revoking a subcommand with 7.0.
+    let is_supported = |rule: &&str| {
+        (*VERSION >= (6, 2) || !(rule.starts_with('&') || *rule == "resetchannels"))
+            && (*VERSION >= (7, 0) || !(rule.starts_with('-') && rule.contains('|')))
+    };
+    let rules = format!("on >{PASSWORD} {ACL} {before_7} {changes}");
+    rules.split_whitespace().filter(is_supported).map(str::to_owned).collect()
 }

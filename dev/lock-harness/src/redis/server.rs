@@ -138,8 +138,13 @@ impl Server {
 
     /// Restarts the server on the same port, with the data that it has saved.
     pub fn start_again(&mut self) {
+        self.start_again_with(&[]);
+    }
+
+    pub(super) fn start_again_with(&mut self, more_arguments: &[String]) {
         self.kill();
-        self.process = launch(self.directory.path(), self.port, &self.arguments);
+        let arguments = [&self.arguments, more_arguments].concat();
+        self.process = launch(self.directory.path(), self.port, &arguments);
     }
 
     /// Suspends the server, so that connections stay open but get no response.
