@@ -5,13 +5,24 @@ use crate::support::{Database, connect, until};
 use lock_postgres::schema_sql;
 use lock_testkit::{Pace, cases, check};
 
-/// Replaces `right` with `wrong` in the SQL, and expects the case to fail.
-fn is_caught(right: &'static str, wrong: &'static str, by: &str) {
+/// Replaces each right text in the SQL with its wrong one, and expects the case to fail.
+fn is_caught(changes: &'static [(&str, &str)], by: &str) {
     let sql = schema_sql("cases").unwrap();
-    assert!(sql.contains(right), "the SQL has changed, and lacks `{right}`");
-    let case = cases::named(by);
-    let outcome = check("mistakes", Pace::default(), case, move || with_mistake(right, wrong));
-    assert!(outcome.is_err(), "{by} does not catch `{wrong}`");
+    for (right, _) in changes {
+        assert!(sql.contains(right), "the SQL has changed, and lacks `{right}`");
+    }
+    let outcome = check("mistakes", Pace::default(), cases::named(by), || with_mistake(changes));
+    assert!(outcome.is_err(), "{by} does not catch {changes:?}");
+}
+
+/// A pause between reading and writing a key makes the race certain.
+#[test]
+fn missing_key_lock_is_caught() {
+    let changes = &[
+        ("PERFORM pg_advisory_xact_lock(", "PERFORM abs("),
+        ("k.changed := ", "PERFORM pg_sleep(0.02); k.changed := "),
+    ];
+    is_caught(changes, "m1_bm3_racing_readers_and_writers_never_get_in_together");
 }
 
 /// Declares tests: the name, the replaced text, its replacement, and the case that must fail.
@@ -21,15 +32,13 @@ macro_rules! caught {
             #[test]
             $(#[$meta])*
             fn $test() {
-                is_caught($right, $wrong, stringify!($case));
+                is_caught(&[($right, $wrong)], stringify!($case));
             }
         )*
     };
 }
 
 caught! {
-    missing_key_lock_is_caught: "PERFORM pg_advisory_xact_lock(" => "PERFORM abs("
-        by m1_bm3_racing_readers_and_writers_never_get_in_together;
     ignored_tombstone_is_caught: "RETURN EXISTS (" => "RETURN false AND EXISTS ("
         by u1_an_undone_owner_can_never_acquire;
 }

@@ -96,9 +96,10 @@ pub(crate) async fn with_every_hook() -> Subject {
 }
 
 /// Returns the same subject with a bug injected into its schema.
-pub(crate) async fn with_mistake(right: &str, wrong: &str) -> Subject {
+pub(crate) async fn with_mistake(changes: &[(&str, &str)]) -> Subject {
     let database = Database::create().await;
-    database.run(&schema(|sql| sql.replace(right, wrong))).await;
+    let change = |sql: String, (right, wrong): &(&str, &str)| sql.replace(right, wrong);
+    database.run(&schema(|sql| changes.iter().fold(sql, change))).await;
     in_database(database.config(), native).await
 }
 
