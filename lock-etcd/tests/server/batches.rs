@@ -158,7 +158,8 @@ async fn burst_succeeds_if_the_server_rejects_large_transactions() {
 /// Covers T4.
 #[tokio::test]
 async fn held_key_costs_the_other_members_no_time_on_a_slow_link() {
-    let (cluster, prefix) = (Cluster::common(), unique_prefix());
+    let cluster = Cluster::common();
+    let prefix = unique_prefix();
     let port = cluster.members[0].port;
     let relay = lock_testkit::Relay::start([lock_harness::loopback(port)]);
     let _holder = grant(&provider(&[port], &prefix).await, "k7").await;

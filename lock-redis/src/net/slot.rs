@@ -115,7 +115,8 @@ impl Slot {
 
 impl State {
     pub(super) fn discard(&mut self) {
-        (self.opened, self.watched) = (None, None);
+        self.opened = None;
+        self.watched = None;
     }
 
     pub(super) fn health(&self) -> Health {
@@ -133,7 +134,9 @@ impl State {
         let same = process.is_some() && process == self.process;
         let number = opened.connection.get_db();
         self.database = process.as_deref().and_then(|run_id| Database::new(run_id, number));
-        (self.opened, self.process, self.since) = (Some(opened), process, Some(Instant::now()));
+        self.opened = Some(opened);
+        self.process = process;
+        self.since = Some(Instant::now());
         self.in_flight = 0;
         !same
     }

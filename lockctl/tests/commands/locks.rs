@@ -80,7 +80,8 @@ fn doctor_counts_locks_among_other_keys() {
 
 #[test]
 fn doctor_reports_a_suspicious_prefix() {
-    let (home, server) = (Home::new(), Server::start());
+    let home = Home::new();
+    let server = Server::start();
     let url = format!("{}?connect_timeout=60s&prefix=${{APP}}:", server.url());
     let report = home.run(&format!("--url {url} doctor"));
     assert!(
