@@ -17,7 +17,7 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 
 /// The size of a rival's connection pool, which is also leasehold's default.
 const CONNECTIONS: usize = 10;
-const TTL: Duration = Duration::from_secs(30);
+pub(crate) const TTL: Duration = Duration::from_secs(30);
 /// Outlasts any run, so that readers can stay without being renewed.
 const READER_TTL: Duration = Duration::from_secs(600);
 const WAIT_TIMEOUT: Duration = Duration::from_secs(120);

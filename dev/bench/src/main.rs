@@ -33,7 +33,7 @@ Without a command, compares each store with its fastest rival. A filter is a sto
 
 commands:
   one-key          how PostgreSQL slows down with the readers and processes of one key
-  instructions     client instructions per cycle on memory://, counted by callgrind
+  instructions     client instructions per cycle on memory:// and Redis, counted by callgrind
   burst            the time for 5,000 simultaneous jobs on Redis and PostgreSQL
   lockctl          the time, memory and size of `lockctl run`, next to `flock`
   clean-build      the build time and size of the README's program, next to rslock
@@ -95,9 +95,10 @@ fn main() -> Result<()> {
         ["lockctl"] => lockctl::run(&options),
         ["clean-build"] => clean_build::run(&options),
         ["interop"] => interop::run(&options),
-        // These two run in child processes.
+        // These run in child processes.
         ["worker", job] => worker::run(&serde_json::from_str(job)?),
-        ["cycles", count] => instructions::cycles(count.parse()?),
+        ["cycles", "leasehold", url, count] => instructions::leasehold_cycles(url, count.parse()?),
+        ["cycles", "rslock", url, count] => instructions::rslock_cycles(url, count.parse()?),
         ref filters => table::run(&options, filters),
     }
 }
