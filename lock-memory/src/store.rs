@@ -1,9 +1,9 @@
 //! The reference store, in which each operation is a state transition that takes the time as an
 //! argument.
 
-use std::collections::HashMap;
 use std::time::Duration;
 
+use foldhash::HashMap;
 use lock_core::backend::{
     Attempt, BatchOperation, BatchResponse, Claim, Grant, Mode, Release, Renewal, Signal,
     Subscription, Transfer, Ttl,

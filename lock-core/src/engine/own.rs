@@ -1,9 +1,9 @@
 //! Tracking of the keys that this client holds or is releasing.
 
-use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
+use foldhash::HashMap;
 use tokio::sync::Notify;
 
 use super::Engine;

@@ -14,12 +14,13 @@
 mod budget;
 mod shard;
 
-use std::collections::BTreeMap;
 use std::fmt;
-use std::hash::{BuildHasher as _, RandomState};
+use std::hash::BuildHasher as _;
 use std::sync::Mutex;
 use std::time::Duration;
 
+use foldhash::HashMap;
+use foldhash::fast::RandomState;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::oneshot;
 
@@ -89,12 +90,12 @@ pub(crate) fn share_woken_task() {
 pub(crate) struct RequestLimiter {
     max: usize,
     hasher: RandomState,
-    shards: Mutex<BTreeMap<u64, Shard>>,
+    shards: Mutex<HashMap<u64, Shard>>,
 }
 
 impl RequestLimiter {
     pub(crate) fn new(max: usize) -> Self {
-        Self { max: max.max(1), hasher: RandomState::new(), shards: Mutex::default() }
+        Self { max: max.max(1), hasher: RandomState::default(), shards: Mutex::default() }
     }
 
     pub(crate) fn max(&self) -> usize {

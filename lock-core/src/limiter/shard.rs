@@ -1,8 +1,9 @@
 //! The in-flight and waiting requests of one shard, and the rules for admitting them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use foldhash::HashMap;
 use tokio::sync::oneshot;
 
 use super::Priority;
@@ -25,7 +26,7 @@ const MIN_OVERTAKING: usize = 8;
 pub(crate) const FULL_BATCH: usize = 32;
 
 /// A set of requests that tend to hang together, and so may use only part of the slots.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Lane {
     /// The renewals of the key with this hash.
     Renewals(u64),
@@ -78,18 +79,19 @@ struct Usage {
 
 pub(super) struct Shard {
     max: usize,
-    in_flight: BTreeMap<Entry, Request>,
+    /// Sorted by entry. Requests are mostly added at the back, and removed at the front.
+    in_flight: VecDeque<(Entry, Request)>,
     /// How many operations those requests have.
     operations: usize,
     /// How many of the requests are neither renewals nor releases.
     others: usize,
     /// How many renewals in a row have been admitted while another request was waiting.
     overtaken: usize,
-    usage: BTreeMap<Lane, Usage>,
+    usage: HashMap<Lane, Usage>,
     /// The requests that wait for a slot.
     queue: Queue,
     /// The requests that wait for room in a lane. They never delay the requests in other lanes.
-    blocked: BTreeMap<Lane, Queue>,
+    blocked: HashMap<Lane, Queue>,
     /// The sequence number of the latest request.
     last: u64,
 }
@@ -160,9 +162,11 @@ impl Shard {
         if responded {
             self.queue.last_response = now;
             // A lane that has room got this response, or is only waiting for a slot.
-            let open: Vec<_> = self.open_lanes().map(|(lane, _)| lane).collect();
-            for lane in open {
-                self.blocked.entry(lane).and_modify(|queue| queue.last_response = now);
+            if !self.blocked.is_empty() {
+                let open: Vec<_> = self.open_lanes().map(|(lane, _)| lane).collect();
+                for lane in open {
+                    self.blocked.entry(lane).and_modify(|queue| queue.last_response = now);
+                }
             }
         }
         self.admit(now)
@@ -172,7 +176,7 @@ impl Shard {
     /// Returns whether one of them was a renewal or a batch.
     pub(super) fn admit(&mut self, now: Moment) -> bool {
         let mut is_urgent = false;
-        while let Some((&entry @ (abandoned, _), _)) = self.in_flight.first_key_value()
+        while let Some(&(entry @ (abandoned, _), _)) = self.in_flight.front()
             && abandoned <= now
         {
             self.end(entry);
@@ -259,7 +263,8 @@ impl Shard {
 
     /// Corrects the number of operations of an in-flight request.
     pub(super) fn carry(&mut self, entry: Entry, operations: usize) {
-        if let Some(request) = self.in_flight.get_mut(&entry) {
+        if let Some(index) = self.find(entry) {
+            let (_, request) = &mut self.in_flight[index];
             self.operations += operations;
             self.operations -= std::mem::replace(&mut request.operations, operations);
         }
@@ -268,10 +273,11 @@ impl Shard {
     /// Adds an in-flight request to the retries, even if their lane is full. Returns whether other
     /// lingering requests take up less than half of that lane. Ordinary retries soon leave it.
     pub(super) fn keep_lingering(&mut self, entry: &mut Entry, now: Moment) -> bool {
-        let Some(&request) = self.in_flight.get(entry) else { return false };
+        let Some(index) = self.find(*entry) else { return false };
+        let (_, request) = self.in_flight[index];
         let [of_key, _] = self.end(*entry);
         let lingering =
-            self.in_flight.values().filter(|one| one.timeout == LINGERING_TIMEOUT).count();
+            self.in_flight.iter().filter(|(_, one)| one.timeout == LINGERING_TIMEOUT).count();
         let lanes = [of_key, Some(Lane::Retries)];
         *entry = self.begin(Request { lanes, timeout: LINGERING_TIMEOUT, ..request }, now);
         lingering < self.widest_lane().div_ceil(2)
@@ -302,7 +308,8 @@ impl Shard {
     fn begin(&mut self, request: Request, now: Moment) -> Entry {
         self.last += 1;
         let entry = (now.after(request.timeout.saturating_mul(ABANDON_AFTER_TIMEOUTS)), self.last);
-        self.in_flight.insert(entry, request);
+        let index = self.in_flight.partition_point(|(other, _)| *other < entry);
+        self.in_flight.insert(index, (entry, request));
         self.others += usize::from(request.priority == Priority::Other);
         self.overtaken = match request.priority {
             Priority::Renewal(_) if self.first_overtaken().is_some() => self.overtaken + 1,
@@ -318,18 +325,22 @@ impl Shard {
 
     /// Forgets an in-flight request and returns its lanes, or none if it was already abandoned.
     fn end(&mut self, entry: Entry) -> [Option<Lane>; 2] {
-        let Some(Request { priority, lanes, operations, .. }) = self.in_flight.remove(&entry)
-        else {
+        let removed = self.find(entry).and_then(|index| self.in_flight.remove(index));
+        let Some((_, Request { priority, lanes, operations, .. })) = removed else {
             return [None; 2];
         };
         self.operations -= operations;
         self.others -= usize::from(priority == Priority::Other);
         for lane in lanes.into_iter().flatten() {
-            match self.usage.get_mut(&lane) {
-                Some(usage) if usage.in_flight > 1 => usage.in_flight -= 1,
-                _ => drop(self.usage.remove(&lane)),
+            // Most lanes have one request, so removing first usually saves a lookup.
+            if let Some(usage) = self.usage.remove(&lane).filter(|usage| usage.in_flight > 1) {
+                self.usage.insert(lane, Usage { in_flight: usage.in_flight - 1, ..usage });
             }
         }
         lanes
+    }
+
+    fn find(&self, entry: Entry) -> Option<usize> {
+        self.in_flight.binary_search_by_key(&entry, |(entry, _)| *entry).ok()
     }
 }

@@ -8,13 +8,14 @@
 //! operations often follow at once. Otherwise the first few would leave without the rest, and each
 //! batch would break up into several small ones.
 
-use std::collections::HashMap;
+use std::collections::hash_map;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use foldhash::HashMap;
 use tokio::runtime::{self, Handle};
 use tokio::sync::Notify;
 
@@ -140,8 +141,8 @@ impl Traffic {
         }
     }
 
-    fn senders(&self) -> impl Iterator<Item = &Arc<Notify>> {
-        self.gatherings.iter().filter_map(|gathering| gathering.sender.as_ref())
+    fn is_unused(&self) -> bool {
+        self.operations == 0 && self.gatherings.iter().all(|gathering| gathering.sender.is_none())
     }
 }
 
@@ -153,10 +154,13 @@ impl Coalescer {
     /// Runs `action` under the mutex. It must not drop an [`Entry`], which can run backend code.
     pub(super) fn with<T>(&self, id: TrafficId, action: impl FnOnce(&mut Traffic) -> T) -> T {
         let mut all = mutex::lock(&self.traffic);
-        let traffic = all.entry(id).or_default();
-        let result = action(traffic);
-        if traffic.operations == 0 && traffic.senders().next().is_none() {
-            all.remove(&id);
+        let mut traffic = match all.entry(id) {
+            hash_map::Entry::Occupied(traffic) => traffic,
+            hash_map::Entry::Vacant(vacant) => vacant.insert_entry(Traffic::default()),
+        };
+        let result = action(traffic.get_mut());
+        if traffic.get().is_unused() {
+            traffic.remove();
         }
         self.count.store(all.len(), Ordering::Relaxed);
         result
@@ -196,7 +200,7 @@ impl InFlight<'_> {
 
 impl Drop for InFlight<'_> {
     fn drop(&mut self) {
-        let senders: Vec<_> = self.coalescer.with(self.id, |traffic| {
+        let senders = self.coalescer.with(self.id, |traffic| {
             traffic.operations -= self.operations;
             let mut recent = traffic.recent_until.iter_mut();
             if let Some(until) = recent.find(|until| **until == self.until) {
@@ -205,10 +209,10 @@ impl Drop for InFlight<'_> {
             if self.resuming_until == Some(traffic.resuming_until) {
                 traffic.resuming_until = Moment::default();
             }
-            traffic.senders().cloned().collect()
+            traffic.gatherings.each_ref().map(|gathering| gathering.sender.clone())
         });
-        if !senders.is_empty() {
-            senders.iter().for_each(|sender| sender.notify_one());
+        if senders.iter().any(Option::is_some) {
+            senders.iter().flatten().for_each(|sender| sender.notify_one());
             share_woken_task();
         }
     }
