@@ -93,12 +93,10 @@ impl Keys {
         let mut text = String::with_capacity(7 * length + OwnerToken::LEN + 32);
         text.push_str(prefix);
         text.push_str(key);
-        let ends = [["fence", ""], ["undone\u{1f}", owner.expose()], ["queue", ""]].map(|name| {
-            let end = text.len();
-            add_sibling(&mut text, length, name);
-            end
-        });
-        Self { text, ends }
+        let fence = add_sibling(&mut text, length, ["fence", ""]);
+        let tombstone = add_sibling(&mut text, length, ["undone\u{1f}", owner.expose()]);
+        add_sibling(&mut text, length, ["queue", ""]);
+        Self { text, ends: [length, fence, tombstone] }
     }
 
     /// The key that stores the owner token and metadata while the lock is held.
@@ -149,29 +147,39 @@ impl Keys {
     }
 }
 
-/// Appends a sibling key that hashes to the same slot as the lock key, `text[..lock]`.
+/// Appends a sibling key that hashes to the same slot as the lock key, `text[..lock]`, and returns
+/// its end.
 ///
 /// Redis Cluster hashes the part between the first `{` and the next `}`, or the whole key if that
 /// part is missing or empty.
-fn add_sibling(text: &mut String, lock: usize, name: [&str; 2]) {
+#[inline(always)] // so that the constant names are copied without a call
+fn add_sibling(text: &mut String, lock: usize, [name, detail]: [&str; 2]) -> usize {
     let start = text.len();
     text.extend_from_within(..lock);
     text.push_str(SEPARATOR);
-    text.extend(name);
-    let lock = &text[..lock];
-    let plain = &text[start..];
-    if !has_braces(lock) {
-        let end = lock.len();
+    text.push_str(name);
+    text.push_str(detail);
+    if has_braces(&text[..lock]) {
+        move_into_slot(text, lock, start);
+    } else {
         text.push('{');
-        text.extend_from_within(..end);
+        text.extend_from_within(..lock);
         text.push('}');
-    } else if hash_tag(lock) == lock {
-        // Rare case: the key has no hash tag, and its braces make it impossible to add one. The
-        // whole sibling is hashed, so append a number that moves it into the lock's slot.
-        let number = number_into(slot(lock), crc16(crc16(0, plain), SEPARATOR));
+    }
+    text.len()
+}
+
+/// Moves the sibling `text[start..]` into the slot of a lock key that has braces.
+///
+/// Usually the sibling inherits the lock's hash tag. If there is none, the braces make it
+/// impossible to add one. The whole sibling is then hashed, so this appends a suitable number.
+fn move_into_slot(text: &mut String, lock: usize, start: usize) {
+    let lock = &text[..lock];
+    if hash_tag(lock) == lock {
+        let number = number_into(slot(lock), crc16(crc16(0, &text[start..]), SEPARATOR));
         text.push_str(SEPARATOR);
         text.push_str(&number.to_string());
-    } // otherwise the sibling inherits the lock's hash tag
+    }
 }
 
 /// Returns the smallest number that, appended to a text with this checksum, makes it hash to

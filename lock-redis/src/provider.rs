@@ -276,7 +276,7 @@ impl RedisProvider {
         let Some((mark, _)) = &self.store.node_mark else { return Ok(None) };
         let mut call = Call::new(&self.store.scripts.mark_node, [mark]);
         call.arg(process);
-        Ok(match self.store.links.invoke(Purpose::Acquire, call).await? {
+        Ok(match self.store.links.invoke(Purpose::Acquire, &mut call).await? {
             Value::BulkString(process) => Some(String::from_utf8_lossy(&process).into_owned()),
             _ => None,
         })

@@ -5,8 +5,8 @@
 //! others repeat their `EVALSHA` behind it, which normally takes no additional round trip.
 
 use std::collections::HashMap;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{LazyLock, Mutex};
 use std::time::Duration;
 
 use lock_core::__private::locked;
@@ -17,20 +17,29 @@ use redis::{Arg, Cmd, ErrorKind, RedisError, RedisResult, ServerErrorKind, ToRed
 /// overtake one that is made by another thread or on another connection.
 const MAX_DIGESTS: usize = 3;
 
-/// A Lua script and its SHA-1 digest.
+/// A Lua script.
 pub(crate) struct Script {
-    text: String,
-    sha: String,
+    /// Assembled on first use. Hashing all scripts would take longer than connecting to a server.
+    source: LazyLock<Source, Box<dyn FnOnce() -> Source + Send>>,
     /// How many times the text has been uploaded.
     uploads: AtomicU64,
     /// The value of `uploads` after the latest upload to each shard.
     last_uploads: Mutex<HashMap<u64, u64>>,
 }
 
+struct Source {
+    text: String,
+    sha: String,
+}
+
 impl Script {
-    pub(crate) fn new(text: String) -> Self {
-        let sha = redis::Script::new(&text).get_hash().to_owned();
-        Self { text, sha, uploads: AtomicU64::new(0), last_uploads: Mutex::default() }
+    pub(crate) fn new(assemble: impl FnOnce() -> String + Send + 'static) -> Self {
+        let source = LazyLock::new(Box::new(|| {
+            let text = assemble();
+            let sha = redis::Script::new(&text).get_hash().to_owned();
+            Source { text, sha }
+        }) as _);
+        Self { source, uploads: AtomicU64::new(0), last_uploads: Mutex::default() }
     }
 
     /// Records an upload to a shard, or returns `false` if another call has begun one. `seen` is
@@ -66,9 +75,10 @@ impl<'a> Call<'a> {
 
     pub(crate) fn with_keys(script: &'a Script, keys: &[&str]) -> Self {
         // Reserve space for the arguments to avoid reallocating.
-        let room = script.sha.len() + keys.iter().map(|key| key.len()).sum::<usize>() + 128;
+        let sha = &script.source.sha;
+        let room = sha.len() + keys.iter().map(|key| key.len()).sum::<usize>() + 128;
         let mut command = Cmd::with_capacity(keys.len() + 9, room);
-        command.arg("EVALSHA").arg(&script.sha).arg(keys.len()).arg(keys);
+        command.arg("EVALSHA").arg(sha).arg(keys.len()).arg(keys);
         Self { script, command, names_process: false, is_asking: false }
     }
 
@@ -112,17 +122,20 @@ impl<'a> Call<'a> {
     }
 
     /// Runs the script on a single server.
-    pub(crate) async fn run(&self, connection: &mut impl ConnectionLike) -> RedisResult<Value> {
-        self.run_on_shard(connection, || 0).await
+    pub(crate) fn run(
+        &self,
+        connection: &mut impl ConnectionLike,
+    ) -> impl Future<Output = RedisResult<Value>> {
+        self.run_on_shard(connection, || 0)
     }
 
     /// Runs the script. `shard` identifies the server that the connection routes it to.
-    pub(crate) async fn run_on_shard(
+    pub(crate) fn run_on_shard(
         &self,
         connection: &mut impl ConnectionLike,
         shard: impl Fn() -> u64,
-    ) -> RedisResult<Value> {
-        Ok(self.send_or_upload(connection, shard, None).await?.0)
+    ) -> impl Future<Output = RedisResult<Value>> {
+        self.send_or_upload(connection, shard, None)
     }
 
     /// Runs the script, then waits up to `limit` for `replicas` replicas to acknowledge its writes.
@@ -137,18 +150,24 @@ impl<'a> Call<'a> {
     ) -> RedisResult<(Value, u32)> {
         let mut wait = redis::cmd("WAIT");
         wait.arg(replicas).arg(limit.as_millis());
-        self.send_or_upload(connection, || 0, Some(&wait)).await
+        let replies = self.send_or_upload(connection, || 0, Some(&wait)).await?;
+        Ok(redis::from_redis_value(replies)?)
     }
 
+    /// Returns the script's reply, or an array of both replies if there is a `wait`.
     async fn send_or_upload(
         &self,
         connection: &mut impl ConnectionLike,
         shard: impl Fn() -> u64,
         wait: Option<&Cmd>,
-    ) -> RedisResult<(Value, u32)> {
+    ) -> RedisResult<Value> {
         for _ in 0..MAX_DIGESTS {
             let seen = self.script.uploads.load(Ordering::Relaxed);
-            let reply = self.send(connection, &self.command, wait).await;
+            let reply = if wait.is_none() && !self.is_asking {
+                connection.req_packed_command(&self.command).await.and_then(Value::extract_error)
+            } else {
+                Box::pin(self.send(connection, self.command.clone(), wait)).await
+            };
             if !reply.as_ref().is_err_and(is_script_missing) {
                 return reply;
             }
@@ -156,27 +175,26 @@ impl<'a> Call<'a> {
                 break;
             }
         }
-        self.send(connection, &self.in_full(), wait).await
+        Box::pin(self.send(connection, self.in_full(), wait)).await
     }
 
-    /// Returns the replies to `command` and to `wait`. The latter is 0 if there is no `wait`.
+    /// Sends a command, in a pipeline if another must accompany it.
     async fn send(
         &self,
         connection: &mut impl ConnectionLike,
-        command: &Cmd,
+        command: Cmd,
         wait: Option<&Cmd>,
-    ) -> RedisResult<(Value, u32)> {
+    ) -> RedisResult<Value> {
+        let mut pipeline = redis::pipe();
         if let Some(wait) = wait {
-            let mut pipeline = redis::pipe();
-            pipeline.add_command(command.clone()).add_command(wait.clone());
+            pipeline.add_command(command).add_command(wait.clone());
             pipeline.query_async(connection).await.map_err(first)
         } else if self.is_asking {
-            let mut pipeline = redis::pipe();
-            pipeline.cmd("ASKING").ignore().add_command(command.clone());
+            pipeline.cmd("ASKING").ignore().add_command(command);
             let (reply,) = pipeline.query_async(connection).await.map_err(first)?;
-            Ok((reply, 0))
+            Ok(reply)
         } else {
-            Ok((command.query_async(connection).await?, 0))
+            command.query_async(connection).await
         }
     }
 
@@ -185,7 +203,7 @@ impl<'a> Call<'a> {
     /// trip.
     fn in_full(&self) -> Cmd {
         let mut command = redis::cmd("EVAL");
-        command.arg(&self.script.text);
+        command.arg(&self.script.source.text);
         for argument in self.command.args_iter().skip(2) {
             if let Arg::Simple(argument) = argument {
                 command.arg(argument);

@@ -131,11 +131,12 @@ impl Connection {
         &self,
         request: impl AsyncFnOnce(&mut MultiplexedConnection, Option<&str>) -> RedisResult<T>,
     ) -> Result<T> {
-        let (mut generation, mut opened) = self.open_if_closed().await?;
-        if opened.silence.health() != Health::Responsive {
-            Box::pin(self.check_suspect(generation, &opened.silence)).await;
-            (generation, opened) = self.open_if_closed().await?;
-        }
+        let (generation, mut opened) = match self.slot.opened() {
+            Some((generation, opened)) if opened.silence.health() == Health::Responsive => {
+                (generation, opened)
+            }
+            _ => Box::pin(self.open_or_check()).await?,
+        };
         let _in_flight = InFlight::begin(self, generation);
         let waiting = opened.silence.begin();
         let reply = request(&mut opened.connection, opened.process.as_deref()).await;
@@ -157,6 +158,16 @@ impl Connection {
             self.slot.discard(generation);
         }
         Err(error)
+    }
+
+    /// Returns the connection to use when the current one is closed or suspect.
+    async fn open_or_check(&self) -> Result<(u64, Opened)> {
+        let (generation, opened) = self.open_if_closed().await?;
+        if opened.silence.health() == Health::Responsive {
+            return Ok((generation, opened));
+        }
+        self.check_suspect(generation, &opened.silence).await;
+        self.open_if_closed().await
     }
 
     /// Replaces a suspect connection if a new one opens before it responds.

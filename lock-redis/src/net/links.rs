@@ -96,7 +96,7 @@ impl Transport {
     }
 
     /// Runs a script, on `spare` if no connection can be opened for it.
-    async fn invoke(&self, mut call: Call<'_>, spare: &Self) -> Result<Value> {
+    async fn invoke(&self, call: &mut Call<'_>, spare: &Self) -> Result<Value> {
         let connection = match (self, spare) {
             (Self::Connection(own), Self::Connection(spare)) => own.or(spare).await?,
             #[cfg(any(feature = "deadpool", feature = "cluster"))]
@@ -104,7 +104,7 @@ impl Transport {
                 #[cfg(feature = "deadpool")]
                 (false, Self::Pool(pool)) => match Box::pin(own.connect()).await {
                     Err(error) if error.is_unavailable() && pool.status().size > 0 => {
-                        return Box::pin(run_pooled(pool, &call)).await?;
+                        return Box::pin(run_pooled(pool, call)).await?;
                     }
                     connected => connected.map(|()| own)?,
                 },
@@ -112,12 +112,12 @@ impl Transport {
             },
             // Boxed so that the large connect future does not inflate every request's future.
             #[cfg(feature = "deadpool")]
-            (Self::Pool(pool), _) => match (Box::pin(run_pooled(pool, &call)).await, spare) {
+            (Self::Pool(pool), _) => match (Box::pin(run_pooled(pool, call)).await, spare) {
                 (Err(error), Self::Connection(spare)) if spare.can_stand_in(&error) => spare,
                 (reply, _) => return reply?,
             },
             #[cfg(feature = "cluster")]
-            (Self::Cluster(nodes), _) => return nodes.run(&call).await,
+            (Self::Cluster(nodes), _) => return Box::pin(nodes.run(call)).await,
         };
         let request = async |opened: &mut MultiplexedConnection, process: Option<&str>| {
             call.bind(process);
@@ -290,7 +290,7 @@ impl Links {
     }
 
     /// Runs a script.
-    pub(crate) async fn invoke(&self, purpose: Purpose, call: Call<'_>) -> Result<Value> {
+    pub(crate) async fn invoke(&self, purpose: Purpose, call: &mut Call<'_>) -> Result<Value> {
         let (transport, spare) = match purpose {
             Purpose::Acquire => (&self.acquire, &self.hold),
             Purpose::Release if self.acquire.is_responsive() => (&self.acquire, &self.hold),
@@ -349,7 +349,7 @@ impl Links {
     pub(crate) fn grant(
         &self,
         purpose: Purpose,
-        call: Call<'_>,
+        call: &mut Call<'_>,
     ) -> impl Future<Output = Result<(Value, Result<()>)>> {
         self.write(purpose, call, "grant")
     }
@@ -361,12 +361,22 @@ impl Links {
     pub(crate) async fn write(
         &self,
         purpose: Purpose,
-        call: Call<'_>,
+        call: &mut Call<'_>,
         what: &'static str,
     ) -> Result<(Value, Result<()>)> {
-        let Some(Replicated { acquire, hold, replicas }) = &self.replicated else {
-            return self.invoke(purpose, call).await.map(|reply| (reply, Ok(())));
-        };
+        match &self.replicated {
+            None => self.invoke(purpose, call).await.map(|reply| (reply, Ok(()))),
+            Some(links) => Box::pin(self.write_and_wait(links, purpose, call, what)).await,
+        }
+    }
+
+    async fn write_and_wait(
+        &self,
+        Replicated { acquire, hold, replicas }: &Replicated,
+        purpose: Purpose,
+        call: &Call<'_>,
+        what: &'static str,
+    ) -> Result<(Value, Result<()>)> {
         let connection = match purpose {
             Purpose::Acquire => acquire.or(hold).await?,
             Purpose::Hold | Purpose::Release => hold.or(acquire).await?,

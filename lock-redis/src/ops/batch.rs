@@ -79,7 +79,8 @@ impl Store {
         let Some(any) = acquisitions.first().or(releases.first()) else { return Ok(responses) };
         // A release must not wait for a busy connection or an exhausted pool.
         let purpose = if releases.is_empty() { Purpose::Acquire } else { Purpose::Release };
-        let request = self.links.invoke(purpose, self.batch_call(&acquisitions, &releases, floor));
+        let mut call = self.batch_call(&acquisitions, &releases, floor);
+        let request = self.links.invoke(purpose, &mut call);
         let Some(reply) = self.unless_scattered(any.claim.key(), request).await.transpose()? else {
             return Ok(responses);
         };
@@ -141,7 +142,7 @@ impl Store {
             call.arg(owner).arg(claim.ttl().as_millis()).arg(letter(claim.mode()));
         }
         let Some(any) = claims.first() else { return Ok(Vec::new()) };
-        let renewing = self.links.grant(Purpose::Hold, call);
+        let renewing = self.links.grant(Purpose::Hold, &mut call);
         let Some(completed) = self.unless_scattered(any.key(), renewing).await else {
             return Ok(vec![None; claims.len()]);
         };

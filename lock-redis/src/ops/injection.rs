@@ -8,10 +8,11 @@ thread_local! {
     pub(crate) static IS_INJECTED: Cell<bool> = const { Cell::new(false) };
 }
 
-pub(super) fn inject(script: String) -> String {
-    let Some((right, wrong)) = MISTAKE.get().filter(|(right, _)| script.contains(right)) else {
-        return script;
-    };
-    IS_INJECTED.set(true);
-    script.replace(right, wrong)
+/// Applies this thread's mistake now, and returns a function that yields the result.
+pub(super) fn inject(mut script: String) -> impl FnOnce() -> String {
+    if let Some((right, wrong)) = MISTAKE.get().filter(|(right, _)| script.contains(right)) {
+        IS_INJECTED.set(true);
+        script = script.replace(right, wrong);
+    }
+    || script
 }

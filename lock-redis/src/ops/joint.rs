@@ -14,7 +14,7 @@ impl BoundClaim {
     pub(super) async fn raise_joint(&self, to: FencingToken) -> Result<Option<FencingToken>> {
         let mut call = self.joint_call(&self.store.scripts.joint_raise);
         call.arg(self.owner()).arg(to.as_u64()).arg(letter(self.claim.mode()));
-        let reply = self.store.links.invoke(Purpose::Acquire, call).await?;
+        let reply = self.store.links.invoke(Purpose::Acquire, &mut call).await?;
         match split_tag(&reply)? {
             (b"granted", [token, _]) => fencing(token).map(Some),
             (b"lost", []) => Ok(None),
@@ -32,7 +32,7 @@ impl BoundClaim {
         let all = [lock, keys.fence(), lock, lock, ends, records];
         let mut call = Call::new(&self.store.scripts.joint_renew, all);
         call.arg(self.owner()).arg(ttl.as_millis()).arg(letter(self.claim.mode()));
-        let (reply, replicated) = self.store.links.grant(Purpose::Hold, call).await?;
+        let (reply, replicated) = self.store.links.grant(Purpose::Hold, &mut call).await?;
         match split_tag(&reply)? {
             (b"granted", [token, seat]) => {
                 let grant = grant(token, seat)?;
@@ -59,7 +59,7 @@ impl BoundClaim {
         if followed {
             call.arg(1);
         }
-        match self.store.links.invoke(Purpose::Release, call).await? {
+        match self.store.links.invoke(Purpose::Release, &mut call).await? {
             Value::Int(0) => Ok(Release::NotHeld),
             Value::Int(1) => Ok(Release::Released),
             Value::Int(2) => Ok(Release::Contested),
@@ -81,7 +81,7 @@ impl BoundClaim {
                 call.arg(subscriber.queue_entry(next, place, &self.keys()));
             }
         }
-        let (reply, replicated) = self.store.links.grant(Purpose::Release, call).await?;
+        let (reply, replicated) = self.store.links.grant(Purpose::Release, &mut call).await?;
         match split_tag(&reply)? {
             (b"granted", [token, seat, Value::Int(others), repeated @ ..]) => {
                 let grant = grant(token, seat)?.with_repeated(!repeated.is_empty());

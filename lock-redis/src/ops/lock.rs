@@ -46,8 +46,8 @@ impl RedisLock {
         let takes = place.map(|(_, place)| place);
         let mut joint = bound.is_joint();
         let (reply, replicated) = loop {
-            let call = bound.acquisition(joint, &keys, takes, floor);
-            let (reply, replicated) = bound.store.links.grant(Purpose::Acquire, call).await?;
+            let mut call = bound.acquisition(joint, &keys, takes, floor);
+            let (reply, replicated) = bound.store.links.grant(Purpose::Acquire, &mut call).await?;
             // Readers and permits can come and go between calls, so either script may redirect an
             // exclusive claim to the other.
             match bare_tag(&reply) {
@@ -89,7 +89,7 @@ impl RedisLock {
             0 => {}
             token => drop(call.arg(token)),
         }
-        let (reply, replicated) = self.bound.store.links.grant(Purpose::Hold, call).await?;
+        let (reply, replicated) = self.bound.store.links.grant(Purpose::Hold, &mut call).await?;
         match &reply {
             Value::BulkString(_) => {
                 let fencing = Some(self.remember(&reply)?);
@@ -115,8 +115,7 @@ impl RedisLock {
     /// `queued` is the owner's queue entry, and whether to leave a tombstone even if it holds the
     /// key.
     async fn release_exclusive(&self, queued: Option<(String, bool)>) -> Result<Release> {
-        let keys = self.bound.keys();
-        let mut call = Call::new(&self.bound.store.scripts.release, keys.for_grant());
+        let mut call = Call::new(&self.bound.store.scripts.release, self.bound.keys().for_grant());
         call.arg(self.bound.owner());
         if let Some((entry, needs_tombstone)) = queued {
             call.arg(entry);
@@ -124,14 +123,14 @@ impl RedisLock {
                 call.arg(1);
             }
         }
-        match self.bound.store.links.invoke(Purpose::Release, call).await? {
+        match self.bound.store.links.invoke(Purpose::Release, &mut call).await? {
             Value::Int(1) => Ok(Release::Released),
             Value::Int(2) => Ok(Release::Contested),
             Value::Int(0) => Ok(Release::NotHeld),
-            Value::Int(3) => self.bound.release_joint(false).await,
+            Value::Int(3) => Box::pin(self.bound.release_joint(false)).await,
             Value::Int(4) => {
                 // If this fails, the others are admitted when the first one confirms its grant.
-                let _ = self.bound.admit_others().await;
+                let _ = Box::pin(self.bound.admit_others()).await;
                 Ok(Release::Released)
             }
             reply => Err(unexpected(&reply)),
@@ -173,7 +172,7 @@ impl Lock for RedisLock {
                 let queued = place.map(|place| (self.bound.queue_entry(Some(place)), followed));
                 self.release_exclusive(queued).await?
             }
-            _ => self.bound.release_joint(followed).await?,
+            _ => Box::pin(self.bound.release_joint(followed)).await?,
         };
         if let Some((subscriber, _)) = waiter {
             subscriber.forget(self.bound.waiter(), reply == Release::NotHeld);
@@ -236,7 +235,7 @@ impl FencingFloor for RedisLock {
         let keys = self.bound.keys();
         let mut call = Call::new(&self.bound.store.scripts.raise, [keys.lock(), keys.fence()]);
         call.arg(self.bound.owner()).arg(to.as_u64());
-        let reply = self.bound.store.links.invoke(Purpose::Acquire, call).await?;
+        let reply = self.bound.store.links.invoke(Purpose::Acquire, &mut call).await?;
         match &reply {
             Value::BulkString(_) => Ok(Some(self.remember(&reply)?)),
             _ => match split_tag(&reply)? {
@@ -288,7 +287,7 @@ impl RedisLock {
                 call.arg(1);
             }
         }
-        let (reply, replicated) = self.bound.store.links.grant(Purpose::Release, call).await?;
+        let (reply, replicated) = self.bound.store.links.grant(Purpose::Release, &mut call).await?;
         match &reply {
             Value::Array(parts) => match parts.as_slice() {
                 [token, Value::Int(others), repeated @ ..] => {

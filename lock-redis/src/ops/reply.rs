@@ -19,7 +19,13 @@ const SEPARATOR: u8 = 0x1f;
 /// The scripts compare only the owner token, so a lock can be resumed without its metadata. All
 /// tokens have the same length, so none is a prefix of another.
 pub(super) fn value(claim: &Claim) -> Vec<u8> {
-    [claim.owner_token().expose().as_bytes(), &[SEPARATOR], claim.metadata().as_bytes()].concat()
+    let owner = claim.owner_token().expose().as_bytes();
+    let metadata = claim.metadata().as_bytes();
+    let mut value = Vec::with_capacity(owner.len() + 1 + metadata.len());
+    value.extend_from_slice(owner);
+    value.push(SEPARATOR);
+    value.extend_from_slice(metadata);
+    value
 }
 
 /// Decodes the holder from a stored value. A value in any other format is a foreign holder.
@@ -59,12 +65,12 @@ pub(super) fn split_tag(reply: &Value) -> Result<(&[u8], &[Value])> {
 }
 
 pub(super) fn fencing(token: &Value) -> Result<FencingToken> {
-    let number = match token {
-        // The token may be followed by a queue mark. See `fence.lua`.
-        Value::BulkString(text) => std::str::from_utf8(text).ok(),
-        _ => None,
-    };
-    let number = number.and_then(|text| text.split('*').next()?.parse().ok());
+    let Value::BulkString(text) = token else { return Err(unexpected(token)) };
+    // The token may be followed by a queue mark. See `fence.lua`.
+    let mut digits = text.iter().take_while(|byte| **byte != b'*');
+    let number = digits.try_fold(0_u64, |number, digit| {
+        number.checked_mul(10)?.checked_add(char::from(*digit).to_digit(10)?.into())
+    });
     number.and_then(FencingToken::new).ok_or_else(|| unexpected(token))
 }
 

@@ -54,20 +54,29 @@ impl Scripts {
             ("UNBROKEN", Transfer::LONGEST_UNBROKEN),
             ("BREAK", Transfer::BREAK),
         ];
-        let script = |parts: &[&str]| {
-            let text = constants.iter().fold(parts.join("\n"), |text, (name, time)| {
-                text.replace(name, &time.as_millis().to_string())
-            });
+        let script = |parts: &[&'static str]| {
+            let parts = parts.to_vec();
+            let assemble = move || {
+                constants.iter().fold(parts.join("\n"), |text, (name, time)| {
+                    text.replace(name, &time.as_millis().to_string())
+                })
+            };
             #[cfg(test)]
-            let text = super::injection::inject(text);
-            Script::new(text)
+            let assemble = super::injection::inject(assemble());
+            Script::new(assemble)
         };
         Self {
             acquire: script(&[FENCE, MARK, QUEUE, include_str!("scripts/acquire.lua"), REFUSE]),
             renew: script(&[RENEW]),
             renew_batch: script(&[
-                &function("renew", &[RENEW]),
-                &function("joint_renew", &JOINT_RENEW),
+                "local function renew(KEYS, ARGV)",
+                RENEW,
+                "end",
+                "local function joint_renew(KEYS, ARGV)",
+                FENCE,
+                HOLDERS,
+                JOINT_RENEW,
+                "end",
                 include_str!("scripts/renew_batch.lua"),
             ]),
             apply_batch: script(&[FENCE, MARK, include_str!("scripts/apply_batch.lua")]),
@@ -86,7 +95,7 @@ impl Scripts {
                 include_str!("scripts/joint_acquire.lua"),
                 REFUSE,
             ]),
-            joint_renew: script(&JOINT_RENEW),
+            joint_renew: script(&[FENCE, HOLDERS, JOINT_RENEW]),
             joint_release: script(&[
                 FENCE,
                 QUEUE,
@@ -104,13 +113,8 @@ impl Scripts {
     }
 }
 
-/// Wraps a script in a Lua function so that another script can call it.
-fn function(name: &str, parts: &[&str]) -> String {
-    format!("local function {name}(KEYS, ARGV)\n{}\nend", parts.join("\n"))
-}
-
 const RENEW: &str = include_str!("scripts/renew.lua");
-const JOINT_RENEW: [&str; 3] = [FENCE, HOLDERS, include_str!("scripts/joint_renew.lua")];
+const JOINT_RENEW: &str = include_str!("scripts/joint_renew.lua");
 const FENCE: &str = include_str!("scripts/fence.lua");
 const MARK: &str = include_str!("scripts/mark.lua");
 const QUEUE: &str = include_str!("scripts/queue.lua");

@@ -65,7 +65,7 @@ impl Store {
     ) -> Result<T> {
         let mut call = Call::new(&self.scripts.piece, [key]);
         call.arg(name).arg(arguments).follow_migration();
-        let reply = self.links.invoke(purpose, call).await?;
+        let reply = self.links.invoke(purpose, &mut call).await?;
         T::from_redis_value_ref(&reply).map_err(|_| unexpected(&reply))
     }
 

@@ -57,7 +57,7 @@ impl Store {
         let all = [keys.lock(), keys.fence(), keys.queue(), &ends, &records];
         let mut call = Call::new(&self.scripts.inspect, all);
         call.arg(max);
-        self.links.invoke(Purpose::Acquire, call).await
+        self.links.invoke(Purpose::Acquire, &mut call).await
     }
 
     /// Reconstructs the claim of the holder with this fencing token. Its TTL is a placeholder.

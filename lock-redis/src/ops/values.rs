@@ -20,7 +20,7 @@ const SEPARATOR: u8 = 0x1f;
 #[async_trait]
 impl Values for Store {
     async fn read_value(&self, key: &LockKey) -> Result<ValueSnapshot> {
-        let send = |call| self.links.invoke(Purpose::Acquire, call);
+        let send = |mut call| async move { self.links.invoke(Purpose::Acquire, &mut call).await };
         let reply = self.run_value(key, send).await?;
         let (b"read", [stored, seconds, micros]) = split_tag(&reply)? else {
             return Err(rejection(&reply));
@@ -48,7 +48,7 @@ impl Values for Store {
             .run_value(key, |mut call| {
                 call.arg(&expected).arg(&version).arg(&stored).arg(ttl.as_millis());
                 // Values can be large, so they stay off the connection for renewals.
-                self.links.write(Purpose::Acquire, call, "value")
+                async move { self.links.write(Purpose::Acquire, &mut call, "value").await }
             })
             .await?;
         match bare_tag(&reply) {
