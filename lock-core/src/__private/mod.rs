@@ -3,9 +3,11 @@
 
 mod deadline;
 mod reports;
+mod task;
 
 pub use crate::error::{incomplete_batch, is_partial, renewed_only_for};
 pub use crate::mutex::lock as locked;
 pub use deadline::has_time_for;
 pub(crate) use deadline::within;
 pub use reports::{unless_unreadable, without_settings};
+pub use task::{spawn, spawn_on};

@@ -2,6 +2,7 @@
 
 use std::pin::Pin;
 
+use crate::__private::spawn_on;
 use tokio::runtime::Handle;
 
 /// A future that can move to a task.
@@ -33,7 +34,7 @@ where
             && !std::thread::panicking()
             && let Ok(runtime) = Handle::try_current()
         {
-            runtime.spawn(finish(work));
+            spawn_on(&runtime, finish(work));
         }
     }
 }

@@ -9,6 +9,7 @@ use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 use super::silence::{Health, Probes};
+use crate::__private::spawn;
 use crate::error::{Effect, Error, ErrorKind, Result};
 use crate::mutex::lock;
 
@@ -105,7 +106,7 @@ impl<C: Linked> Link<C> {
         let slot = Arc::new(Slot { runtime, opened, probes, task, previous });
         let opening = open(None);
         let ending = Ending(Arc::downgrade(&slot));
-        let task = tokio::spawn(async move {
+        let task = spawn(async move {
             let began = Instant::now();
             let opened = opening.await;
             if let Some(slot) = ending.0.upgrade() {

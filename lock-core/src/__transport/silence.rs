@@ -11,6 +11,7 @@ use std::time::Duration;
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep};
 
+use crate::__private::spawn;
 use crate::error::Result;
 use crate::mutex::lock;
 
@@ -216,7 +217,7 @@ impl Probes {
         }
         if let Some(running) = self.begin() {
             let probe = probe();
-            tokio::spawn(async move { running.end(probe.await) });
+            spawn(async move { running.end(probe.await) });
         }
         while health() != Health::Responsive && self.has_head_start() {
             sleep(CHECK_EVERY).await;

@@ -138,6 +138,7 @@ impl Occupancy {
     /// # Ok(())
     /// # }
     /// ```
+    #[inline] // so that only its callers compile the set
     pub fn limits(&self) -> BTreeSet<Limit> {
         self.holders.iter().filter_map(|holder| holder.mode.limit()).collect()
     }

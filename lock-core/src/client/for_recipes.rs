@@ -7,6 +7,7 @@ use tokio::task::JoinHandle;
 use super::guard::LockGuard;
 use super::lease::Lease;
 use super::lock_client::LockClient;
+use crate::__private::spawn_on;
 use crate::engine::Engine;
 use crate::error::Result;
 use crate::value::LockKey;
@@ -40,7 +41,7 @@ pub fn spawn_before_drain(
     let bound = &lease.hold.bound;
     bound.engine.source.counters.begin_background();
     let counted = Counted(Arc::clone(&bound.engine));
-    bound.runtime.spawn(async move {
+    spawn_on(&bound.runtime, async move {
         let _counted = counted;
         task.await;
     })

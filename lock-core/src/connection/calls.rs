@@ -10,6 +10,7 @@ use tokio::time::{Instant, timeout};
 
 use super::credentials::{CredentialRequest, Credentials};
 use super::errors::unavailable;
+use crate::__private::spawn;
 use crate::error::Result;
 use crate::mutex::lock;
 
@@ -69,7 +70,7 @@ impl Call {
     fn start(callback: Callback, request: CredentialRequest, limit: Duration) -> Self {
         let (sender, outcome) = watch::channel(None);
         let task = tokio::spawn(timeout(limit, async move { callback(request).await }));
-        tokio::spawn(async move {
+        spawn(async move {
             sender.send_replace(Some(match task.await {
                 Ok(Ok(Some(credentials))) => Ok(credentials),
                 Ok(Ok(None)) => Err("returned an error".into()),

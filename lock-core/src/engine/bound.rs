@@ -7,6 +7,7 @@ use tokio::runtime::Handle;
 
 use super::Engine;
 use super::own::PendingRelease;
+use crate::__private::spawn_on;
 use crate::backend::{Claim, Lock};
 use crate::error::{Error, Operation};
 use crate::observe::{Event, EventKind, Identity};
@@ -82,7 +83,7 @@ impl Bound {
     ) {
         let background = Background::begin(&self.engine, &self.claim);
         let work = work(PendingRelease::first_request(&self.engine, self.key()));
-        self.runtime.spawn(async move {
+        spawn_on(&self.runtime, async move {
             work.await;
             background.finish();
         });

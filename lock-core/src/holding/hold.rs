@@ -12,6 +12,7 @@ use super::renewal_queue::RenewalQueues;
 use super::renewing::Renewing;
 use super::state::{ColdState, HoldSettings, Releasing, Renewals, State};
 use super::validity::Validity;
+use crate::__private::spawn_on;
 use crate::backend::{Renewal, Verb};
 use crate::clock::Moment;
 use crate::engine::wait_queue::Received;
@@ -312,7 +313,7 @@ impl Hold {
             let hold = Arc::clone(self);
             // Prefer the caller's runtime, since the acquisition's may have shut down.
             let runtime = Handle::try_current().unwrap_or_else(|_| self.bound.runtime.clone());
-            runtime.spawn(async move { hold.wait_for_end().await });
+            spawn_on(&runtime, async move { drop(hold.wait_for_end().await) });
         }
         if let Some(HoldOutcome::Lost(_)) = self.over() {
             token.cancel();

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use super::batch::{self, Outcome};
 use super::hold::Hold;
 use super::interval::After;
+use crate::__private::{spawn, spawn_on};
 use crate::backend::MAX_BATCH;
 use crate::engine::batch::Route;
 use crate::limiter::Budget;
@@ -33,7 +34,7 @@ fn schedule(hold: &Arc<Hold>, after: After) {
     let timer = hold.renewal_queues.insert(hold, due, dispatch);
     drop(state);
     if let Some(timer) = timer {
-        hold.bound.runtime.spawn(timer.run());
+        spawn_on(&hold.bound.runtime, timer.run());
     }
 }
 
@@ -49,8 +50,8 @@ fn dispatch(due: Vec<Arc<Hold>>) {
     for (class, holds) in classes {
         for holds in holds.chunks(if class.is_some() { MAX_BATCH } else { 1 }) {
             match holds {
-                [hold] => drop(tokio::spawn(renew_alone(Arc::clone(hold)))),
-                _ => drop(tokio::spawn(renew_together(holds.to_vec()))),
+                [hold] => spawn_renewal(hold),
+                _ => drop(spawn(renew_together(holds.to_vec()))),
             }
         }
     }
@@ -67,6 +68,13 @@ fn class(hold: &Hold) -> Option<(Route, u32)> {
     let route = hold.bound.engine.route(hold.bound.key())?;
     let budget = hold.renewal_budget(Budget::new(hold.bound.engine.request_timeout));
     Some((route, budget.limit().as_millis().checked_ilog2()?))
+}
+
+fn spawn_renewal(hold: &Arc<Hold>) {
+    let hold = Arc::clone(hold);
+    spawn(async move {
+        renew_alone(hold).await;
+    });
 }
 
 /// Renews one lock and returns whether it succeeded.
@@ -92,7 +100,7 @@ async fn renew_together(holds: Vec<Arc<Hold>>) {
     let Some(began) = holds.first().map(|hold| hold.now()) else { return };
     let follow_up = |hold: &Arc<Hold>, outcome| match outcome {
         Outcome::Next(after) => schedule(hold, after),
-        Outcome::Unconfirmed => drop(tokio::spawn(renew_alone(Arc::clone(hold)))),
+        Outcome::Unconfirmed => spawn_renewal(hold),
         Outcome::Failed(_) if probe.is_none() && hold.over().is_none() => {
             probe = Some(Arc::clone(hold));
         }

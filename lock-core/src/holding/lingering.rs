@@ -21,6 +21,7 @@ use tokio::runtime::Handle;
 use super::detach::wait_for_detachment;
 use super::hold::Hold;
 use super::interval::After;
+use crate::__private::spawn_on;
 use crate::backend::caught;
 use crate::clock::Moment;
 use crate::error::Result;
@@ -87,8 +88,9 @@ impl<T: Send + 'static> Unanswered<T> {
         let runtime = Handle::try_current().unwrap_or_else(|_| bound.runtime.clone());
         let engine = Arc::clone(&bound.engine);
         let moved = slot.into_moved();
-        runtime.spawn(async move {
-            let restore = |moved| Some(engine.provider.info().limiter()?.restore(moved, &*engine.clock));
+        spawn_on(&runtime, async move {
+            let restore =
+                |moved| Some(engine.provider.info().limiter()?.restore(moved, &*engine.clock));
             let slot = moved.and_then(restore);
             tokio::select! {
                 biased;

@@ -12,6 +12,7 @@ use tokio::task::JoinHandle;
 
 use super::hold::Hold;
 use super::watchdog;
+use crate::__private::spawn_on;
 use crate::backend::MAX_BATCH;
 use crate::clock::{Clock, Moment};
 use crate::engine::Bound;
@@ -149,9 +150,9 @@ impl RenewalQueues {
                 let queues = Arc::clone(self);
                 let clock = Arc::clone(&queue.clock);
                 let renew = queue.renew;
-                queue.nudge = Some(
-                    queue.runtime.spawn(async move { renew(queues.take_due(id, clock.now())) }),
-                );
+                queue.nudge = Some(spawn_on(&queue.runtime, async move {
+                    renew(queues.take_due(id, clock.now()))
+                }));
             }
         }
         self.is_watched.store(is_watched, Relaxed);

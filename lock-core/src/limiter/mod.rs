@@ -27,6 +27,7 @@ use tokio::sync::oneshot;
 pub(crate) use self::budget::Budget;
 pub(crate) use self::shard::FULL_BATCH;
 use self::shard::{Admission, Entry, Lane, Position, Request, Shard};
+use crate::__private::spawn_on;
 use crate::clock::{Clock, Moment};
 use crate::error::{Effect, Error, ErrorKind, Result};
 use crate::mutex;
@@ -82,7 +83,7 @@ pub(crate) fn share_woken_task() {
     if let Ok(runtime) = Handle::try_current()
         && runtime.runtime_flavor() == RuntimeFlavor::MultiThread
     {
-        runtime.spawn(async {});
+        spawn_on(&runtime, async {});
     }
 }
 

@@ -1,6 +1,6 @@
 //! Application configuration: named providers and a default.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -222,7 +222,7 @@ pub struct ProviderConfig {
     pub(super) url_file: Option<PathBuf>,
     credentials: Option<CredentialSource>,
     /// The environment variable behind each field that one has set, for use in messages.
-    pub(super) variables: BTreeMap<&'static str, String>,
+    pub(super) variables: HashMap<&'static str, String>,
 }
 
 impl ProviderConfig {

@@ -154,7 +154,7 @@ impl LocksConfig {
         let vars = vars.into_iter().map(|(name, value)| (name.as_ref().to_owned(), value.into()));
         let vars: Vec<(String, String)> = vars.collect();
         let lock_vars = lock_vars(&vars);
-        let named = self.providers.keys().cloned().collect();
+        let named: Vec<_> = self.providers.keys().cloned().collect();
         // Apply URLs first, because they define the providers that the other variables refer to.
         for (variable, values) in &lock_vars {
             let Some((name, url)) = url(variable, values, &lock_vars)? else { continue };

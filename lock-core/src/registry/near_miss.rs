@@ -3,8 +3,6 @@
 //! These cannot be errors, because the application may have variables of its own with such names.
 //! Values are never logged, since they may contain passwords.
 
-use std::collections::BTreeSet;
-
 use super::config::LocksConfig;
 use super::variables::{SETTINGS, is_from_kubernetes, provider_of, variable_name};
 use crate::text::{listed, tidy};
@@ -17,7 +15,7 @@ pub(super) struct Environment<'a> {
     pub(super) vars: &'a [(String, String)],
     pub(super) config: &'a LocksConfig,
     /// The providers that were configured before the variables were applied.
-    pub(super) named: &'a BTreeSet<String>,
+    pub(super) named: &'a [String],
 }
 
 impl Environment<'_> {
@@ -45,7 +43,7 @@ impl Environment<'_> {
     /// Describes a URL variable that adds a provider to those which were configured already.
     fn added(&self, variable: &str, value: &str, name: &str) -> Option<String> {
         let is_default = self.value_of("default").is_some_and(|it| it.eq_ignore_ascii_case(name));
-        if self.named.is_empty() || self.named.contains(name) || is_default {
+        if self.named.is_empty() || self.named.iter().any(|named| named == name) || is_default {
             return None;
         }
         let names: Vec<_> = self.named.iter().map(String::as_str).collect();

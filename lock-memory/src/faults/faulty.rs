@@ -2,9 +2,11 @@
 
 use std::fmt;
 use std::future::Future;
+use std::pin::Pin;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use lock_core::__private::spawn;
 use lock_core::backend::{
     Attempt, Batch, Claim, Examine, FencingFloor, Finding, HandOver, Hints, Inspect, List, Page,
     ProviderInfo, Queue, Release, RenewBatch, Renewal, Revoke, Subscription, Transfer, Ttl,
@@ -15,6 +17,7 @@ use lock_core::{
     Error, ErrorKind, FencedValue, FencingToken, Lock, LockKey, LockProvider, Occupancy, Result,
     ValueSnapshot, ValueVersion, forward,
 };
+use tokio::sync::oneshot;
 
 use super::script::{Fault, Faults};
 
@@ -179,17 +182,17 @@ impl Calls {
         F: Future<Output = Result<T>> + Send + 'static,
     {
         let (index, fault) = self.faults.begin(verb, key, self.clock.now());
-        let response = self.inject(fault, request).await;
+        let response = self.inject(fault, Box::pin(request)).await;
         self.faults.finish(index, &response);
         response
     }
 
     #[allow(clippy::panic, reason = "the script asked for a panic")]
-    async fn inject<T, F>(&self, fault: Option<Fault>, request: F) -> Result<T>
-    where
-        T: Send + 'static,
-        F: Future<Output = Result<T>> + Send + 'static,
-    {
+    async fn inject<T: Send + 'static>(
+        &self,
+        fault: Option<Fault>,
+        request: Pin<Box<dyn Future<Output = Result<T>> + Send>>,
+    ) -> Result<T> {
         match fault {
             None | Some(Fault::EndSubscription | Fault::MuteSubscription) => request.await,
             Some(Fault::Fail(error)) => Err(error),
@@ -204,9 +207,10 @@ impl Calls {
             }
             Some(Fault::Late(delay)) => {
                 let timer = self.clock.sleep(delay);
-                let late = tokio::spawn(async move {
+                let (sender, late) = oneshot::channel();
+                spawn(async move {
                     timer.await;
-                    request.await
+                    let _ = sender.send(request.await);
                 });
                 late.await.unwrap_or_else(|gone| {
                     let message = "injected: the late call never finished";
@@ -263,7 +267,7 @@ impl Hints for FaultyLock {
                 let lock = Arc::clone(&self.lock);
                 let request =
                     async move { lock.as_hints().ok_or_else(missing_trait)?.subscribe().await };
-                self.calls.inject(other, request).await
+                self.calls.inject(other, Box::pin(request)).await
             }
         };
         faults.finish(index, &response);

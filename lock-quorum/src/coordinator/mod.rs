@@ -2,7 +2,7 @@
 
 mod requests;
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -16,7 +16,7 @@ pub(crate) use self::requests::{LATE_RESPONSE_TIMEOUT, late_renewal_timeout};
 use crate::campaign::{Campaign, Outcome, Response};
 use crate::nodes::members::{Members, Orphan};
 use crate::nodes::node::{Node, Replies, Reply};
-use lock_core::__private::locked;
+use lock_core::__private::{locked, spawn_on};
 use lock_core::__transport::Silence;
 use lock_core::backend::{Busy, Claim, Ttl};
 use lock_core::{Error, ErrorKind, Result};
@@ -27,7 +27,7 @@ pub(crate) struct Coordinator {
     pub(crate) claim: Claim,
     campaign: Mutex<Campaign<Error>>,
     /// The holder each node reported in its last rejection, by node index.
-    holders: Mutex<BTreeMap<usize, Busy>>,
+    holders: Mutex<HashMap<usize, Busy>>,
     /// The longest TTL that a renewal has asked for, in milliseconds.
     longest_renewal: AtomicU64,
     /// How often the owner has asked for a release.
@@ -208,7 +208,7 @@ impl Coordinator {
         let orphan_guard = OrphanGuard { coordinator: Arc::clone(&self), finished: false };
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             let listener = Listener::new(Arc::clone(&self));
-            runtime.spawn(async move {
+            spawn_on(&runtime, async move {
                 listener.process_all(&mut responses).await;
                 self.release_again(responses).await;
                 orphan_guard.finish();

@@ -6,6 +6,7 @@
 
 use std::sync::{Arc, Weak};
 
+use lock_core::__private::spawn_on;
 use lock_core::backend::{Claim, limited};
 use tokio::runtime::Handle;
 
@@ -37,7 +38,7 @@ pub(crate) fn release_orphans(members: &Arc<Members>) {
     for claim in members.take_orphans() {
         let members = Arc::clone(members);
         let releasing = Releasing { members, claim: Some(claim.clone()) };
-        runtime.spawn(async move {
+        spawn_on(&runtime, async move {
             release(&releasing.members, &claim).await;
             releasing.finish();
         });

@@ -7,6 +7,7 @@ use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
+use lock_core::__private::spawn;
 use lock_core::__transport::{Health, Probes, Silence};
 use lock_core::backend::Effect;
 use lock_core::{Error, Result};
@@ -238,7 +239,7 @@ impl RuntimeWatch {
     ) -> oneshot::Sender<Infallible> {
         let (sender, ended) = oneshot::channel();
         let watch = Self { slot, generation, listener };
-        tokio::spawn(async move {
+        spawn(async move {
             let _ = ended.await;
             drop(watch);
         });

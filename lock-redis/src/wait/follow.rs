@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::task::{Context, Waker};
 use std::time::Instant;
 
-use lock_core::__private::locked;
+use lock_core::__private::{locked, spawn, spawn_on};
 use redis::Cmd;
 use redis::aio::MultiplexedConnection;
 
@@ -82,7 +82,7 @@ impl Followers {
         let connection = Arc::clone(connection);
         let key = key.to_owned();
         // Run in the background so that the attempt can return without waiting.
-        tokio::spawn(async move {
+        spawn(async move {
             let asked = async |opened: &mut MultiplexedConnection, _: Option<&str>| {
                 let prepared = Prepared { command, connection: opened.clone() };
                 followers.add(&key, id.0, prepared);
@@ -178,7 +178,7 @@ impl Followers {
         if let (Some(connection), Ok(runtime)) = (connection, tokio::runtime::Handle::try_current())
         {
             let followers = Arc::clone(self);
-            runtime.spawn(async move {
+            spawn_on(&runtime, async move {
                 let _ = connection.run(async |opened, _| followers.track(opened).await).await;
             });
         }
@@ -203,7 +203,7 @@ impl Prepared {
         // scheduled.
         let mut context = Context::from_waker(Waker::noop());
         if pin!(&mut sending).poll(&mut context).is_pending() {
-            runtime.spawn(sending);
+            spawn_on(&runtime, sending);
         }
     }
 }

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use lock_core::__private::locked;
+use lock_core::__private::{locked, spawn_on};
 use lock_core::backend::{Claim, Mode, Signal, SignalSender, Subscription};
 use redis::{PushInfo, PushKind, Value};
 
@@ -234,7 +234,7 @@ impl Waiters {
         let Some(sender) = self.sender(id) else { return };
         // The driver delivers push messages within a runtime.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            runtime.spawn(async move {
+            spawn_on(&runtime, async move {
                 tokio::time::sleep(time).await;
                 sender.send(Signal::Hint);
             });

@@ -168,7 +168,7 @@ impl Bound {
         })?;
         let member =
             Member { bound: self, id, verb, joined, progress, report, stray, has_left: false };
-        sender::spawn(engine, id, kind, added);
+        sender::start(engine, id, kind, added);
         self.release_orphans();
         Some(member)
     }

@@ -11,7 +11,7 @@ use tokio::sync::{Notify, watch};
 use super::coalescer::{Added, Kind, TrafficId};
 use super::member::{Entry, Presence, Report};
 use super::{Outcome, mismatch, one_each, request_outcome};
-use crate::__private::within;
+use crate::__private::{spawn, within};
 use crate::backend::{BatchOperation, BatchResponse};
 use crate::engine::Engine;
 use crate::error::{Effect, Result};
@@ -20,16 +20,16 @@ use crate::observe::Response;
 use crate::value::LockKey;
 
 /// Starts the task that an addition to a gathering calls for, if any.
-pub(super) fn spawn(engine: &Arc<Engine>, id: TrafficId, kind: Kind, added: Added) {
+pub(super) fn start(engine: &Arc<Engine>, id: TrafficId, kind: Kind, added: Added) {
     match added {
         Added::Nothing => return,
         Added::Opened(wake) => {
             let sender = Sender { engine: Arc::clone(engine), id, kind, is_open: true };
-            tokio::spawn(sender.run(wake));
+            spawn(sender.run(wake));
         }
         Added::Filled(entries) => {
             let engine = Arc::clone(engine);
-            tokio::spawn(async move {
+            spawn(async move {
                 let Some(oldest) = entries.first() else { return };
                 let key = oldest.key().clone();
                 let since = Some(oldest.joined);

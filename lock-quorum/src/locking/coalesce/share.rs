@@ -4,6 +4,7 @@ use std::fmt::Debug;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use lock_core::__private::spawn;
 use lock_core::backend::{BatchOperation, BatchResponse, Effect, limited};
 use lock_core::{Error, ErrorKind, FencingToken, Result};
 use tokio::sync::oneshot;
@@ -66,7 +67,7 @@ impl Batches {
                 continue;
             }
             let members = Arc::clone(members);
-            tokio::spawn(async move {
+            spawn(async move {
                 let responses = request(&members, node, &operations, floor).await;
                 for (index, sender) in senders.into_iter().enumerate() {
                     let _ =

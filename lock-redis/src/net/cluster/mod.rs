@@ -7,7 +7,7 @@ use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use lock_core::__private::locked;
+use lock_core::__private::{locked, spawn_on};
 use lock_core::backend::{Effect, explain_tls};
 use lock_core::connection::Secrets;
 use lock_core::{Error, ErrorKind, LockClient, Result};
@@ -299,7 +299,7 @@ impl Nodes {
         let Ok(runtime) = Handle::try_current() else { return };
         let Ok(one_at_a_time) = Arc::clone(&self.0.opening).try_lock_owned() else { return };
         let shared = Arc::clone(&self.0);
-        runtime.spawn(async move {
+        spawn_on(&runtime, async move {
             let _until_done = one_at_a_time;
             // A failure is ignored here, because later requests will report it.
             if !shared.replace(is_forced).await.unwrap_or(false) {
@@ -370,7 +370,7 @@ impl InFlight<'_> {
         let is_stuck = current.shards.is_stuck(self.slot);
         drop(current);
         if needs_check && let Ok(runtime) = Handle::try_current() {
-            runtime.spawn(self.nodes.clone().check(self.key.to_owned(), self.generation));
+            spawn_on(&runtime, self.nodes.clone().check(self.key.to_owned(), self.generation));
         }
         if is_stuck {
             self.nodes.reconnect(false);
