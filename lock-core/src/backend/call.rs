@@ -63,7 +63,10 @@ impl<'a> Timeout<'a> {
 
     /// Starts the timeout if necessary, and returns its start and its timer.
     pub(crate) fn start(&mut self) -> &mut (Moment, Sleep) {
-        self.started.get_or_insert_with(|| (self.clock.now(), self.clock.sleep(self.limit)))
+        self.started.get_or_insert_with(|| {
+            let now = self.clock.now();
+            (now, self.clock.sleep_until(now.after(self.limit)))
+        })
     }
 
     /// Runs a request like [`limited`]. It is pinned by the caller so that it is never copied.
