@@ -60,12 +60,15 @@ impl Hold {
         since: Option<Moment>,
     ) -> Result<()> {
         let engine = &self.bound.engine;
+        let deadline = self.deadline();
         let reserve = || self.has_room_for_renewal().then(|| self.try_begin_change())?;
         let change = async { Ok(self.wait_for(reserve).await) };
         let change = engine.limited(engine.request_timeout, change).await;
         let _change = change.map_err(|error| error.with_effect(Effect::NotApplied))?;
         self.stop_if_due();
         let began = self.now();
+        // A renewal that has succeeded in the meantime shows that the store is responding.
+        let since = if self.deadline() > deadline { since.map(|_| began) } else { since };
         let mut slot = tokio::select! {
             biased;
             slot = engine.enter(self.renewal_demand(since)), if self.over().is_none() => {

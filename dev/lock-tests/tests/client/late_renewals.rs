@@ -91,3 +91,16 @@ async fn renewed_lock_survives_a_shortening_that_gets_no_response() {
     sleep(120 * SECOND).await;
     guard.check(15 * SECOND).unwrap();
 }
+
+/// Each renewal fits the timeout of two seconds, but both together do not.
+///
+/// Covers G6.
+#[tokio::test(start_paused = true)]
+async fn waiting_for_a_successful_renewal_does_not_use_up_the_timeout() {
+    let (faults, guard) = held(30 * SECOND).await;
+    faults.always(Verb::Renew, Fault::DelayAnswer(Duration::from_millis(1_500)));
+    sleep(SECOND).await;
+    let (first, second) = tokio::join!(guard.renew(), guard.renew_to(60 * SECOND));
+    first.unwrap();
+    second.unwrap();
+}
