@@ -74,10 +74,10 @@ impl<'a> Call<'a> {
     }
 
     pub(crate) fn with_keys(script: &'a Script, keys: &[&str]) -> Self {
-        // Reserve space for the arguments to avoid reallocating.
+        // Reserve space for the arguments to avoid reallocating. A batch has some for each key.
         let sha = &script.source.sha;
-        let room = sha.len() + keys.iter().map(|key| key.len()).sum::<usize>() + 128;
-        let mut command = Cmd::with_capacity(keys.len() + 9, room);
+        let room = sha.len() + keys.iter().map(|key| key.len() + 12).sum::<usize>() + 80;
+        let mut command = Cmd::with_capacity(2 * keys.len() + 6, room);
         command.arg("EVALSHA").arg(sha).arg(keys.len()).arg(keys);
         Self { script, command, names_process: false, is_asking: false }
     }

@@ -2,11 +2,12 @@
 
 use std::sync::atomic::Ordering;
 
+use foldhash::{HashSet, HashSetExt as _};
 use lock_core::backend::{BatchOperation, BatchResponse, Busy, Claim, Effect, Grant, Mode};
 use lock_core::{Error, FencingToken, LockKey, Result};
 use redis::{RedisError, Value};
 
-use super::reply::{fencing, grant, remaining, split_tag, unexpected, value};
+use super::reply::{fencing, grant, parse_token, remaining, split_tag, unexpected, value};
 use super::store::Store;
 use crate::error::crosses_slots;
 use crate::keys::Keys;
@@ -58,15 +59,16 @@ impl Store {
         operations: &[BatchOperation],
         floor: Option<FencingToken>,
     ) -> Result<Vec<Option<BatchResponse>>> {
-        let mut acquisitions = Vec::new();
-        let mut releases = Vec::new();
+        let mut acquisitions = Vec::with_capacity(operations.len());
+        let mut releases = Vec::with_capacity(operations.len());
+        let mut seen = HashSet::with_capacity(operations.len());
         for (index, operation) in operations.iter().enumerate() {
             let claim = operation.claim();
             // The script reads all keys before it writes, so it can handle each only once.
-            let repeats = || operations[..index].iter().any(|one| one.claim().key() == claim.key());
+            let repeats = !seen.insert(claim.key());
             // Only the single operations maintain a waiter's queue entry.
             let has_waited = || self.subscriber.as_ref()?.waiter_state(claim);
-            if claim.mode() != Mode::Exclusive || repeats() || has_waited().is_some() {
+            if claim.mode() != Mode::Exclusive || repeats || has_waited().is_some() {
                 continue;
             }
             let keys = Keys::new(&self.prefix, claim.key(), claim.owner_token());
@@ -84,9 +86,12 @@ impl Store {
         let Some(reply) = self.unless_scattered(any.claim.key(), request).await.transpose()? else {
             return Ok(responses);
         };
-        let replies = one_each(&reply, acquisitions.len() + releases.len())?;
-        for (member, reply) in acquisitions.iter().chain(&releases).zip(replies) {
-            responses[member.index] = response(&operations[member.index], reply)?;
+        let unexpected = || unexpected(&reply);
+        let words = words(&reply, acquisitions.len() + releases.len()).ok_or_else(unexpected)?;
+        for (&Member { index, .. }, word) in acquisitions.iter().chain(&releases).zip(words) {
+            if word != b"-" {
+                responses[index] = Some(response(&operations[index], word).ok_or_else(unexpected)?);
+            }
         }
         Ok(responses)
     }
@@ -168,7 +173,7 @@ fn rejects_several_slots(error: &Error) -> bool {
     crosses_slots(error) || ["same slot", "cross-slot"].iter().any(|words| text.contains(words))
 }
 
-/// Splits a batch's reply into the replies for its `count` members.
+/// Splits the reply of `renew_batch.lua` into the replies for its `count` members.
 fn one_each(reply: &Value, count: usize) -> Result<&[Value]> {
     match reply {
         Value::Array(all) if all.len() == count => Ok(all),
@@ -176,19 +181,27 @@ fn one_each(reply: &Value, count: usize) -> Result<&[Value]> {
     }
 }
 
-/// Decodes one member's reply from `apply_batch.lua`.
-fn response(operation: &BatchOperation, reply: &Value) -> Result<Option<BatchResponse>> {
-    Ok(Some(match (operation, reply) {
-        (_, Value::Nil) => return Ok(None),
-        (BatchOperation::Acquire(_), Value::Int(left)) => {
-            BatchResponse::Held(Busy::new(remaining(*left)))
+/// Splits the reply of `apply_batch.lua` into the words for its `count` members.
+fn words(reply: &Value, count: usize) -> Option<Vec<&[u8]>> {
+    let Value::BulkString(text) = reply else { return None };
+    let mut words = Vec::with_capacity(count);
+    words.extend(text.split(|byte| *byte == b' '));
+    (words.len() == count).then_some(words)
+}
+
+/// Decodes the word for an operation that was not skipped. Returns `None` if it does not fit.
+fn response(operation: &BatchOperation, word: &[u8]) -> Option<BatchResponse> {
+    Some(match (operation, word) {
+        (BatchOperation::Acquire(_), [b'h', left @ ..]) => {
+            let left = std::str::from_utf8(left).ok()?.parse().ok()?;
+            BatchResponse::Held(Busy::new(remaining(left)))
         }
         (BatchOperation::Acquire(_), token) => {
-            BatchResponse::Granted(Grant::new(Some(fencing(token)?)))
+            BatchResponse::Granted(Grant::new(Some(parse_token(token)?)))
         }
-        (BatchOperation::Release(_), Value::Int(1)) => BatchResponse::Released,
-        (BatchOperation::Release(_), _) => return Err(unexpected(reply)),
-    }))
+        (BatchOperation::Release(_), b"r") => BatchResponse::Released,
+        (BatchOperation::Release(_), _) => return None,
+    })
 }
 
 /// Returns the grant, if any, in a reply from `renew.lua` or `joint_renew.lua`.

@@ -66,12 +66,16 @@ pub(super) fn split_tag(reply: &Value) -> Result<(&[u8], &[Value])> {
 
 pub(super) fn fencing(token: &Value) -> Result<FencingToken> {
     let Value::BulkString(text) = token else { return Err(unexpected(token)) };
-    // The token may be followed by a queue mark. See `fence.lua`.
+    parse_token(text).ok_or_else(|| unexpected(token))
+}
+
+/// Parses a fencing token, which may be followed by a queue mark. See `fence.lua`.
+pub(super) fn parse_token(text: &[u8]) -> Option<FencingToken> {
     let mut digits = text.iter().take_while(|byte| **byte != b'*');
     let number = digits.try_fold(0_u64, |number, digit| {
         number.checked_mul(10)?.checked_add(char::from(*digit).to_digit(10)?.into())
     });
-    number.and_then(FencingToken::new).ok_or_else(|| unexpected(token))
+    FencingToken::new(number?)
 }
 
 pub(super) fn remaining(left: i64) -> Option<Duration> {

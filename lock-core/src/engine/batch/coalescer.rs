@@ -104,6 +104,7 @@ impl Traffic {
     pub(super) fn add(&mut self, entry: Entry) -> Added {
         self.operations += 1;
         let Gathering { entries, sender } = &mut self.gatherings[entry.kind() as usize];
+        entries.reserve_exact(FULL_BATCH - entries.len());
         entries.push(entry);
         if entries.len() == FULL_BATCH {
             Added::Filled(std::mem::take(entries))

@@ -85,7 +85,7 @@ impl Entry {
         self,
         at: Moment,
         slot: &Slot<'_>,
-    ) -> Option<(BatchOperation, (oneshot::Sender<Report>, Presence))> {
+    ) -> Option<(BatchOperation, oneshot::Sender<Report>, Presence)> {
         let mut progress = mutex::lock(&self.progress);
         if matches!(*progress, Progress::Withdrawn) || self.prepare.is_some_and(|ready| !ready()) {
             return None;
@@ -95,7 +95,7 @@ impl Entry {
         *progress = Progress::Sent { at, budget };
         drop(progress);
         let presence = Presence { progress: self.progress, span: self.span, limit: budget.limit() };
-        Some((self.operation, (self.report, presence)))
+        Some((self.operation, self.report, presence))
     }
 }
 

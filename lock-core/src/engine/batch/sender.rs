@@ -128,9 +128,16 @@ async fn send(engine: &Engine, id: TrafficId, mut slot: Slot<'_>, entries: Vec<E
     let now = engine.clock.now();
     // Each member deducts its own wait.
     slot.budget = Budget::new(engine.request_timeout);
-    let depart = |entry: Entry| entry.depart(now, &slot);
-    let (operations, (mut members, presences)): (Vec<_>, (Vec<_>, Vec<_>)) =
-        entries.into_iter().filter_map(depart).unzip();
+    let mut operations = Vec::with_capacity(entries.len());
+    let mut members = Vec::with_capacity(entries.len());
+    let mut presences = Vec::with_capacity(entries.len());
+    for (operation, member, presence) in
+        entries.into_iter().filter_map(|entry| entry.depart(now, &slot))
+    {
+        operations.push(operation);
+        members.push(member);
+        presences.push(presence);
+    }
     if operations.is_empty() {
         return;
     }

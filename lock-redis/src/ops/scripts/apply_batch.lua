@@ -10,9 +10,10 @@
 --       for each release: owner token
 --       the minimum for a new fencing token, or 0
 --       with a node mark: the last two arguments of `acquire.lua`
--- No lock appears twice. Returns
---   for each acquisition: the fencing token | the ms left to another owner of ours | nil if skipped
---   for each release: 1 | nil if skipped
+-- No lock appears twice. Returns one string, which is much cheaper to parse than an array. It has a
+-- word for each operation, or '-' if that was skipped:
+--   for each acquisition: the fencing token | 'h' and the ms left to another owner of ours
+--   for each release: 'r'
 
 local acquisitions, releases = tonumber(ARGV[1]), tonumber(ARGV[2])
 local queues, rest = 3 * acquisitions + 2 * releases, 2 * acquisitions + releases + 3
@@ -48,7 +49,7 @@ local ttl, fence_ttl
 
 for n = 1, acquisitions do
   local at, value = 3 * n - 2, ARGV[2 * n + 1]
-  local held, fence, reply = stored[at], stored[at + 1], false
+  local held, fence, reply = stored[at], stored[at + 1], '-'
   local last, mark
   if fence then
     last, mark = read(fence)
@@ -60,7 +61,7 @@ for n = 1, acquisitions do
       local is_ours = string.byte(held, 23) == 31
       local is_contested = string.find(mark, '^%*%d')
       if may_grant and is_ours and not is_contested and string.sub(held, 1, 22) ~= string.sub(value, 1, 22) then
-        reply = call('PTTL', KEYS[at])
+        reply = string.format('h%.0f', call('PTTL', KEYS[at]))
       end
     elseif mark == '' and token and last < number then
       if ttl ~= ARGV[2 * n + 2] then
@@ -81,14 +82,14 @@ end
 -- Releases come last, because a script that has written anything is exempt from the memory limit.
 local released, argument = {}, 2 * acquisitions + 3
 for at = 3 * acquisitions + 1, queues, 2 do
-  local held, reply = stored[at], false
+  local held, reply = stored[at], '-'
   -- A fence that is only a number has no mark, so there are no waiters.
   if held and string.sub(held, 1, 22) == ARGV[argument] and tonumber(stored[at + 1]) then
-    released[#released + 1], reply = KEYS[at], 1
+    released[#released + 1], reply = KEYS[at], 'r'
   end
   replies[#replies + 1], argument = reply, argument + 1
 end
 if #released > 0 then
   call('DEL', unpack(released))
 end
-return replies
+return table.concat(replies, ' ')
