@@ -12,7 +12,6 @@ permissions:
 
 env:
   CARGO_INCREMENTAL: 0
-  CARGO_PROFILE_RELEASE_STRIP: symbols
   CARGO_TERM_COLOR: always
   LOCK_TEST_SUDO: 1
 

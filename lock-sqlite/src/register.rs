@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[tokio::test]
-    #[ignore = "a benchmark: `cargo test --release -p lock-sqlite --lib cycle -- --ignored --nocapture`"]
+    #[ignore = "a benchmark: `cargo test --profile bench -p lock-sqlite --lib cycle -- --ignored --nocapture`"]
     async fn measure_cycle() {
         let (_directory, file) = open();
         lock_testkit::register::compare_cycles(file).await;

@@ -53,7 +53,7 @@ register_conformance!(
 );
 
 #[tokio::test]
-#[ignore = "a benchmark: `cargo test --release -p lock-mysql --lib cycle -- --ignored --nocapture`"]
+#[ignore = "a benchmark: `cargo test --profile bench -p lock-mysql --lib cycle -- --ignored --nocapture`"]
 async fn cycle_cost() {
     lock_testkit::register::compare_cycles(table().await).await;
 }

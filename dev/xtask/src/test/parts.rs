@@ -151,7 +151,7 @@ fn licenses() -> Result<String> {
 /// Checks the models of the quorum and the register, including those that need an optimized build.
 fn model() -> Result<String> {
     run::run(cargo(
-        "test --release -p lock-quorum -p lock-register --lib model -- --include-ignored \
+        "test --profile bench -p lock-quorum -p lock-register --lib model -- --include-ignored \
          --show-output --test-threads 1",
     ))?;
     Ok(String::new())
@@ -167,7 +167,7 @@ fn mistakes(session: &mut Session) -> Result<String> {
 /// Simulates a year of scheduled jobs, which needs an optimized build.
 fn year() -> Result<String> {
     run::run(cargo(
-        "test --release -p lock-tests --test recipes one_year -- --ignored \
+        "test --profile bench -p lock-tests --test recipes one_year -- --ignored \
          --show-output",
     ))?;
     Ok(String::new())
