@@ -151,7 +151,7 @@ impl RenewalQueues {
                 let clock = Arc::clone(&queue.clock);
                 let renew = queue.renew;
                 queue.nudge = Some(spawn_on(&queue.runtime, async move {
-                    renew(queues.take_due(id, clock.now()))
+                    renew(queues.take_due(id, clock.now()));
                 }));
             }
         }
