@@ -86,7 +86,10 @@ pub(crate) struct StoreArgs {
     pub(crate) request_timeout: Option<Duration>,
 }
 
+// Only the arguments of the selected subcommand are built. A doc comment on a struct of arguments
+// would then replace the subcommand's description, so those structs have plain comments.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
     /// Run a command while holding a lock.
     Run(RunArgs),
@@ -198,7 +201,7 @@ pub(crate) struct KeyArgs {
     pub(crate) key: String,
 }
 
-/// The settings of a lease.
+// The settings of a lease.
 #[derive(Args, Debug)]
 pub(crate) struct LockArgs {
     /// How long the lock lasts without renewal. It is renewed while a command runs. [default: 30s]
@@ -209,7 +212,7 @@ pub(crate) struct LockArgs {
     pub(crate) note: Option<String>,
 }
 
-/// The mode of a lock, and how to wait for it. The short options and aliases are `flock`'s.
+// The mode of a lock, and how to wait for it. The short options and aliases are `flock`'s.
 #[derive(Args, Debug)]
 pub(crate) struct WaitArgs {
     /// Give up after this long, such as `5m`. A plain number means seconds. [default: 60s]
@@ -351,5 +354,15 @@ mod tests {
     #[test]
     fn argument_definitions_are_consistent() {
         Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn arguments_do_not_replace_a_subcommands_description() {
+        for listed in Cli::command().get_subcommands() {
+            let mut selected = listed.clone();
+            selected.build();
+            assert_eq!(selected.get_about(), listed.get_about());
+            assert_eq!(selected.get_long_about(), listed.get_long_about());
+        }
     }
 }

@@ -28,7 +28,7 @@ pub(crate) const OCCURRENCE: &str = "LOCK_HELD_OCCURRENCE";
 /// A job's lock is always exclusive, and uses the default fairness.
 const CONFLICTS: [&str; 3] = ["shared", "permits", "fairness"];
 
-/// The arguments that turn a run into a job.
+// The arguments that turn a run into a job.
 #[derive(Args, Debug)]
 pub(crate) struct JobArgs {
     /// Run the command once per `minute`, `hour`, `day`, `week` or `month`, across all hosts.

@@ -49,9 +49,11 @@ use store::Store;
 pub(crate) const LAST_REQUESTS: Duration = Duration::from_secs(2);
 
 fn main() -> ExitCode {
-    if let Some(code) = guardian::run_if_requested() {
-        return code;
-    }
+    guardian::run_if_requested().unwrap_or_else(run_subcommand)
+}
+
+#[inline(never)] // or the guardian would have to touch each page of its large stack frame too
+fn run_subcommand() -> ExitCode {
     signals::act_as_init();
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
@@ -68,7 +70,8 @@ fn main() -> ExitCode {
         return end(conformance::conformance(&cli.store, args, cli.json));
     }
     log::init(cli.verbose);
-    end(block_on(dispatch(cli)))
+    // The future is large, and the runtime would copy it several times.
+    end(block_on(Box::pin(dispatch(cli))))
 }
 
 /// Runs a future on a new single-threaded runtime.

@@ -9,7 +9,7 @@ use crate::args::{LockArgs, WaitArgs};
 use crate::duration::{positive_time, time};
 use crate::job::JobArgs;
 
-/// The command, and how to start and stop it.
+// The command, and how to start and stop it.
 #[derive(Args, Debug)]
 pub(crate) struct CommandArgs {
     /// How long the command has to exit after SIGTERM, before it receives SIGKILL. A lease that is
