@@ -26,7 +26,7 @@ async fn subject(mistake: (&'static str, &'static str)) -> Subject {
 /// Replaces `right` with `wrong` in the scripts, and expects the case to fail.
 fn is_caught(right: &'static str, wrong: &'static str, by: &str) {
     MISTAKE.set(Some((right, wrong)));
-    Scripts::new(std::time::Duration::ZERO);
+    Scripts::eager(std::time::Duration::ZERO);
     assert!(IS_INJECTED.get(), "the scripts have changed, and lack `{right}`");
     let outcome =
         check("mistakes", Pace::default(), cases::named(by), move || subject((right, wrong)));

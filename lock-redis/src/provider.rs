@@ -208,7 +208,7 @@ impl RedisProvider {
     ) -> Self {
         // The cluster driver resends requests that get no response.
         let info = with_store_id(info(), links.databases()).with_resending(links.is_cluster());
-        let scripts = Scripts::new(options.token_retention());
+        let scripts = Scripts::lazy(options.token_retention());
         Self {
             info,
             store: Arc::new(Store {
@@ -242,7 +242,7 @@ impl RedisProvider {
         let (links, _) = prepare(endpoint, &options, &prefix, Some(checks))?;
         let info = info.with_ttls(Ttl::MIN..=settle.unwrap_or(Ttl::MAX));
         let node_mark = settle.map(|time| (prefix.mark(), time));
-        let scripts = Scripts::new(options.node_token_retention()?);
+        let scripts = Scripts::eager(options.node_token_retention()?);
         let store = Store {
             links,
             subscriber: None,

@@ -42,6 +42,11 @@ impl Script {
         Self { source, uploads: AtomicU64::new(0), last_uploads: Mutex::default() }
     }
 
+    /// Assembles the script now, rather than on first use.
+    pub(crate) fn assemble(&self) {
+        LazyLock::force(&self.source);
+    }
+
     /// Records an upload to a shard, or returns `false` if another call has begun one. `seen` is
     /// the value of `uploads` from before the caller sent its digest.
     fn begin_upload(&self, shard: u64, seen: u64) -> bool {

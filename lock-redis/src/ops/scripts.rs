@@ -43,7 +43,18 @@ pub(crate) struct Scripts {
 
 impl Scripts {
     /// Builds the scripts, which keep a key's last fencing token for `fencing_ttl` after its lease.
-    pub(crate) fn new(fencing_ttl: Duration) -> Self {
+    /// Each is assembled when it is first used.
+    pub(crate) fn lazy(fencing_ttl: Duration) -> Self {
+        Self::new(fencing_ttl, |_| {})
+    }
+
+    /// Like [`lazy`](Self::lazy), but assembles them now. On a quorum, one request would otherwise
+    /// do that for every node, which in a debug build takes much of the node timeout.
+    pub(crate) fn eager(fencing_ttl: Duration) -> Self {
+        Self::new(fencing_ttl, Script::assemble)
+    }
+
+    fn new(fencing_ttl: Duration, prepare: fn(&Script)) -> Self {
         // Constants are substituted as literals, since a Lua local captured by a closure is
         // allocated on every call.
         let constants = [
@@ -63,7 +74,9 @@ impl Scripts {
             };
             #[cfg(test)]
             let assemble = super::injection::inject(assemble());
-            Script::new(assemble)
+            let script = Script::new(assemble);
+            prepare(&script);
+            script
         };
         Self {
             acquire: script(&[FENCE, MARK, QUEUE, include_str!("scripts/acquire.lua"), REFUSE]),
