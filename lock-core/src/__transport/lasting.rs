@@ -2,8 +2,9 @@
 
 use std::pin::Pin;
 
-use crate::__private::spawn_on;
 use tokio::runtime::Handle;
+
+use crate::__private::spawn_on;
 
 /// A future that can move to a task.
 pub type Work<T> = Pin<Box<dyn Future<Output = T> + Send>>;

@@ -131,9 +131,8 @@ async fn send(engine: &Engine, id: TrafficId, mut slot: Slot<'_>, entries: Vec<E
     let mut operations = Vec::with_capacity(entries.len());
     let mut members = Vec::with_capacity(entries.len());
     let mut presences = Vec::with_capacity(entries.len());
-    for (operation, member, presence) in
-        entries.into_iter().filter_map(|entry| entry.depart(now, &slot))
-    {
+    for entry in entries {
+        let Some((operation, member, presence)) = entry.depart(now, &slot) else { continue };
         operations.push(operation);
         members.push(member);
         presences.push(presence);
