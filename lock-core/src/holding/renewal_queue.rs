@@ -188,7 +188,10 @@ impl RenewalQueue {
     }
 
     fn insert(&mut self, id: u64, due: Due, hold: Arc<Hold>) {
-        self.renewing.take_if(|(renewing, _)| *renewing == id);
+        // A renewal that has timed out but is lingering still shows that the store is slow.
+        if due.if_slow != IfSlow::JoinsRetries {
+            self.renewing.take_if(|(renewing, _)| *renewing == id);
+        }
         self.due.insert(id, Some(due.at));
         self.locks.insert((due.at, id), (due.earliest, due.if_slow, hold));
         // Sleeps do not advance while the system is suspended, so the current one may still have

@@ -8,7 +8,7 @@ use lock_core::backend::{
     Attempt, Claim, Grant, ProviderInfo, Release, RenewBatch, Renewal, Ttl, async_trait,
 };
 use lock_core::registry::{LocksConfig, ProviderRegistry};
-use lock_core::{Lock, LockClient, LockGuard, LockProvider, Result};
+use lock_core::{Lock, LockClient, LockGuard, LockProvider, OwnerToken, Result};
 use lock_memory::{Fault, Faults, MemoryProvider, Verb};
 use tokio::time::{sleep, timeout};
 
@@ -118,17 +118,23 @@ async fn lock_is_kept_while_each_renewal_takes_a_third_of_the_ttl() {
 /// Covers G6, T3.
 #[tokio::test(start_paused = true)]
 async fn locks_that_share_a_slow_connection_are_renewed_together() {
-    let pooled = Some(MemoryProvider::new().info().clone().with_max_requests(10));
-    let store = Simple { pooled, ..Simple::default() };
-    let locks = LockClient::new(store.clone());
-    let mut guards = Vec::new();
-    for key in 0..24 {
-        guards.push(locks.lock(key.to_string()).auto_renew().acquire().await.unwrap());
-        sleep(SECOND / 2).await;
+    // The owner tokens decide the jitter. With the last three seeds, a renewal becomes due while
+    // the only slow one so far has timed out and is lingering.
+    for seed in [0, 1, 2, 199, 300, 356] {
+        let pooled = Some(MemoryProvider::new().info().clone().with_max_requests(10));
+        let store = Simple { pooled, ..Simple::default() };
+        let locks = LockClient::new(store.clone());
+        let mut guards = Vec::new();
+        for key in 0..24 {
+            let owner = OwnerToken::from_text(&format!("{seed} {key}"));
+            let lock = locks.lock(key.to_string()).owner_token(owner);
+            guards.push(lock.auto_renew().acquire().await.unwrap());
+            sleep(SECOND / 2).await;
+        }
+        *store.latency.lock().unwrap() = TTL / 8;
+        sleep(10 * TTL).await;
+        assert_eq!(guards.iter().filter(|guard| !guard.is_held()).count(), 0, "seed {seed}");
     }
-    *store.latency.lock().unwrap() = TTL / 8;
-    sleep(10 * TTL).await;
-    assert_eq!(guards.iter().filter(|guard| !guard.is_held()).count(), 0);
 }
 
 /// Covers G6, T3.
