@@ -39,6 +39,14 @@ impl Plan {
         self.update_next(record);
     }
 
+    /// Returns the time up to which a record that was reset or started anew owes nothing.
+    ///
+    /// Another schedule may have registered first. Its catch-up must not hide what this one owes.
+    pub(super) fn start_of(record: &Record) -> Millis {
+        let earliest = record.schedules.iter().map(|served| served.since).min();
+        earliest.map_or(record.written, |since| since.max(record.closed).min(record.written))
+    }
+
     /// Returns an occurrence that was overdue when this schedule was new, and is not one of its
     /// own.
     fn owed_by_another(&self, record: &Record, began: Millis) -> Option<Millis> {

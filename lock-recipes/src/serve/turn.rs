@@ -174,7 +174,7 @@ impl Server<'_> {
             Some(began) => counts = self.plan.join(&mut view.record, &self.inbox.control, began),
             // This replica was already serving, so the record has been replaced or reset.
             None if self.plan.position(&view.record).is_none() => {
-                let since = view.record.written.min(self.now().shared);
+                let since = Plan::start_of(&view.record).min(self.now().shared);
                 self.plan.register(&mut view.record, since);
             }
             None => {}
