@@ -127,9 +127,29 @@ impl Link {
         label: impl FnOnce() -> String,
         apply: impl FnMut(&Self) -> T + Send + 'static,
     ) -> Result<T> {
-        let label = if self.world().is_traced { label() } else { String::new() };
         self.world().aim_at(self.process.id, None);
         let _connection = self.pool.acquire().await;
+        self.send(keys, label, apply).await
+    }
+
+    /// Like [`call`](Self::call), for a subscription, which must not use the pool.
+    pub(crate) async fn subscribe<T: Debug + Send + 'static>(
+        self: &Arc<Self>,
+        keys: Keys,
+        label: impl FnOnce() -> String,
+        apply: impl FnMut(&Self) -> T + Send + 'static,
+    ) -> Result<T> {
+        self.world().aim_at(self.process.id, None);
+        self.send(keys, label, apply).await
+    }
+
+    async fn send<T: Debug + Send + 'static>(
+        self: &Arc<Self>,
+        keys: Keys,
+        label: impl FnOnce() -> String,
+        apply: impl FnMut(&Self) -> T + Send + 'static,
+    ) -> Result<T> {
+        let label = if self.world().is_traced { label() } else { String::new() };
         self.process.resumed().await;
         let is_stalled =
             |one: &Fault| one.kind == FaultKind::Stall && one.is_active(self.world().now());

@@ -47,6 +47,10 @@ use crate::error::Result;
 pub trait Hints: Send + Sync {
     /// Opens a subscription for this owner, returning once it is ready to receive signals.
     ///
+    /// This call does not count towards the [limit on
+    /// requests](super::ProviderInfo::with_max_requests). It must not take a connection from the
+    /// pool that the other requests use, or a burst of waiters would delay the renewals.
+    ///
     /// # Errors
     ///
     /// Returns [`ErrorKind::Denied`](crate::ErrorKind::Denied) if the user lacks permission to

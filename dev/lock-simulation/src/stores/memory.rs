@@ -269,13 +269,18 @@ impl RemoteLock {
         verb: &str,
         operation: impl Fn(&dyn Lock) -> T + Send + 'static,
     ) -> Result<T> {
+        let keys = Keys::of(self.claim.key().as_str());
+        let label = || format!("{verb} {}", describe(&self.claim));
+        self.link.call(keys, label, self.on_node(operation)).await
+    }
+
+    /// Returns a function that executes an operation for this claim on a link's node.
+    fn on_node<T, F: Fn(&dyn Lock) -> T>(&self, operation: F) -> impl Fn(&Link) -> T + use<T, F> {
         let claim = self.claim.clone();
-        let apply = move |link: &Link| {
+        move |link| {
             link.node().memory().offered.lock().unwrap().remove(claim.owner_token());
             operation(&*store(link).lock(claim.clone()))
-        };
-        let keys = Keys::of(self.claim.key().as_str());
-        self.link.call(keys, || format!("{verb} {}", describe(&self.claim)), apply).await
+        }
     }
 
     async fn attempt(
@@ -337,7 +342,9 @@ impl Lock for RemoteLock {
 impl Hints for RemoteLock {
     async fn subscribe(&self) -> Result<Subscription> {
         let subscribe = |lock: &dyn Lock| at_once(lock.as_hints().unwrap().subscribe());
-        let source = self.call("subscribe", subscribe).await?;
+        let keys = Keys::of(self.claim.key().as_str());
+        let label = || format!("subscribe {}", describe(&self.claim));
+        let source = self.link.subscribe(keys, label, self.on_node(subscribe)).await?;
         let (sender, subscription) = Subscription::channel();
         tokio::spawn(relay(Arc::clone(&self.link), self.claim.clone(), source, sender));
         Ok(subscription)
