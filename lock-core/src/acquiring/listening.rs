@@ -2,9 +2,13 @@
 
 use std::time::Duration;
 
+use tokio::sync::oneshot;
+
+use crate::__transport::lasting;
 use crate::backend::{Hints, Signal, Subscription, Verb};
 use crate::clock::Moment;
 use crate::engine::Bound;
+use crate::error::{Error, ErrorKind, Result};
 use crate::fairness::Fairness;
 use crate::limiter::Slot;
 
@@ -18,6 +22,8 @@ const DENIAL_BACKOFF: Duration = Duration::from_secs(60);
 #[derive(Default)]
 pub(super) struct Listener {
     subscription: Option<Subscription>,
+    /// The result of a subscribe request that has outlasted its pause, and continues in a task.
+    opening: Option<oneshot::Receiver<Result<Subscription>>>,
     since: Moment,
     /// The store denied permission to subscribe or queue, so the acquisition polls until this time.
     denied_until: Moment,
@@ -58,7 +64,7 @@ impl Listener {
 
     /// Waits for the next signal, first subscribing if `open` is true and there is no subscription.
     ///
-    /// This method is cancel safe: no signal is lost, and the next call retries an unfinished
+    /// This method is cancel safe: no signal is lost, and the next call resumes an unfinished
     /// subscribe.
     pub(super) async fn next(
         &mut self,
@@ -80,14 +86,9 @@ impl Listener {
                 }
             };
         }
-        let hints: Option<&dyn Hints> = match fairness {
-            Fairness::Race => bound.lock.as_hints(),
-            Fairness::Turns | Fairness::Fifo => bound.lock.as_queue().map(|queue| queue as _),
-        };
         let open = open && !self.ended_early && engine.clock.now() >= self.denied_until;
-        if let Some(hints) = hints.filter(|_| open) {
-            let mut slot = Slot::unlimited(engine.request_timeout);
-            match bound.request(Verb::Subscribe, &mut slot, |_| hints.subscribe()).await {
+        if open && hints(bound, fairness).is_some() {
+            match self.subscribe(bound, fairness).await {
                 Ok(subscription) => {
                     self.subscription = Some(subscription);
                     self.since = engine.clock.now();
@@ -103,4 +104,43 @@ impl Listener {
         }
         std::future::pending().await
     }
+
+    /// Opens a subscription, or waits for the one that is being opened.
+    ///
+    /// Subscribing can take longer than every retry delay, especially if it opens a connection. If
+    /// each attempt cancelled it, the waiter would never join the store's queue.
+    async fn subscribe(&mut self, bound: &Bound, fairness: Fairness) -> Result<Subscription> {
+        let result = if let Some(opening) = &mut self.opening {
+            let cancelled = |_| Error::new(ErrorKind::Unavailable, "subscribing was cancelled");
+            opening.await.map_err(cancelled).and_then(|result| result)
+        } else {
+            let (mut sender, receiver) = oneshot::channel();
+            self.opening = Some(receiver);
+            let finish = |rest| async move {
+                tokio::select! {
+                    biased;
+                    () = sender.closed() => {}
+                    result = rest => drop(sender.send(result)),
+                }
+            };
+            lasting(Box::pin(request_subscription(bound.clone(), fairness)), finish).await
+        };
+        self.opening = None;
+        result
+    }
+}
+
+/// Returns the store's way to notify a waiter of this fairness, if it has one.
+fn hints(bound: &Bound, fairness: Fairness) -> Option<&dyn Hints> {
+    match fairness {
+        Fairness::Race => bound.lock.as_hints(),
+        Fairness::Turns | Fairness::Fifo => bound.lock.as_queue().map(|queue| queue as _),
+    }
+}
+
+async fn request_subscription(bound: Bound, fairness: Fairness) -> Result<Subscription> {
+    let unsupported = || Error::new(ErrorKind::Unsupported, "the store sends no signals");
+    let hints = hints(&bound, fairness).ok_or_else(unsupported)?;
+    let mut slot = Slot::unlimited(bound.engine.request_timeout);
+    bound.request(Verb::Subscribe, &mut slot, |_| hints.subscribe()).await
 }

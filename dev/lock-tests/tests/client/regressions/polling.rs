@@ -2,7 +2,7 @@
 
 use lock_core::backend::{Attempt, Claim, ProviderInfo, Release, Renewal, Ttl};
 use lock_core::clock::SystemClock;
-use lock_core::{Backoff, Error, ErrorKind, Lock, LockClient, LockProvider, Result};
+use lock_core::{Backoff, Error, ErrorKind, Fairness, Lock, LockClient, LockProvider, Result};
 use lock_memory::{Fault, Faults, ManualClock, MemoryProvider, Verb};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -266,4 +266,26 @@ async fn a_slow_backend_gets_one_request_at_a_time() {
         "{} concurrent requests",
         peak.load(Ordering::SeqCst)
     );
+}
+
+/// Each attempt cancelled the unfinished subscribe. On PostgreSQL, that also abandoned a half-open
+/// connection every time.
+///
+/// Covers M3.
+#[tokio::test(start_paused = true)]
+async fn waiter_joins_the_queue_although_subscribing_outlasts_its_retry_delay() {
+    let (store, faults, client) = setup();
+    faults.always(Verb::Subscribe, Fault::DelayAnswer(ms(500)));
+    let other = LockClient::new(store);
+    let holder = other.lock("k").acquire().await.unwrap();
+    let first = tokio::spawn(client.lock("k").retry(Backoff::fixed(ms(70))).acquire());
+    sleep(ms(400)).await;
+    assert!(faults.count(Verb::TryAcquire) > 4, "the waiter must poll while it subscribes");
+    sleep(s(1)).await;
+    let second = tokio::spawn(other.lock("k").fairness(Fairness::Fifo).acquire());
+    sleep(s(1)).await;
+    holder.release().await.unwrap();
+    let _guard = timeout(s(1), first).await.expect("it was overtaken").unwrap().unwrap();
+    assert_eq!(faults.count(Verb::Subscribe), 1);
+    second.abort();
 }
