@@ -93,7 +93,7 @@ impl Record {
             // If another attempt is running, the occurrence is counted when that one ends.
             let Some(current) = self.current.take_if(|one| one.retry_at.is_some()) else { return };
             self.closed = self.closed.max(current.scheduled);
-        } else if self.is_counted_as_failed(name) {
+        } else if self.is_counted_as_failed(name) || self.retries_unlisted_failure(run, name) {
             self.failures.retain(|failure| !failure.is_for(name));
             self.failed = self.failed.saturating_sub(1);
         } else {
@@ -110,9 +110,22 @@ impl Record {
         self.failures.iter().any(|failure| failure.is_for(name))
     }
 
+    fn has_unlisted_failures(&self) -> bool {
+        self.failed > self.failures.len() as u64
+    }
+
+    /// Whether `run` is the requested retry of a scheduled occurrence that the record no longer
+    /// lists. Later failures can push it out while the request is waiting.
+    fn retries_unlisted_failure(&self, run: &Entry, name: &str) -> bool {
+        self.requested.as_ref().is_some_and(|one| one.run.is_same_attempt(run))
+            && unscheduled_time(name).is_none()
+            && self.attempts_of(name).next().is_none()
+            && self.has_unlisted_failures()
+    }
+
     fn is_counted_as_failed(&self, name: &str) -> bool {
         // Earlier versions count a failure without listing it, so the history has to tell.
-        let has_unlisted = self.failed > self.failures.len() as u64;
+        let has_unlisted = self.has_unlisted_failures();
         let is_retried = self.requested.as_ref().is_some_and(|one| one.run.is_for(name));
         let is_scheduled = is_time(name) || is_retried && unscheduled_time(name).is_none();
         self.is_listed_as_failed(name) || has_unlisted && is_scheduled && self.has_only_failed(name)
