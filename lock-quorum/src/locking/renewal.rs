@@ -67,7 +67,9 @@ pub(crate) async fn beside(coordinator: &Arc<Coordinator>, ttl: Ttl) -> Option<R
             members.strays.confirm(claim, ttl);
             return Some(Ok(Renewal::Renewed(grant)));
         } else if kept_by(coordinator, &votes, shortest).is_some() {
-            give_up = give_up.min(members.clock.now().after(members.node_timeout));
+            // Another node may still vouch for the whole TTL, but a short lease cannot wait long.
+            let patience = members.node_timeout.min(shortest.as_duration() / 20);
+            give_up = give_up.min(members.clock.now().after(patience));
         }
     }
     kept_by(coordinator, &votes, shortest)?;
