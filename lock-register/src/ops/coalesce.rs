@@ -21,6 +21,7 @@ use crate::contract::time::Time;
 use crate::ops::batch::is_skipped;
 use crate::ops::last_write::Written;
 use crate::ops::lock::Shared;
+use crate::ops::queues::QueueMap;
 use crate::record::Record;
 use crate::record::transition::{Request, Step};
 
@@ -142,7 +143,7 @@ pub(crate) async fn apply<R: Register>(
             if !has_time_for(round_trip) {
                 return Err(incomplete_batch("there is no time to confirm a partial write"));
             }
-            written.extend(read_back(&**register, coalesce, doubtful).await?);
+            written.extend(read_back(&**register, &shared.keys, coalesce, doubtful).await?);
         }
         Ok(written)
     };
@@ -188,6 +189,7 @@ fn transition<R: Register>(
 /// Reads the records again after a partial write, and returns the operations that took effect.
 async fn read_back<'a, R: Register>(
     register: &R,
+    keys: &QueueMap,
     coalesce: &dyn Coalesce<R::Version>,
     sent: Vec<Sent<'a>>,
 ) -> Result<Vec<Sent<'a>>> {
@@ -200,8 +202,15 @@ async fn read_back<'a, R: Register>(
             None => register.read(one.name).await?,
         };
         let decode = |found| Record::found(register, one.claim.key(), Some(found), &time);
-        match one.was_written(record.as_ref().map(decode).transpose()?, &time) {
+        let record = record.as_ref().map(decode).transpose()?;
+        let has_changed = record.as_ref().map(|record| record.nonce) != one.old_nonce;
+        match one.was_written(record, &time) {
             Some(true) => written.push(one),
+            Some(false) if has_changed && one.response != BatchResponse::Released => {
+                if let Some(key) = keys.get(one.name) {
+                    key.lost_in_batch.store(true, Ordering::Relaxed);
+                }
+            }
             Some(false) => {}
             None => return Err(incomplete_batch("a lease ended before its write was confirmed")),
         }

@@ -288,6 +288,10 @@ impl<R: Register> RegisterLock<R> {
         self.was_outraced.store(self.has_met_rival(), Ordering::Relaxed);
         let races = self.queues.races_lost.load(Ordering::Relaxed);
         self.races_before.store(races, Ordering::Relaxed);
+        // To the caller, the batch and this request are one attempt.
+        if self.queues.lost_in_batch.swap(false, Ordering::Relaxed) {
+            self.queues.races_lost.fetch_add(1, Ordering::Relaxed);
+        }
         let _attempting = self.traces.begin_attempt();
         let attempt = self.step(Priority::Acquire, move |claim, record, time| {
             record.attempt(claim, request, max_holders, time)

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::pin::pin;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -52,6 +52,8 @@ pub(crate) struct KeyQueues {
     pub(crate) last_write: LastWrite,
     /// How many races this provider's acquisitions have lost.
     pub(crate) races_lost: AtomicU64,
+    /// Whether an acquisition has lost a race in a batch, and is about to be sent individually.
+    pub(crate) lost_in_batch: AtomicBool,
     /// How many more renewals and releases lock the record from the start.
     exclusive_writes: AtomicUsize,
     /// How long the last successful read and write took together, in microseconds.
