@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::future::pending;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -130,11 +130,18 @@ impl Lender {
         }
         let has_no_idle = self.pool.idle() == 0;
         let is_exhausted = self.is_shared && has_no_idle;
+        // While a failure is held back, nothing else would take an idle connection.
+        let has_failed = AtomicBool::new(false);
+        let pooled = async {
+            let lent = self.lend_pooled(purpose).await;
+            lent.inspect_err(|_| has_failed.store(true, Ordering::Relaxed))
+        };
+        let needs_idle = || has_no_idle || has_failed.load(Ordering::Relaxed);
         tokio::select! {
             biased;
-            pooled = open_patiently(self.lend_pooled(purpose), || self.has_open()) => pooled,
+            pooled = open_patiently(pooled, || self.has_open()) => pooled,
             returned = self.next_returned() => Ok(Lent::new(self, returned, purpose)),
-            idle = self.next_idle(purpose), if has_no_idle => Ok(idle),
+            idle = self.next_idle(purpose, needs_idle) => Ok(idle),
             reserve = self.bypass_pool(purpose, is_exhausted) => Ok(Lent::new(self, reserve?, purpose)),
         }
     }
@@ -144,11 +151,16 @@ impl Lender {
         self.pool.size() > 0 || self.reserve_permits.available_permits() < MAX_RESERVE
     }
 
-    /// Waits for a connection to return to the pool.
-    async fn next_idle<'a>(self: &'a Arc<Self>, purpose: Purpose<'a>) -> Lent<'a> {
+    /// Waits for the pool to have an idle connection at a time when `is_needed` returns true.
+    async fn next_idle<'a>(
+        self: &'a Arc<Self>,
+        purpose: Purpose<'a>,
+        is_needed: impl Fn() -> bool,
+    ) -> Lent<'a> {
         loop {
             sleep(IDLE_POLL).await;
-            if self.pool.idle() > 0
+            if is_needed()
+                && self.pool.idle() > 0
                 && let Ok(lent) = Box::pin(self.lend_pooled(purpose)).await
             {
                 return lent;
