@@ -75,6 +75,11 @@ fn run_suites_of(session: &mut Session, commit: &str) -> Result<usize> {
     let mut tar = command("tar -xmf");
     tar.arg(&archive).arg("-C").arg(&tree);
     run(tar)?;
+    // Only ordinary lists of pinned skips are promised to survive an upgrade. A strict one has to
+    // name each new opt-in case.
+    let mut relax = command("find");
+    relax.arg(&tree).args("-path */skips/*.txt -exec sed -i.old /^@strict$/d {} +".split(' '));
+    run(relax)?;
 
     let mut manifest = MANIFEST.to_owned();
     for name in CRATES {

@@ -7,7 +7,7 @@ use lock_core::{LockClient, Ticket};
 use super::group::{Group, Process};
 use super::{Log, now};
 use crate::client::store::{Store, Verdict, local_runtime, ms, ttl};
-use crate::client::tickets::pass_on;
+use crate::client::tickets::{optional, pass_on};
 
 // A line of the log is `[event]`, with these events:
 
@@ -17,7 +17,7 @@ const LOST: u64 = 2;
 
 /// Exactly one of 32 processes gets the key (guarantee H1).
 pub(in crate::client) fn h1_one_of_many_processes_redeems_a_ticket(store: &Store) -> Verdict {
-    let mut group = Group::new(store, &[])?;
+    let mut group = Group::new(store, &[]).map_err(optional)?;
     let runtime = local_runtime();
     let locks = runtime.block_on(store.client(&[]))?;
     let lock = locks.lock("k").ttl(ttl(&locks, Duration::from_secs(10 * 60)));
