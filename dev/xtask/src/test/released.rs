@@ -1,6 +1,9 @@
 //! Runs the backends and conformance suites of each released version, unchanged, on today's crates.
 //!
 //! They stand in for third-party code. The API check only shows that such code still compiles.
+//!
+//! The client suites of `93b407bc` fail for two newer opt-in cases, because their lists of pinned
+//! skips are `@strict` and do not name them.
 
 use std::{fmt::Write as _, fs, path};
 
@@ -75,11 +78,6 @@ fn run_suites_of(session: &mut Session, commit: &str) -> Result<usize> {
     let mut tar = command("tar -xmf");
     tar.arg(&archive).arg("-C").arg(&tree);
     run(tar)?;
-    // Only ordinary lists of pinned skips are promised to survive an upgrade. A strict one has to
-    // name each new opt-in case.
-    let mut relax = command("find");
-    relax.arg(&tree).args("-path */skips/*.txt -exec sed -i.old /^@strict$/d {} +".split(' '));
-    run(relax)?;
 
     let mut manifest = MANIFEST.to_owned();
     for name in CRATES {
