@@ -7,6 +7,8 @@
 //! | `write-values PREFIX`, `check-values PREFIX` | leaves or verifies the fenced values |
 //! | `write-job PREFIX`, `check-job PREFIX` | leaves or verifies the record of a served job |
 //! | `write-control PREFIX`, `check-control PREFIX` | leaves or verifies a job that was paused and retried |
+//! | `write-failures PREFIX`, `check-failures PREFIX` | leaves or verifies an old failure and a withdrawn request |
+//! | `write-ticket PREFIX`, `check-ticket PREFIX` | leaves or redeems a ticket |
 //! | `turns NAME DIR SECONDS PAUSE_MS` | competes for locks and prints its number of turns |
 //! | `contend NAME DIR MODE START_MS SECONDS` | loops as a `reader` or `writer`, and prints its turns and longest wait in ms |
 //! | `jobs NAME DIR START_MS COUNT` | competes for occurrences and prints those that it ran |
@@ -18,6 +20,8 @@
 mod contend;
 #[cfg(feature = "control")]
 mod job_control;
+#[cfg(feature = "failures")]
+mod job_failures;
 #[cfg(feature = "serve")]
 mod job_record;
 #[cfg(feature = "lock-recipes")]
@@ -34,6 +38,8 @@ mod resources;
 mod room;
 #[cfg(feature = "serve")]
 mod serve;
+#[cfg(feature = "tickets")]
+mod tickets;
 mod turns;
 #[cfg(feature = "values")]
 mod values;
@@ -140,6 +146,14 @@ async fn run(args: &[&str]) -> Result {
         ["write-control", prefix] => job_control::write(&provider, prefix).await,
         #[cfg(feature = "control")]
         ["check-control", prefix] => job_control::check(&provider, prefix).await,
+        #[cfg(feature = "failures")]
+        ["write-failures", prefix] => job_failures::write(&provider, prefix).await,
+        #[cfg(feature = "failures")]
+        ["check-failures", prefix] => job_failures::check(&provider, prefix).await,
+        #[cfg(feature = "tickets")]
+        ["write-ticket", prefix] => tickets::write(&provider, prefix).await,
+        #[cfg(feature = "tickets")]
+        ["check-ticket", prefix] => tickets::check(&provider, prefix).await,
         #[cfg(feature = "serve")]
         ["status", job] => serve::print_status(&LockClient::new(provider), job).await,
         _ => Err(format!("unknown command {command:?}; see `dev/compat/peer/src/main.rs`").into()),
@@ -150,6 +164,10 @@ fn registry() -> Result<ProviderRegistry> {
     let registry = ProviderRegistry::new()
         .register(lock_redis::factory())?
         .register(lock_postgres::factory())?;
+    #[cfg(feature = "lock-dynamodb")]
+    let registry = registry.register(lock_dynamodb::factory())?;
+    #[cfg(feature = "lock-object-store")]
+    let registry = registry.register(lock_object_store::factory())?;
     #[cfg(feature = "lock-etcd")]
     let registry = registry.register(lock_etcd::factory())?;
     #[cfg(feature = "lock-mysql")]

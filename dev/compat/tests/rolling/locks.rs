@@ -33,6 +33,11 @@ pub(crate) fn share_values(store: &Store, versions: [&Version; 2]) {
     exchange(store, versions, "values");
 }
 
+/// Fails if one version cannot redeem a ticket that the other made, or can do so twice.
+pub(crate) fn share_tickets(store: &Store, versions: [&Version; 2]) {
+    exchange(store, versions, "ticket");
+}
+
 /// Fails if the current version's fenced values disturb the released version, or the reverse. The
 /// released version locks the same keys, and may sweep or try to migrate the store.
 pub(crate) fn keep_values(store: &Store, [released, current]: [&Version; 2]) {

@@ -97,6 +97,11 @@ macro_rules! sample_scenarios {
             fn released_versions_work_beside_fenced_values() {
                 roll(Kind::$kind, "lock-core", locks::keep_values);
             }
+
+            #[test]
+            fn versions_redeem_each_others_tickets() {
+                roll(Kind::$kind, "tickets", locks::share_tickets);
+            }
         }
     )*};
 }
@@ -110,6 +115,17 @@ sample_scenarios!(
 #[test]
 fn versions_take_turns_on_etcd() {
     roll(Kind::Etcd, "lock-core", locks::take_turns);
+}
+
+#[test]
+fn versions_share_locks_values_and_tickets_on_the_cloud_stores() {
+    for kind in [Kind::DynamoDb, Kind::S3, Kind::Azure] {
+        roll(kind, "tickets", |store, versions| {
+            locks::share(store, versions);
+            locks::share_values(store, versions);
+            locks::share_tickets(store, versions);
+        });
+    }
 }
 
 macro_rules! queue_scenarios {

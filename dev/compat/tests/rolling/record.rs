@@ -1,10 +1,12 @@
 //! Records a fixture: builds a commit, lets it write the sample, and dumps the store.
 
+mod cloud;
+
 use std::fs;
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use lock_harness::{mysql, postgres};
+use lock_harness::{azurite, minio, mysql, postgres};
 
 use crate::process::{Running, peer, peer_at};
 use crate::schema;
@@ -12,8 +14,8 @@ use crate::store::{Kind, Store};
 use crate::versions::{Version, repository};
 
 const USAGE: &str = "set FIXTURE to a format and a commit, such as `redis 698a3dd`; the formats \
-                     are redis, postgres, mysql, mysql-queue, sqlite, recipes, job, job-control \
-                     and lockctl";
+                     are redis, postgres, mysql, mysql-queue, sqlite, dynamodb, s3, azure, \
+                     ticket, recipes, job, job-control, job-failures and lockctl";
 
 #[test]
 #[ignore = "writes a fixture into the source tree; see the README"]
@@ -25,15 +27,23 @@ fn record_fixture() {
         "postgres" => (Kind::Postgres, "write-locks"),
         "mysql" | "mysql-queue" => (Kind::Mysql, "write-locks"),
         "sqlite" => (Kind::Sqlite, "write-locks"),
+        "dynamodb" => (Kind::DynamoDb, "write-locks"),
+        "s3" => (Kind::S3, "write-locks"),
+        "azure" => (Kind::Azure, "write-locks"),
+        "ticket" => (Kind::Redis, "write-ticket"),
         "recipes" => (Kind::Redis, "write-markers"),
         "job" => (Kind::Redis, "write-job"),
         "job-control" => (Kind::Redis, "write-control"),
+        "job-failures" => (Kind::Redis, "write-failures"),
         "lockctl" => return token_files(&Version::of_commit(commit)),
         _ => panic!("{USAGE}"),
     };
     let version = Version::of_commit(commit);
     let store = Store::start(kind);
     let url = if format == "mysql-queue" { store.url_with_queue() } else { store.url() };
+    if matches!(kind, Kind::DynamoDb | Kind::S3 | Kind::Azure) {
+        peer(&version, &store, &["write-ticket", ""]).succeeds();
+    }
     peer_at(&version, &url, &[command, ""]).succeeds();
     if command == "write-locks" && version.has("values") {
         peer(&version, &store, &["write-values", ""]).succeeds();
@@ -44,6 +54,23 @@ fn record_fixture() {
         Store::Redis(server) => (format!("{name}.txt"), dump_redis(&server.url())),
         Store::Mysql(server) => (format!("{name}.sql"), dump_mysql(server)),
         Store::Sqlite(dir) => (format!("{name}.sql"), dump_sqlite(&dir.path().join("locks.db"))),
+        Store::DynamoDb(server) => (format!("{name}.txt"), cloud::dump_table(server)),
+        Store::S3(server) => {
+            let listing = ("list-type=2", "Key");
+            let metadata = "x-amz-meta-leaseholdkeep";
+            (
+                format!("{name}.txt"),
+                cloud::dump_bucket(server.port, minio::request, listing, metadata),
+            )
+        }
+        Store::Azure(server) => {
+            let listing = ("restype=container&comp=list", "Name");
+            let metadata = "x-ms-meta-leaseholdkeep";
+            (
+                format!("{name}.txt"),
+                cloud::dump_bucket(server.port, azurite::request, listing, metadata),
+            )
+        }
         Store::Etcd(_) => unreachable!("etcd has its own recorder"),
         Store::Postgres(server) => {
             let number = server.psql("SELECT locks.version()").parse().unwrap();

@@ -1,6 +1,6 @@
 //! An empty store of each kind.
 
-use lock_harness::{etcd, mysql, postgres, redis};
+use lock_harness::{azurite, dynamodb, etcd, minio, mysql, postgres, redis};
 use tempfile::TempDir;
 
 #[derive(Clone, Copy)]
@@ -10,6 +10,9 @@ pub(crate) enum Kind {
     Mysql,
     Sqlite,
     Etcd,
+    DynamoDb,
+    S3,
+    Azure,
 }
 
 impl Kind {
@@ -20,6 +23,8 @@ impl Kind {
             Self::Mysql => "lock-mysql",
             Self::Sqlite => "lock-sqlite",
             Self::Etcd => "lock-etcd",
+            Self::DynamoDb => "lock-dynamodb",
+            Self::S3 | Self::Azure => "lock-object-store",
         }
     }
 }
@@ -30,6 +35,9 @@ pub(crate) enum Store {
     Mysql(mysql::Server),
     Sqlite(TempDir),
     Etcd(etcd::Cluster),
+    DynamoDb(dynamodb::Server),
+    S3(minio::Server),
+    Azure(azurite::Server),
 }
 
 impl Store {
@@ -40,6 +48,9 @@ impl Store {
             Kind::Mysql => Self::Mysql(mysql::Server::start()),
             Kind::Sqlite => Self::Sqlite(lock_harness::directory()),
             Kind::Etcd => Self::Etcd(etcd::Cluster::single(&[])),
+            Kind::DynamoDb => Self::DynamoDb(dynamodb::Server::start()),
+            Kind::S3 => Self::S3(minio::Server::start()),
+            Kind::Azure => Self::Azure(azurite::Server::start()),
         }
     }
 
@@ -51,6 +62,9 @@ impl Store {
             Self::Mysql(server) => server.url() + "?migrate=on",
             Self::Sqlite(dir) => format!("sqlite://{}/locks.db", dir.path().display()),
             Self::Etcd(cluster) => cluster.url(),
+            Self::DynamoDb(server) => server.url(),
+            Self::S3(server) => minio::url("locks/app", server.port),
+            Self::Azure(server) => azurite::url("locks/app", server.port),
         }
     }
 

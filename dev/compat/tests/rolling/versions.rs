@@ -13,9 +13,11 @@ use std::process::Command;
 use std::sync::OnceLock;
 
 /// The features of `peer` other than its optional crates, each with a file that provides its API.
-const FEATURES: [(&str, &str); 3] = [
+const FEATURES: [(&str, &str); 5] = [
     ("control", "lock-recipes/src/control.rs"),
+    ("failures", "lock-recipes/src/record/history.rs"),
     ("serve", "lock-recipes/src/serve.rs"),
+    ("tickets", "lock-core/src/client/tickets.rs"),
     ("values", "lock-core/src/backend/values.rs"),
 ];
 

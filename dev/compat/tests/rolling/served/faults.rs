@@ -199,6 +199,9 @@ fn outage(store: &mut Store, crashes: bool, length: Duration) {
         }
         (Store::Mysql(_), _) => panic!("the harness cannot interrupt MariaDB"),
         (Store::Etcd(_), _) => panic!("the campaigns of `lock-etcd` interrupt etcd"),
+        (Store::DynamoDb(_) | Store::S3(_) | Store::Azure(_), _) => {
+            panic!("an emulator's crash says nothing about the real service")
+        }
     }
 }
 
