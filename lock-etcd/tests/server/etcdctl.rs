@@ -60,3 +60,21 @@ async fn etcdctl_and_our_locks_take_turns() {
     theirs.0.signal(Signal::INT);
     assert!(waiter.await.unwrap().unwrap().fencing_token() > granted.fencing);
 }
+
+/// The manual's way to share a name that has slashes.
+#[tokio::test]
+async fn name_with_slashes_is_shared_through_the_prefix() {
+    let cluster = Cluster::common();
+    let root = unique_prefix();
+    let port = cluster.members[0].port;
+    let name = format!("{root}apis/v0/core");
+    let theirs = Theirs::start(&cluster, &name);
+    until("`etcdctl` holds the lock", async || theirs.holds(&name)).await;
+
+    let store = provider(&[port], &format!("{root}apis/v0/")).await;
+    let refused = attempt(&*store.lock(claim("core"))).await;
+    assert!(matches!(refused, Attempt::Held(busy) if busy.foreign), "{refused:?}");
+
+    // In the key, the slashes are escaped, so this is another lock.
+    grant(&provider(&[port], &root).await, "apis/v0/core").await;
+}
