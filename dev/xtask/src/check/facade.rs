@@ -17,6 +17,9 @@ const PROSE: &str = "recipes";
 /// The facade itself, the crate whose items are at its root, and one that has no public API.
 const NOT_A_MODULE: [&str; 3] = ["leasehold", "lock-core", "lock-cloud"];
 
+/// The crates whose feature `tls` the facade must not name. It enables what that feature does.
+const TLS_THROUGH_CORE: [&str; 3] = ["lock-dynamodb", "lock-kubernetes", "lock-object-store"];
+
 /// Lists the items, crates and features that the facade lacks.
 pub(super) fn check() -> Result<Vec<String>> {
     let read = |file| fs::read_to_string(file).map_err(|error| format!("{file}: {error}"));
@@ -46,7 +49,9 @@ pub(super) fn check() -> Result<Vec<String>> {
     let forwarded = enabled_by("--all-features", &libraries)?;
     for name in libraries {
         for feature in manifest::features(&name)? {
-            if feature != "internals" && !forwarded.contains(&(name.clone(), feature.clone())) {
+            let is_exempt =
+                feature == "internals" || (feature == "tls" && TLS_THROUGH_CORE.contains(&&*name));
+            if !is_exempt && !forwarded.contains(&(name.clone(), feature.clone())) {
                 problems.push(format!("no feature of leasehold enables {name}/{feature}"));
             }
         }

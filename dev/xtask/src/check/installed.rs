@@ -25,7 +25,8 @@ const ONLY_IN_THE_WORKSPACE: [(&str, &str); 30] = [
     ("leasehold", "metrics serde sqlx08 sqlx09 testkit-mocks testkit-processes tls-no-provider"),
     ("leasehold", "azure dynamodb gcs s3"),
     ("lock-core", "serde"),
-    ("lock-kubernetes", "default"),
+    // Its `tls` only forwards what the facade's enables as well.
+    ("lock-kubernetes", "default tls"),
     ("lock-postgres", "sqlx08 sqlx09"),
     ("lock-testkit", "internals mocks processes"),
     ("lockctl", "azure dynamodb gcs s3"),
