@@ -205,15 +205,15 @@ impl Acquisition {
         if waiter.is_head() || now >= self.schedule.deadline {
             return true;
         }
-        let QueueState { next_request, in_flight, last_request, ours, .. } = waiter.queue_state();
+        let QueueState { next_request, in_flight, last_request, .. } = waiter.queue_state();
         // Another waiter, perhaps the head, has completed a request since the delay began.
         if last_request >= began {
             return false;
         }
         if next_request.after(LATENESS_TOLERANCE) <= now {
-            // A waiter that becomes the head while this client holds the key is not woken, so it
-            // can look late. It is overtaken only if it also ignores a wake-up.
-            return !ours || waiter.wake_head(now);
+            // The time may be left over from an earlier head, or from another waiter's final
+            // attempt. The head is therefore overtaken only if it also ignores a wake-up.
+            return waiter.wake_head(now);
         }
         if !in_flight && self.schedule.is_far(next_request, now) {
             waiter.wake_head(now);
