@@ -5,7 +5,7 @@ use std::fmt::{self, Write as _};
 use std::sync::Mutex;
 use std::time::Duration;
 
-use crate::check::{Excuses, Violation};
+use crate::check::{Coverage, Excuses, Rule, Violation};
 use crate::run::{Outcome, run, trace};
 use crate::scenario::Scenario;
 use crate::shrink::shrink;
@@ -62,6 +62,12 @@ pub struct Campaign {
     /// How often each kind of fault and each rare path occurred.
     tally: BTreeMap<&'static str, u64>,
     excuses: Excuses,
+    /// How often each rule met what looked like a violation outside the envelope.
+    outside: BTreeMap<Rule, u64>,
+    coverage: Coverage,
+    /// The seeds with at least one call inside the envelope, and those with no call outside it.
+    seeds_partly_inside: u64,
+    seeds_wholly_inside: u64,
     seeds: u64,
     simulated: Duration,
 }
@@ -103,6 +109,16 @@ impl Campaign {
             total.used += count.used;
             total.needed += count.needed;
         }
+        for (rule, count) in outcome.outside {
+            *self.outside.entry(rule).or_default() += count;
+        }
+
+        let Coverage { calls, inside } = outcome.coverage;
+        self.coverage.calls += calls;
+        self.coverage.inside += inside;
+        self.seeds_partly_inside += u64::from(inside > 0);
+        self.seeds_wholly_inside += u64::from(inside == calls);
+
         if let Some(violation) = outcome.violations.into_iter().next() {
             self.failures.insert(seed, violation);
         }
@@ -123,6 +139,20 @@ impl fmt::Display for Campaign {
         for ((rule, excuse), count) in &self.excuses {
             writeln!(f, "{:>12}{:>12}  {rule:?}: {excuse:?}", count.used, count.needed)?;
         }
+        for (rule, count) in &self.outside {
+            writeln!(f, "{count:>12}  {rule:?}: not judged, because it was outside the envelope")?;
+        }
+
+        let percent = |part: u64, whole: u64| 100 * part / whole.max(1);
+        writeln!(
+            f,
+            "inside the envelope: {}% of the calls, some calls of {}% of the seeds, and all calls \
+             of {}%",
+            percent(self.coverage.inside, self.coverage.calls),
+            percent(self.seeds_partly_inside, self.seeds),
+            percent(self.seeds_wholly_inside, self.seeds),
+        )?;
+
         for (seed, violation) in &self.failures {
             writeln!(f, "FAILED  seed {seed}: {violation}")?;
             writeln!(f, "        replay it with `cargo xtask simulate --seed {seed}`")?;

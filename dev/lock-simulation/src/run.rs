@@ -11,7 +11,7 @@ use tokio::runtime::{Builder, Handle};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use crate::check::{Excuses, Verdict, Violation, check};
+use crate::check::{Coverage, Excuses, Rule, Verdict, Violation, check};
 use crate::history::History;
 use crate::keys::{Keys, key_name};
 use crate::process::Process;
@@ -38,6 +38,8 @@ pub struct Outcome {
     pub timeline: Vec<(Duration, String)>,
     pub(crate) tally: BTreeMap<&'static str, u64>,
     pub(crate) excuses: Excuses,
+    pub(crate) outside: BTreeMap<Rule, u64>,
+    pub(crate) coverage: Coverage,
     pub(crate) took: Duration,
 }
 
@@ -57,10 +59,12 @@ fn execute(scenario: &Scenario, is_traced: bool) -> Outcome {
     record_panics();
     let mut history = runtime.block_on(simulate(scenario.clone(), is_traced));
     history.panics = PANICS.take().unwrap_or_default();
-    let Verdict { violations, excuses } = check(&scenario.setup, &history);
+    let Verdict { violations, excuses, outside, coverage } = check(&scenario.setup, &history);
     Outcome {
         violations,
         excuses,
+        outside,
+        coverage,
         timeline: history.lines,
         tally: history.tally,
         took: history.end,

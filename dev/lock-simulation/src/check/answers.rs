@@ -5,7 +5,7 @@ use std::time::Duration;
 use lock_core::Error;
 
 use super::facts::{SECOND, TICK, at_least, at_most};
-use super::{Excuse, Facts, Rule, Verdict};
+use super::{Excuse, Facts, Rule, Scope, Verdict};
 use crate::history::{Answer, Call, CallKind, Period, Request, Revocation, Time, meet};
 use crate::scenario::{FaultKind, LockUse, Retry, Store, Wait, ms};
 
@@ -81,15 +81,7 @@ fn rejected(facts: &Facts<'_>, verdict: &mut Verdict, call: &Call, usage: LockUs
     if !has_rival || error.is_contended() && !(may_give_up && (has_raced || was_told())) {
         verdict
             .charge(Rule::Answered, ended, call.process, format!("fails without a reason: {error}"))
-            .unless(
-                Excuse::Fault,
-                has_rival && facts.is_disturbed(call.process, call.key_set(), &call.period()),
-            )
-            // A quorum's first grants have expired by its second round.
-            .unless(
-                Excuse::SlowLink,
-                facts.setup.nodes() > 1 && facts.setup.operation(call.process) >= ms(usage.ttl),
-            );
+            .within_envelope(facts, &Scope::of_call(facts, call));
     }
     if !error.is_timed_out() {
         return;
@@ -102,17 +94,10 @@ fn rejected(facts: &Facts<'_>, verdict: &mut Verdict, call: &Call, usage: LockUs
     if ended < deadline {
         verdict.charge(Rule::Deadline, ended, call.process, format!("gives up too early: {error}"));
     } else if own_requests(facts, call, deadline..=ended).next().is_none() {
-        // Requests keep their slots while they wait for a new password.
-        let is_rotating = facts.history.faults.iter().any(|fault| {
-            fault.kind == FaultKind::Rotation
-                && meet(&(fault.start()..=fault.end() + SECOND), &call.period())
-        });
-
+        let scope = Scope { period: deadline..=ended, ..Scope::of_call(facts, call) };
         verdict
             .charge(Rule::Deadline, ended, call.process, format!("makes no final attempt: {error}"))
-            .unless(Excuse::Crowded, facts.is_crowded(call.process, &(deadline..=ended)))
-            .unless(Excuse::Paused, facts.was_paused(call.process, &(deadline..=ended)))
-            .unless(Excuse::Fault, is_rotating);
+            .within_envelope(facts, &scope);
     }
 }
 
@@ -129,6 +114,7 @@ fn unanswered(
     let mut charge =
         verdict.charge(Rule::Answered, *period.end(), process, format!("fails: {error}"));
     let has_rotated = facts.history.faults.iter().any(|one| one.kind == FaultKind::Rotation);
+    // No conditions can cause any other kind of error.
     if !(error.is_unavailable() || error.is_denied() && has_rotated) {
         return;
     }
@@ -160,8 +146,8 @@ fn unanswered(
     let in_flight = in_flight.filter(|one| one.ended > *period.end()).count();
     let is_key_full = facts.setup.max_requests.is_some_and(|slots| in_flight >= (slots / 5).max(1));
     charge
-        .unless(Excuse::Fault, facts.is_disturbed(process, call.key_set(), &period))
-        .unless(Excuse::Crowded, is_key_full || facts.is_crowded(process, &period))
+        .within_envelope(facts, &Scope::of_call(facts, call))
+        .unless(Excuse::Crowded, is_key_full)
         .unless(Excuse::SlowLink, alone >= at_least(limit))
         .unless(
             Excuse::Races,

@@ -91,6 +91,7 @@ fn freed(facts: &Facts<'_>, verdict: &mut Verdict, key: &str, at: Time, lease: S
     verdict
         .charge(Rule::Freed, at, process, text)
         .unless(Excuse::Fault, facts.hits(process, keys, last_retry..=at).next().is_some())
+        .unless(Excuse::Crowded, facts.is_crowded(process, &(last_retry..=at)))
         .unless(Excuse::Crashed, facts.has_crashed(process, &(asked..=at)))
         .unless(Excuse::DataLoss, facts.lost_data(&(asked..=at)))
         .unless(Excuse::Races, at < ended + allowed + queued);

@@ -1,7 +1,7 @@
 //! The rule that observers see who holds a key.
 
 use super::facts::{SECOND, at_most};
-use super::{Excuse, Facts, Rule, Verdict};
+use super::{Excuse, Facts, Rule, Scope, Verdict};
 use crate::history::{Answer, Call, CallKind, Hold, Period, Verb, View};
 use crate::keys::Keys;
 use crate::scenario::Mode;
@@ -41,6 +41,10 @@ fn charge_missed(
     period: &Period,
 ) {
     let at = *period.end();
+    let scope = Scope {
+        processes: vec![process],
+        ..Scope::of_recipe(facts, Keys::of(&hold.key), period.clone())
+    };
     verdict
         .charge(
             Rule::Seen,
@@ -48,11 +52,9 @@ fn charge_missed(
             process,
             format!("does not see that p{} holds {}", hold.process, hold.key),
         )
+        .within_envelope(facts, &scope)
         .unless(Excuse::Revoked, facts.was_revoked(hold, at))
-        .unless(Excuse::DataLoss, facts.was_wiped(hold, at))
-        .unless(Excuse::Fault, facts.is_disturbed(process, Keys::of(&hold.key), period))
-        .unless(Excuse::Crowded, facts.is_crowded(process, period))
-        .unless(Excuse::SlowLink, facts.is_slow_for_recipes(process));
+        .unless(Excuse::DataLoss, facts.was_wiped(hold, at));
 }
 
 fn candidate(facts: &Facts<'_>, verdict: &mut Verdict, call: &Call, views: &[&View]) {

@@ -141,10 +141,6 @@ impl<'a> Facts<'a> {
         })
     }
 
-    pub(super) fn is_any_crowded(&self, period: &Period) -> bool {
-        self.processes().any(|process| self.is_crowded(process, period))
-    }
-
     /// Counts a process's writes to the records of some keys that lost a race in a period.
     pub(super) fn conflicts(&self, process: usize, keys: Keys, period: &Period) -> u32 {
         let all = self.history.conflicts.iter();

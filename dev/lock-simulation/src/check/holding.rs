@@ -75,7 +75,10 @@ fn trusted(facts: &Facts<'_>, verdict: &mut Verdict, hold: &Hold) {
 }
 
 fn warned(facts: &Facts<'_>, verdict: &mut Verdict, hold: &Hold) {
-    let margin = *hold.ttls.iter().min().unwrap() / 10;
+    // While a renewal from before `detach` may still arrive, a quorum vouches only for its TTL.
+    let is_late = facts.has_late_renewal(hold);
+    let earlier = renewals(facts, hold).filter(|_| is_late).map(|one| one.ttl);
+    let margin = hold.ttls.iter().copied().chain(earlier).min().unwrap() / 10;
     let is_watched = hold.terms.attention != Attention::Blind && hold.terms.max_hold.is_none();
     let mut later = hold.samples.iter().filter(|sample| is_watched && sample.at > hold.received);
     if let Some(late) = later.find(|sample| sample.trusted_until < sample.at + at_least(margin)) {
@@ -191,7 +194,7 @@ fn kept(facts: &Facts<'_>, verdict: &mut Verdict, hold: &Hold) {
         .unless(Excuse::DataLoss, facts.setup.nodes() == 1 && facts.was_wiped(hold, *noticed))
         .unless(
             Excuse::LateRenewal,
-            matches!(loss, Some(Loss::NotYours)) && facts.has_late_renewal(hold),
+            matches!(loss, None | Some(Loss::NotYours)) && facts.has_late_renewal(hold),
         )
         .unless(Excuse::SlowGrant, is_slow_grant)
         .unless(Excuse::Outage, is_out)

@@ -2,10 +2,12 @@
 //!
 //! Each rule first finds what looks like a violation, and then lists the excuses that could admit
 //! it. An excuse is a limit that the manual states, together with its cause in this run.
+//! Promptness, order and the kind of an error are judged only inside the [`envelope`].
 
 mod answers;
 mod cleanup;
 mod elections;
+mod envelope;
 mod facts;
 mod holding;
 mod operators;
@@ -20,6 +22,8 @@ mod waiting;
 use std::collections::BTreeMap;
 use std::fmt;
 
+pub(crate) use self::envelope::Coverage;
+use self::envelope::Scope;
 use self::facts::Facts;
 pub(crate) use self::rules::Excuse;
 pub use self::rules::Rule;
@@ -57,6 +61,9 @@ pub(crate) struct Uses {
 pub(crate) struct Verdict {
     pub(crate) violations: Vec<Violation>,
     pub(crate) excuses: Excuses,
+    /// How often each rule was not applied to what looked like a violation outside the envelope.
+    pub(crate) outside: BTreeMap<Rule, u64>,
+    pub(crate) coverage: Coverage,
 }
 
 /// What looks like a violation. It is added to the verdict when this is dropped.
@@ -64,6 +71,7 @@ struct Charge<'a> {
     verdict: &'a mut Verdict,
     violation: Violation,
     excuses: Vec<Excuse>,
+    is_outside: bool,
 }
 
 impl Verdict {
@@ -72,11 +80,18 @@ impl Verdict {
             verdict: self,
             violation: Violation { rule, at, process, text },
             excuses: Vec::new(),
+            is_outside: false,
         }
     }
 }
 
 impl Charge<'_> {
+    /// Drops the charge unless the part of the run that it depends on is inside the envelope.
+    fn within_envelope(&mut self, facts: &Facts<'_>, scope: &Scope) -> &mut Self {
+        self.is_outside = !envelope::is_inside(facts, scope);
+        self
+    }
+
     fn unless(&mut self, excuse: Excuse, applies: bool) -> &mut Self {
         self.excuses.extend(applies.then_some(excuse));
         self
@@ -85,6 +100,11 @@ impl Charge<'_> {
 
 impl Drop for Charge<'_> {
     fn drop(&mut self) {
+        if self.is_outside {
+            *self.verdict.outside.entry(self.violation.rule).or_default() += 1;
+            return;
+        }
+
         for excuse in &self.excuses {
             let uses = self.verdict.excuses.entry((self.violation.rule, *excuse)).or_default();
             uses.used += 1;
@@ -98,7 +118,7 @@ impl Drop for Charge<'_> {
 
 pub(crate) fn check(setup: &Setup, history: &History) -> Verdict {
     let facts = Facts::new(setup, history);
-    let mut verdict = Verdict::default();
+    let mut verdict = Verdict { coverage: Coverage::of(&facts), ..Verdict::default() };
     let parts = [
         safety::check,
         holding::check,

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use lock_core::observe::RunOutcome;
 
 use super::facts::SECOND;
-use super::{Excuse, Facts, Rule, Verdict};
+use super::{Excuse, Facts, Rule, Scope, Verdict};
 use crate::history::{Asked, Period, Recipe, Replica, Status, Time, WorkRun};
 use crate::keys::Keys;
 use crate::scenario::ms;
@@ -15,6 +15,10 @@ const GAUGE_AGE: Time = ms(125_000);
 
 /// The same for one that listens for requests, while it makes no attempt.
 const LISTENING: Time = ms(6_000);
+
+/// How far a recorded time can be off, because its replica extrapolates the store's time on its own
+/// clock.
+const DRIFT: Time = SECOND;
 
 pub(super) fn check(facts: &Facts<'_>, verdict: &mut Verdict) {
     requested(facts, verdict);
@@ -99,7 +103,7 @@ fn pending(facts: &Facts<'_>, verdict: &mut Verdict, asked: &Asked) {
                 .iter()
                 .chain(&status.history)
                 .any(|run| run.occurrence.as_deref() == Some(name));
-        let hides = !is_shown && accepted <= *period.start();
+        let hides = !is_shown && accepted < *period.start();
         hides.then(|| (*period.end(), *process, "is not shown the request".to_owned()))
     });
     let first = overtaking.chain(hiding).filter(|(at, ..)| *at < end && is_kept(*at)).min();
@@ -108,10 +112,9 @@ fn pending(facts: &Facts<'_>, verdict: &mut Verdict, asked: &Asked) {
         let period = asked.at..=at;
         verdict
             .charge(Rule::Pending, at, process, format!("{text}, although {name} is pending"))
+            .within_envelope(facts, &Scope::of_recipe(facts, keys(), period.clone()))
             .unless(Excuse::DataLoss, facts.lost_data(&period))
-            .unless(Excuse::Fault, own.is_none() && facts.is_any_disturbed(keys(), &period))
-            .unless(Excuse::Shutdown, own.is_none() && has_shutdown(facts, &period))
-            .unless(Excuse::SlowLink, facts.processes().any(|id| facts.is_slow_for_recipes(id)));
+            .unless(Excuse::Shutdown, own.is_none() && has_shutdown(facts, &period));
     }
 }
 
@@ -142,7 +145,8 @@ fn consistent(verdict: &mut Verdict, Status { process, period, status }: &Status
     names.retain(|name| !name.starts_with("run-") && Some(*name) != open);
     let latest = successes.filter_map(|run| run.started).max();
     let last_success = status.last_success.as_ref().and_then(|run| run.ended);
-    if names.len() as u64 > status.succeeded || latest > last_success {
+    let is_later = latest > last_success.map(|ended| ended + DRIFT);
+    if names.len() as u64 > status.succeeded || is_later {
         let text = format!("finds more successes in the history than in the rest of {status:?}");
         verdict.charge(Rule::Consistent, *period.end(), *process, text);
     }

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::facts::{AFTERMATH, SECOND, at_least, at_most};
-use super::{Excuse, Facts, Rule, Verdict};
-use crate::history::{Hit, Period, Recipe, Time, WorkRun, meet};
+use super::facts::{SECOND, at_least, at_most};
+use super::{Excuse, Facts, Rule, Scope, Verdict};
+use crate::history::{Period, Recipe, Time, WorkRun, meet};
 use crate::keys::Keys;
-use crate::scenario::{FaultKind, Times, ms};
+use crate::scenario::{Times, ms};
 
 /// The first delay before a retry, which doubles with each attempt.
 const BACKOFF: Time = ms(500);
@@ -170,23 +170,21 @@ fn turns(facts: &Facts<'_>, verdict: &mut Verdict, one: Attempt<'_>, earlier: &[
                 < *other.serves.end().min(history.calls[other.call].period().end())
             && earlier.iter().all(|attempt| attempt.replica != *index)
     });
-    let around = period.start().saturating_sub(AFTERMATH)..=*period.end();
-    let is_restart =
-        |hit: &Hit| is_restarted && hit.process == run.process && hit.kind == FaultKind::Crash;
-    let mut hits = facts.processes().flat_map(|id| facts.hits(id, keys(), around.clone()));
-    let is_disturbed = hits.any(|hit| !is_restart(hit));
+    let mut scope = Scope::of_recipe(facts, keys(), period);
+    // Its crash is the failure in question, rather than a fault that may delay the others.
+    scope.processes.retain(|&process| !is_restarted || process != run.process);
     // Only a replica that has not seen a success repeats it, and the others have no reason to try.
     let success = earlier.iter().find(|attempt| attempt.run.succeeded);
     let is_forgotten = success.is_some_and(|one| facts.lost_data(&one.until(facts, run.began)));
     for (index, other) in others {
         let both = [run.process, other.process];
         one.charge(verdict, Rule::Turns, &format!("again before replica {index} has tried"))
+            .within_envelope(facts, &scope)
             .unless(
                 Excuse::SlowLink,
                 both.iter().any(|id| facts.setup.operation(*id) * 10 >= BACKOFF),
             )
-            .unless(Excuse::DataLoss, is_forgotten)
-            .unless(Excuse::Fault, is_disturbed);
+            .unless(Excuse::DataLoss, is_forgotten);
     }
 }
 
@@ -207,8 +205,16 @@ fn owed(
     let same =
         earlier.iter().filter(|other| scheduled.is_some_and(|one| other.run.is_same_work(one.run)));
     let made = u32::try_from(same.clone().filter(|other| !other.is_requested).count()).unwrap();
-    let may_retry = !same.clone().any(|other| other.run.succeeded) && made > 0;
-    let is_retry_owed = may_retry && made < job.attempts;
+    let mut successes = same.filter(|other| other.run.succeeded).peekable();
+    let is_retry_owed = successes.peek().is_none() && (1..job.attempts).contains(&made);
+    // A replica that started the occurrence after a loss of data knows of no earlier success.
+    let is_forgotten = |success: &Attempt<'_>| {
+        scheduled.is_some_and(|one| {
+            success.run.began < one.run.began
+                && facts.lost_data(&success.until(facts, one.run.began))
+        })
+    };
+    let may_retry = made > 0 && successes.all(is_forgotten);
     let ended = last.map_or(Time::ZERO, |one| one.run.ended);
     // Another replica gets a head start, and a crashed attempt is waited for.
     let backoff = BACKOFF * (1 << made.min(3)) + SECOND;
@@ -248,13 +254,8 @@ fn owed(
         )
     });
     if !is_paused {
-        verdict
-            .charge(Rule::Owed, at, process, text)
-            .unless(
-                Excuse::Fault,
-                facts.is_any_disturbed(keys(), &(since.saturating_sub(ms(facts.setup.ttl))..=at)),
-            )
-            .unless(Excuse::SlowLink, facts.processes().any(|id| facts.is_slow_for_recipes(id)));
+        let scope = Scope::of_recipe(facts, keys(), since.saturating_sub(ms(facts.setup.ttl))..=at);
+        verdict.charge(Rule::Owed, at, process, text).within_envelope(facts, &scope);
     }
 }
 

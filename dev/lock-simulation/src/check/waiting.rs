@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use lock_core::Fairness;
 
 use super::facts::SECOND;
-use super::{Excuse, Facts, Rule, Verdict};
+use super::{Excuse, Facts, Rule, Scope, Verdict};
 use crate::history::{Answer, Call, CallKind, Period, Recipe, Request, Time, Verb, meet};
 use crate::keys::Keys;
 use crate::scenario::{Features, LockUse, Mode, Order, RegisterSetup, Retry, Store, Wait, ms};
@@ -80,23 +80,10 @@ fn served(facts: &Facts<'_>, verdict: &mut Verdict, index: usize, call: &Call) {
                         && hold.terms.supervisor.is_some()
                 });
             if !is_in_use {
+                let text = format!("waits for {key}, which has been free since {since:.3?}");
                 verdict
-                    .charge(
-                        Rule::Served,
-                        *at,
-                        call.process,
-                        format!("waits for {key}, which has been free since {since:.3?}"),
-                    )
-                    .unless(
-                        Excuse::Fault,
-                        facts.is_disturbed(call.process, call.key_set(), &period),
-                    )
-                    .unless(Excuse::Crowded, facts.is_crowded(call.process, &period))
-                    .unless(
-                        Excuse::SlowLink,
-                        !matches!(call.kind, CallKind::Acquire(_))
-                            && facts.setup.operation(call.process) >= ms(facts.setup.ttl),
-                    );
+                    .charge(Rule::Served, *at, call.process, text)
+                    .within_envelope(facts, &Scope { period, ..Scope::of_call(facts, call) });
             }
         }
     }
@@ -151,21 +138,18 @@ fn notified(facts: &Facts<'_>, verdict: &mut Verdict, key: &str, waiters: &[Wait
         }
         // The key is offered to a waiter for a second, even if it has just given up.
         let recently = release.began.saturating_sub(SECOND + 4 * facts.slowest())..=*period.end();
-        let first = waiters
-            .iter()
-            .filter(|one| one.period.end() >= recently.start())
-            .map(|one| one.joined.began)
-            .min();
-        let since = first.unwrap_or(release.began)..=*period.end();
+        let recent = waiters.iter().filter(|one| one.period.end() >= recently.start());
+        let first = recent.clone().map(|one| one.joined.began).min();
+        let scope = Scope {
+            processes: recent.map(|one| one.joined.process).chain([release.process]).collect(),
+            keys: Keys::of(key),
+            period: first.unwrap_or(release.began).min(*recently.start())..=*period.end(),
+            ttl: waiter.joined.ttl,
+        };
+        let text = format!("has not tried {key}, which was released at {:.3?}", release.ended);
         verdict
-            .charge(
-                Rule::Notified,
-                *period.end(),
-                waiter.joined.process,
-                format!("has not tried {key}, which was released at {:.3?}", release.ended),
-            )
-            .unless(Excuse::Fault, facts.is_any_disturbed(Keys::of(key), &since))
-            .unless(Excuse::Crowded, facts.is_any_crowded(&recently));
+            .charge(Rule::Notified, *period.end(), waiter.joined.process, text)
+            .within_envelope(facts, &scope);
     }
 }
 
@@ -181,6 +165,7 @@ fn turns(facts: &Facts<'_>, verdict: &mut Verdict, key: &str, waiters: &[Waiter<
         .filter(|one| one.joined.verb == Verb::Enqueue && one.joined.answer == Answer::No)
     {
         let mut streak = 0;
+        let mut whose = None;
         let grants = facts.requests(key).iter().filter(|one| {
             one.is_grant() && waiter.period.start() < &one.began && one.number < waiter.last
         });
@@ -191,20 +176,21 @@ fn turns(facts: &Facts<'_>, verdict: &mut Verdict, key: &str, waiters: &[Waiter<
             // A lock that is resumed starts a new turn.
             let detach = CallKind::Detach(grant.owner.unwrap());
             let is_resumed = || facts.history.calls.iter().any(|call| call.kind == detach);
+            if whose.replace(grant.process) != Some(grant.process) {
+                streak = 0;
+            }
             streak = if passes && !is_resumed() { streak + 1 } else { 0 };
             if streak > Fairness::TURN + 1 {
-                let period = waiter.joined.began..=grant.began;
+                let scope = Scope {
+                    processes: vec![waiter.joined.process],
+                    keys: Keys::of(key),
+                    period: waiter.joined.began..=grant.began,
+                    ttl: waiter.joined.ttl,
+                };
+                let text = format!("never ends its turn on {key}");
                 verdict
-                    .charge(
-                        Rule::Order,
-                        grant.began,
-                        grant.process,
-                        format!("never ends its turn on {key}"),
-                    )
-                    .unless(
-                        Excuse::Fault,
-                        facts.is_disturbed(waiter.joined.process, Keys::of(key), &period),
-                    )
+                    .charge(Rule::Order, grant.began, grant.process, text)
+                    .within_envelope(facts, &scope)
                     .unless(Excuse::Lapsed, is_too_slow_to_confirm(facts, waiter.joined.process));
                 return;
             }
@@ -245,10 +231,11 @@ fn order(
         return;
     }
     let period = first.began..=granted;
-    let processes = [first.process, second.process];
-    let has_timed_out = facts.requests(&first.keys[0]).iter().any(|one| {
-        one.process == first.process && one.answer == Answer::Unknown && period.contains(&one.ended)
-    });
+    let scope = Scope {
+        processes: vec![first.process, second.process],
+        period: period.clone(),
+        ..Scope::of_call(facts, first)
+    };
     let mut revocations = facts.history.revocations.iter();
     let is_revoked = revocations.any(|one| one.key == first.keys[0] && period.contains(&one.at));
 
@@ -262,16 +249,8 @@ fn order(
                 first.keys[0], first.process, first.began
             ),
         )
-        .unless(
-            Excuse::Fault,
-            processes.iter().any(|id| facts.is_disturbed(*id, first.key_set(), &period)),
-        )
-        .unless(Excuse::Crowded, facts.is_crowded(first.process, &period))
+        .within_envelope(facts, &scope)
         .unless(Excuse::Lapsed, is_too_slow_to_confirm(facts, first.process))
-        .unless(
-            Excuse::Chosen,
-            has_timed_out && facts.setup.processes[first.process].timeout.is_some(),
-        )
         // An operator can revoke a grant before its owner has it.
         .unless(Excuse::Revoked, is_revoked)
         // Joining a register's queue takes a write. Without record locks, the queue also closes
