@@ -45,6 +45,12 @@ jobs:
       - uses: actions/checkout@v4
       - run: rustup toolchain install stable --profile minimal
       - run: rustup default stable
+      # `cargo-deny` and the compiler for other platforms come from conda-forge.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+          micromamba-binary-path: ${{ runner.temp }}/micromamba/micromamba
+      - run: echo "$RUNNER_TEMP/micromamba" >>"$GITHUB_PATH"
       - run: cargo xtask test release ${{ matrix.part }}
 
   # These runners have no database servers, and `lock-harness` and `lockctl` need Unix.
@@ -80,32 +86,13 @@ jobs:
           fetch-depth: 0 # the released versions are built from the history
       - run: rustup toolchain install stable --profile minimal
       - run: rustup default stable
-      # MySQL, Kubernetes and MinIO come from conda-forge.
+      # MySQL, Kubernetes, MinIO, Valkey and some tools come from conda-forge.
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
           micromamba-binary-path: ${{ runner.temp }}/micromamba/micromamba
       - run: echo "$RUNNER_TEMP/micromamba" >>"$GITHUB_PATH"
       - run: cargo xtask test release
-
-  # A job of its own, because it needs a quiet machine.
-  soak:
-    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
-    runs-on: ubuntu-latest
-    timeout-minutes: 180
-    steps:
-      - uses: actions/checkout@v4
-        with:
-          fetch-depth: 0 # Cargo clones this repository to install `lockctl`
-      - run: rustup toolchain install stable --profile minimal
-      - run: rustup default stable
-      # Kubernetes, MinIO and Valkey come from conda-forge.
-      - uses: mamba-org/setup-micromamba@v2
-        with:
-          init-shell: none
-          micromamba-binary-path: ${{ runner.temp }}/micromamba/micromamba
-      - run: echo "$RUNNER_TEMP/micromamba" >>"$GITHUB_PATH"
-      - run: cargo xtask soak
 
   minimum-rust:
     runs-on: ubuntu-latest

@@ -1,17 +1,21 @@
 //! Compiles the published crates the way users do: individually, and for other platforms.
 
-use std::{path::Path, process::Command};
-
 use crate::{
     manifest,
-    run::{Result, cargo, command, output, run, try_all},
-    tools,
+    run::{Result, cargo, run, try_all},
+    toolchain::{NEED_THE_AWS_SDK, NEWER_CRATE, Toolchain},
 };
 
 const TARGETS: [&str; 2] = ["x86_64-pc-windows-msvc", "aarch64-apple-darwin"];
 
-/// Features that compile C code, which would need a cross-compiler.
-const NEED_C: [&str; 4] = ["__ring", "bundled", "sqlite", "tls"];
+/// A version for which conda-forge has the standard library of every target.
+const CROSS_COMPILER: &str = "1.94.0";
+
+/// Features that compile C code, which would need a C compiler for the target.
+const NEED_C: [&str; 5] = ["__ring", "__signatures", "bundled", "sqlite", "tls"];
+
+/// The facade's features that enable `__signatures`. Their code is checked in `lock-object-store`.
+const NEED_C_IN_THE_FACADE: [&str; 2] = ["azure", "gcs"];
 
 /// Checks each crate alone. In a workspace build, one crate can enable a feature that another
 /// forgot to ask for.
@@ -29,45 +33,31 @@ pub(crate) fn each_crate() -> Result<String> {
     Ok(format!("{} crates", crates.len()))
 }
 
-/// Checks the libraries for Windows and macOS, with every feature that needs no C compiler.
+/// Checks the libraries for Windows and macOS, and names the features that it has to leave out.
 pub(crate) fn platforms() -> Result<String> {
     let mut selection = String::new();
-    for name in manifest::libraries()? {
+    for name in manifest::libraries()?.into_iter().filter(|name| name != NEWER_CRATE) {
+        let mut left_out = [&NEED_C[..], &NEED_THE_AWS_SDK].concat();
+        if name == "leasehold" {
+            left_out.extend(NEED_C_IN_THE_FACADE);
+        }
+
         selection += &format!(" -p {name}");
         for feature in manifest::features(&name)? {
-            if !NEED_C.contains(&feature.as_str()) {
+            if !left_out.contains(&feature.as_str()) {
                 selection += &format!(" -F {name}/{feature}");
             }
         }
     }
+
+    let toolchain = Toolchain::with_targets(CROSS_COMPILER, &TARGETS)?;
     try_all(TARGETS, |target| {
-        let mut check =
-            cargo(&format!("check --locked --target {target} --no-default-features {selection}"));
-        provide_std(target, &mut check)?;
-        run(check)
+        let check = format!("check --locked --target {target} --no-default-features {selection}");
+        run(toolchain.cargo(&check)?)
     })?;
-    Ok(TARGETS.join(", "))
-}
-
-/// Installs the standard library for `target` if necessary, and makes `check` use it.
-fn provide_std(target: &str, check: &mut Command) -> Result {
-    let libraries = output(command(&format!("rustc --print target-libdir --target {target}")))?;
-    if Path::new(libraries.trim()).is_dir() {
-        return Ok(());
-    }
-    let Err(rustup) = run(command(&format!("rustup target add {target}"))) else { return Ok(()) };
-
-    // The library must come from exactly the same version as the compiler.
-    let rustc = output(command("rustc --version"))?;
-    let version = rustc.split_whitespace().nth(1).unwrap_or_default();
-    let name = format!("rust-std-{target}-{version}");
-    let package = format!("rust-std-{target}");
-    let sysroot = tools::from_conda_forge(&name, &format!("--no-deps {package}={version}"));
-    let sysroot = sysroot.map_err(|conda| {
-        format!(
-            "cannot install the standard library of Rust {version} for {target}: {rustup}; {conda}"
-        )
-    })?;
-    check.env("CARGO_ENCODED_RUSTFLAGS", format!("--sysroot={}", sysroot.display()));
-    Ok(())
+    Ok(format!(
+        "{} with Rust {CROSS_COMPILER}; left out: `dynamodb` and `s3`, which need a newer Rust, \
+         and `tls` and `bundled`, which compile C",
+        TARGETS.join(" and ")
+    ))
 }

@@ -1,4 +1,4 @@
-//! Development tasks for the workspace: `check`, `fix`, `test`, `soak`, `bench` and more.
+//! Development tasks for the workspace: `check`, `fix`, `test`, `bench` and more.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "this is a command-line tool")]
 
@@ -13,6 +13,7 @@ mod report;
 mod run;
 mod simulate;
 mod test;
+mod toolchain;
 mod tools;
 mod versions;
 
@@ -26,9 +27,9 @@ usage: cargo xtask <command>
   test                  the client, the memory store and one Redis server, in a few minutes
   test <store>          redis, postgres, mysql, sqlite, etcd, kubernetes, dynamodb or object-store
   test ci               every store and `check`; `.ci/run` runs `test` and then this
-  test release [part…]  the slow tests with a fresh seed, compatibility, and the builds that users get
-  soak [step…]          the suites at full size and with default timeouts; needs a quiet machine
-  list                  describes those parts and steps
+  test release [part…]  the slow tier: the suites at full size and with default timeouts,
+                        compatibility, and the builds that users get; `soak` is another name for it
+  list                  describes those parts
 
   check [name]          formatting, lints, docs, links, imports and dependencies; changes no file
   fix                   applies clippy's fixes and formats the code
@@ -71,10 +72,11 @@ fn dispatch(args: &[&str]) -> Result<ExitCode> {
         }
         ["test"] => test::quick(),
         ["test", "ci"] => test::ci(),
-        ["test", "release" | "all", ref parts @ ..] => test::release(parts),
+        ["test", "release" | "all", ref parts @ ..] | ["soak", ref parts @ ..] => {
+            test::release(parts)
+        }
         ["test", "--", ref extra @ ..] => test::cargo_test(extra),
         ["test", ref names @ ..] => test::stores_or_parts(names),
-        ["soak", ref steps @ ..] => test::soak(steps),
         ["list"] => test::list(),
         ["check"] => check::check(""),
         ["check", name] => check::check(name),

@@ -12,7 +12,7 @@ mod schedule;
 mod scratch;
 mod servers;
 mod session;
-mod soak;
+mod suites;
 mod tiers;
 
 use std::{
@@ -33,7 +33,6 @@ use servers::{
     CURL, ETCD, ETCDCTL, MARIADB, MARIADB_CLIENT, OPENSSL, PGBOUNCER, POSTGRES, Program, REDIS,
 };
 use session::Session;
-pub(crate) use soak::soak;
 
 const SEED: &str = "LOCK_TESTKIT_SEED";
 
@@ -55,16 +54,15 @@ const STORES: [Store; 8] = [
     ("object-store", &[CURL], &[MINIO, AZURITE]),
 ];
 
-/// Describes the stores, parts and steps that the commands accept.
+/// Describes the stores and parts that the commands accept.
 pub(crate) fn list() -> Result<ExitCode> {
     println!("stores, for `test <store>`:\n  {}", STORES.map(|(name, ..)| name).join(", "));
-    for (title, rows) in [
-        ("parts, for `test release [part…]`", parts::described()?),
-        ("steps, for `soak [step…]`", soak::described()),
-    ] {
-        println!("\n{title}:");
-        rows.iter().for_each(|(name, what)| println!("  {name:<31} {what}"));
+    println!("\nparts, for `test release [part…]`:");
+    for (name, what) in parts::described()? {
+        let mark = if parts::needs_a_quiet_machine(&name) { '*' } else { ' ' };
+        println!("{mark} {name:<31} {what}");
     }
+    println!("\n* keeps the default timeouts, and needs a quiet machine");
     Ok(ExitCode::SUCCESS)
 }
 
@@ -150,12 +148,14 @@ fn stores(stores: Vec<Store>) -> Result<ExitCode> {
 /// Runs the named parts of the release checks, or all of them, with the slow cases and a fresh
 /// seed.
 pub(crate) fn release(names: &[&str]) -> Result<ExitCode> {
-    let mut parts: Vec<_> = parts::described()?.into_iter().map(|(name, _)| name).collect();
-    if let Some(name) = names.iter().find(|name| !parts.iter().any(|part| part == *name)) {
+    let all: Vec<_> = parts::described()?.into_iter().map(|(name, _)| name).collect();
+    let known = [all.clone(), parts::covered_targets()?].concat();
+    if let Some(name) = names.iter().find(|name| !known.iter().any(|part| part == *name)) {
         return Err(format!(
             "unknown name `{name}`; `cargo xtask list` shows the stores and parts"
         ));
     }
+
     let seed = env::var(SEED).ok().filter(|seed| !seed.is_empty());
     let seed = seed.unwrap_or_else(|| RandomState::new().hash_one(()).to_string());
     let mut session = Session::begin()?;
@@ -165,18 +165,24 @@ pub(crate) fn release(names: &[&str]) -> Result<ExitCode> {
     session.set_variable((SEED, seed));
     session.set_variable(("LOCK_TESTKIT_SLOW", "1"));
 
-    let background = names.is_empty().then(Background::start).transpose()?;
-    parts.retain(|part| match names {
-        [] => !background::PARTS.contains(&part.as_str()),
-        _ => names.contains(&part.as_str()),
-    });
-    for part in parts {
-        parts::run(&mut session, &part);
-    }
-    if let Some(background) = background {
-        session.step("background parts", |_| background.finish());
+    if names.is_empty() {
+        run_all_parts(&mut session, all);
+    } else {
+        names.iter().for_each(|name| parts::run(&mut session, name));
     }
     Ok(session.end())
+}
+
+/// Runs the parts that need a quiet machine, and then the others, some of them in the background.
+fn run_all_parts(session: &mut Session, mut names: Vec<String>) {
+    names.retain(|name| !background::PARTS.contains(&name.as_str()));
+    let (quiet, others): (Vec<_>, Vec<_>) =
+        names.iter().partition(|name| parts::needs_a_quiet_machine(name));
+    quiet.iter().for_each(|name| parts::run(session, name));
+
+    let background = Background::start();
+    others.iter().for_each(|name| parts::run(session, name));
+    session.step("background parts", |_| background?.finish());
 }
 
 /// Runs `cargo test` with these arguments, after installing any missing servers.

@@ -9,7 +9,18 @@ use std::{
 use crate::{package, run::Result};
 
 /// The parts that have no deadlines in real time, so that a low priority cannot fail them.
-pub(super) const PARTS: [&str; 6] = ["licenses", "builds", "platforms", "api", "year", "model"];
+pub(super) const PARTS: [&str; 10] = [
+    "licenses",
+    "builds",
+    "platforms",
+    "pinned-programs",
+    "kube-3",
+    "minimal-versions",
+    "api",
+    "simulation",
+    "year",
+    "model",
+];
 
 /// A second `xtask` process that runs [`PARTS`] at the lowest priority.
 pub(super) struct Background {

@@ -3,30 +3,32 @@
 use std::{fs, path::Path, process::Command};
 
 use super::{
-    binaries, downloads,
-    jobs::Job,
-    mysql, released,
-    schedule::{Pace, Schedule},
-    servers,
+    downloads, mysql, released, servers,
     session::Session,
+    suites::{self, GROUPS},
 };
 use crate::{
     api, builds, manifest, package, report,
     run::{self, Result, cargo, try_all},
-    tools, versions,
+    simulate, tools, versions,
 };
 
 /// A part's name and description, and a function that runs it and returns a remark for the summary.
 type Part = (&'static str, &'static str, fn(&mut Session) -> Result<String>);
 
-/// The parts other than test targets with `test = false`, which are named `crate/target`.
-const PARTS: [Part; 17] = [
-    ("workspace", "every test that `cargo test --workspace` runs, and the examples", workspace),
+/// The parts that need a quiet machine, other than the [`GROUPS`].
+const QUIET_PARTS: [Part; 2] = [
+    ("valkey", "the lock suite on Valkey", suites::valkey),
     (
         "lockctl",
         "the latest commit's binary, installed without `--locked`, on every store",
         lockctl,
     ),
+];
+
+/// The other parts, except for test targets with `test = false`, which are named `crate/target`.
+const PARTS: [Part; 19] = [
+    ("workspace", "the tests that no other part has, and the examples", suites::workspace),
     ("supervision", "`lockctl` as PID 1 and under stress; needs user namespaces", supervision),
     ("tls", "the stores built alone, on servers that offer only TLS 1.2 or only 1.3", tls),
     (mysql::PART, "the tests of `lock-mysql` on MySQL instead of MariaDB", mysql::run),
@@ -36,6 +38,10 @@ const PARTS: [Part; 17] = [
         servers::ensure(&[servers::REDIS])?;
         versions::new_application(servers::redis()?)
     }),
+    ("pinned-programs", "programs that pin old versions of their dependencies", |_| {
+        versions::pinned_programs()
+    }),
+    ("kube-3", "the manual's commands for a program that uses `kube` 3", |_| versions::kube_3()),
     ("minimum-rust", "every crate and the quick tier with the oldest compiler", |_| {
         servers::ensure(&[servers::REDIS])?;
         versions::minimum_rust()
@@ -47,6 +53,9 @@ const PARTS: [Part; 17] = [
     ("api", "the public API against each released version", |_| api::check()),
     ("released-suites", "each released version's backends on today's crates", released::run_suites),
     ("mistakes", "that CI's suites catch plausible bugs in the Lua and the SQL", mistakes),
+    ("simulation", "three minutes of fresh seeds", |_| {
+        run::run(simulate::command(&["3m"])).map(|()| String::new())
+    }),
     ("year", "a simulated year of scheduled jobs", |_| year()),
     ("model", "the large models of the quorum and the register; needs 8 GB", |_| model()),
     ("packages", "the output of `cargo package`, and a backend built on it", |_| packages()),
@@ -55,13 +64,33 @@ const PARTS: [Part; 17] = [
 /// The test target that the part `lockctl` runs on an installed binary.
 const LOCKCTL_STORES: &str = "lockctl/stores";
 
-/// Lists all parts with their descriptions.
+/// Lists all parts with their descriptions, in the order in which they run.
 pub(super) fn described() -> Result<Vec<(String, String)>> {
-    let mut parts = Vec::from(PARTS.map(|(name, what, _)| (name.to_owned(), what.to_owned())));
-    for target in manifest::opt_in_tests()?.iter().filter(|name| *name != LOCKCTL_STORES) {
+    let groups = GROUPS.iter().map(|group| (group.name, group.description));
+    let others = QUIET_PARTS.iter().chain(&PARTS).map(|&(name, what, _)| (name, what));
+    let mut parts: Vec<_> =
+        groups.chain(others).map(|(name, what)| (name.to_owned(), what.to_owned())).collect();
+
+    for target in manifest::opt_in_tests()?.iter().filter(|name| !is_in_other_parts(name)) {
         parts.push((target.trim_start_matches("dev/").to_owned(), summary_of(target)));
     }
     Ok(parts)
+}
+
+/// Lists the test targets that can be run by name, although other parts have all their tests.
+pub(super) fn covered_targets() -> Result<Vec<String>> {
+    let mut targets = manifest::opt_in_tests()?;
+    targets.retain(|name| is_in_other_parts(name));
+    Ok(targets)
+}
+
+fn is_in_other_parts(target: &str) -> bool {
+    target == LOCKCTL_STORES || suites::is_divided(target)
+}
+
+/// Returns whether a part keeps the default timeouts, so that nothing else should run beside it.
+pub(super) fn needs_a_quiet_machine(name: &str) -> bool {
+    GROUPS.iter().any(|group| group.name == name) || QUIET_PARTS.iter().any(|part| part.0 == name)
 }
 
 /// Returns the first sentence of the documentation of the test target `crate/target`.
@@ -73,31 +102,24 @@ fn summary_of(name: &str) -> String {
     docs.trim().split('.').next().unwrap_or_default().to_owned()
 }
 
-/// Runs one of the parts that [`described`] lists.
+/// Runs one of the parts that [`described`] lists, or one of the [`covered_targets`].
 pub(super) fn run(session: &mut Session, name: &str) {
-    match PARTS.iter().find(|(part, ..)| *part == name) {
+    if let Some(group) = GROUPS.iter().find(|group| group.name == name) {
+        return session.step(name, |session| group.run(session));
+    }
+    match QUIET_PARTS.iter().chain(&PARTS).find(|(part, ..)| *part == name) {
         Some((.., part)) => session.step(name, part),
-        None => session.step(name, |session| {
-            if name.starts_with("lock-metrics/") {
-                servers::PROMETHEUS.iter().try_for_each(|program| servers::ensure(&[*program]))?;
-            }
-            let mut test = test_target(name)?;
-            if name.starts_with("lock-kubernetes/") {
-                test.envs(downloads::ensure(&[downloads::KUBERNETES])?);
-            }
-            session.run(test).map(|()| String::new())
-        }),
+        None => session.step(name, |session| run_target(session, name)),
     }
 }
 
-fn workspace(session: &mut Session) -> Result<String> {
-    servers::ensure(&servers::ALL)?;
+/// Runs the test target `crate/target`.
+fn run_target(session: &mut Session, name: &str) -> Result<String> {
+    if name.starts_with("lock-metrics/") {
+        servers::PROMETHEUS.iter().try_for_each(|program| servers::ensure(&[*program]))?;
+    }
     session.download(&downloads::ALL)?;
-    let build = binaries::build(&["--workspace --tests --examples"])?;
-    let mut schedule = Schedule::new(&build.binaries, Pace::full(8)).with_examples(&build.examples);
-    let doctests = Job::new("doctests", super::doctests("--workspace"));
-    schedule.background.jobs.push(doctests.in_background());
-    session.run_jobs(schedule).map(|()| String::new())
+    session.run(test_target(name)?).map(|()| String::new())
 }
 
 /// Prepares the command for the test target `crate/target`.
@@ -112,17 +134,14 @@ fn test_target(name: &str) -> Result<Command> {
     Ok(cargo(&format!("test {selection} --all-features --no-fail-fast --test {target}")))
 }
 
-/// Tests `lockctl` as `cargo install` builds it, without features enabled by other crates.
+/// Tests `lockctl` as `cargo install` builds it, without features enabled by other crates, on one
+/// store at a time.
 fn lockctl(session: &mut Session) -> Result<String> {
-    session.run(with_installed_lockctl()?).map(|()| String::new())
-}
-
-/// Installs `lockctl`, and prepares the command that tests it against every store.
-pub(super) fn with_installed_lockctl() -> Result<Command> {
+    session.download(&downloads::ALL)?;
     let mut test = test_target(LOCKCTL_STORES)?;
-    test.env("LOCK_TEST_LOCKCTL", versions::install_lockctl()?);
-    test.envs(downloads::ensure(&downloads::ALL)?);
-    Ok(test)
+    test.env("LOCK_TEST_LOCKCTL", versions::install_lockctl()?).envs([suites::QUIET_MACHINE]);
+    test.args(["--", "--include-ignored", "--test-threads=1"]);
+    session.run(test).map(|()| String::new())
 }
 
 /// Runs the tests of `lockctl`'s process supervision that are slow or need user namespaces.
@@ -143,7 +162,8 @@ fn tls(session: &mut Session) -> Result<String> {
 /// Checks the dependencies against `deny.toml`. Advisories are left to releases, because they can
 /// change without any commit.
 fn licenses() -> Result<String> {
-    let mut deny = Command::new(tools::from_crates_io("cargo-deny")?);
+    let prefix = tools::from_conda_forge("cargo-deny-0.19", "cargo-deny=0.19")?;
+    let mut deny = Command::new(prefix.join("bin/cargo-deny"));
     deny.args(["--locked", "check", "--hide-inclusion-graph", "bans", "licenses", "sources"]);
     run::run(deny).map(|()| String::new())
 }

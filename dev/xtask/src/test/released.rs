@@ -2,8 +2,8 @@
 //!
 //! They stand in for third-party code. The API check only shows that such code still compiles.
 //!
-//! The client suites of `93b407bc` fail for two newer opt-in cases, because their lists of pinned
-//! skips are `@strict` and do not name them.
+//! The one exception is a list of skips that starts with `@strict`. It is documented to fail until
+//! it names each new opt-in case, so those are added to it.
 
 use std::{fmt::Write as _, fs, path};
 
@@ -22,6 +22,15 @@ const SUITES: [(&str, &str); 4] = [
     ("register", "lock-register/tests/conformance.rs"),
     ("register", "dev/lock-tests/tests/register/main.rs"),
 ];
+
+/// A commit, one of its strict lists of skips, and the opt-in cases that have been added since.
+///
+/// A case that is listed here and runs fails its suite, so the lists cannot hide anything else.
+const ADDED_SINCE: [(&str, &str, &[&str]); 1] = [(
+    "93b407bc",
+    "lock-register/tests/skips/register_clients.txt",
+    &["a_closed_connection_excuses_no_loss", "h1_one_of_many_processes_redeems_a_ticket"],
+)];
 
 /// The manifest of the released example backend, extended to build all the suites.
 const MANIFEST: &str = r#"[workspace]
@@ -78,6 +87,12 @@ fn run_suites_of(session: &mut Session, commit: &str) -> Result<usize> {
     let mut tar = command("tar -xmf");
     tar.arg(&archive).arg("-C").arg(&tree);
     run(tar)?;
+
+    for (_, list, cases) in ADDED_SINCE.iter().filter(|(since, ..)| commit.starts_with(since)) {
+        let released = fs::read_to_string(tree.join(list)).map_err(failed)?;
+        fs::write(tree.join(list), format!("{released}\n{}\n", cases.join("\n")))
+            .map_err(failed)?;
+    }
 
     let mut manifest = MANIFEST.to_owned();
     for name in CRATES {

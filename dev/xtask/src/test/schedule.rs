@@ -48,7 +48,7 @@ impl Pace {
     pub(super) const QUICK: Self = Self { effort: Some("quick"), threads: 16 };
     pub(super) const CI: Self = Self { effort: Some("ci"), threads: 8 };
 
-    /// The pace of the soak run and the release checks, which reduce nothing.
+    /// The pace of the slow tier, which reduces nothing.
     pub(super) const fn full(threads: usize) -> Self {
         Self { effort: None, threads }
     }

@@ -1,4 +1,4 @@
-//! Which tests belong to the quick tier, and which wait for `cargo xtask soak`. CI runs all others.
+//! Which tests belong to the quick tier, and which only the slow tier runs. CI runs all others.
 
 use super::binaries::Binary;
 use crate::run::{Result, try_all};
@@ -167,10 +167,10 @@ pub(super) fn is_quick(binary: &str, test: &str) -> bool {
     is_listed(&QUICK, binary, test)
 }
 
-/// Returns a function that tells whether a test runs for every change, rather than only in the soak
-/// run.
+/// Returns a function that tells whether a test runs for every change, rather than only in the slow
+/// tier.
 pub(super) fn in_ci() -> impl Fn(&str) -> bool {
-    let deferred = soak_only();
+    let deferred = slow_only();
     move |test| !deferred.iter().any(|filter| matches(test, filter))
 }
 
@@ -200,7 +200,7 @@ pub(super) fn check_names(binaries: &[Binary]) -> Result {
         let own: Vec<_> = binaries.iter().filter(|binary| binary.name == *name).cloned().collect();
         check_filters(&own, filters).map_err(|error| format!("{name}: {error}"))
     })?;
-    check_filters(binaries, &[soak_only(), locks()].concat())
+    check_filters(binaries, &[slow_only(), locks()].concat())
 }
 
 /// Fails if a filter matches no test.
@@ -214,8 +214,8 @@ pub(super) fn check_filters(binaries: &[Binary], filters: &[impl AsRef<str>]) ->
     })
 }
 
-/// Lists the tests that `test ci` leaves to the soak run. The quick tier has some of them.
-fn soak_only() -> Vec<String> {
+/// Lists the tests that `test ci` leaves to the slow tier. The quick tier has some of them.
+fn slow_only() -> Vec<String> {
     let client_only = tests(&LOCK_SUITES, LOCK_CASES, &CLIENT_ONLY);
     let covered = COVERED_ELSEWHERE.map(|(suite, families)| tests(&[suite], LOCK_CASES, families));
     let mut others = lock_families();
@@ -297,11 +297,11 @@ mod tests {
     }
 
     #[test]
-    fn the_soak_run_has_every_test_that_ci_leaves_out() {
+    fn what_ci_leaves_out_runs_with_default_timeouts() {
         let bounds = LATENCY_BOUNDS.map(str::to_owned).to_vec();
-        let soaked = [bounds, locks(), volume(), load(), faults_and_recipes()].concat();
-        for test in soak_only() {
-            assert!(soaked.contains(&test) || matches(&test, LINK_SUITES), "{test}");
+        let quiet = [bounds, locks(), volume(), load(), faults_and_recipes()].concat();
+        for test in slow_only() {
+            assert!(quiet.contains(&test) || matches(&test, LINK_SUITES), "{test}");
         }
     }
 
@@ -313,12 +313,12 @@ mod tests {
     }
 
     #[test]
-    fn the_soak_run_has_every_client_case() {
-        let soaked = [load(), faults_and_recipes()].concat();
+    fn every_client_case_runs_with_default_timeouts() {
+        let quiet = [load(), faults_and_recipes()].concat();
         let table = CLIENT_CASES.split("macro_rules! blocking").next().unwrap_or_default();
         let listed = table.lines().filter_map(|line| line.trim().strip_suffix(','));
         for case in listed.filter(|line| !line.starts_with("//")) {
-            assert!(soaked.contains(&format!("etcd_clients::{case}")), "{case}");
+            assert!(quiet.contains(&format!("etcd_clients::{case}")), "{case}");
         }
     }
 }

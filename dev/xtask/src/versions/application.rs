@@ -1,19 +1,23 @@
 //! Follows the manual as a new user would, in a directory outside the checkout.
 
 use std::{
-    env, fs, io,
+    fs, io,
     net::{SocketAddr, TcpListener, TcpStream},
-    path::{self, Path, PathBuf},
-    process::{self, Child, Command, Stdio},
+    path::Path,
+    process::{Child, Command, Stdio},
     thread,
     time::{Duration, Instant},
 };
 
-use super::install::{check_lockctl_from_a_registry, users_cargo};
+use super::{install::check_lockctl_from_a_registry, program::Program};
 use crate::{
     manifest,
     run::{Result, output, run, show, try_all},
 };
+
+/// The page of the Kubernetes store, and the heading of its section for programs on `kube` 3.
+const KUBERNETES: &str = "docs/stores/kubernetes.md";
+const KUBE_3: &str = "### If your program uses `kube` 3\n";
 
 /// The URL in the README's first example, which the application takes from a variable instead.
 const README_URL: &str = "\"redis://localhost\"";
@@ -26,13 +30,13 @@ const STARTUP: Duration = Duration::from_secs(30);
 ///
 /// `redis` is the server's program.
 pub(crate) fn new_application(redis: Command) -> Result<String> {
-    let application = Application::create()?;
-    let commands = application.add_dependencies()?;
-    application.write_sources()?;
+    let application = Program::create("new-application")?;
+    let commands = add_dependencies(&application)?;
+    write_sources(&application)?;
     run(application.cargo("build")?)?;
 
-    let redis = Redis::start(&application.0, redis)?;
-    let sqlite = format!("sqlite://{}/locks.db", application.0.display());
+    let redis = Redis::start(application.directory(), redis)?;
+    let sqlite = format!("sqlite://{}/locks.db", application.directory().display());
     try_all([sqlite, format!("redis://{}", redis.address)], |url| {
         let mut example = application.cargo("run --quiet")?;
         example.env("STORE_URL", &url);
@@ -48,75 +52,62 @@ pub(crate) fn new_application(redis: Command) -> Result<String> {
     Ok(format!("{commands} commands from the manual"))
 }
 
-/// The directory of the application, which is removed on drop.
-struct Application(PathBuf);
-
-impl Application {
-    fn create() -> Result<Self> {
-        let directory = env::temp_dir().join(format!("new-application-{}", process::id()));
-        let mut new = users_cargo("new --vcs none --name application")?;
-        new.arg(&directory);
-        run(new).map(|()| Self(directory))
+/// Follows each of the manual's sets of commands for a program that already uses `kube` 3, and
+/// compiles the result with the example of the Kubernetes page.
+pub(crate) fn kube_3() -> Result<String> {
+    let page = read(KUBERNETES)?;
+    let example = first_example(&page).ok_or(format!("{KUBERNETES} has no example"))?;
+    let (_, section) = split_off(&page, KUBE_3);
+    let alternatives: Vec<_> = section.split("```sh\n").skip(1).map(cargo_commands).collect();
+    if alternatives.is_empty() {
+        return Err(format!("{KUBERNETES} has no commands under {KUBE_3:?}"));
     }
 
-    fn cargo(&self, words: &str) -> Result<Command> {
-        let mut cargo = users_cargo(words)?;
-        cargo.current_dir(&self.0);
-        Ok(cargo)
-    }
+    try_all(&alternatives, |commands| {
+        let operator = Program::create("kube-3")?;
+        operator.follow("add kube@3")?;
+        operator.follow("add k8s-openapi@0.27 --features latest")?;
+        operator.follow("add tokio --features macros,rt-multi-thread")?;
+        operator.write("src/main.rs", example)?;
 
-    /// Runs the manual's commands, and enables the remaining features. Returns how many it ran.
-    fn add_dependencies(&self) -> Result<usize> {
-        let mut pages = String::new();
-        for page in ["README.md", "docs/configuration.md"] {
-            pages += &read(page)?;
-        }
-        let failed = |error: io::Error| format!("failed to find the store pages: {error}");
-        let stores = fs::read_dir("docs/stores").map_err(failed)?;
-        let stores: io::Result<Vec<_>> = stores.map(|entry| Ok(entry?.path())).collect();
-        let mut stores = stores.map_err(failed)?;
-        stores.sort();
-        for page in stores {
-            pages += &read(page)?;
-        }
-
-        let commands = additions(&pages);
-        if !commands.iter().any(|words| words.starts_with("leasehold ")) {
-            return Err("the manual has no `cargo add leasehold` command".to_owned());
-        }
-        let features = manifest::features("leasehold")?.join(",");
-        let everything = format!("leasehold --path path/to/clone/leasehold --features {features}");
-        let clone = path::absolute(".").map_err(failed)?;
-        for words in commands.iter().chain([&&*everything]) {
-            let mut add = self.cargo("add --quiet")?;
-            for word in words.split_whitespace() {
-                match word.split_once("path/to/clone/") {
-                    Some((_, directory)) => add.arg(clone.join(directory)),
-                    None => add.arg(word),
-                };
-            }
-            run(add)?;
-        }
-        Ok(commands.len())
-    }
-
-    fn write_sources(&self) -> Result {
-        let readme = read("README.md")?;
-        let example = first_example(&readme).filter(|example| example.contains(README_URL));
-        let example = example.ok_or(format!("the README has no example with {README_URL}"))?;
-        let main = example.replace(README_URL, "&std::env::var(\"STORE_URL\").unwrap()");
-        let tests = include_str!("../../application/facade.rs");
-        fs::write(self.0.join("src/main.rs"), main)
-            .and_then(|()| fs::create_dir(self.0.join("tests")))
-            .and_then(|()| fs::write(self.0.join("tests/facade.rs"), tests))
-            .map_err(|error| format!("failed to write in {}: {error}", self.0.display()))
-    }
+        commands.iter().try_for_each(|words| operator.follow(words))?;
+        run(operator.cargo("check")?)
+    })?;
+    Ok(format!("{} sets of commands", alternatives.len()))
 }
 
-impl Drop for Application {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
+/// Runs the manual's commands, and enables the remaining features. Returns how many it ran.
+fn add_dependencies(application: &Program) -> Result<usize> {
+    let failed = |error: io::Error| format!("failed to find the store pages: {error}");
+    let stores = fs::read_dir("docs/stores").map_err(failed)?;
+    let stores: io::Result<Vec<_>> = stores.map(|entry| Ok(entry?.path())).collect();
+    let mut stores = stores.map_err(failed)?;
+    stores.sort();
+
+    let mut pages = read("README.md")? + &read("docs/configuration.md")?;
+    for page in stores {
+        pages += &split_off(&read(page)?, KUBE_3).0;
     }
+    let mut commands = cargo_commands(&pages);
+    commands.retain(|words| words.starts_with("add "));
+    if !commands.iter().any(|words| words.starts_with("add leasehold ")) {
+        return Err("the manual has no `cargo add leasehold` command".to_owned());
+    }
+
+    commands.iter().try_for_each(|words| application.follow(words))?;
+    let features = manifest::features("leasehold")?.join(",");
+    application.follow(&format!("add leasehold --path path/to/clone/leasehold -F {features}"))?;
+    Ok(commands.len())
+}
+
+fn write_sources(application: &Program) -> Result {
+    let readme = read("README.md")?;
+    let example = first_example(&readme).filter(|example| example.contains(README_URL));
+    let example = example.ok_or(format!("the README has no example with {README_URL}"))?;
+    let main = example.replace(README_URL, "&std::env::var(\"STORE_URL\").unwrap()");
+
+    application.write("src/main.rs", &main)?;
+    application.write("tests/facade.rs", include_str!("../../application/facade.rs"))
 }
 
 /// A Redis server, which is stopped on drop.
@@ -155,10 +146,17 @@ fn read(file: impl AsRef<Path>) -> Result<String> {
     fs::read_to_string(file).map_err(|error| format!("failed to read {}: {error}", file.display()))
 }
 
-/// Returns the arguments of each line that is a `cargo add` command, without its comment.
-fn additions(page: &str) -> Vec<&str> {
-    let commands = page.lines().filter_map(|line| line.strip_prefix("cargo add "));
+/// Returns the arguments of each line that is a `cargo` command, without its comment.
+fn cargo_commands(page: &str) -> Vec<&str> {
+    let commands = page.lines().filter_map(|line| line.strip_prefix("cargo "));
     commands.filter_map(|words| words.split('#').next()).map(str::trim).collect()
+}
+
+/// Returns a page without the section under `heading`, and that section.
+fn split_off<'a>(page: &'a str, heading: &str) -> (String, &'a str) {
+    let (before, rest) = page.split_once(heading).unwrap_or((page, ""));
+    let (section, after) = rest.split_at(rest.find("\n##").unwrap_or(rest.len()));
+    (format!("{before}{after}"), section)
 }
 
 fn first_example(page: &str) -> Option<&str> {
@@ -174,7 +172,14 @@ mod tests {
     fn extracts_commands_and_the_first_example() {
         let page = "Run `cargo add a`.\n```rust,no_run\nfn main() {}\n```\n\
                     ```sh\ncargo add b --features c   # or d\ncargo run\n```\n";
-        assert_eq!(additions(page), ["b --features c"]);
+        assert_eq!(cargo_commands(page), ["add b --features c", "run"]);
         assert_eq!(first_example(page), Some("fn main() {}\n"));
+    }
+
+    #[test]
+    fn a_section_ends_at_the_next_heading() {
+        let page = "a\n### B\nb\n## C\nc\n";
+        assert_eq!(split_off(page, "### B\n"), ("a\n\n## C\nc\n".to_owned(), "b"));
+        assert_eq!(split_off(page, "### D\n"), (page.to_owned(), ""));
     }
 }

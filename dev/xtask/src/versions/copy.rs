@@ -1,4 +1,4 @@
-//! Copies the published crates into a workspace without a lock file or dev-dependencies.
+//! Makes copies of the published crates, of today or of a release.
 
 use std::{
     fs, io,
@@ -6,27 +6,26 @@ use std::{
 };
 
 use crate::{
-    manifest,
     run::{Result, command, run},
     tools,
 };
 
-/// Makes a fresh copy in the tool directory `name`, and returns the path of its manifest.
+/// Copies crates into a fresh workspace in the tool directory `name`, without a lock file or
+/// dev-dependencies. Returns the path of its manifest.
 ///
 /// Users' builds don't see our dev-dependencies, so they must not affect versions or features.
-pub(super) fn published_crates(name: &str) -> Result<PathBuf> {
+pub(super) fn workspace(name: &str, crates: &[String]) -> Result<PathBuf> {
     let root = tools::directory(name)?.join("sources");
     let failed = |error: io::Error| format!("failed to prepare {}: {error}", root.display());
     if root.exists() {
         fs::remove_dir_all(&root).map_err(failed)?;
     }
     fs::create_dir_all(&root).map_err(failed)?;
-    let crates = manifest::published()?;
     // `-p` keeps the modification times, so that Cargo can reuse an earlier build.
     let mut copy = command("cp -Rp");
-    copy.args(&crates).arg(&root);
+    copy.args(crates).arg(&root);
     run(copy)?;
-    for name in &crates {
+    for name in crates {
         let file = Path::new(name).join("Cargo.toml");
         let text = fs::read_to_string(&file).map_err(failed)?;
         let text = without_tables(&text, |header| header.contains("dev-dependencies"));
@@ -37,6 +36,33 @@ pub(super) fn published_crates(name: &str) -> Result<PathBuf> {
     let text = format!("[workspace]\nresolver = \"3\"\nmembers = {crates:?}\n\n{shared}");
     fs::write(root.join("Cargo.toml"), text).map_err(failed)?;
     Ok(root.join("Cargo.toml"))
+}
+
+/// Makes the copy with the manifest `dependent` take some crates from the one with `source`.
+pub(super) fn link(dependent: &Path, crates: &[String], source: &Path) -> Result {
+    let failed = |error: io::Error| format!("failed to edit {}: {error}", dependent.display());
+    let mut text = fs::read_to_string(dependent).map_err(failed)?;
+    for name in crates {
+        let elsewhere = format!("path = {:?}", source.with_file_name(name));
+        text = text.replace(&format!("path = {name:?}"), &elsewhere);
+    }
+    fs::write(dependent, text).map_err(failed)
+}
+
+/// Unpacks a released commit, and returns its directory.
+pub(super) fn release(commit: &str) -> Result<PathBuf> {
+    let root = tools::directory("releases")?.join(commit);
+    fs::create_dir_all(&root).map_err(|error| format!("{}: {error}", root.display()))?;
+    let archive = root.with_extension("tar");
+
+    let mut git = command(&format!("git archive {commit} --output"));
+    git.arg(&archive);
+    run(git)
+        .map_err(|error| format!("{error}; in a shallow clone, run `git fetch --unshallow`"))?;
+
+    let mut tar = command("tar -xf");
+    tar.arg(&archive).arg("-C").arg(&root);
+    run(tar).map(|()| root)
 }
 
 /// Removes the tables of a manifest whose header line matches.

@@ -8,6 +8,7 @@ use std::{
 
 use super::copy;
 use crate::{
+    manifest,
     run::{Result, cargo, run},
     tools,
 };
@@ -43,7 +44,7 @@ pub(crate) fn install_lockctl() -> Result<PathBuf> {
 /// newest, whatever compiler they need.
 pub(super) fn check_lockctl_from_a_registry() -> Result {
     let mut check = users_cargo("check --package lockctl --manifest-path")?;
-    check.arg(copy::published_crates("new-application")?);
+    check.arg(copy::workspace("new-application", &manifest::published()?)?);
     check.env("CARGO_RESOLVER_INCOMPATIBLE_RUST_VERSIONS", "allow");
     run(check)
 }

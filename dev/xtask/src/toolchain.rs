@@ -1,0 +1,91 @@
+//! Finds or installs a version of Rust other than the one that runs this program.
+
+use std::{
+    env,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use crate::{
+    run::{Result, cargo, command, output},
+    tools,
+};
+
+/// The features that need Rust 1.94.1, as the AWS SDK does.
+pub(crate) const NEED_THE_AWS_SDK: [&str; 3] = ["aws", "dynamodb", "s3"];
+
+/// The crate that needs it too.
+pub(crate) const NEWER_CRATE: &str = "lock-dynamodb";
+
+/// A compiler, with a build directory of its own.
+pub(crate) struct Toolchain {
+    /// The directory with `cargo` and `rustc`.
+    programs: PathBuf,
+    version: String,
+}
+
+impl Toolchain {
+    /// Uses rustup's toolchain of this version if it is installed, and otherwise conda-forge's.
+    pub(crate) fn find(version: &str) -> Result<Self> {
+        let installed = output(command("rustup toolchain list")).unwrap_or_default();
+        let programs = match name_in(&installed, version) {
+            Some(name) => {
+                let cargo = output(command(&format!("rustup which --toolchain {name} cargo")))?;
+                Path::new(cargo.trim()).with_file_name("")
+            }
+            None => tools::from_conda_forge(&format!("rust-{version}"), &format!("rust={version}"))
+                .map_err(|error| format!("{error}; or run `rustup toolchain install {version}`"))?
+                .join("bin"),
+        };
+        Ok(Self { programs, version: version.to_owned() })
+    }
+
+    /// Installs conda-forge's toolchain of this version, with the standard libraries of `targets`.
+    pub(crate) fn with_targets(version: &str, targets: &[&str]) -> Result<Self> {
+        let mut packages = format!("rust={version}");
+        for target in targets {
+            packages += &format!(" rust-std-{target}={version}");
+        }
+        let prefix = tools::from_conda_forge(&format!("rust-{version}-cross"), &packages)?;
+        Ok(Self { programs: prefix.join("bin"), version: version.to_owned() })
+    }
+
+    /// Prepares a command of this toolchain's Cargo.
+    pub(crate) fn cargo(&self, words: &str) -> Result<Command> {
+        let path = env::var_os("PATH").unwrap_or_default();
+        let path = [self.programs.clone()].into_iter().chain(env::split_paths(&path));
+        let path = env::join_paths(path).map_err(|error| format!("invalid PATH: {error}"))?;
+
+        let mut cargo = cargo(words);
+        cargo.env("PATH", path);
+        cargo.env("CARGO_TARGET_DIR", tools::directory(&format!("target-{}", self.version))?);
+        // Rustup and Cargo have pointed these at the current toolchain.
+        for name in ["CARGO", "LD_LIBRARY_PATH", "RUSTC", "RUSTUP_TOOLCHAIN"] {
+            cargo.env_remove(name);
+        }
+        Ok(cargo)
+    }
+}
+
+/// Finds the installed toolchain for a version, such as `1.88.0-x86_64-…` for `1.88`.
+fn name_in<'a>(installed: &'a str, version: &str) -> Option<&'a str> {
+    let mut names = installed.lines().filter_map(|line| line.split_whitespace().next());
+    names.find(|name| {
+        name.strip_prefix(version)
+            .is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '-']))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn finds_toolchain_by_version_prefix() {
+        let installed = "stable-x86_64 (active, default)\n1.88.0-x86_64\n1.95-x86_64\n";
+        assert_eq!(name_in(installed, "1.88"), Some("1.88.0-x86_64"));
+        assert_eq!(name_in(installed, "1.95"), Some("1.95-x86_64"));
+        assert_eq!(name_in(installed, "1.8"), None);
+        assert_eq!(name_in("", "1.88"), None);
+    }
+}
