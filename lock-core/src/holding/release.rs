@@ -327,7 +327,8 @@ impl Hold {
         // If that runtime shuts down first, the client's next request on another one takes over.
         self.bound.spawn_release(|pending_release| async move {
             let is_in_doubt = hold.state().validity.is_in_doubt();
-            let lasts = hold.now().after(hold.ttl().as_duration());
+            let longest_ttl = hold.state().validity.longest_ttl();
+            let lasts = hold.now().after(longest_ttl.as_duration());
             let give_up = if is_in_doubt { Moment::NEVER } else { lasts };
             let release = |is_retry| hold.try_release(is_retry);
             if let Err(cause) = hold.bound.retry_until(give_up, pending_release, release).await {
