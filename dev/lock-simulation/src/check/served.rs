@@ -201,7 +201,8 @@ fn owed(
     let interval = ms(job.period) * if has_halved { 2 } else { 1 };
     let last = earlier.last();
     let scheduled = earlier.iter().rfind(|one| !one.is_requested);
-    let mut due = scheduled.map_or(Time::ZERO, |one| ms(one.run.item)) + interval;
+    let item = scheduled.map_or(0, |one| one.run.item);
+    let mut due = ms(item) + interval;
     let same =
         earlier.iter().filter(|other| scheduled.is_some_and(|one| other.run.is_same_work(one.run)));
     let made = u32::try_from(same.clone().filter(|other| !other.is_requested).count()).unwrap();
@@ -231,6 +232,9 @@ fn owed(
         + 40 * facts.slowest();
     let began = next.map_or(Time::MAX, |one| one.run.began);
     let late = history.replicas.iter().find_map(|replica| {
+        // A replica does not wake up for the retry of an occurrence that only another schedule has.
+        let is_its_own = replica.times == Times::Usual || item.is_multiple_of(2 * job.period);
+        let due = if is_its_own { due } else { due.max(ms(item) + interval) };
         let limit = due.max(*replica.serves.start() + interval) + allowed;
         let end = *replica.serves.end().min(history.calls[replica.call].period().end());
         (limit < end.min(began)).then_some((limit, replica.process, "starts no attempt".to_owned()))

@@ -139,10 +139,13 @@ fn notified(facts: &Facts<'_>, verdict: &mut Verdict, key: &str, waiters: &[Wait
         // The key is offered to a waiter for a second, even if it has just given up.
         let recently = release.began.saturating_sub(SECOND + 4 * facts.slowest())..=*period.end();
         let recent = waiters.iter().filter(|one| one.period.end() >= recently.start());
-        let first = recent.clone().map(|one| one.joined.began).min();
+        let first = recent.map(|one| one.joined.began).min();
+        let users: BTreeSet<_> = requests.iter().map(|one| one.process).collect();
+        let is_register = matches!(facts.setup.store, Store::Register(_));
         let scope = Scope {
-            processes: recent.map(|one| one.joined.process).chain([release.process]).collect(),
-            keys: Keys::of(key),
+            processes: users.into_iter().collect(),
+            // The tasks that follow a register's keys share a few slots.
+            keys: if is_register { Keys::ALL } else { Keys::of(key) },
             period: first.unwrap_or(release.began).min(*recently.start())..=*period.end(),
             ttl: waiter.joined.ttl,
         };
