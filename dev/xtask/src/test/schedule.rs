@@ -75,17 +75,20 @@ pub(super) struct Schedule {
 
 impl Schedule {
     pub(super) fn new(binaries: &[Binary], pace: Pace) -> Self {
-        // The few slow-link cases of a reduced run mostly sleep, so they all start together.
-        let is_link = |test: &str| pace.effort.is_some() && matches(test, tiers::LINK_SUITES);
-        let links = select(binaries, |_, test| is_link(test));
-        let links = Vec::from_iter(links.iter().map(|binary| {
+        // Some tests mostly sleep, so they all start together. A reduced run has few slow links.
+        let is_sleepy = |name: &str, test: &str| match pace.effort {
+            Some(_) => matches(test, tiers::LINK_SUITES),
+            None => tiers::sleeps_for_minutes(test) && !is_simulated(name, test),
+        };
+        let sleepy = Vec::from_iter(select(binaries, is_sleepy).iter().map(|binary| {
             let job = pace.job(binary, binary.tests.len());
-            Job { name: format!("{} (slow links)", job.name), ..job }
+            Job { name: format!("{} (mostly asleep)", job.name), ..job }
         }));
 
         // One binary at a time. A second adds load to the tests of failovers and restarts, and
         // saves little, because the background uses the idle time.
-        let rest = select(binaries, |name, test| !is_link(test) && !is_simulated(name, test));
+        let rest =
+            select(binaries, |name, test| !is_sleepy(name, test) && !is_simulated(name, test));
         let on_azurite = select(&rest, |_, test| test.contains(AZURITE_SUITES));
         let on_azurite = on_azurite.iter().map(|binary| {
             let job = pace.job(binary, pace.threads.min(AZURITE_THREADS));
@@ -99,7 +102,7 @@ impl Schedule {
         let simulated = simulated.iter().map(|binary| pace.job(binary, 2).in_background());
         Self {
             foreground: vec![
-                Queue { width: links.len(), jobs: links },
+                Queue { width: sleepy.len(), jobs: sleepy },
                 Queue { jobs: rest, width: 1 },
             ],
             background: Queue { jobs: simulated.collect(), width: 2 },

@@ -155,7 +155,9 @@ pub(super) fn valkey(session: &mut Session) -> Result<String> {
     let filter = format!("{}::", tiers::REDIS_LOCK_SUITE);
     tiers::check_filters(&binaries, &[&filter])?;
 
-    let tests = binaries::select(&binaries, |_, test| tiers::matches(test, &filter));
+    let tests = binaries::select(&binaries, |_, test| {
+        tiers::matches(test, &filter) && !tiers::sleeps_for_minutes(test)
+    });
     let schedule = Schedule::new(&tests, Pace::full(8)).with_variable(QUIET_MACHINE);
     session.run_jobs(schedule.with_variable(servers::ensure_valkey()?))?;
     Ok(count(&tests))
@@ -173,6 +175,10 @@ fn build(session: &mut Session, targets: &[&str]) -> Result<Vec<Binary>> {
 fn classifier() -> impl Fn(&str, &str) -> Option<&'static str> {
     let groups = GROUPS.map(|group| (group.name, group.targets, (group.filters)()));
     move |binary, test| {
+        // These need no quiet machine, and `workspace` runs them on all stores at once.
+        if tiers::sleeps_for_minutes(test) {
+            return None;
+        }
         let selecting = groups.iter().find(|(_, targets, filters)| {
             has_target(targets, binary) && filters.iter().any(|one| tiers::matches(test, one))
         });

@@ -151,6 +151,14 @@ pub(super) const LATENCY_BOUNDS: [&str; 7] = [
     "waiting::foreign_lockers::dead_head_is_skipped_when_a_pause_is_due",
 ];
 
+/// The lock cases that sleep for minutes in the slow tier, and are skipped in the others.
+const LONG_SLEEPS: [&str; 2] =
+    ["u1_a_tombstone_lasts_for_a_minute", "u1_r14_a_cut_request_does_not_outlive_its_tombstone"];
+
+pub(super) fn sleeps_for_minutes(test: &str) -> bool {
+    LONG_SLEEPS.iter().any(|filter| matches(test, filter))
+}
+
 /// Returns whether a filter selects a test. An empty filter selects all, one that ends in `::`
 /// selects a module, and any other is the end of a name.
 pub(super) fn matches(test: &str, filter: &str) -> bool {
@@ -200,7 +208,8 @@ pub(super) fn check_names(binaries: &[Binary]) -> Result {
         let own: Vec<_> = binaries.iter().filter(|binary| binary.name == *name).cloned().collect();
         check_filters(&own, filters).map_err(|error| format!("{name}: {error}"))
     })?;
-    check_filters(binaries, &[slow_only(), locks()].concat())
+    check_filters(binaries, &[slow_only(), locks()].concat())?;
+    check_filters(binaries, &LONG_SLEEPS)
 }
 
 /// Fails if a filter matches no test.
