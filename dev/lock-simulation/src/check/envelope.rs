@@ -11,6 +11,9 @@ use crate::history::{Call, CallKind, Period};
 use crate::keys::Keys;
 use crate::scenario::{Store, ms};
 
+/// How long a quorum waits for a majority: the default `node_timeout`, and a second more.
+const NODE_PATIENCE: Duration = ms(1_200);
+
 /// The part of a run that a judgment depends on.
 pub(super) struct Scope {
     pub(super) processes: Vec<usize>,
@@ -50,6 +53,7 @@ pub(super) fn is_inside(facts: &Facts<'_>, scope: &Scope) -> bool {
     processes.iter().all(|&process| {
         let operation = facts.setup.operation(process);
         operations * operation < facts.setup.timeout(process)
+            && (facts.setup.nodes() == 1 || operation < NODE_PATIENCE)
             && 3 * operation <= *ttl
             && !facts.is_crowded(process, period)
             && !facts.is_disturbed(process, *keys, period)
