@@ -133,7 +133,11 @@ fn kept(facts: &Facts<'_>, verdict: &mut Verdict, hold: &Hold) {
     let longest = *hold.ttls.iter().max().unwrap();
     // A blind holder notices only after the stop margin, and at its next step.
     let delay = if loss.is_none() { longest / 4 } else { Duration::ZERO };
-    let last_look = hold.samples.last().map_or(*noticed, |sample| sample.at);
+    // If it was busy, it may have seen no more than a lease that had begun long before.
+    let last_look = hold.samples.last().map_or(*noticed, |sample| match loss {
+        None => sample.at.min(sample.trusted_until.saturating_sub(longest)),
+        Some(_) => sample.at,
+    });
     let last_lease = noticed.saturating_sub(longest + delay).min(last_look)..=*noticed;
     let hits = facts.hits(process, keys, last_lease.clone());
     let response = facts.setup.round_trip(process) + slowdown(facts, process, &last_lease);
