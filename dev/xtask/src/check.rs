@@ -21,6 +21,10 @@ use crate::{
 const FORBIDDEN_IN_CORE: [&str; 6] =
     ["redis", "rustls", "openssl", "native-tls", "ring", "aws-lc-sys"];
 
+/// The facade's features that compile `ring` for signatures. The release part `pinned-programs`
+/// checks that they do not enable it in rustls.
+const SIGN_WITH_RING: [&str; 3] = ["azure", "gcs", "s3"];
+
 /// Crates that build against the workspace without being members.
 const OUTSIDE: [&str; 2] = ["examples/backend", "dev/compat/peer"];
 
@@ -154,11 +158,14 @@ fn crypto_providers() -> Result<String> {
     for name in manifest::libraries()? {
         let mut features = manifest::features(&name)?;
         if features.iter().any(|feature| feature == "tls-no-provider") {
-            features.retain(|feature| feature != "tls");
+            features.retain(|feature| feature != "tls" && !SIGN_WITH_RING.contains(&&**feature));
             let selection = format!("-p {name} -e normal -F {}", features.join(","));
             selections.push((selection, &["ring", "aws-lc-rs"]));
         }
     }
+    let object_stores = "-p lock-object-store -e normal --no-default-features -F azure,gcs,s3";
+    selections.push((object_stores.to_owned(), &["ring", "aws-lc-rs"]));
+
     for (selection, providers) in &selections {
         let args = format!("tree --locked {selection} --prefix none");
         if let Some(name) = forbidden(&output(cargo(&args))?, providers) {
