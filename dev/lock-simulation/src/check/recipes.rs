@@ -31,6 +31,21 @@ fn recorded_at(facts: &Facts<'_>, run: &WorkRun) -> Option<Time> {
     writes.find(|one| one.is_grant() && is_kept(one.owner.unwrap())).map(|one| one.ended)
 }
 
+/// Whether an unanswered write of a run's marker may still be there, because no undo was sent.
+fn may_be_left(facts: &Facts<'_>, run: &WorkRun) -> bool {
+    let is_never_undone = |owner| {
+        let mut releases = facts.requests_of(owner).filter(|one| one.verb == Verb::Release);
+        releases.all(|one| one.answer == Answer::Refused)
+    };
+    facts.requests(&run.marker).iter().any(|one| {
+        one.is_attempt()
+            && one.is_exclusive
+            && one.answer == Answer::Unknown
+            && one.began >= run.ended
+            && is_never_undone(one.owner.unwrap())
+    })
+}
+
 fn repeat(facts: &Facts<'_>, verdict: &mut Verdict, run: &WorkRun, earlier: &[WorkRun]) {
     let Some(success) = earlier.iter().rfind(|one| one.is_same_work(run) && one.succeeded) else {
         return;
@@ -197,9 +212,10 @@ fn reported(facts: &Facts<'_>, verdict: &mut Verdict, index: usize, call: &Call)
     let is_true = match (result, &own[..]) {
         (Ok(Returned::Done { is_recorded }), [run]) => {
             // Another run's marker counts too.
+            let has_other = same().filter(|one| one.succeeded).count() > 1;
             let is_marked = same()
                 .any(|one| one.succeeded && recorded_at(facts, one).is_some_and(|at| at <= ended))
-                || was_rejected(&run.marker) && same().filter(|one| one.succeeded).count() > 1;
+                || was_rejected(&run.marker) && (has_other || may_be_left(facts, run));
             run.succeeded
                 && (recipe == Recipe::RunNow
                     || if *is_recorded { is_marked } else { call.shutdown.is_some() })
