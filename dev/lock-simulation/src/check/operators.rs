@@ -26,7 +26,7 @@ pub(super) fn check(facts: &Facts<'_>, verdict: &mut Verdict) {
         pending(facts, verdict, asked);
     }
     for status in &facts.history.statuses {
-        consistent(verdict, status);
+        consistent(facts, verdict, status);
         stays_resumed(facts, verdict, status);
     }
     for (index, replica) in facts.history.replicas.iter().enumerate() {
@@ -135,7 +135,11 @@ fn has_shutdown(facts: &Facts<'_>, period: &Period) -> bool {
     })
 }
 
-fn consistent(verdict: &mut Verdict, Status { process, period, status }: &Status) {
+fn consistent(
+    facts: &Facts<'_>,
+    verdict: &mut Verdict,
+    Status { process, period, status }: &Status,
+) {
     let successes = status.history.iter().filter(|run| run.outcome == Some(RunOutcome::Succeeded));
     let mut names: BTreeSet<_> =
         successes.clone().filter_map(|run| run.occurrence.as_deref()).collect();
@@ -148,7 +152,14 @@ fn consistent(verdict: &mut Verdict, Status { process, period, status }: &Status
     let is_later = latest > last_success.map(|ended| ended + DRIFT);
     if names.len() as u64 > status.succeeded || is_later {
         let text = format!("finds more successes in the history than in the rest of {status:?}");
-        verdict.charge(Rule::Consistent, *period.end(), *process, text);
+        // A request can outlive the record of the failure that it retries, and with it the count.
+        let has_lost_failure = facts.history.asked.iter().any(|asked| {
+            asked.occurrence.as_deref().is_some_and(|name| names.contains(name))
+                && facts.lost_data(&(asked.at..=*period.end()))
+        });
+        verdict
+            .charge(Rule::Consistent, *period.end(), *process, text)
+            .unless(Excuse::DataLoss, !is_later && has_lost_failure);
     }
 }
 
