@@ -277,6 +277,10 @@ fn polling(verdict: &mut Verdict, key: &str, requests: &[Request], process: usiz
             // The first delays of the default strategies are short.
             let count = attempts.entry(request.owner.unwrap().as_u64()).or_default();
             *count += 1;
+            // During its own short delays, a new waiter may wake the head instead of trying itself.
+            if *count == 1 {
+                recent.pop();
+            }
             recent.extend((*count > 6).then_some(request.began));
             if recent.len() > WINDOW && request.began < recent[recent.len() - 1 - WINDOW] + SECOND {
                 verdict.charge(
