@@ -327,8 +327,10 @@ impl Hold {
         // If that runtime shuts down first, the client's next request on another one takes over.
         self.bound.spawn_release(|pending_release| async move {
             let is_in_doubt = hold.state().validity.is_in_doubt();
-            let longest_ttl = hold.state().validity.longest_ttl();
-            let lasts = hold.now().after(longest_ttl.as_duration());
+            // A change of TTL may have taken effect although the holder does not rely on it.
+            let longest =
+                hold.state().cold.as_ref().map_or(Duration::ZERO, |cold| cold.longest_ttl);
+            let lasts = hold.now().after(longest.max(hold.ttl().as_duration()));
             let give_up = if is_in_doubt { Moment::NEVER } else { lasts };
             let release = |is_retry| hold.try_release(is_retry);
             if let Err(cause) = hold.bound.retry_until(give_up, pending_release, release).await {

@@ -27,7 +27,14 @@ impl<'a> Renewing<'a> {
     pub(super) fn begin(hold: &'a Hold, ttl: Ttl) -> Self {
         let now = hold.now();
         let margins = hold.bound.engine.margins;
-        let sent = hold.change_validity(hold.state(), |validity| validity.send(now, ttl, margins));
+        let mut state = hold.state();
+        let current = state.validity.ttl();
+        if ttl != current {
+            let cold = state.cold.get_or_insert_default();
+            cold.longest_ttl = cold.longest_ttl.max(ttl.max(current).as_duration());
+        }
+
+        let sent = hold.change_validity(state, |validity| validity.send(now, ttl, margins));
         Self { hold, sent: Some(sent) }
     }
 

@@ -73,6 +73,8 @@ pub(super) struct ColdState {
     pub(super) hold_until: Option<Moment>,
     /// When the [`HandOverChain`] began, if the lock was handed over.
     pub(super) unbroken_since: Option<Moment>,
+    /// The longest TTL that the store may have applied, or zero if no renewal has changed the TTL.
+    pub(super) longest_ttl: Duration,
     /// The total number of failed renewals, never reset.
     pub(super) failures: u64,
     /// The renewals that have failed since the last one succeeded.

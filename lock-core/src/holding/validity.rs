@@ -20,8 +20,6 @@ const DOUBT_LIFETIME: Duration = Release::TOMBSTONE;
 pub(crate) struct Validity {
     /// The TTL of the latest confirmed request.
     ttl: Ttl,
-    /// The longest TTL that any request has asked for.
-    longest_ttl: Ttl,
     /// The lease cannot expire before this time, whatever happens to the other requests.
     deadline: Moment,
     /// The latest confirmed request, followed by the doubts. Empty if there are none, so that most
@@ -54,19 +52,12 @@ impl Validity {
     /// Starts from a grant whose request was sent at `sent`. A late copy of that request never
     /// shortens the lease (guarantee E2).
     pub(crate) fn granted(sent: Moment, ttl: Ttl, margins: Margins) -> Self {
-        let deadline = sent.after(margins.validity(ttl));
-        Self { ttl, longest_ttl: ttl, deadline, account: Vec::new() }
+        Self { ttl, deadline: sent.after(margins.validity(ttl)), account: Vec::new() }
     }
 
     /// Returns the TTL to renew with.
     pub(crate) fn ttl(&self) -> Ttl {
         self.ttl
-    }
-
-    /// Returns the longest TTL that the store may have applied, even if the holder does not rely on
-    /// it.
-    pub(crate) fn longest_ttl(&self) -> Ttl {
-        self.longest_ttl
     }
 
     /// Returns the time until which the holder may rely on the lock.
@@ -120,7 +111,6 @@ impl Validity {
         let sent = Sent { id, at, ttl };
         self.account.push(Entry { sent, vouches_for: ttl, until: Moment::NEVER, sets_ttl: true });
         self.deadline = self.deadline.min(at.after(margins.validity(ttl)));
-        self.longest_ttl = self.longest_ttl.max(ttl);
         sent
     }
 
