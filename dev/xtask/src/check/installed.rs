@@ -25,8 +25,7 @@ const ONLY_IN_THE_WORKSPACE: [(&str, &str); 30] = [
     ("leasehold", "metrics serde sqlx08 sqlx09 testkit-mocks testkit-processes tls-no-provider"),
     ("leasehold", "azure dynamodb gcs s3"),
     ("lock-core", "serde"),
-    // Its `tls` only forwards what the facade's enables as well.
-    ("lock-kubernetes", "default tls"),
+    ("lock-kubernetes", "default"),
     ("lock-postgres", "sqlx08 sqlx09"),
     ("lock-testkit", "internals mocks processes"),
     ("lockctl", "azure dynamodb gcs s3"),
