@@ -45,7 +45,8 @@ const MAY_DEPEND_ON: [(&str, &[&str]); 18] = [
             "lock-testkit",
         ],
     ),
-    ("lockctl", &["leasehold"]),
+    // It uses no item of `lock-kubernetes`, and only enables a feature.
+    ("lockctl", &["leasehold", "lock-kubernetes"]),
 ];
 
 /// Lists the dependencies between published crates that [`MAY_DEPEND_ON`] does not allow.
