@@ -3,12 +3,15 @@
 mod builder;
 mod spacing;
 
+use std::any::Any;
 use std::fmt::Display;
 use std::future::Future;
 use std::panic::{AssertUnwindSafe, resume_unwind};
+use std::slice;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
+use lock_core::__client::run_work;
 use lock_core::clock::Moment;
 use lock_core::observe::{RecipeEvent, RunOutcome};
 use lock_core::{Acquire, CancellationToken, Error, ErrorKind, Lease, LockClient, LockKey, Result};
@@ -82,6 +85,13 @@ pub struct Job {
     records_runs: bool,
     pub(crate) accepts_requests: bool,
     pub(crate) policy: Policy,
+}
+
+/// Why a job's work did not return.
+pub(crate) enum Interruption {
+    /// It has exceeded `at_most`.
+    TooLong(Error),
+    Panic(Box<dyn Any + Send>),
 }
 
 /// The state of one call to `run` or `run_now` that must outlive the lock.
@@ -296,11 +306,7 @@ impl Job {
         let Some(work) = call.work.take() else { return Ok(Some(Skipped::DoneAlready)) };
         let began = *call.began.insert(clock.now());
         let spacing = Spacing::begin(self, pause);
-        let output = tokio::select! {
-            biased;
-            output = AssertUnwindSafe(async { work(lease.clone()).await }).catch_unwind() => output,
-            error = self.too_long() => Ok(Err(error.into())),
-        };
+        let output = self.supervise(&lease, || work(lease.clone())).await;
         let took = *call.took.insert(clock.now().since(began));
         let (ended, outcome) = match output {
             Ok(Ok(output)) => {
@@ -308,8 +314,9 @@ impl Job {
                 (Ok(Ok(None)), RunOutcome::Succeeded)
             }
             Ok(Err(error)) => (Ok(Err(error)), RunOutcome::Failed),
+            Err(Interruption::TooLong(error)) => (Ok(Err(error.into())), RunOutcome::Failed),
             // The caller may exit after a panic, so the end of the run is completed first.
-            Err(panic) => (Err(panic), RunOutcome::Failed),
+            Err(Interruption::Panic(panic)) => (Err(panic), RunOutcome::Failed),
         };
         spacing.finish().await;
         if self.records_runs {
@@ -339,14 +346,25 @@ impl Job {
         result
     }
 
-    /// Waits until a run that starts now has exceeded `at_most`.
-    pub(crate) fn too_long(&self) -> impl Future<Output = Error> + use<> {
-        let timeout = self.at_most.map(|limit| (limit, self.locks.clock().sleep(limit)));
-        async move {
-            let Some((limit, sleep)) = timeout else { return std::future::pending().await };
-            sleep.await;
-            let message = format!("the run was stopped, because it took longer than {limit:?}");
-            Error::new(ErrorKind::Lost, message)
+    /// Runs the work until it returns, panics or exceeds `at_most`. Unless it returns, its tasks
+    /// keep the lock for the rest of that time.
+    pub(crate) async fn supervise<F: Future>(
+        &self,
+        lease: &Lease,
+        work: impl FnOnce() -> F,
+    ) -> Result<F::Output, Interruption> {
+        let clock = self.locks.clock();
+        let limit = self.at_most.unwrap_or(Duration::MAX);
+        let until = clock.now().after(limit);
+        let work = run_work(slice::from_ref(lease), until, work);
+
+        tokio::select! {
+            biased;
+            output = AssertUnwindSafe(work).catch_unwind() => output.map_err(Interruption::Panic),
+            () = clock.sleep_until(until), if self.at_most.is_some() => {
+                let message = format!("the run was stopped, because it took longer than {limit:?}");
+                Err(Interruption::TooLong(Error::new(ErrorKind::Lost, message)))
+            }
         }
     }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
-use lock_core::__client::release_after_tasks;
+use lock_core::__client::{release_after_work, run_work};
 use lock_core::clock::{Clock, Moment};
 use lock_core::{
     Acquire, CancellationToken, Error, ErrorKind, LockClient, LockGuard, LockKey, Result,
@@ -256,7 +256,8 @@ impl LockSet {
     /// Acquires all keys, runs the work while they are held, and releases them.
     ///
     /// The work is dropped at its next await point when the first key is lost, or when the
-    /// [token](Self::cancelled_by) is cancelled.
+    /// [token](Self::cancelled_by) is cancelled. Each key then stays held until the
+    /// [tasks](lock_core::Lease::spawn) that were spawned from its own lease have ended.
     ///
     /// # Errors
     ///
@@ -272,22 +273,25 @@ impl LockSet {
     {
         let cancelled = self.cancelled.clone().unwrap_or_default();
         let held = self.acquire().await?;
+
         // This drops the work before the keys are released.
         let ended = tokio::select! {
             biased;
-            // Work that never yields can outlive its leases, so check the clock.
-            output = async { work(held.leases.clone()).await }, if !cancelled.is_cancelled() => held.check(Duration::ZERO).map(|()| output),
+            output = run_work(held.leases(), Moment::NEVER, || work(held.leases.clone())),
+                if !cancelled.is_cancelled() =>
+            {
+                // Work that never yields can outlive its leases, so check the clock.
+                held.check(Duration::ZERO).map(|()| output)
+            }
             loss = held.lost() => Err(loss.into()),
-            () = cancelled.cancelled() => Err(Error::new(ErrorKind::Cancelled, "the work was stopped by its token")),
+            () = cancelled.cancelled() => {
+                Err(Error::new(ErrorKind::Cancelled, "the work was stopped by its token"))
+            }
         };
-        if ended.is_err() {
-            join_all(held.guards.into_iter().map(release_after_tasks)).await;
-            return ended;
-        }
-        match held.release().await {
-            Err(error) if error.is_lost() => Err(error),
-            _ => ended,
-        }
+
+        let released = join_all(held.guards.into_iter().map(release_after_work)).await;
+        let output = ended?;
+        released.into_iter().collect::<Result<()>>().map(|()| output)
     }
 
     /// Validates, sorts and deduplicates the keys.

@@ -4,23 +4,11 @@ use std::sync::Arc;
 
 use tokio::task::JoinHandle;
 
-use super::guard::LockGuard;
 use super::lease::Lease;
 use super::lock_client::LockClient;
 use crate::__private::spawn_on;
 use crate::engine::Engine;
-use crate::error::Result;
 use crate::value::LockKey;
-
-/// Releases a lock whose work was interrupted. If tasks from [`Lease::spawn`] are still running,
-/// this returns at once and leaves the release to them.
-///
-/// # Errors
-///
-/// See [`LockGuard::release`].
-pub async fn release_after_tasks(guard: LockGuard) -> Result<()> {
-    if guard.hold.has_tasks() { Ok(()) } else { guard.release().await }
-}
 
 /// Returns whether the lease lasts for its whole TTL, because no shorter renewal can still arrive.
 pub fn is_fully_renewed(lease: &Lease) -> bool {

@@ -9,7 +9,6 @@ use super::lease::Lease;
 use super::release_error::ReleaseError;
 use crate::error::{Operation, Result};
 use crate::holding::{Hold, keep_alive};
-use crate::observe::HoldOutcome;
 use crate::value::OwnerToken;
 
 /// An owned handle to a held lock, which releases the lock when dropped.
@@ -47,13 +46,11 @@ use crate::value::OwnerToken;
 #[must_use = "the lock is released as soon as the guard is dropped"]
 pub struct LockGuard {
     lease: Lease,
-    /// Whether dropping the guard releases the lock. Cleared once there is nothing left to release.
-    pub(super) armed: bool,
 }
 
 impl LockGuard {
     pub(crate) fn new(hold: Arc<Hold>) -> Self {
-        Self { lease: Lease::new(hold), armed: true }
+        Self { lease: Lease::new(hold) }
     }
 
     /// Returns a cloneable, read-only handle to the lock.
@@ -225,16 +222,9 @@ impl LockGuard {
     /// # Ok(())
     /// # }
     /// ```
-    pub async fn release(mut self) -> Result<()> {
+    pub async fn release(self) -> Result<()> {
         // Dropping `self` retries an unconfirmed release and cleans up after stray requests.
-        self.confirm_release().await
-    }
-
-    /// Releases the lock, leaving the guard armed if the release is incomplete.
-    async fn confirm_release(&mut self) -> Result<()> {
-        let released = self.lease.hold.release().await;
-        self.armed = !self.lease.hold.is_release_complete();
-        released
+        self.lease.hold.release().await
     }
 
     /// Like [`release`](Self::release), but returns the guard if the release was not confirmed.
@@ -266,8 +256,8 @@ impl LockGuard {
     /// # Ok(())
     /// # }
     /// ```
-    pub async fn release_or_keep(mut self) -> Result<(), ReleaseError> {
-        match self.confirm_release().await {
+    pub async fn release_or_keep(self) -> Result<(), ReleaseError> {
+        match self.lease.hold.release().await {
             Ok(()) => Ok(()),
             // A lost lock cannot be released. Dropping `self` cleans up after stray requests.
             Err(error) if error.is_lost() => Err(ReleaseError { guard: None, error }),
@@ -308,9 +298,8 @@ impl LockGuard {
     /// # Ok(())
     /// # }
     /// ```
-    pub async fn detach(mut self) -> OwnerToken {
+    pub async fn detach(self) -> OwnerToken {
         self.lease.hold.detach().await;
-        self.armed = false;
         *self.owner_token()
     }
 
@@ -339,9 +328,8 @@ impl LockGuard {
     /// # Ok(())
     /// # }
     /// ```
-    pub fn forget(mut self) {
-        self.armed = false;
-        self.lease.hold.leave_to_expire(HoldOutcome::Forgotten);
+    pub fn forget(self) {
+        self.lease.hold.forget();
     }
 }
 
@@ -361,9 +349,6 @@ impl fmt::Debug for LockGuard {
 
 impl Drop for LockGuard {
     fn drop(&mut self) {
-        // Release even a lost lock, because a stray request may have reacquired it.
-        if self.armed {
-            self.lease.hold.release_after_tasks();
-        }
+        self.lease.hold.drop_guard();
     }
 }

@@ -378,12 +378,18 @@ impl Lease {
     /// Spawns a task that finishes under the lock even if the caller is dropped.
     ///
     /// Use it for a last step, such as recording that the work is done, which the next holder must
-    /// not overtake. If the guard is dropped, or [`run`](crate::Acquire::run) is dropped, cancelled
-    /// or ended by a panic, the lock stays held until the task ends. Any automatic renewal
+    /// not overtake. If the guard is dropped, or the work of [`run`](crate::Acquire::run) or of a
+    /// recipe is dropped or panics, the lock stays held until the task ends. Any automatic renewal
     /// continues, and [`drain`](crate::LockClient::drain) waits for the task and the release.
+    /// **The task must therefore not wait for that release**, whether through [`lost`](Self::lost),
+    /// `drain` or an acquisition of the same key.
     ///
-    /// An explicit release does not wait for the task, nor does `run` when its work has finished,
-    /// so await the handle. The task keeps running if the lock is lost.
+    /// An explicit release does not wait for the task, nor does work that returns, even with an
+    /// error, so await the handle.
+    ///
+    /// The task keeps running if the lock is lost. That also happens when the lock reaches its
+    /// [`max_hold`](crate::Acquire::max_hold), or a job's run its `at_most`, so a long task should
+    /// check [`is_held`](Self::is_held) between its steps.
     ///
     /// # Panics
     ///

@@ -14,12 +14,14 @@ mod run;
 mod tickets;
 mod until_free;
 mod values;
+mod work;
 
 pub use acquire::Acquire;
 pub use builder::ClientBuilder;
-pub use for_recipes::{is_fully_renewed, release_after_tasks, spawn_before_drain, wait_for_undos};
+pub use for_recipes::{is_fully_renewed, spawn_before_drain, wait_for_undos};
 pub use guard::LockGuard;
 pub use lease::Lease;
 pub use listing::Listing;
 pub use lock_client::LockClient;
 pub use release_error::ReleaseError;
+pub use work::{release_after_work, run_work};

@@ -2,6 +2,7 @@
 
 use std::future::Future;
 use std::pin::pin;
+use std::slice;
 use std::time::Duration;
 
 use tokio::task::JoinError;
@@ -9,9 +10,10 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 use super::acquire::Acquire;
-use super::for_recipes::release_after_tasks;
 use super::guard::LockGuard;
 use super::lease::Lease;
+use super::work::{release_after_work, run_work};
+use crate::clock::Moment;
 use crate::error::{Error, ErrorKind, Result};
 use crate::loss::Loss;
 
@@ -35,6 +37,10 @@ impl Acquire {
     ///
     /// Without a grace period, the work is dropped at its next await point, and only its
     /// destructors run after that.
+    ///
+    /// A cancelled `run` then waits for its release, so it returns after the grace period plus the
+    /// time of that release. If the store is silent, that adds a [request
+    /// timeout](crate::ClientBuilder::request_timeout), or two if a renewal is in flight.
     ///
     /// # Examples
     ///
@@ -203,7 +209,9 @@ impl Acquire {
             (output.filter(|_| guard.is_held()), guard)
         });
         match task.await.map_err(JoinError::try_into_panic) {
-            Ok((Some(output), guard)) => release(guard).instrument(span).await.map(|()| output),
+            Ok((Some(output), guard)) => {
+                release_after_work(guard).instrument(span).await.map(|()| output)
+            }
             Ok((None, _guard)) => Err(lease.lost_error()),
             Err(Ok(panic)) => std::panic::resume_unwind(panic),
             Err(Err(_)) => {
@@ -272,35 +280,28 @@ where
     // The grant may have arrived together with the cancellation.
     let stopped = match cancelled {
         Some(token) if token.is_cancelled() => None,
-        _ => run_until_stopped(work(guard.lease()), &lease, cancelled, grace).await,
+        _ => run_until_stopped(work, &lease, cancelled, grace).await,
     };
     let Some(output) = stopped else {
         if !lease.is_held() {
             return Err(lease.lost_error());
         }
         // Await the release, because the process may be about to exit.
-        return Err(match release_after_tasks(guard).await {
-            Err(error) if error.is_lost() => error,
-            _ => lease.cancelled_error(),
-        });
+        release_after_work(guard).await?;
+        return Err(lease.cancelled_error());
     };
-    release(guard).await.map(|()| output)
-}
-
-/// Releases the lock after the work has finished. Only a loss is an error.
-async fn release(guard: LockGuard) -> Result<()> {
-    guard.release().await.or_else(|error| if error.is_lost() { Err(error) } else { Ok(()) })
+    release_after_work(guard).await.map(|()| output)
 }
 
 /// Polls the work until it finishes, or until it must stop and its grace period has elapsed.
 /// Returns the output only if the lock was still held when the work finished.
 async fn run_until_stopped<F: Future>(
-    work: F,
+    work: impl FnOnce(Lease) -> F,
     lease: &Lease,
     cancelled: Option<CancellationToken>,
     grace: Duration,
 ) -> Option<F::Output> {
-    let mut work = pin!(work);
+    let mut work = pin!(run_work(slice::from_ref(lease), Moment::NEVER, || work(lease.clone())));
     let hold = &lease.hold;
     let clock = &lease.hold.bound.engine.clock;
     let (loss, limit) = tokio::select! {

@@ -22,7 +22,7 @@ impl LockGuard {
     /// |---|---|---|
     /// | [`Unsupported`](crate::ErrorKind::Unsupported) | the store is etcd or a quorum, or another without [`HandOver`](crate::backend::HandOver) | is still held, and [in the error](ReleaseError::into_guard) |
     /// | [`Invalid`](crate::ErrorKind::Invalid) | the lock is shared or a permit | the same |
-    /// | [`Lost`](crate::ErrorKind::Lost) | the lock was lost, so another holder may have run concurrently | is gone |
+    /// | [`Lost`](crate::ErrorKind::Lost) | the lock was lost, so another holder may have run concurrently, or it has reached its [`max_hold`](crate::Acquire::max_hold) | is gone |
     /// | any other | the store denied the request, or kept failing for the [configured time](crate::ClientBuilder::unavailable_after) | is released in the background |
     ///
     /// # Cancel safety
@@ -41,19 +41,21 @@ impl LockGuard {
     ///     Ok(ticket.expose()) // goes into the message for the worker
     /// }
     /// ```
-    pub async fn pass_on(mut self) -> Result<Ticket, ReleaseError> {
+    pub async fn pass_on(self) -> Result<Ticket, ReleaseError> {
         let hold = self.lease().hold;
         let explain = |error| hold.bound.explain(error, Operation::PassOn);
-        let next = match hold.prepare_ticket() {
-            Ok(next) => next,
+        let owner = match hold.prepare_ticket() {
+            Ok(owner) => owner,
             Err(error) => {
                 return Err(ReleaseError { guard: Some(Box::new(self)), error: explain(error) });
             }
         };
-        hold.detach().await;
-        self.armed = false;
-        let ticket = hold.pass_to(&next).await;
-        ticket.map_err(|error| ReleaseError { guard: None, error: explain(error) })
+
+        // Dropping `self` releases the lock if this fails.
+        let passed = hold.pass_on(&owner).await;
+        passed.map_err(|error| ReleaseError { guard: None, error: explain(error) })?;
+        let claim = &owner.claim;
+        Ok(Ticket { key: claim.key().clone(), owner: *claim.owner_token(), ttl: claim.ttl() })
     }
 }
 

@@ -21,7 +21,6 @@ pub(crate) use foreign::ForeignLockers;
 pub(crate) use latency::Latency;
 pub(crate) use margins::Margins;
 pub(crate) use own::OwnKeys;
-pub(crate) use transfer::UndoOnDrop;
 pub(crate) use wait_queue::WaitQueues;
 
 use crate::backend::{

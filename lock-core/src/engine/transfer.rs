@@ -1,9 +1,10 @@
 //! Handing a key from one owner to a fresh one, which is how a ticket is made and redeemed.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use super::Bound;
 use super::wait_queue::Received;
-use super::{Bound, Engine};
 use crate::backend::{HandOver, Transfer, Verb};
 use crate::error::{Effect, Error, ErrorKind, Result};
 use crate::fairness::Fairness;
@@ -11,25 +12,26 @@ use crate::limiter::{Demand, Priority};
 use crate::retry::{Backoff, RetryStrategy};
 
 /// Undoes an owner when this is dropped, if that owner may hold the key.
-pub(crate) struct UndoOnDrop<'a> {
+struct UndoOnDrop<'a> {
     bound: &'a Bound,
-    may_hold: bool,
+    may_hold: AtomicBool,
 }
 
-impl<'a> UndoOnDrop<'a> {
-    pub(crate) fn new(bound: &'a Bound) -> Self {
-        Self { bound, may_hold: true }
+impl UndoOnDrop<'_> {
+    /// Sets whether the owner may hold the key, and returns the previous value.
+    fn set_may_hold(&self, may_hold: bool) -> bool {
+        self.may_hold.swap(may_hold, Ordering::Relaxed)
     }
 
     /// Leaves the owner alone after all.
-    pub(crate) fn cancel(mut self) {
-        self.may_hold = false;
+    fn cancel(self) {
+        self.set_may_hold(false);
     }
 }
 
 impl Drop for UndoOnDrop<'_> {
     fn drop(&mut self) {
-        if self.may_hold {
+        if *self.may_hold.get_mut() {
             self.bound.undo(false, true);
         }
     }
@@ -57,54 +59,78 @@ impl Bound {
     ) -> Result<Option<Received>> {
         let hand_over = self.ticket_support()?;
         let engine = &*self.engine;
-        let Engine { clock, unavailable_after, .. } = engine;
         let ttl = next.claim.ttl();
-        let give_up = clock.now().after((*unavailable_after).min(ttl.as_duration()));
+        let undo = UndoOnDrop { bound: next, may_hold: AtomicBool::new(false) };
+
+        let undo_ref = &undo;
+        let request = |is_retry| async move {
+            let demand = Demand { is_retry, ..Demand::new(priority, self.key()) };
+            let mut slot = engine.enter(demand).await?;
+            slot.budget = slot.budget.at_most(ttl.as_duration());
+            let sent = engine.clock.now();
+            let was_in_doubt = undo_ref.set_may_hold(true);
+            let send = |_| hand_over.hand_over(&next.claim);
+            let response = self.request(Verb::HandOver, &mut slot, send).await;
+            if response.as_ref().is_err_and(|error| error.effect() == Effect::NotApplied) {
+                undo_ref.set_may_hold(was_in_doubt);
+            }
+            Ok((response?, sent))
+        };
+        let (transfer, sent) = next.retry_for_caller(request).await.map_err(|error| {
+            let may_hold = undo.may_hold.load(Ordering::Relaxed);
+            error.with_effect(if may_hold { Effect::Unknown } else { Effect::NotApplied })
+        })?;
+
+        let is_late = engine.clock.now() >= sent.after(engine.margins.validity(ttl));
+        let result = match transfer {
+            Transfer::Granted { .. } if is_late => {
+                let message = "the grant arrived after its lease had expired";
+                return Err(Error::new(ErrorKind::Unavailable, message));
+            }
+            Transfer::Granted { grant, others } => {
+                let mut received = Received::new(grant, sent);
+                // The new owner has not queued, so it gets no turn ahead of those who have.
+                received.chain.bypasses = if others { Fairness::TURN } else { 0 };
+                Ok(Some(received))
+            }
+            // A late copy of the request would find the same.
+            Transfer::NotHeld => Ok(None),
+            Transfer::Refused => {
+                let message = "the store has freed the key instead of giving it to the new owner; \
+                               check whether it is out of memory, and acquire the lock again";
+                Err(Error::new(ErrorKind::Unavailable, message))
+            }
+        };
+        undo.cancel();
+        result
+    }
+
+    /// Keeps this owner from ever getting the key again, after it has handed it to `next`. If that
+    /// fails, or the future is dropped, `next` is undone.
+    pub(crate) async fn leave_tombstone_for(&self, next: &Self) -> Result<()> {
+        let undo = UndoOnDrop { bound: next, may_hold: AtomicBool::new(true) };
+        next.retry_for_caller(|is_retry| self.release_until_not_held(is_retry)).await?;
+        undo.cancel();
+        Ok(())
+    }
+
+    /// Repeats a request while the store is unavailable, for the client's `unavailable_after` or
+    /// this claim's TTL, whichever is shorter. `request` is told whether it is a retry.
+    async fn retry_for_caller<T, F: Future<Output = Result<T>>>(
+        &self,
+        request: impl Fn(bool) -> F,
+    ) -> Result<T> {
+        let clock = &self.engine.clock;
+        let patience = self.engine.unavailable_after.min(self.claim.ttl().as_duration());
+        let give_up = clock.now().after(patience);
         let backoff = Backoff::exponential(Duration::from_millis(20), Duration::from_millis(500));
         let mut delays = backoff.delays();
-        let mut undo = UndoOnDrop { bound: next, may_hold: false };
-        let mut is_retry = false;
-        let received = loop {
-            let request = async {
-                let mut slot =
-                    engine.enter(Demand { is_retry, ..Demand::new(priority, self.key()) }).await?;
-                slot.budget = slot.budget.at_most(ttl.as_duration());
-                let sent = clock.now();
-                let was_in_doubt = std::mem::replace(&mut undo.may_hold, true);
-                let send = |_| hand_over.hand_over(&next.claim);
-                let response = self.request(Verb::HandOver, &mut slot, send).await;
-                if response.as_ref().is_err_and(|error| error.effect() == Effect::NotApplied) {
-                    undo.may_hold = was_in_doubt;
-                }
-                Ok::<_, Error>((response?, sent))
-            };
-            match request.await {
-                Ok((Transfer::Granted { grant, others }, sent)) => {
-                    let mut received = Received::new(grant, sent);
-                    // The new owner has not queued, so it gets no turn ahead of those who have.
-                    received.chain.bypasses = if others { Fairness::TURN } else { 0 };
-                    break Some(received);
-                }
-                // A late copy of the request would find the same.
-                Ok((Transfer::NotHeld, _)) => break None,
-                Ok((Transfer::Refused, _)) => {
-                    undo.cancel();
-                    let message = "the store has freed the key instead of giving it to the new \
-                                   owner; check whether it is out of memory, and acquire the lock again";
-                    return Err(Error::new(ErrorKind::Unavailable, message));
-                }
-                Err(error) if error.is_unavailable() && clock.now() < give_up => {}
-                Err(error) if undo.may_hold => return Err(error.with_effect(Effect::Unknown)),
-                Err(error) => return Err(error.with_effect(Effect::NotApplied)),
-            }
-            is_retry = true;
+
+        let mut result = request(false).await;
+        while result.as_ref().is_err_and(Error::is_unavailable) && clock.now() < give_up {
             clock.sleep(delays.next().unwrap_or_default()).await;
-        };
-        if received.is_some_and(|one| clock.now() >= one.sent.after(engine.margins.validity(ttl))) {
-            let message = "the grant arrived after its lease had expired";
-            return Err(Error::new(ErrorKind::Unavailable, message));
+            result = request(true).await;
         }
-        undo.cancel();
-        Ok(received)
+        result
     }
 }

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use super::detach::wait_for_detachment;
 use super::hold::Hold;
 use super::interval::After;
+use super::last_renewal::wait_for_detachment;
 use super::lingering::Unanswered;
 use super::renewing::Renewing;
 use crate::backend::{Claim, Grant};

@@ -1,4 +1,4 @@
-//! A held lock, with its deadline and the ways it can end.
+//! A held lock and its deadline.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
@@ -184,51 +184,6 @@ impl Hold {
             let hold: Weak<Self> = Arc::downgrade(self);
             reporter.watch(hold);
         }
-    }
-
-    /// Ends the hold, unless it has already ended.
-    pub(crate) fn end(&self, outcome: HoldOutcome) {
-        let mut state = self.state();
-        if state.over.is_some() {
-            return;
-        }
-        state.over = Some(outcome.clone());
-        if state.auto_renewing {
-            self.renewal_queues.remove(&self.bound);
-        }
-        let cancellation = state.cold.as_ref().and_then(|cold| cold.cancellation.clone());
-        drop(state);
-        self.changed.notify_waiters();
-        if let HoldOutcome::Lost(_) = outcome {
-            self.bound.engine.wait_queues.record_release(self.bound.key(), false);
-            if let Some(cancellation) = cancellation {
-                cancellation.cancel();
-            }
-        }
-        self.report_end(outcome);
-    }
-
-    /// Removes the hold from the client's counts and reports its end, at most once. A lock released
-    /// after its deadline is reported as lost, whatever the backend responds.
-    fn report_end(&self, outcome: HoldOutcome) {
-        let now = self.now();
-        let mut state = self.state();
-        if !std::mem::take(&mut state.counted) {
-            return;
-        }
-        let deadline = state.deadline();
-        let is_late = now >= deadline;
-        let outcome = match outcome {
-            HoldOutcome::Lost(_) => outcome,
-            _ if is_late => HoldOutcome::Lost(state.loss_by_time(now)),
-            _ => outcome,
-        };
-        state.reported_lost = matches!(outcome, HoldOutcome::Lost(_));
-        drop(state);
-        self.bound.engine.source.counters.end_hold();
-        self.bound.engine.own.end_hold(self.bound.key());
-        let held = now.min(deadline).since(self.since);
-        self.bound.report(EventKind::HoldEnded { outcome, held });
     }
 
     /// Ends the hold if its stop time has passed. Timers can fire late, so every task that wakes up

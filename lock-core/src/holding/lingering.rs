@@ -18,9 +18,9 @@ use std::time::Duration;
 
 use tokio::runtime::Handle;
 
-use super::detach::wait_for_detachment;
 use super::hold::Hold;
 use super::interval::After;
+use super::last_renewal::wait_for_detachment;
 use crate::__private::spawn_on;
 use crate::backend::caught;
 use crate::clock::Moment;

@@ -29,10 +29,11 @@
 //! (guarantee G4).
 
 mod batch;
-mod detach;
+mod ending;
 mod hold;
 mod interval;
 mod keep_alive;
+mod last_renewal;
 mod lingering;
 mod release;
 mod renewal;

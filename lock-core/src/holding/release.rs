@@ -12,39 +12,23 @@ use crate::clock::Moment;
 use crate::engine::Engine;
 use crate::engine::batch::{Outcome, Reply};
 use crate::engine::wait_queue::{HandOverChain, Received, Successor};
-use crate::error::{Effect, Error, ErrorKind, Operation, Result};
+use crate::error::{Effect, Error, Operation, Result};
 use crate::fairness::Fairness;
 use crate::limiter::{Demand, Priority, Slot};
 use crate::observe::{EventKind, HoldOutcome, Response};
 
-/// The error message for a release that found the key not held by this owner.
-const NOT_HELD: &str = "the lease was lost before the release, so another owner may have held the \
-                        lock in the meantime";
+/// What was known about a lock when a request to release it was sent.
+#[derive(Clone, Copy)]
+pub(super) struct ReleaseRequest {
+    /// The deadline had passed when the first such request was sent.
+    is_late: bool,
+    /// An earlier one may have taken effect without a response.
+    follows_unconfirmed: bool,
+}
 
 impl Hold {
-    /// Ends the hold and lets the lease run until it expires.
-    pub(crate) fn leave_to_expire(&self, outcome: HoldOutcome) {
-        self.end(outcome);
-        self.bound.engine.wait_queues.record_release(self.bound.key(), false);
-    }
-
-    /// Releases once, failing with [`ErrorKind::Lost`] if the lock had already been lost (guarantee
-    /// G4).
-    pub(crate) async fn release(self: &Arc<Self>) -> Result<()> {
-        let outcome = self.try_release(false).await;
-        let lost = |error: Error| Err(self.bound.explain(error, Operation::Release));
-        // Report a known loss even if the backend is not responding now.
-        if let Some(HoldOutcome::Lost(_)) = self.over() {
-            return lost(self.lost_error());
-        }
-        match outcome? {
-            ReleaseOutcome { in_time: true, .. } => Ok(()),
-            ReleaseOutcome { in_time: false, .. } => lost(Error::new(ErrorKind::Lost, NOT_HELD)),
-        }
-    }
-
     /// Makes one try at releasing, as part of a batch if possible.
-    async fn try_release(self: &Arc<Self>, is_retry: bool) -> Result<ReleaseOutcome> {
+    pub(super) async fn try_release(self: &Arc<Self>, is_retry: bool) -> Result<ReleaseOutcome> {
         let engine = &*self.bound.engine;
         let key = self.bound.key();
         let may_batch =
@@ -118,11 +102,6 @@ impl Hold {
         Some(reply)
     }
 
-    /// Returns whether the backend has confirmed that no trace of this lock remains.
-    pub(crate) fn is_release_complete(&self) -> bool {
-        self.state().releasing.complete
-    }
-
     /// Releases until no trace of the lock remains in the store, and returns the first response.
     ///
     /// The hold ends on the first call, even if the backend fails. `slot` is the slot for the first
@@ -150,24 +129,26 @@ impl Hold {
                 change
             }
         };
-        let (known, stray) = {
+
+        let (known, stray, chain) = {
             let state = self.state();
-            (state.releasing.outcome, state.stray)
+            (state.releasing.outcome, state.stray, state.chain())
         };
         let outcome = match known {
             Some(outcome) => outcome,
             None => {
-                let outcome = self.send_release(&mut slot).await.map_err(explain)?;
+                let outcome = self.send_release(stray, chain, &mut slot).await.map_err(explain)?;
                 *self.state().releasing.outcome.get_or_insert(outcome)
             }
         };
         drop(slot);
+
         if stray || change.is_err() {
             Box::pin(self.bound.release_until_not_held(is_retry)).await.map_err(explain)?;
         }
         let lost = {
             let mut state = self.state();
-            state.releasing.complete = true;
+            state.releasing.is_settled = true;
             !outcome.in_time && !std::mem::replace(&mut state.reported_lost, true)
         };
         self.bound.report(EventKind::Released { answer: outcome.response, lost });
@@ -175,11 +156,12 @@ impl Hold {
     }
 
     /// Releases once, using a hand-over if one of this client's waiters is next.
-    async fn send_release(&self, slot: &mut Slot<'_>) -> Result<ReleaseOutcome> {
-        let (stray, chain) = {
-            let state = self.state();
-            (state.stray, state.chain())
-        };
+    async fn send_release(
+        &self,
+        stray: bool,
+        chain: HandOverChain,
+        slot: &mut Slot<'_>,
+    ) -> Result<ReleaseOutcome> {
         let break_is_due = chain.since != Moment::NEVER
             && self.now().since(chain.since) >= Transfer::LONGEST_UNBROKEN;
         // A hold with stray requests needs several releases, so it cannot be handed over.
@@ -280,15 +262,24 @@ impl Hold {
         wait_queues.record_release(key, response == Release::Released);
     }
 
-    /// Records that a release request is being sent. Returns whether the first one was late, and
-    /// whether an earlier one is unconfirmed.
-    fn begin_release_request(&self) -> (bool, bool) {
+    /// Records that a release request is being sent. If the caller stops waiting, it stays
+    /// unconfirmed.
+    pub(super) fn begin_release_request(&self) -> ReleaseRequest {
         let now = self.now();
         let mut state = self.state();
-        let late = now >= state.deadline();
-        let late = *state.releasing.late.get_or_insert(late);
-        // If the caller stops waiting, `unconfirmed` stays true.
-        (late, std::mem::replace(&mut state.releasing.unconfirmed, true))
+        let is_late = now >= state.deadline();
+        state.releasing.may_batch = false;
+        ReleaseRequest {
+            is_late: *state.releasing.late.get_or_insert(is_late),
+            follows_unconfirmed: std::mem::replace(&mut state.releasing.unconfirmed, true),
+        }
+    }
+
+    /// Records the result of such a request.
+    pub(super) fn end_release_request<T>(&self, request: ReleaseRequest, result: &Result<T>) {
+        if result.as_ref().err().is_none_or(|error| error.effect() == Effect::NotApplied) {
+            self.state().releasing.unconfirmed = request.follows_unconfirmed;
+        }
     }
 
     /// Sends one release request. Returns the response, and whether a "not held" response is
@@ -305,37 +296,18 @@ impl Hold {
         slot: &mut Slot<'_>,
         mut release: impl FnMut() -> F,
     ) -> Result<(T, bool)> {
-        let (late, unconfirmed) = self.begin_release_request();
-        let mut repeated = false;
+        let request = self.begin_release_request();
+        let mut is_repeated = false;
         let send = |stray| {
-            repeated |= stray;
+            is_repeated |= stray;
             release()
         };
         let response = self.bound.request(verb, slot, send).await;
-        let nothing_sent = |error: &Error| error.effect() == Effect::NotApplied;
-        if response.as_ref().err().is_none_or(nothing_sent) {
-            self.state().releasing.unconfirmed = unconfirmed;
-        }
-        let excused = unconfirmed || repeated || self.bound.engine.provider.info().may_resend();
-        Ok((response?, excused && !late))
-    }
+        self.end_release_request(request, &response);
 
-    /// Releases on the acquisition's runtime, because a guard cannot await in `drop`.
-    pub(crate) fn release_in_background(self: &Arc<Self>) {
-        self.end(HoldOutcome::GivenBack);
-        let hold = Arc::clone(self);
-        // If that runtime shuts down first, the client's next request on another one takes over.
-        self.bound.spawn_release(|pending_release| async move {
-            let is_in_doubt = hold.state().validity.is_in_doubt();
-            // A change of TTL may have taken effect although the holder does not rely on it.
-            let longest =
-                hold.state().cold.as_ref().map_or(Duration::ZERO, |cold| cold.longest_ttl);
-            let lasts = hold.now().after(longest.max(hold.ttl().as_duration()));
-            let give_up = if is_in_doubt { Moment::NEVER } else { lasts };
-            let release = |is_retry| hold.try_release(is_retry);
-            if let Err(cause) = hold.bound.retry_until(give_up, pending_release, release).await {
-                hold.bound.report(EventKind::ReleaseFailed { cause });
-            }
-        });
+        let may_be_copy = request.follows_unconfirmed
+            || is_repeated
+            || self.bound.engine.provider.info().may_resend();
+        Ok((response?, may_be_copy && !request.is_late))
     }
 }

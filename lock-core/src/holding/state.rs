@@ -90,11 +90,13 @@ pub(super) struct ColdState {
     pub(super) cancellation: Option<CancellationToken>,
     /// How many [tasks](super::tasks) postpone the release of a dropped guard.
     pub(super) tasks: usize,
+    /// The work was interrupted, and its tasks may keep the lock until this time.
+    pub(super) tasks_until: Option<Moment>,
     /// The guard has been dropped, so the last of those tasks releases the lock.
     pub(super) is_release_postponed: bool,
 }
 
-/// The progress of [`detach`](super::detach).
+/// The progress of the wait for the [last renewal](super::last_renewal).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Detachment {
     #[default]
@@ -218,8 +220,8 @@ pub(crate) struct Releasing {
     pub(super) unconfirmed: bool,
     /// The first response, which later ones never replace.
     pub(super) outcome: Option<ReleaseOutcome>,
-    /// No late copy of a request can take the key any more. Implies that `outcome` is set.
-    pub(super) complete: bool,
+    /// Nothing is left to send, not even to block a late copy of a request.
+    pub(super) is_settled: bool,
 }
 
 /// The first response to a release, and whether the lock was held up to that point.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::hold::Hold;
+use crate::clock::Moment;
 use crate::observe::HoldOutcome;
 
 /// Keeps a dropped guard's lock held for as long as it exists.
@@ -29,26 +30,37 @@ impl Drop for HoldingTask {
 }
 
 impl Hold {
-    /// Returns whether any [`HoldingTask`] is left.
-    pub(crate) fn has_tasks(&self) -> bool {
-        self.state().cold.as_ref().is_some_and(|cold| cold.tasks > 0)
+    /// Records that the work was interrupted. Its tasks may keep the lock `until` this time.
+    pub(crate) fn record_interruption(&self, until: Moment) {
+        let mut state = self.state();
+        let limit = &mut state.cold.get_or_insert_default().tasks_until;
+        *limit = Some(limit.map_or(until, |earlier| earlier.min(until)));
     }
 
-    /// Releases in the background, once the last [`HoldingTask`] has ended. The wait counts as
-    /// background work too.
-    ///
-    /// This also applies to a lock that was declared lost, whose lease may last a little longer.
-    pub(crate) fn release_after_tasks(self: &Arc<Self>) {
+    /// Returns whether the work was interrupted or has lost the lock, and has left tasks behind.
+    #[inline]
+    pub(crate) fn has_abandoned_tasks(&self) -> bool {
+        let state = self.state();
+        let Some(cold) = state.cold.as_ref().filter(|cold| cold.tasks > 0) else { return false };
+        cold.tasks_until.is_some() || state.over.is_some()
+    }
+
+    /// Leaves the release to the last [`HoldingTask`], and returns `false` if there is none. The
+    /// wait counts as background work.
+    pub(super) fn postpone_release(&self) -> bool {
         let mut state = self.state();
-        // An explicit release does not wait, and so neither do its retries.
-        if !matches!(state.over, Some(HoldOutcome::GivenBack))
-            && let Some(cold) = state.cold.as_mut().filter(|cold| cold.tasks > 0)
-        {
-            cold.is_release_postponed = true;
-            self.bound.engine.source.counters.begin_background();
-            return;
-        }
+        // An explicit ending does not wait for tasks, and so neither does its clean-up.
+        let may_wait = matches!(state.over, None | Some(HoldOutcome::Lost(_)));
+        let Some(cold) = state.cold.as_mut().filter(|cold| may_wait && cold.tasks > 0) else {
+            return false;
+        };
+
+        cold.is_release_postponed = true;
+        self.bound.engine.source.counters.begin_background();
+        // The limit applies only now, because the recipe needed the lock to record the run.
+        cold.hold_until = cold.hold_until.into_iter().chain(cold.tasks_until).min();
         drop(state);
-        self.release_in_background();
+        self.changed.notify_waiters();
+        true
     }
 }

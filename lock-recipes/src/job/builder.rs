@@ -128,7 +128,8 @@ impl JobBuilder {
     /// before another run can start.
     ///
     /// **This does not stop tasks and threads that the work has spawned.** They must check the
-    /// lease themselves.
+    /// lease themselves. A task from [`Lease::spawn`](lock_core::Lease::spawn) finds the lock lost
+    /// after this time, and the next run starts when the task has ended or the lease has expired.
     #[doc(alias = "max_hold", alias = "timeout")]
     pub fn at_most(mut self, time: Duration) -> Self {
         self.at_most = Some(time);

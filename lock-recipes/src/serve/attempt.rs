@@ -2,10 +2,8 @@
 
 use std::any::Any;
 use std::fmt::Display;
-use std::panic::AssertUnwindSafe;
 use std::time::{Duration, SystemTime};
 
-use futures_util::FutureExt as _;
 use lock_core::observe::{RecipeEvent, RunOutcome};
 use lock_core::{CancellationToken, FencingToken, Lease, Result};
 use tokio::task::JoinHandle;
@@ -13,7 +11,7 @@ use tracing::Instrument as _;
 
 use super::ledger::Ending;
 use super::{MINUTE, Server, View, after};
-use crate::job::Job;
+use crate::job::{Interruption, Job};
 use crate::occurrence::Occurrence;
 use crate::record::system_time;
 
@@ -250,21 +248,24 @@ where
     if shutdown.is_cancelled() || !run.lease.is_held() {
         return Ending::NotStarted;
     }
-    let work = async { work(run).await.map(drop).map_err(|error| format!("{error:#}")) };
+
+    let lease = run.lease.clone();
+    let work = || async { work(run).await.map(drop).map_err(|error| format!("{error:#}")) };
     let ending = tokio::select! {
         biased;
-        output = AssertUnwindSafe(work).catch_unwind() => match output {
+        output = job.supervise(&lease, work) => match output {
             Ok(Ok(())) => Ending::Succeeded,
             // Work that is told to stop does so by failing.
             Ok(Err(error)) if shutdown.is_cancelled() => Ending::Stopped(error),
             Ok(Err(error)) => Ending::Failed(error),
-            Err(panic) => Ending::Failed(describe(&*panic)),
+            Err(Interruption::Panic(panic)) => Ending::Failed(describe(&*panic)),
+            Err(Interruption::TooLong(error)) => Ending::Failed(error.to_string()),
         },
-        error = job.too_long() => Ending::Failed(error.to_string()),
         () = after(&shutdown, job.locks.clock(), job.grace) => {
             Ending::Stopped("the grace period ended".into())
         }
     };
+
     if let Ending::Failed(error) | Ending::Stopped(error) = &ending {
         tracing::warn!(?error, "the job's work did not succeed");
     }

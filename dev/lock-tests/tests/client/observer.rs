@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use lock_core::LockClient;
 use lock_core::backend::Mode;
-use lock_core::observe::{Event, EventKind, Observer};
+use lock_core::observe::{Event, EventKind, HoldOutcome, Observer};
 use lock_memory::{Fault, Faults, ManualClock, MemoryProvider, Verb};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -204,4 +204,33 @@ async fn panicking_or_hanging_observer_does_not_affect_locks() {
         std::thread::yield_now();
     }
     std::panic::set_hook(hook);
+}
+
+/// Returns how many losses the events so far report.
+async fn losses(client: &LockClient, events: &Receiver<Event>) -> usize {
+    client.drain().await;
+    let is_loss = |event: &Event| match event.kind() {
+        EventKind::HoldEnded { outcome, .. } => matches!(outcome, HoldOutcome::Lost(_)),
+        EventKind::Released { lost, .. } => *lost,
+        _ => false,
+    };
+    events.try_iter().filter(is_loss).count()
+}
+
+#[tokio::test(start_paused = true)]
+async fn passing_on_reports_a_loss_once_and_only_if_there_was_one() {
+    let (client, faults, events) = observed();
+    let revoked = client.lock("revoked").acquire().await.unwrap();
+    client.revoke("revoked", revoked.fencing_token().unwrap()).await.unwrap();
+    assert!(revoked.pass_on().await.unwrap_err().is_lost());
+    assert_eq!(losses(&client, &events).await, 1);
+
+    let _ticket = client.lock("passed").acquire().await.unwrap().pass_on().await.unwrap();
+    assert_eq!(losses(&client, &events).await, 0);
+
+    // The release that follows finds the key handed over.
+    faults.always(Verb::HandOver, Fault::LoseAnswer);
+    let unanswered = client.lock("unanswered").acquire().await.unwrap();
+    assert!(unanswered.pass_on().await.unwrap_err().error().is_unavailable());
+    assert_eq!(losses(&client, &events).await, 0);
 }

@@ -149,3 +149,44 @@ async fn redeeming_does_not_start_a_turn_ahead_of_other_clients() {
     sleep(SECOND).await;
     assert!(earlier.is_finished() && !later.is_finished());
 }
+
+/// Covers H1.
+#[tokio::test(start_paused = true)]
+async fn passing_on_retries_the_clean_up_after_a_lost_response() {
+    let world = World::new();
+    world.faults.next(Verb::TryAcquire, 1, Fault::LoseAnswer);
+    let guard = world.locks.lock("k").acquire().await.unwrap();
+
+    world.faults.next(Verb::Release, 3, Fault::unavailable());
+    let ticket = guard.pass_on().await.unwrap();
+    assert_eq!(world.faults.count(Verb::Release), 4);
+    world.locks.redeem(&ticket).await.unwrap().release().await.unwrap();
+}
+
+/// Covers G5.
+#[tokio::test(start_paused = true)]
+async fn lengthened_lock_that_cannot_be_passed_on_is_released_after_an_outage() {
+    for limit in [SECOND, 10 * SECOND] {
+        let world = World::new();
+        let guard = world.locks.lock("k").ttl(10 * SECOND).acquire().await.unwrap();
+        guard.renew_to(3_600 * SECOND).await.unwrap();
+
+        world.faults.set_down(true);
+        let result = timeout(limit, guard.pass_on()).await;
+        assert!(!matches!(result, Ok(Ok(_))));
+        sleep(30 * SECOND).await;
+        world.faults.set_down(false);
+        assert!(world.is_free().await, "{result:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn lock_cannot_be_passed_on_after_its_maximum_hold_time() {
+    let world = World::new();
+    let guard = world.locks.lock("k").max_hold(SECOND).acquire().await.unwrap();
+    sleep(2 * SECOND).await;
+
+    let failed = guard.pass_on().await.unwrap_err();
+    assert!(failed.is_lost() && failed.to_string().contains("maximum hold time"), "{failed}");
+    assert!(world.is_free().await);
+}

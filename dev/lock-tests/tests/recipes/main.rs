@@ -9,6 +9,7 @@
 
 mod closures;
 mod exits;
+mod interruptions;
 mod large_sets;
 mod permits;
 mod regressions;
