@@ -1,37 +1,25 @@
 //! Locking several keys, all or none.
 
+mod acquiring;
 mod guard;
 mod permits;
 
-use std::collections::VecDeque;
 use std::fmt;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use lock_core::__client::{release_after_work, run_work};
-use lock_core::clock::{Clock, Moment};
-use lock_core::{
-    Acquire, CancellationToken, Error, ErrorKind, LockClient, LockGuard, LockKey, Result,
-};
+use lock_core::clock::Moment;
+use lock_core::{Acquire, CancellationToken, Error, ErrorKind, LockClient, LockKey, Result};
 
-use self::guard::loss_of;
+use self::acquiring::Acquiring;
 pub use self::guard::{SetGuard, SetLease, SetLoss};
 use self::permits::Permits;
 
 /// The default timeout for acquiring a set.
 const WAIT: Duration = Duration::from_secs(30);
-
-/// How many keys a set acquires one by one, at first and after each conflict, before it tries
-/// several concurrently. Small sets therefore never take a key out of order.
-const ONE_BY_ONE: usize = 4;
-
-/// How long concurrent attempts may go without any response once the set's timeout has passed. A
-/// set of free keys can be acquired however short its timeout is, but a stuck key must not hold it
-/// for a whole request timeout.
-const STALL_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Several keys that are locked together.
 ///
@@ -144,6 +132,7 @@ impl LockSet {
     ///
     /// The function is called once per key, in order. Keys that it gives an [owner
     /// token](Acquire::owner_token) are acquired one by one, since a token can be used only once.
+    /// A set that gives its [permits](Self::permits) back calls it again for the new ones.
     ///
     /// # Examples
     ///
@@ -187,70 +176,20 @@ impl LockSet {
         let Some((first, _)) = parts.first() else {
             return Err(Error::new(ErrorKind::Invalid, "the set has no keys; give it one or more"));
         };
-        let clock = Arc::clone(first.clock());
-        let end = self.wait.map(|wait| clock.now().after(wait));
-        let mut held = SetGuard { guards: Vec::new(), leases: SetLease(Vec::new()) };
-        let mut losses = FuturesUnordered::new();
-        let steps = self.steps(parts)?;
-        let gate = steps.iter().position(|step| step.is_gate);
-        let mut locks = steps.into_iter().map(|step| {
-            let lock = (self.each)(step.lock).auto_renew();
-            match &self.cancelled {
-                None => lock,
-                Some(token) => lock.cancelled_by(token.clone()),
-            }
-        });
-        // The set tries no more keys than it has acquired since its last conflict. This bounds the
-        // wasted attempts by the size of the set, however many of its keys are contended.
-        let mut upcoming = VecDeque::new();
-        let mut streak = 0;
-        let acquired = loop {
-            let window = if streak < ONE_BY_ONE { 1 } else { streak };
-            upcoming.extend(locks.by_ref().take(window.saturating_sub(upcoming.len())));
-            let count =
-                upcoming.iter().take(window).take_while(|lock| !lock.has_owner_token()).count();
-            // A key of the last window may have been lost while another was slow to respond.
-            let Some(first) = upcoming.pop_front() else { break held.check(Duration::ZERO) };
-            let step = async {
-                if count > 1 {
-                    upcoming.push_front(first);
-                    let clones = upcoming.iter().take(count).cloned().collect();
-                    let guards = try_prefix(clones, &*clock, end).await;
-                    upcoming.drain(..guards.len());
-                    streak = if guards.len() == count { streak + count } else { 0 };
-                    return Ok(guards);
-                }
-                streak += 1;
-                let lock = match end {
-                    None => first.wait_forever(),
-                    Some(end) => first.wait_at_most(end.since(clock.now())),
-                };
-                lock.acquire().await.map(|guard| vec![guard])
-            };
-            let next = tokio::select! {
-                biased;
-                Some(loss) = losses.next() => Err(Error::from(loss)),
-                next = step => next,
-            };
-            match next {
-                Ok(guards) => {
-                    for guard in guards {
-                        losses.push(loss_of(guard.lease()));
-                        held.add(guard);
-                    }
-                }
-                Err(error) => break Err(error),
+
+        let mut acquiring = Acquiring::new(&self, first.clock());
+        let plain = |parts: &[(LockClient, LockKey)]| -> Vec<_> {
+            parts.iter().map(|(locks, key)| locks.lock(key)).collect()
+        };
+        let result = match self.semaphore(&parts)? {
+            None => acquiring.take_in_order(plain(&parts)).await,
+            Some((index, semaphore)) => {
+                let earlier = plain(&parts[..index]);
+                let later = plain(&parts[index + 1..]);
+                acquiring.take_around(earlier, semaphore, later).await
             }
         };
-        if let Err(error) = acquired {
-            // A release that fails is retried in the background.
-            let _ = held.release().await;
-            return Err(error);
-        }
-        if let Some(gate) = gate {
-            held.release_one(gate).await;
-        }
-        Ok(held)
+        acquiring.finish(result).await
     }
 
     /// Acquires all keys, runs the work while they are held, and releases them.
@@ -318,34 +257,6 @@ impl LockSet {
         parts.dedup_by(|(one, first), (other, second)| name(one) == name(other) && first == second);
         Ok(parts)
     }
-}
-
-/// Tries the locks concurrently without waiting, and returns those before the first that failed.
-///
-/// The later ones are released, because holding them while waiting for an earlier key could
-/// deadlock. The error is dropped: if its cause persists, waiting for that key reports it.
-async fn try_prefix(locks: Vec<Acquire>, clock: &dyn Clock, end: Option<Moment>) -> Vec<LockGuard> {
-    let mut guards: Vec<_> = locks.iter().map(|_| None).collect();
-    let attempt =
-        |(index, lock): (usize, Acquire)| async move { (index, lock.try_acquire().await) };
-    let mut attempts: FuturesUnordered<_> = locks.into_iter().enumerate().map(attempt).collect();
-    while !attempts.is_empty() {
-        let stalled = async {
-            match end {
-                Some(end) => clock.sleep_until(end.max(clock.now().after(STALL_TIMEOUT))).await,
-                None => std::future::pending().await,
-            }
-        };
-        tokio::select! {
-            biased;
-            Some((index, result)) = attempts.next() => guards[index] = result.ok(),
-            () = stalled => attempts.clear(),
-        }
-    }
-    let mut guards = guards.into_iter();
-    let prefix = guards.by_ref().map_while(|guard| guard).collect();
-    join_all(guards.flatten().map(LockGuard::release)).await;
-    prefix
 }
 
 /// Returns the name of a store, by which sets are ordered.

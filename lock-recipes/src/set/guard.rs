@@ -1,7 +1,7 @@
 //! Holding the keys of a set: checking them, noticing a loss and releasing them.
 
 use std::fmt;
-use std::ops::Deref;
+use std::ops::{Deref, Range};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -18,15 +18,10 @@ pub struct SetGuard {
 }
 
 impl SetGuard {
-    pub(super) fn add(&mut self, guard: LockGuard) {
-        self.leases.0.push(guard.lease());
-        self.guards.push(guard);
-    }
-
-    /// Releases one lock, and keeps the others. A release that fails is retried in the background.
-    pub(super) async fn release_one(&mut self, index: usize) {
-        self.leases.0.remove(index);
-        let _ = self.guards.remove(index).release().await;
+    /// Releases some locks, and keeps the others. A release that fails is retried in the background.
+    pub(super) async fn release_some(&mut self, indices: Range<usize>) {
+        self.leases.0.drain(indices.clone());
+        join_all(self.guards.drain(indices).map(LockGuard::release)).await;
     }
 
     /// Releases all keys.

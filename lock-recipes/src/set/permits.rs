@@ -1,9 +1,26 @@
 //! Sets that take several permits of one semaphore.
+//!
+//! A set holds some permits while it queues for the rest, so it can get stuck behind a waiter that
+//! needs those to be released: one for the whole key, a reader, or a permit with a lower limit. It
+//! recognizes this by being kept waiting although permits are free, and then gives its own back.
 
+use std::time::Duration;
+
+use futures_util::stream::{self, Stream, StreamExt as _};
 use lock_core::backend::Limit;
-use lock_core::{Acquire, Error, ErrorKind, LockClient, LockKey, Result};
+use lock_core::{
+    Acquire, Capability, Error, ErrorKind, Fairness, LockClient, LockGuard, LockKey, Result,
+};
 
+use super::acquiring::Acquiring;
 use super::{LockSet, name};
+
+/// How often a waiting set looks for free permits. The store's poll interval is added, so that an
+/// attempt that can get one is made between two looks.
+const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// For how many permits a set queues at once after it has given its own back. This doubles each time.
+const FIRST_WINDOW: usize = 8;
 
 #[derive(Clone, Copy)]
 pub(super) struct Permits {
@@ -11,11 +28,12 @@ pub(super) struct Permits {
     count: u32,
 }
 
-/// One of the locks that a set acquires.
-pub(super) struct Step {
-    pub(super) lock: Acquire,
-    /// Whether this only keeps other sets from collecting permits at the same time.
-    pub(super) is_gate: bool,
+/// The semaphore of a set that is being acquired.
+pub(super) struct Semaphore<'a> {
+    locks: &'a LockClient,
+    key: &'a LockKey,
+    permits: Permits,
+    look_interval: Duration,
 }
 
 impl LockSet {
@@ -26,6 +44,10 @@ impl LockSet {
     /// instead: one at a time holds the lock `<key>/gate` while it collects its permits. It keeps
     /// those that it has, so smaller requests cannot starve it if the store has a queue. Single
     /// permits from `semaphore` can be used alongside.
+    ///
+    /// If a caller ahead in the queue needs the whole semaphore, the set gives its permits back
+    /// after about a second, and queues for all of them behind that caller. That takes about ten
+    /// seconds on a store that is polled every five.
     ///
     /// A set that times out while another is collecting names the gate in its error.
     /// [`acquire`](Self::acquire) fails with [`ErrorKind::Invalid`] unless `count` is between 1 and
@@ -48,33 +70,140 @@ impl LockSet {
         Self { permits: Some(Permits { limit, count }), ..Self::new(locks, [key]) }
     }
 
-    /// Returns the locks for the sorted keys, with a gate and the permits in place of a semaphore.
-    pub(super) fn steps(&self, parts: Vec<(LockClient, LockKey)>) -> Result<Vec<Step>> {
-        let plain = |lock| Step { lock, is_gate: false };
-        let mut steps = Vec::new();
-        for (locks, key) in parts {
-            let Some(Permits { limit, count }) =
-                self.permits.filter(|_| is_same(&self.parts[0], &locks, &key))
-            else {
-                steps.push(plain(locks.lock(key)));
-                continue;
-            };
-            if self.parts[1..].iter().any(|other| is_same(other, &locks, &key)) {
-                let message =
-                    format!("the set has both permits of `{key}` and the whole key; use one");
-                return Err(Error::new(ErrorKind::Invalid, message));
-            }
-            if !(1..=Limit::new(limit)?.get()).contains(&count) {
-                let message =
-                    format!("cannot take {count} permits of `{key}`; ask for 1 to {limit}");
-                return Err(Error::new(ErrorKind::Invalid, message));
-            }
-            if count > 1 {
-                steps.push(Step { lock: locks.lock(format!("{key}/gate")), is_gate: true });
-            }
-            steps.extend((0..count).map(|_| plain(locks.semaphore(key.clone(), limit))));
+    /// Validates the set's semaphore, if it has one, and returns it with its index among the keys.
+    pub(super) fn semaphore<'a>(
+        &self,
+        sorted: &'a [(LockClient, LockKey)],
+    ) -> Result<Option<(usize, Semaphore<'a>)>> {
+        let Some(permits @ Permits { limit, count }) = self.permits else { return Ok(None) };
+        let index = sorted.iter().position(|(locks, key)| is_same(&self.parts[0], locks, key));
+        let Some(index) = index else { return Ok(None) };
+        let (locks, key) = &sorted[index];
+
+        if self.parts[1..].iter().any(|other| is_same(other, locks, key)) {
+            let message = format!("the set has both permits of `{key}` and the whole key; use one");
+            return Err(Error::new(ErrorKind::Invalid, message));
         }
-        Ok(steps)
+        if !(1..=Limit::new(limit)?.get()).contains(&count) {
+            let message = format!("cannot take {count} permits of `{key}`; ask for 1 to {limit}");
+            return Err(Error::new(ErrorKind::Invalid, message));
+        }
+
+        let look_interval = LOOK_INTERVAL + locks.info().poll_interval();
+        Ok(Some((index, Semaphore { locks, key, permits, look_interval })))
+    }
+}
+
+impl Acquiring<'_> {
+    /// Acquires the keys that sort before a semaphore, its permits, and the keys after it.
+    pub(super) async fn take_around(
+        &mut self,
+        earlier: Vec<Acquire>,
+        mut semaphore: Semaphore<'_>,
+        later: Vec<Acquire>,
+    ) -> Result<()> {
+        self.take_in_order(earlier).await?;
+
+        if semaphore.permits.count == 1 {
+            self.take_in_order(vec![semaphore.permit()]).await?;
+        } else {
+            let gate = self.held.guards.len();
+            self.take_in_order(vec![semaphore.gate()]).await?;
+            self.take_permits(&mut semaphore).await?;
+            self.held.release_some(gate..gate + 1).await;
+        }
+
+        self.take_in_order(later).await
+    }
+
+    /// Collects the permits. Until it has the first, the set is in nobody's way.
+    async fn take_permits(&mut self, semaphore: &mut Semaphore<'_>) -> Result<()> {
+        let settings = self.settings;
+        let count = semaphore.permits.count as usize;
+        let first = self.held.guards.len();
+
+        self.take_in_order(vec![semaphore.permit()]).await?;
+        let rest = self.take_in_order(vec![semaphore.permit(); count - 1]);
+        let mut result = semaphore.unless_stuck(rest).await;
+
+        // One by one, each permit might again queue behind a caller that needs the whole key.
+        let mut window = FIRST_WINDOW;
+        loop {
+            if let Some(result) = result {
+                return result;
+            }
+            self.held.release_some(first..self.held.guards.len()).await;
+
+            let permits = stream::repeat(semaphore.permit_with_own_place()).take(count);
+            let waits = permits.map(|permit| settings.wait_for(settings.apply(permit)));
+            let mut grants = waits.buffer_unordered(window);
+            self.take_from(grants.by_ref().take(1)).await?;
+            result = semaphore.unless_stuck(self.take_from(grants)).await;
+            window = count.min(2 * window);
+        }
+    }
+
+    async fn take_from(
+        &mut self,
+        mut grants: impl Stream<Item = Result<LockGuard>> + Unpin,
+    ) -> Result<()> {
+        while let Some(guard) = self.unless_lost(grants.next()).await? {
+            self.add(guard?);
+        }
+        Ok(())
+    }
+}
+
+impl Semaphore<'_> {
+    fn gate(&self) -> Acquire {
+        self.locks.lock(format!("{}/gate", self.key))
+    }
+
+    fn permit(&self) -> Acquire {
+        self.locks.semaphore(self.key, self.permits.limit)
+    }
+
+    fn permit_with_own_place(&self) -> Acquire {
+        let has_queue = self.locks.capabilities().has(Capability::Queue);
+        if has_queue { self.permit().fairness(Fairness::Fifo) } else { self.permit() }
+    }
+
+    /// Awaits further permits, and returns `None` if the set gets stuck first.
+    async fn unless_stuck<T>(&mut self, collecting: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            output = collecting => Some(output),
+            () = self.until_stuck() => None,
+        }
+    }
+
+    /// Waits until two successive looks have found the same number of permits free.
+    async fn until_stuck(&mut self) {
+        let clock = self.locks.clock();
+        let limit = self.permits.limit as usize;
+        let mut last_seen = None;
+        let mut pause = self.look_interval;
+        loop {
+            clock.sleep(pause).await;
+            let began = clock.now();
+            let held = match self.locks.inspect(self.key).await {
+                Ok(found) => Some(found.live()).filter(|held| *held < limit),
+                Err(error) if error.is_unavailable() => None,
+                // A set that cannot look must assume the worst. It waits longer each time, so that
+                // it outlasts the other holders in the end.
+                Err(_) => {
+                    self.look_interval = self.look_interval.saturating_mul(2);
+                    Some(0)
+                }
+            };
+            if held.is_some() && held == last_seen {
+                return;
+            }
+
+            last_seen = held;
+            // On a slow link, an attempt needs several round trips.
+            pause = self.look_interval.saturating_add(4 * clock.now().since(began));
+        }
     }
 }
 

@@ -1,13 +1,15 @@
 //! Sets of several permits.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use lock_core::{Lease, LockClient};
+use lock_core::backend::{Claim, ProviderInfo};
+use lock_core::{Fairness, Lease, Lock, LockClient, LockProvider};
 use lock_memory::{Fault, Faults, MemoryProvider, Verb};
 use lock_recipes::{LockSet, SetLease};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -47,7 +49,7 @@ async fn large_request_is_not_starved_by_small_ones() {
     sleep(5 * SECOND).await;
     let began = Instant::now();
     let all = LockSet::permits(&client(&store), "s", 4, 4).wait_forever().acquire();
-    let all = tokio::time::timeout(60 * SECOND, all).await.unwrap().unwrap();
+    let all = timeout(60 * SECOND, all).await.unwrap().unwrap();
     assert!(all.leases().len() == 4 && began.elapsed() < 20 * SECOND, "{:?}", began.elapsed());
 }
 
@@ -72,4 +74,90 @@ async fn impossible_requests_are_rejected() {
     for set in [permits(4, 0), permits(4, 5), permits(0, 1), permits(4, 2).and(&locks, ["s"])] {
         assert!(set.acquire().await.unwrap_err().is_invalid());
     }
+}
+
+#[derive(Debug)]
+struct WithoutInspect(MemoryProvider);
+
+impl LockProvider for WithoutInspect {
+    fn info(&self) -> &ProviderInfo {
+        self.0.info()
+    }
+
+    fn lock(&self, claim: Claim) -> Arc<dyn Lock> {
+        self.0.lock(claim)
+    }
+}
+
+/// Makes a set of four permits wait with two, queues a rival behind it, and frees the other six.
+async fn assert_both_get_through(sets: &LockClient, rival: lock_core::Acquire) {
+    let busy = LockSet::permits(sets, "s", 8, 6).acquire().await.unwrap();
+    let set = LockSet::permits(sets, "s", 8, 4).wait_forever();
+    let set = tokio::spawn(set.run(async |set: SetLease| set.leases().len()));
+    sleep(SECOND / 4).await;
+    let rival = tokio::spawn(rival.wait_forever().run(|_| sleep(SECOND)));
+    sleep(SECOND / 4).await;
+
+    busy.release().await.unwrap();
+    assert_eq!(timeout(5 * SECOND, set).await.unwrap().unwrap().unwrap(), 4);
+    timeout(5 * SECOND, rival).await.unwrap().unwrap().unwrap();
+}
+
+/// A released `until_free` queues as a reader.
+///
+/// Covers S2.
+#[tokio::test(start_paused = true)]
+async fn set_does_not_deadlock_with_a_waiter_for_the_whole_key_or_a_lower_limit() {
+    let rivals =
+        |locks: &LockClient| [locks.lock("s"), locks.lock("s").shared(), locks.semaphore("s", 2)];
+    let store = MemoryProvider::new();
+    for fairness in [Fairness::Turns, Fairness::Fifo, Fairness::Race] {
+        let plain = LockClient::builder(store.clone()).fairness(fairness);
+        let blind = LockClient::builder(WithoutInspect(store.clone())).fairness(fairness);
+        for sets in [plain.build().unwrap(), blind.build().unwrap()] {
+            for rival in rivals(&sets).into_iter().chain(rivals(&client(&store))) {
+                assert_both_get_through(&sets, rival).await;
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn set_is_not_starved_by_callers_that_take_the_whole_semaphore() {
+    let store = MemoryProvider::new();
+    for _ in 0..3 {
+        let locks = client(&store);
+        tokio::spawn(async move {
+            loop {
+                locks.lock("s").run(|_| sleep(SECOND)).await.unwrap();
+            }
+        });
+    }
+    sleep(5 * SECOND).await;
+
+    let set = LockSet::permits(&client(&store), "s", 8, 5).wait_at_most(15 * SECOND);
+    assert_eq!(set.acquire().await.unwrap().leases().len(), 5);
+}
+
+#[tokio::test(start_paused = true)]
+async fn set_keeps_its_permits_while_the_semaphore_is_full() {
+    let store = MemoryProvider::new();
+    let locks = client(&store);
+    let _busy = LockSet::permits(&locks, "s", 4, 2).acquire().await.unwrap();
+    tokio::spawn(LockSet::permits(&locks, "s", 4, 3).wait_forever().acquire());
+    sleep(SECOND).await;
+
+    let single = client(&store).semaphore("s", 4).wait_at_most(60 * SECOND).acquire().await;
+    assert!(single.unwrap_err().is_timed_out());
+}
+
+#[tokio::test(start_paused = true)]
+async fn set_that_waits_for_another_key_leaves_the_free_permits_to_others() {
+    let locks = client(&MemoryProvider::new());
+    let _model = locks.lock("t").auto_renew().acquire().await.unwrap();
+    tokio::spawn(LockSet::permits(&locks, "s", 8, 2).and(&locks, ["t"]).wait_forever().acquire());
+    sleep(SECOND).await;
+
+    let other = LockSet::permits(&locks, "s", 8, 6).wait_at_most(SECOND).acquire().await.unwrap();
+    assert_eq!(other.leases().len(), 6);
 }
