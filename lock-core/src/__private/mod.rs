@@ -5,7 +5,9 @@ mod deadline;
 mod reports;
 mod task;
 
-pub use crate::error::{incomplete_batch, is_partial, renewed_only_for};
+pub use crate::error::{
+    has_too_many_readers, incomplete_batch, is_partial, renewed_only_for, too_many_readers,
+};
 pub use crate::mutex::lock as locked;
 pub use deadline::has_time_for;
 pub(crate) use deadline::within;

@@ -69,6 +69,8 @@ pub(super) enum Next {
     GiveUp,
     /// Accept the grant from a hand-over.
     Accept(Received),
+    /// Wait again, in [another queue](super::watching).
+    Requeue,
 }
 
 impl Acquisition {
@@ -114,6 +116,7 @@ impl Acquisition {
         };
         self.outcome = match &outcome {
             Ok(hold) => AcquireOutcome::Acquired { fencing: hold.fencing },
+            Err(error) if self.ends_watch(error) => AcquireOutcome::Acquired { fencing: None },
             Err(error) => AcquireOutcome::NotAcquired(error.kind()),
         };
         let hold = outcome.map_err(|error| {
@@ -134,6 +137,10 @@ impl Acquisition {
                     Ok(hold) => return Ok(hold),
                     Err(_too_late) => false,
                 },
+                Next::Requeue => {
+                    next = Box::pin(self.park(false)).await?;
+                    continue;
+                }
                 Next::GiveUp => return Err(self.retries_exhausted()),
                 Next::Attempt { last } => last,
             };

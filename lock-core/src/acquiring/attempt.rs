@@ -160,7 +160,9 @@ impl Acquisition {
         let result = self.handle_response(response, sent, responded);
         self.observed.failing_since = outage.or(self.observed.failing_since);
         match result {
-            Err(error) if error.is_unavailable() => self.record_failure(error).map(|()| None),
+            Err(error) if error.is_unavailable() && !self.ends_watch(&error) => {
+                self.record_failure(error).map(|()| None)
+            }
             result => result,
         }
     }
@@ -202,6 +204,8 @@ impl Acquisition {
                 }
                 Message::Missed => self.undo_state.stray = true,
                 Message::Failed(error) => return Err(error),
+                // This waiter checks its queue by itself when it is at the head.
+                Message::Redirected => {}
             }
         }
     }
@@ -367,13 +371,14 @@ impl Acquisition {
 
     /// Undoes the current owner and continues under a fresh owner token.
     ///
-    /// This is needed in three cases:
+    /// This is needed in four cases:
     ///
     /// * The backend has undone one of this owner's attempts and will no longer grant it the key. A
     ///   quorum does this when responses from its nodes are lost.
     /// * This owner's stray requests may be the reason the backend is failing.
     /// * This owner may hold the key, but is about to wait behind a waiter that needs it.
-    fn rotate_owner(&mut self) -> Result<()> {
+    /// * This owner gives up its place in the store's queue, but goes on waiting.
+    pub(super) fn rotate_owner(&mut self) -> Result<()> {
         let fresh = self.bound.claim.clone().with_new_owner((self.bound.engine.mint)()?);
         self.undo();
         self.bound.rebind(fresh);

@@ -1,21 +1,26 @@
-//! The two questions for which a waiter inspects its key.
+//! The questions for which a waiter inspects its key.
 
 use std::fmt::Write as _;
 
 use super::acquisition::Acquisition;
 use crate::backend::{Limit, Mode, Occupancy};
 use crate::clock::Moment;
-use crate::error::{Error, ErrorKind};
+use crate::error::{Error, ErrorKind, Result};
 
 impl Acquisition {
-    /// Inspects the key, or returns `None` if that fails or has not finished by `end`.
-    async fn inspect_until(&mut self, end: Moment) -> Option<Occupancy> {
+    /// Inspects the key, and fails as unavailable if that has not finished by `end`.
+    pub(super) async fn inspect_until(&mut self, end: Moment) -> Result<Occupancy> {
         let engine = &self.bound.engine;
-        let limit = Some(end.since(self.now())).filter(|limit| !limit.is_zero())?;
+        let too_late = || Error::new(ErrorKind::Unavailable, "no time is left to inspect the key");
+        let limit = end.since(self.now());
+        if limit.is_zero() {
+            return Err(too_late());
+        }
+
         tokio::select! {
             biased;
-            found = engine.inspect(self.bound.key()) => found.ok(),
-            () = engine.clock.sleep(limit) => None,
+            found = engine.inspect(self.bound.key()) => found,
+            () = engine.clock.sleep(limit) => Err(too_late()),
         }
     }
 
@@ -24,7 +29,7 @@ impl Acquisition {
     /// Such an owner must not wait behind this client's waiters, who are waiting for it. An attempt
     /// would tell too, but could overtake them.
     pub(super) async fn may_hold_already(&mut self) -> bool {
-        let Some(found) = self.inspect_until(self.schedule.deadline).await else { return true };
+        let Ok(found) = self.inspect_until(self.schedule.deadline).await else { return true };
         let holders = found.holders();
         holders.len() < found.live() || holders.iter().any(|one| one.owner() == self.bound.owner())
     }
@@ -34,7 +39,7 @@ impl Acquisition {
     pub(super) async fn explain_timeout(&mut self, error: Error) -> Error {
         let Mode::Permit { of: limit } = self.bound.claim.mode() else { return error };
         let end = self.schedule.deadline.after(self.bound.engine.latency.grace());
-        match self.inspect_until(end).await.and_then(|found| describe(&found, limit)) {
+        match self.inspect_until(end).await.ok().and_then(|found| describe(&found, limit)) {
             Some(text) => {
                 let message = format!("the wait for a permit timed out; {text}");
                 Error::new(ErrorKind::TimedOut, message).with_remaining(error.remaining())

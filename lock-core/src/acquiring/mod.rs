@@ -39,6 +39,7 @@ mod listening;
 mod observations;
 mod schedule;
 mod wait;
+mod watching;
 
 pub(crate) use acquisition::Acquisition;
-pub(crate) use schedule::{Wait, WaitSettings};
+pub(crate) use schedule::{Purpose, Wait, WaitSettings};

@@ -30,9 +30,20 @@ pub(crate) enum Wait {
     Forever,
 }
 
+/// What an acquisition is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    Hold,
+    /// It only [waits until the key is free](super::watching), in the same queues as any reader.
+    Watch,
+    /// The same, outside those queues, because permits hold the key.
+    WatchAside,
+}
+
 /// How an acquisition behaves when the key is held.
 #[derive(Debug)]
 pub(crate) struct WaitSettings {
+    pub(crate) purpose: Purpose,
     pub(crate) wait: Wait,
     /// `None` selects the default, which depends on `hints`.
     pub(crate) retry: Option<Arc<dyn RetryStrategy>>,
@@ -109,6 +120,12 @@ impl Schedule {
 
     /// Discards the rest of the current delay.
     pub(super) fn restart_delay(&mut self) {
+        self.due = None;
+    }
+
+    /// Starts again with the first delay of the strategy.
+    pub(super) fn restart_strategy(&mut self) {
+        self.delays = None;
         self.due = None;
     }
 

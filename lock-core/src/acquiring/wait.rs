@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::acquisition::{Acquisition, Next};
 use super::listening::ListenerEvent;
-use super::schedule::{DELAYS_BEHIND_HEAD, MIN_RETRY_DELAY};
+use super::schedule::{DELAYS_BEHIND_HEAD, MIN_RETRY_DELAY, Purpose};
 use crate::clock::Moment;
 use crate::engine::foreign;
 use crate::engine::wait_queue::{Message, QueueState, Waiter};
@@ -45,9 +45,12 @@ impl Acquisition {
     pub(super) async fn park(&mut self, attempted: bool) -> Result<Next> {
         let Self { bound, settings, .. } = self;
         let fairness = settings.fairness;
-        let waiter = self
-            .waiter
-            .get_or_insert_with(|| Waiter::join(&bound.engine.wait_queues, &bound.claim, fairness));
+        let queues = match settings.purpose {
+            Purpose::Hold | Purpose::Watch => &bound.engine.wait_queues,
+            Purpose::WatchAside => &bound.engine.queues_aside,
+        };
+        let waiter =
+            self.waiter.get_or_insert_with(|| Waiter::join(queues, &bound.claim, fairness));
         if !attempted && waiter.is_head() {
             return Ok(Next::Attempt { last: false }); // the queue has emptied in the meantime
         }
@@ -63,6 +66,10 @@ impl Acquisition {
         if !attempted && !self.settings.owner_is_minted && self.may_hold_already().await {
             return Ok(Next::Attempt { last: false });
         }
+        if self.settings.purpose != Purpose::Hold {
+            Box::pin(self.check_queue()).await?;
+        }
+
         let next = self.pause(attempted).await;
         if let Some(waiter) = &self.waiter {
             let state = waiter.queue_state();
@@ -143,7 +150,7 @@ impl Acquisition {
         let fairness = settings.fairness;
         // If this client holds the key, its release wakes the queue without a subscription.
         let listens = fairness == Fairness::Fifo || head && !waiter.queue_state().ours;
-        let opens = listens && !observed.has_failed();
+        let opens = listens && !observed.has_failed() && settings.purpose != Purpose::WatchAside;
         let freed =
             poll_fn(|_| if waiter.take_should_attempt() { Poll::Ready(()) } else { Poll::Pending });
         tokio::select! {
@@ -167,6 +174,11 @@ impl Acquisition {
                 attempt
             }
             Event::Message(Message::Failed(error)) => return Err(error),
+            Event::Message(Message::Redirected) if self.settings.purpose == Purpose::Hold => None,
+            Event::Message(Message::Redirected) => {
+                self.change_queue()?;
+                Some(Next::Requeue)
+            }
             // Let foreign lockers go first on a contested key that this client has released.
             Event::Freed if self.is_contested(self.now()) => None,
             Event::Freed => attempt,

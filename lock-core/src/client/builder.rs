@@ -106,6 +106,7 @@ impl LockClient {
                 reporter,
                 source,
                 wait_queues: Arc::default(),
+                queues_aside: Arc::default(),
                 own: OwnKeys::default(),
                 coalescer: Default::default(),
                 foreign: ForeignLockers::default(),

@@ -7,7 +7,7 @@ use tokio::runtime::Handle;
 
 use super::acquire::{Acquire, Renewing};
 use super::guard::LockGuard;
-use crate::acquiring::{Acquisition, WaitSettings};
+use crate::acquiring::{Acquisition, Purpose, WaitSettings};
 use crate::backend::{Capability, Claim};
 use crate::engine::{Bound, Margins};
 use crate::error::{Error, ErrorKind, Operation, Result};
@@ -68,6 +68,7 @@ impl Acquire {
             renew,
             holding: self.holding,
             settings: WaitSettings {
+                purpose: Purpose::Hold,
                 wait: self.defaults.wait,
                 retry: self.defaults.retry,
                 hints,
@@ -130,6 +131,12 @@ impl Plan {
         let mut acquisition = Acquisition::new(bound, holding, settings);
         let hold = acquisition.run().await?;
         Ok(make_guard(hold, self.renew))
+    }
+
+    /// Acquires the lock only to see that the key is free.
+    pub(super) async fn watch(mut self) -> Result<LockGuard> {
+        self.settings.purpose = Purpose::Watch;
+        self.acquire().await
     }
 
     pub(super) async fn resume(self) -> Result<LockGuard> {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::acquire::Acquire;
 use crate::backend::Mode;
-use crate::error::Result;
+use crate::error::{Result, has_too_many_readers};
 
 impl Acquire {
     /// Waits until the key has no exclusive holder and no permits.
@@ -17,6 +17,11 @@ impl Acquire {
     /// **The key may be locked again by the time this returns**, and its holder may have failed, so
     /// check for the result that you were waiting for. If it is missing, wait for the lock itself.
     /// Callers that alternate between this method and `try_acquire` can keep each other out.
+    ///
+    /// Behind an exclusive holder, this queues like any reader. While permits hold the key, it takes
+    /// no place in the queue, so it keeps nobody from a free permit, and **may wait long on a busy
+    /// semaphore**. If permits take the key over, it leaves the queue within a retry delay. On a
+    /// store that has semaphores but no [`Inspect`](crate::Capability::Inspect), it never queues.
     ///
     /// # Errors
     ///
@@ -45,17 +50,26 @@ impl Acquire {
     /// ```
     pub async fn until_free(mut self) -> Result<()> {
         self.mode = self.mode.map(|_| Mode::Shared);
+        // Each change of queue needs a fresh owner.
+        self.owner = None;
         let engine = Arc::clone(&self.engine);
         let plan = self.no_renewal().plan(false)?;
         let key = plan.key().clone();
-        match plan.acquire().await {
+
+        match plan.watch().await {
             // A release that fails is retried in the background, and protects no work.
             Ok(guard) => drop(guard.release().await),
-            // Some stores limit the readers of a key, and a key that has readers has no writer.
-            Err(error) if error.is_unsupported() => match engine.inspect(&key).await {
-                Ok(found) if found.holders().iter().all(|one| one.mode() == Mode::Shared) => {}
-                _ => return Err(error),
-            },
+            Err(error) if has_too_many_readers(&error) => {}
+            // Other backends reject an excess reader with this kind, and without the mark.
+            Err(error) if error.is_unsupported() => {
+                let has_limit = engine.provider.info().max_holders().is_some();
+                match engine.inspect(&key).await {
+                    Ok(found)
+                        if has_limit
+                            || found.holders().iter().all(|one| one.mode() == Mode::Shared) => {}
+                    _ => return Err(error),
+                }
+            }
             Err(error) => return Err(error),
         }
         Ok(())

@@ -46,6 +46,8 @@ pub(crate) struct Engine {
     pub(crate) source: Arc<Source>,
     /// The local wait queues, one per key.
     pub(crate) wait_queues: Arc<WaitQueues>,
+    /// The same for the callers of `until_free` that stay out of the way of permits.
+    pub(crate) queues_aside: Arc<WaitQueues>,
     /// The keys that this client holds or is releasing.
     pub(crate) own: OwnKeys,
     /// The acquisitions and releases that may share a request.

@@ -9,7 +9,7 @@ use super::batch::request_outcome;
 use super::{Bound, Engine};
 use crate::backend::{Grant, Timeout, Verb, limited};
 use crate::clock::Moment;
-use crate::error::{Effect, Result};
+use crate::error::{Effect, Result, has_too_many_readers};
 use crate::limiter::{Demand, Priority, RequestLimiter, Slot, Ticket};
 use crate::mutex::lock;
 use crate::observe::{Event, EventKind, Identity, RequestOutcome, Response};
@@ -234,6 +234,7 @@ impl Pending<'_> {
         if let Some(mut pending) = pending {
             pending.outcome = match response {
                 Ok(response) => response.outcome(),
+                Err(error) if has_too_many_readers(error) => RequestOutcome::Held,
                 Err(error) => RequestOutcome::Failed(error.kind()),
             };
         }

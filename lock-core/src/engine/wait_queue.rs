@@ -80,6 +80,8 @@ struct Mail {
     offer: Offer,
     /// The error that failed the whole queue.
     failure: Option<Error>,
+    /// See [`Message::Redirected`].
+    is_redirected: bool,
     /// The waiter should send a request now.
     should_attempt: bool,
     /// A reader ahead of this one was granted the key, and this one has not tried since.
@@ -138,6 +140,9 @@ pub(crate) enum Message {
     Missed,
     /// The head of the queue found the backend unavailable.
     Failed(Error),
+    /// The callers of `until_free` in this queue should move to the other one. Readers get this
+    /// too, and ignore it.
+    Redirected,
 }
 
 impl Mailbox {
@@ -167,7 +172,8 @@ impl Mail {
             self.offer = Offer::Possible;
             return Some(Message::Missed);
         }
-        self.failure.clone().map(Message::Failed)
+        let redirected = std::mem::take(&mut self.is_redirected).then_some(Message::Redirected);
+        self.failure.clone().map(Message::Failed).or(redirected)
     }
 }
 
@@ -276,8 +282,14 @@ impl Waiter {
     pub(crate) fn join(queues: &Arc<WaitQueues>, claim: &Claim, fairness: Fairness) -> Self {
         let is_eligible = fairness == Fairness::Turns;
         let offer = if is_eligible { Offer::Possible } else { Offer::Declined };
-        let mail =
-            Mail { offer, failure: None, should_attempt: false, invited: false, queued: false };
+        let mail = Mail {
+            offer,
+            failure: None,
+            is_redirected: false,
+            should_attempt: false,
+            invited: false,
+            queued: false,
+        };
         let claim = claim.clone();
         let mail = Mutex::new(mail);
         let notify = Notify::new();
@@ -356,6 +368,14 @@ impl Waiter {
                     one.put(|mail| mail.should_attempt = true);
                 }
             }
+        });
+    }
+
+    /// Sends [`Message::Redirected`] to every reader in the queue, including this one.
+    pub(crate) fn redirect_readers(&self) {
+        self.with_queue(|queue| {
+            let readers = queue.waiters.values().filter(|one| one.claim.mode() == Mode::Shared);
+            readers.for_each(|one| one.put(|mail| mail.is_redirected = true));
         });
     }
 

@@ -15,7 +15,9 @@ use std::time::Duration;
 pub use context::{Effect, Effort, Operation};
 pub use kind::ErrorKind;
 pub(crate) use partial::Partial;
-pub use partial::{incomplete_batch, is_partial, renewed_only_for};
+pub use partial::{
+    has_too_many_readers, incomplete_batch, is_partial, renewed_only_for, too_many_readers,
+};
 pub use tls::explain_tls;
 
 /// A `Result` whose error type defaults to [`Error`].

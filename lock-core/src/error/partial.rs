@@ -1,7 +1,6 @@
 //! Errors with which this workspace's stores report a partial success.
 //!
-//! They are [`Unavailable`](ErrorKind::Unavailable) with an unknown effect, which is safe for any
-//! caller that does not recognize them.
+//! Their kinds and effects are safe for any caller that does not recognize them.
 
 use std::time::Duration;
 
@@ -14,6 +13,8 @@ pub(crate) enum Partial {
     Batch,
     /// The lease was renewed, but an earlier renewal may yet reset it to this TTL.
     Renewal(Duration),
+    /// The attempt was not granted, but has shown that the key is full of readers.
+    Readers,
 }
 
 /// Builds the error for a batch whose operations the client should send again individually.
@@ -26,6 +27,16 @@ pub fn renewed_only_for(ttl: Duration) -> Error {
     let message = "an earlier renewal with a shorter TTL may still arrive, for up to a minute";
     let partial = Some(Partial::Renewal(ttl));
     Error::new(ErrorKind::Unavailable, message).edit(|inner| inner.partial = partial)
+}
+
+/// Marks the error with which a store rejects a reader, because the key has as many as it can have.
+pub fn too_many_readers(error: Error) -> Error {
+    error.edit(|inner| inner.partial = Some(Partial::Readers))
+}
+
+/// Returns whether an error is [marked](too_many_readers) as that of a key that is full of readers.
+pub fn has_too_many_readers(error: &Error) -> bool {
+    error.partial() == Some(Partial::Readers)
 }
 
 /// Returns whether an error reports a partial success.

@@ -247,7 +247,7 @@ impl Hold {
 
     /// Tells this client's waiters about a release.
     fn record_release(&self, response: Release, break_is_due: bool) {
-        let Engine { foreign, wait_queues, .. } = &*self.bound.engine;
+        let Engine { foreign, wait_queues, queues_aside, .. } = &*self.bound.engine;
         let key = self.bound.key();
         if response == Release::Contested {
             foreign.record_seen(key, self.now(), Busy::CONTESTED);
@@ -260,6 +260,7 @@ impl Hold {
         // The store grants nothing to its queue while foreign lockers compete, so the head has to
         // make its own attempt.
         wait_queues.record_release(key, response == Release::Released);
+        queues_aside.record_release(key, false);
     }
 
     /// Records that a release request is being sent. If the caller stops waiting, it stays

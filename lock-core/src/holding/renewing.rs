@@ -111,7 +111,7 @@ impl<'a> Renewing<'a> {
 fn vouched_despite(error: &Error) -> Option<Ttl> {
     match error.partial()? {
         Partial::Renewal(ttl) => Ttl::new(ttl).ok(),
-        Partial::Batch => None,
+        Partial::Batch | Partial::Readers => None,
     }
 }
 

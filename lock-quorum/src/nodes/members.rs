@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::{Duration, SystemTime};
 
-use lock_core::__private::locked;
+use lock_core::__private::{has_too_many_readers, locked, too_many_readers};
 use lock_core::backend::{Claim, Effect, ProviderInfo};
 use lock_core::clock::{Clock, Moment, SystemClock};
 use lock_core::{Capabilities, Capability, Error, ErrorKind, FencingToken, Result};
@@ -269,6 +269,8 @@ impl Members {
         let error = Error::new(kind, message).with_effect(effect).with_disconnected(disconnected);
         let pending = errors.iter().any(|(_, error)| error.is_login_pending());
         let error = error.with_login_pending(pending && kind == ErrorKind::Unavailable);
+        let full_nodes = errors.iter().filter(|(_, error)| has_too_many_readers(error)).count();
+        let error = if full_nodes >= needed { too_many_readers(error) } else { error };
         match errors.into_iter().next() {
             Some((_, source)) => error.with_source(source),
             None => error,

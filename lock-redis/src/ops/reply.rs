@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use lock_core::__private::too_many_readers;
 use lock_core::backend::{Attempt, Busy, Claim, Effect, Grant, Limit, Mode};
 use lock_core::{
     Error, ErrorKind, FencingToken, Holder, Metadata, Occupancy, OwnerFingerprint, OwnerToken,
@@ -162,7 +163,7 @@ fn full(max: i64) -> Error {
         "the key already has {max} readers, which is the maximum; use several keys, or hold the \
          lock for a shorter time"
     );
-    Error::new(ErrorKind::Unavailable, message).with_effect(Effect::NotApplied)
+    too_many_readers(Error::new(ErrorKind::Unavailable, message).with_effect(Effect::NotApplied))
 }
 
 /// Decodes the readers or permits in an `inspect.lua` reply.

@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
+use lock_core::__private::too_many_readers;
 use lock_core::backend::{
     Attempt, Busy, Claim, Grant, Limit, Mode, Release, Renewal, Transfer, Ttl,
 };
@@ -180,7 +181,7 @@ impl Record {
         if self.holders.len() >= max_holders.get() as usize {
             let message =
                 format!("the key already has {max_holders} readers, which is this store's limit");
-            return Err(Error::new(ErrorKind::Unsupported, message));
+            return Err(too_many_readers(Error::new(ErrorKind::Unsupported, message)));
         }
         let mut lease = Lease::new(owner.to_owned(), claim.mode().try_into()?, ttl, ends);
         lease.set_metadata(claim.metadata());

@@ -12,6 +12,7 @@ mod foreign;
 mod http_time;
 mod names;
 mod queue;
+mod readers;
 mod reboots;
 mod reference;
 mod releases;
