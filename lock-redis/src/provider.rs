@@ -206,8 +206,7 @@ impl RedisProvider {
         prefix: Prefix,
         options: &RedisOptions,
     ) -> Self {
-        // The cluster driver resends requests that get no response.
-        let info = with_store_id(info(), links.databases()).with_resending(links.is_cluster());
+        let info = with_store_id(info(), links.databases());
         let scripts = Scripts::lazy(options.token_retention());
         Self {
             info,
@@ -400,7 +399,7 @@ const MIN_POOL_REQUESTS: usize = 32;
 pub(crate) fn describe(config: &RedisConfig) -> (ProviderInfo, Capabilities) {
     use Capability::{FencingFloor, HandOver, Hints, Inspect, List, Queue, Revoke, Values};
     let traits = [FencingFloor, HandOver, Hints, Inspect, List, Queue, Revoke, Values];
-    (config.with_aliases(info()).with_resending(config.is_cluster()), traits.into_iter().collect())
+    (config.with_aliases(info()), traits.into_iter().collect())
 }
 
 /// Returns the properties common to all topologies.

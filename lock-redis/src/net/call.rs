@@ -90,10 +90,7 @@ impl<'a> Call<'a> {
     /// Returns the first key, which determines the slot of all keys.
     #[cfg(feature = "cluster")]
     pub(crate) fn first_key(&self) -> &str {
-        match self.command.args_iter().nth(3) {
-            Some(Arg::Simple(key)) => std::str::from_utf8(key).unwrap_or_default(),
-            _ => "",
-        }
+        first_key(&self.command)
     }
 
     pub(crate) fn arg(&mut self, argument: impl ToRedisArgs) -> &mut Self {
@@ -215,6 +212,15 @@ impl<'a> Call<'a> {
             }
         }
         command
+    }
+}
+
+/// Returns the first key of an `EVAL` or `EVALSHA` command.
+#[cfg(feature = "cluster")]
+pub(super) fn first_key(command: &Cmd) -> &str {
+    match command.args_iter().nth(3) {
+        Some(Arg::Simple(key)) => std::str::from_utf8(key).unwrap_or_default(),
+        _ => "",
     }
 }
 

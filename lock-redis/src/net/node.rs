@@ -1,18 +1,34 @@
 //! The driver's connection to one cluster node.
 
+use std::sync::atomic::{AtomicU32, Ordering};
+
 use redis::aio::{ConnectionLike, MultiplexedConnection};
 use redis::cluster_async::Connect;
 use redis::{Arg, AsyncConnectionConfig, Cmd, IntoConnectionInfo, Pipeline, RedisFuture, Value};
 
+use super::call::first_key;
 use crate::config::timeouts::Timeouts;
+use crate::keys::slot;
 
 /// The driver's connections to all nodes.
 pub(super) type ClusterConnection = redis::cluster_async::ClusterConnection<Node>;
 
-/// The commands of lock operations, and the one that checks on a suspect master.
-const PATIENT: [&[u8]; 3] = [b"EVALSHA", b"EVAL", b"EXISTS"];
+/// For each slot, how many scripts have gone without a reply because their connection failed.
+///
+/// The driver then sends the script again, and returns only the second reply. This is static,
+/// because the driver creates its connections without any context of ours.
+static FAILURES: [AtomicU32; 16_384] = [const { AtomicU32::new(0) }; 16_384];
 
-/// Gives lock operations the full response timeout (guarantee G6).
+/// Returns a number that changes whenever the driver may send a script for this slot twice.
+pub(super) fn failures(slot: u16) -> u32 {
+    FAILURES[usize::from(slot)].load(Ordering::Relaxed)
+}
+
+fn record_failure(script: &Cmd) {
+    FAILURES[usize::from(slot(first_key(script)))].fetch_add(1, Ordering::Relaxed);
+}
+
+/// Gives lock operations the full response timeout (guarantee G6), and records their failures.
 ///
 /// The driver has one timeout for all commands. That has to be short, because all requests stall
 /// while the driver asks an unresponsive node for the slot map.
@@ -39,10 +55,15 @@ impl Connect for Node {
 impl ConnectionLike for Node {
     fn req_packed_command<'a>(&'a mut self, command: &'a Cmd) -> RedisFuture<'a, Value> {
         match command.args_iter().next() {
-            Some(Arg::Simple(name)) if PATIENT.contains(&name) => &mut self.patient,
-            _ => &mut self.impatient,
+            Some(Arg::Simple(b"EVALSHA" | b"EVAL")) => Box::pin(async move {
+                // An error from the server arrives as a value.
+                let reply = self.patient.send_packed_command(command).await;
+                reply.inspect_err(|_| record_failure(command))
+            }),
+            // This checks on a suspect master.
+            Some(Arg::Simple(b"EXISTS")) => self.patient.req_packed_command(command),
+            _ => self.impatient.req_packed_command(command),
         }
-        .req_packed_command(command)
     }
 
     /// Only a lock operation on a migrating slot is a pipeline.
@@ -52,7 +73,10 @@ impl ConnectionLike for Node {
         offset: usize,
         count: usize,
     ) -> RedisFuture<'a, Vec<Value>> {
-        self.patient.req_packed_commands(pipeline, offset, count)
+        Box::pin(async move {
+            let replies = self.patient.send_packed_commands(pipeline, offset, count).await;
+            replies.inspect_err(|_| pipeline.cmd_iter().last().into_iter().for_each(record_failure))
+        })
     }
 
     fn get_db(&self) -> i64 {

@@ -239,11 +239,8 @@ async fn truncated_reply_leaves_no_key_locked_with_replicas() {
     Trial::new(server, provider, proxy).run().await;
 }
 
-/// The cluster driver retries a request with a truncated reply a limited number of times.
-///
-/// Covers U1.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn truncated_replies_leave_no_key_locked_in_a_cluster() {
+/// Starts a cluster of one node, which clients reach only through the proxy.
+async fn proxied_cluster() -> (Server, CuttingProxy, RedisProvider) {
     let server = Server::with(&["--cluster-enabled", "yes", "--cluster-port", "BUS"]);
     let (proxy, port) = CuttingProxy::before(&server);
     let announced = port.to_string();
@@ -255,10 +252,42 @@ async fn truncated_replies_leave_no_key_locked_in_a_cluster() {
         server.ok(words);
     }
     wait_until(|| server.command("CLUSTER INFO").contains("cluster_state:ok"));
+
     let provider =
         RedisProvider::connect(RedisConfig::cluster([("127.0.0.1", port)])).await.unwrap();
+    (server, proxy, provider)
+}
+
+/// The cluster driver retries a request with a truncated reply a limited number of times.
+///
+/// Covers U1.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn truncated_replies_leave_no_key_locked_in_a_cluster() {
+    let (server, proxy, provider) = proxied_cluster().await;
     let mut trial = Trial::new(server, provider, proxy);
     trial.times = 20;
     trial.step = 4;
     trial.run().await;
+}
+
+/// The cluster driver resends the release at once, and returns only the second reply.
+///
+/// Covers G4.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn release_in_a_cluster_is_excused_only_if_its_connection_failed() {
+    let (server, proxy, provider) = proxied_cluster().await;
+    let locks = LockClient::builder(provider).request_timeout(FREE_TIMEOUT).build().unwrap();
+    let acquire = async || locks.lock("k").ttl(TTL).acquire().await.unwrap();
+    acquire().await.release().await.unwrap();
+
+    for _ in 0..3 {
+        let guard = acquire().await;
+        proxy.cut_replies([ReplyFault::Cut(0)]);
+        guard.release().await.unwrap();
+        proxy.until_left(0);
+
+        let guard = acquire().await;
+        server.command("DEL k");
+        assert!(guard.release().await.unwrap_err().is_lost());
+    }
 }

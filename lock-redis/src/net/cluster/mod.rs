@@ -21,7 +21,7 @@ use tokio::time::sleep;
 pub(crate) use self::masters::infos;
 use super::call::Call;
 use super::listener::{Hook, Listener};
-use super::node::ClusterConnection;
+use super::node::{ClusterConnection, failures};
 use super::shards::Shards;
 use crate::config::driver::Connector;
 use crate::config::timeouts::Timeouts;
@@ -131,11 +131,22 @@ impl Nodes {
     }
 
     /// Runs a script on the node that owns its keys.
+    ///
+    /// If the driver may have sent it twice, the reply says nothing about the first copy. That is
+    /// reported as the failed connection that it was, so that the client knows when a release's
+    /// "not held" proves a loss (guarantee G4).
     pub(crate) async fn run(&self, call: &Call<'_>) -> Result<Value> {
-        let shard = || self.shard(slot(call.first_key()));
-        let request =
-            async |connection: &mut ClusterConnection| call.run_on_shard(connection, shard).await;
-        self.send(call.first_key(), request).await
+        let slot = slot(call.first_key());
+        let request = async |connection: &mut ClusterConnection| {
+            let before = failures(slot);
+            let reply = call.run_on_shard(connection, || self.shard(slot)).await?;
+            Ok((failures(slot) == before).then_some(reply))
+        };
+
+        self.send(call.first_key(), request).await?.ok_or_else(|| {
+            let message = "the connection to a cluster node failed during the request";
+            Error::new(ErrorKind::Unavailable, message).with_disconnected(true)
+        })
     }
 
     /// Waits while the slot's master is silent, or any master if there is no slot.
