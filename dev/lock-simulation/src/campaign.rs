@@ -14,13 +14,14 @@ use crate::shrink::shrink;
 const CONTEXT: usize = 80;
 
 /// The faults and rare paths that a campaign of any size should reach.
-const EXPECTED: [&str; 37] = [
+const EXPECTED: [&str; 44] = [
     "aimed fault",
     "attempt stopped by a tombstone",
     "backend panic",
     "batch of renewals",
     "batch on a quorum's node",
     "blocked key",
+    "call to until_free",
     "cancellation",
     "changed schedule",
     "chosen retry",
@@ -35,6 +36,7 @@ const EXPECTED: [&str; 37] = [
     "late request",
     "lost request",
     "lost response",
+    "partial renewal",
     "partition",
     "pause",
     "paused job",
@@ -45,10 +47,15 @@ const EXPECTED: [&str; 37] = [
     "requested attempt",
     "return to a snapshot",
     "revocation",
+    "run with a change of TTL beside a late renewal",
+    "run with an operator who races a replica",
+    "run with holders that share a write",
+    "set of permits",
     "skipped batch member",
     "slow response",
     "stalled request",
     "store down",
+    "task under a lease",
     "throttled request",
     "undo",
     "withdrawn request",

@@ -5,6 +5,7 @@
 
 mod faults;
 mod served;
+mod sharing;
 mod steps;
 
 use fastrand::Rng;
@@ -51,6 +52,7 @@ impl Scenario {
         };
         let mut faults = generator.faults();
         let mut steps = generator.steps(&faults);
+        faults.extend(generator.faults_for_changes_of_ttl(&steps));
         steps.sort_by_key(|step| step.at);
         faults.sort_by_key(|fault| fault.at);
         Self { setup: generator.setup, steps, faults }

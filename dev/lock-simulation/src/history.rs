@@ -14,7 +14,7 @@ use lock_recipes::{Rejection, Skipped};
 
 pub(crate) use self::served::{Asked, Gauge, Replica, Status};
 use crate::keys::Keys;
-use crate::scenario::{Attention, Fault, FaultKind, LockUse, Mode, Renewals};
+use crate::scenario::{Attention, Fault, FaultKind, LockUse, Mode, Permits, Renewals};
 
 pub(crate) type Time = Duration;
 pub(crate) type Period = RangeInclusive<Time>;
@@ -93,6 +93,9 @@ pub(crate) struct Call {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum CallKind {
     Acquire(LockUse),
+    UntilFree(LockUse),
+    /// `pass_on` or `redeem`, with the ticket's TTL.
+    Transfer(Duration),
     /// Says on how many nodes the lease still was, if that is known.
     Release {
         owner: OwnerFingerprint,
@@ -107,8 +110,12 @@ pub(crate) enum CallKind {
     Run(Duration),
     /// `drain`, after the call with this index.
     Drain(usize),
-    /// `LockSet::run`, with the time that its work needs and its timeout.
-    Set(Duration, Option<Duration>),
+    /// `LockSet::run`, with the time that its work needs. Any permits are of the first key.
+    Set {
+        takes: Duration,
+        wait: Option<Duration>,
+        permits: Option<Permits>,
+    },
     Elect,
     Serve,
     /// A recipe that runs its work at most once. A request has a payload.
@@ -224,6 +231,8 @@ pub(crate) struct Terms {
     /// `None` unless it is renewed automatically.
     pub(crate) renewals: Option<Renewals>,
     pub(crate) max_hold: Option<Duration>,
+    /// A job's limit, which ends the hold if the work is interrupted and its tasks go on.
+    pub(crate) at_most: Option<Duration>,
     /// The index of the call that must drop the work when the lock is lost.
     pub(crate) supervisor: Option<usize>,
     /// The index of the call whose work has spawned the holder.
@@ -253,6 +262,7 @@ pub(crate) struct Sample {
 pub(crate) struct Stored {
     pub(crate) node: usize,
     pub(crate) owner: OwnerFingerprint,
+    pub(crate) is_permit: bool,
     pub(crate) until: Time,
 }
 
@@ -282,6 +292,8 @@ pub(crate) struct WorkRun {
     /// The indices of its call and of its hold.
     pub(crate) call: usize,
     pub(crate) hold: usize,
+    /// The index of its task's hold.
+    pub(crate) task: Option<usize>,
     /// How long the work needs.
     pub(crate) takes: Duration,
     pub(crate) began: Time,
@@ -299,6 +311,8 @@ pub(crate) struct Issued {
     /// The holder's fencing token, and when it began to pass the lock on.
     pub(crate) token: FencingToken,
     pub(crate) began: Time,
+    /// The index of the issuer's hold.
+    pub(crate) hold: usize,
 }
 
 /// One delivery of the ticket with this number.
@@ -360,6 +374,13 @@ impl Request {
     }
 }
 
+impl Terms {
+    /// Returns the time after which the client may end the hold although its renewals succeed.
+    pub(crate) fn limit(&self) -> Option<Duration> {
+        self.max_hold.or(self.at_most)
+    }
+}
+
 impl Hold {
     /// Returns the period in which the application saw the lease as held.
     pub(crate) fn trusted(&self) -> Option<Period> {
@@ -388,7 +409,8 @@ impl CallKind {
             self,
             Self::Use
                 | Self::Run(_)
-                | Self::Set(..)
+                | Self::UntilFree(_)
+                | Self::Set { .. }
                 | Self::Elect
                 | Self::Serve
                 | Self::Work { .. }

@@ -15,8 +15,10 @@ impl Keys {
     pub(crate) fn of(key: &str) -> Self {
         let key = key.trim_end_matches(lock_register::VALUE_SUFFIX);
         let last_digit = || key.chars().last().and_then(|one| one.to_digit(10)).unwrap_or(0);
+        // A semaphore's gate belongs to it.
+        let number = || key[1..].split(|one: char| !one.is_ascii_digit()).next();
         let bit = match key.as_bytes()[0] {
-            b'k' => key[1..].parse::<u32>().unwrap().min(99),
+            b'k' => number().unwrap().parse::<u32>().unwrap().min(99),
             b'o' => 100 + last_digit(),
             b'a' => 110 + last_digit(),
             b'l' => 120,

@@ -59,7 +59,8 @@ fn execute(scenario: &Scenario, is_traced: bool) -> Outcome {
     record_panics();
     let mut history = runtime.block_on(simulate(scenario.clone(), is_traced));
     history.panics = PANICS.take().unwrap_or_default();
-    let Verdict { violations, excuses, outside, coverage } = check(&scenario.setup, &history);
+    let Verdict { violations, excuses, outside, coverage, rare } = check(&scenario.setup, &history);
+    history.tally.extend(rare.into_iter().map(|what| (what, 1)));
     Outcome {
         violations,
         excuses,

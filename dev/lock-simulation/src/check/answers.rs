@@ -17,10 +17,12 @@ pub(super) fn check(facts: &Facts<'_>, verdict: &mut Verdict) {
         let Some(ended) = call.ended else { continue };
         let error = call.result.as_ref().and_then(|result| result.as_ref().err());
         match (call.kind, error) {
-            (CallKind::Acquire(usage), Some(error)) if error.is_held_by_another() => {
+            (CallKind::Acquire(usage) | CallKind::UntilFree(usage), Some(error))
+                if error.is_held_by_another() =>
+            {
                 rejected(facts, verdict, call, usage, error);
             }
-            (CallKind::Acquire(usage), Some(error)) => {
+            (CallKind::Acquire(usage) | CallKind::UntilFree(usage), Some(error)) => {
                 unanswered(facts, verdict, call, error, patience(facts, call, usage));
             }
             (CallKind::Release { .. }, Some(error)) if !error.is_lost() => {
@@ -28,7 +30,13 @@ pub(super) fn check(facts: &Facts<'_>, verdict: &mut Verdict) {
             }
             _ => {}
         }
-        if let CallKind::Acquire(LockUse { wait: Wait::AtMost(wait), .. }) = call.kind {
+        let wait = match call.kind {
+            CallKind::Acquire(usage) => usage.wait,
+            // After a grant, it also waits for its release.
+            CallKind::UntilFree(usage) if error.is_some() => usage.wait,
+            _ => continue,
+        };
+        if let Wait::AtMost(wait) = wait {
             deadline(facts, verdict, call, ms(wait), ended);
         }
     }
@@ -40,11 +48,13 @@ fn patience(facts: &Facts<'_>, call: &Call, usage: LockUse) -> Duration {
     let Wait::AtMost(wait) = usage.wait else { return limit };
     // Behind another waiter of its client, it has only the grace period of its final attempt.
     let is_ahead = |other: &Call| {
-        matches!(
-            other.kind,
-            CallKind::Acquire(LockUse { wait: Wait::AtMost(_) | Wait::Forever, .. })
-        ) && other.process == call.process
-            && other.keys == call.keys
+        let waits = match other.kind {
+            CallKind::Acquire(usage) | CallKind::UntilFree(usage) => usage.wait != Wait::No,
+            kind => matches!(kind, CallKind::Run(_) | CallKind::Set { .. }),
+        };
+        waits
+            && other.process == call.process
+            && other.keys.contains(&call.keys[0])
             && other.began < call.began
             && other.period().contains(call.period().end())
     };
@@ -132,8 +142,11 @@ fn unanswered(
     };
     let alone = facts.setup.operation(process) * (turns + steps - 1);
     let conflicts = facts.conflicts(process, call.key_set(), &period);
-    let is_bounded = matches!(call.kind, CallKind::Acquire(LockUse { wait: Wait::AtMost(_), .. }))
-        && limit < facts.setup.timeout(process).min(ms(580));
+    let is_bounded = matches!(
+        call.kind,
+        CallKind::Acquire(LockUse { wait: Wait::AtMost(_), .. })
+            | CallKind::UntilFree(LockUse { wait: Wait::AtMost(_), .. })
+    ) && limit < facts.setup.timeout(process).min(ms(580));
     // A quorum repeats a split vote for most of a second, and a register backs off after each race.
     let with_races = if facts.setup.nodes() > 1 { alone * 4 } else { alone * (1 + 3 * conflicts) };
     let is_revoked = |one: &Revocation| {

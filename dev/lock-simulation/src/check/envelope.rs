@@ -27,7 +27,7 @@ impl Scope {
     /// Returns the scope of a call, from its start to its end.
     pub(super) fn of_call(facts: &Facts<'_>, call: &Call) -> Self {
         let ttl = match call.kind {
-            CallKind::Acquire(usage) => usage.ttl,
+            CallKind::Acquire(usage) | CallKind::UntilFree(usage) => usage.ttl,
             _ => facts.setup.ttl,
         };
         Self {

@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use lock_core::OwnerFingerprint;
 
-use crate::history::{Answer, Call, History, Hit, Hold, Period, Request, Time, Verb, meet};
+use crate::history::{
+    Answer, Call, CallKind, History, Hit, Hold, Period, Request, Time, Verb, WorkRun, meet,
+};
 use crate::keys::Keys;
-use crate::scenario::{FaultKind, Setup, Store, ms};
+use crate::scenario::{Fault, FaultKind, Mode, Setup, Store, ms};
 
 pub(super) const SECOND: Duration = Duration::from_secs(1);
 
@@ -74,6 +76,34 @@ impl<'a> Facts<'a> {
     /// Whether the store's clock shows only whole seconds.
     pub(super) fn has_whole_seconds(&self) -> bool {
         matches!(self.setup.store, Store::Register(setup) if setup.whole_seconds)
+    }
+
+    /// Whether any call asks for permits of a key.
+    pub(super) fn is_semaphore(&self, key: &str) -> bool {
+        self.history.calls.iter().any(|call| match call.kind {
+            CallKind::Acquire(usage) => {
+                matches!(usage.mode, Mode::Permit(_)) && call.keys[0] == key
+            }
+            CallKind::Set { permits, .. } => permits.is_some() && call.keys[0] == key,
+            _ => false,
+        })
+    }
+
+    /// Whether the replica with this index had reported the served job's pause before a time.
+    pub(super) fn has_seen_pause(&self, replica: usize, before: Time) -> bool {
+        let mut gauges = self.history.gauges.iter();
+        gauges.any(|one| one.replica == replica && one.is_paused && one.at < before)
+    }
+
+    /// Returns when a run's work and its task had both ended.
+    pub(super) fn left_at(&self, run: &WorkRun) -> Time {
+        run.task.map_or(run.ended, |task| self.history.holds[task].ended.max(run.ended))
+    }
+
+    /// Returns the times at which a node lost data in a period.
+    pub(super) fn losses(&self, period: Period) -> impl Iterator<Item = Time> + Clone + use<'a> {
+        let faults = self.history.faults.iter().filter(|fault| fault.kind.loses_data());
+        faults.map(Fault::start).filter(move |time| period.contains(time))
     }
 
     pub(super) fn is_racy(&self) -> bool {
@@ -151,8 +181,7 @@ impl<'a> Facts<'a> {
 
     /// Whether any node lost data in a period.
     pub(super) fn lost_data(&self, period: &Period) -> bool {
-        let mut faults = self.history.faults.iter();
-        faults.any(|fault| fault.kind.loses_data() && period.contains(&fault.start()))
+        self.losses(period.clone()).next().is_some()
     }
 
     /// Returns when a hold's owner token was generated, which is before any request for it.

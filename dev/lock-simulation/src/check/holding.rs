@@ -62,6 +62,7 @@ fn trusted(facts: &Facts<'_>, verdict: &mut Verdict, hold: &Hold) {
         let earned = || earned(facts, hold, sample.at).map(|(earned, _)| earned);
         let expected = match limit {
             Some(limit) => Some(limit).filter(|limit| until > *limit),
+            None if hold.terms.at_most.is_some() && hold.terms.parent.is_some() => None,
             None => earned().filter(|earned| until < *earned),
         }?;
         Some((
@@ -101,7 +102,7 @@ fn warned(facts: &Facts<'_>, verdict: &mut Verdict, hold: &Hold) {
             earned.or(granted).is_some_and(|until| *at + margin < until)
         }
         Loss::MaxHold => {
-            hold.terms.max_hold.is_none_or(|limit| *at < facts.asked(hold) + at_least(limit))
+            hold.terms.limit().is_none_or(|limit| *at < facts.asked(hold) + at_least(limit))
         }
         Loss::GaveUp { failures, .. } => {
             hold.terms.renewals != Some(Renewals::MaxFailures(*failures))
@@ -125,7 +126,7 @@ fn kept(facts: &Facts<'_>, verdict: &mut Verdict, hold: &Hold) {
     let has_ended = |limit| *noticed >= facts.asked(hold) + at_least(limit);
     // `FalseLoss` judges what the store says about a valid lease.
     if matches!(loss, Some(Loss::MaxHold))
-        || loss.is_none() && hold.terms.max_hold.is_some_and(has_ended)
+        || loss.is_none() && hold.terms.limit().is_some_and(has_ended)
     {
         return;
     }

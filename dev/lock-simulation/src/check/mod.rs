@@ -11,11 +11,13 @@ mod envelope;
 mod facts;
 mod holding;
 mod operators;
+mod rare;
 mod recipes;
 mod rules;
 mod runs;
 mod safety;
 mod served;
+mod sharing;
 mod tickets;
 mod waiting;
 
@@ -64,6 +66,8 @@ pub(crate) struct Verdict {
     /// How often each rule was not applied to what looked like a violation outside the envelope.
     pub(crate) outside: BTreeMap<Rule, u64>,
     pub(crate) coverage: Coverage,
+    /// The rare conjunctions that occurred.
+    pub(crate) rare: Vec<&'static str>,
 }
 
 /// What looks like a violation. It is added to the verdict when this is dropped.
@@ -118,12 +122,14 @@ impl Drop for Charge<'_> {
 
 pub(crate) fn check(setup: &Setup, history: &History) -> Verdict {
     let facts = Facts::new(setup, history);
-    let mut verdict = Verdict { coverage: Coverage::of(&facts), ..Verdict::default() };
+    let mut verdict =
+        Verdict { coverage: Coverage::of(&facts), rare: rare::find(&facts), ..Verdict::default() };
     let parts = [
         safety::check,
         holding::check,
         answers::check,
         waiting::check,
+        sharing::check,
         runs::check,
         cleanup::check,
         recipes::check,

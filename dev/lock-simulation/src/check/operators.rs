@@ -6,7 +6,7 @@ use lock_core::observe::RunOutcome;
 
 use super::facts::SECOND;
 use super::{Excuse, Facts, Rule, Scope, Verdict};
-use crate::history::{Asked, Period, Recipe, Replica, Status, Time, WorkRun};
+use crate::history::{Asked, Period, Recipe, Replica, Status, Time, WorkRun, meet};
 use crate::keys::Keys;
 use crate::scenario::ms;
 
@@ -27,6 +27,7 @@ pub(super) fn check(facts: &Facts<'_>, verdict: &mut Verdict) {
     }
     for status in &facts.history.statuses {
         consistent(facts, verdict, status);
+        stays_paused(facts, verdict, status);
         stays_resumed(facts, verdict, status);
     }
     for (index, replica) in facts.history.replicas.iter().enumerate() {
@@ -106,7 +107,10 @@ fn pending(facts: &Facts<'_>, verdict: &mut Verdict, asked: &Asked) {
         let hides = !is_shown && accepted < *period.start();
         hides.then(|| (*period.end(), *process, "is not shown the request".to_owned()))
     });
-    let first = overtaking.chain(hiding).filter(|(at, ..)| *at < end && is_kept(*at)).min();
+    let ignoring =
+        ignored_until(facts, accepted).map(|(at, process)| (at, process, "stays idle".to_owned()));
+    let first =
+        overtaking.chain(hiding).chain(ignoring).filter(|(at, ..)| *at < end && is_kept(*at)).min();
     if let Some((at, process, text)) = first {
         // A replica may have counted the attempt, and then failed to start it.
         let period = asked.at..=at;
@@ -116,6 +120,20 @@ fn pending(facts: &Facts<'_>, verdict: &mut Verdict, asked: &Asked) {
             .unless(Excuse::DataLoss, facts.lost_data(&period))
             .unless(Excuse::Shutdown, own.is_none() && has_shutdown(facts, &period));
     }
+}
+
+/// Returns when a request should have been taken up, and by which process, if the job was idle from
+/// the time that it was `accepted` until then.
+fn ignored_until(facts: &Facts<'_>, accepted: Time) -> Option<(Time, usize)> {
+    // A replica whose last attempt has failed waits for one more interval.
+    let limit = accepted + 2 * LISTENING + ms(facts.setup.job.at_least) + 40 * facts.slowest();
+    let period = accepted..=limit;
+    let mut runs = attempts(facts).map(|(run, ..)| run.began..=facts.left_at(run));
+    let is_idle = !runs.any(|run| meet(&run, &period));
+
+    let mut replicas = facts.history.replicas.iter();
+    let listener = replicas.find(|one| one.listens && serves(facts, one, period.clone()))?;
+    is_idle.then_some((limit, listener.process))
 }
 
 /// Whether a replica was serving throughout a period.
@@ -163,6 +181,47 @@ fn consistent(
     }
 }
 
+/// Returns how long the replica with this index needs at most to notice a change of the pause, if
+/// it listens throughout a period, and no fault but a loss of data disturbs it.
+fn time_to_notice(facts: &Facts<'_>, index: usize, period: &Period) -> Option<Time> {
+    let replica = &facts.history.replicas[index];
+    let mut hits = facts.hits(replica.process, keys(), period.clone());
+    let is_attentive = replica.listens
+        && serves(facts, replica, period.clone())
+        && hits.all(|hit| hit.kind.loses_data())
+        && !facts.is_crowded(replica.process, period)
+        && !facts.is_slow_for_recipes(replica.process);
+
+    let own = attempts(facts).filter(|(_, one, _)| *one == index);
+    let longest = own.map(|(run, ..)| run.takes).max().unwrap_or_default();
+    let spacing = ms(facts.setup.job.at_least);
+    is_attentive.then(|| LISTENING + longest + spacing + 40 * facts.slowest())
+}
+
+/// Checks that a pause is shown, even after a loss of data if a replica had seen it.
+fn stays_paused(facts: &Facts<'_>, verdict: &mut Verdict, seen: &Status) {
+    let Some(pause) = &facts.history.pause else { return };
+    let Some(widest) = &facts.history.widest_pause else { return };
+    let at = *seen.period.start();
+    let is_during = *pause.start() + DRIFT < at && *seen.period.end() + DRIFT < *pause.end();
+    if seen.status.pause.is_some() || !is_during {
+        return;
+    }
+
+    let period = *widest.start()..=*seen.period.end();
+    let losses = facts.losses(period.clone());
+    let is_remembered = (0..facts.history.replicas.len()).any(|replica| {
+        time_to_notice(facts, replica, &period).is_some_and(|notices| {
+            losses
+                .clone()
+                .all(|loss| facts.has_seen_pause(replica, loss) && loss + 2 * notices < at)
+        })
+    });
+    verdict
+        .charge(Rule::Paused, at, seen.process, "is not shown the pause".into())
+        .unless(Excuse::DataLoss, losses.clone().next().is_some() && !is_remembered);
+}
+
 /// Checks that a pause stays ended, as long as one replica was there to see that.
 fn stays_resumed(facts: &Facts<'_>, verdict: &mut Verdict, seen: &Status) {
     let history = facts.history;
@@ -171,24 +230,12 @@ fn stays_resumed(facts: &Facts<'_>, verdict: &mut Verdict, seen: &Status) {
     if seen.status.pause.is_none() || at < *resumed.end() + SECOND {
         return;
     }
-    let losses = history.faults.iter().filter(|fault| fault.kind.loses_data());
-    let losses = losses
-        .map(|fault| fault.start())
-        .filter(|time| (*resumed.start()..=*seen.period.end()).contains(time));
-    let is_remembered = history.replicas.iter().enumerate().any(|(index, replica)| {
-        let longest =
-            attempts(facts).filter(|(_, one, _)| *one == index).map(|(run, ..)| run.takes);
-        let spacing = ms(facts.setup.job.at_least);
-        let notices =
-            LISTENING + longest.max().unwrap_or_default() + spacing + 40 * facts.slowest();
-        let period = *resumed.start()..=*seen.period.end();
-        let mut hits = facts.hits(replica.process, keys(), period.clone());
-        replica.listens
-            && serves(facts, replica, period.clone())
-            && losses.clone().all(|loss| *resumed.end() + notices < loss && loss + notices < at)
-            && hits.all(|hit| hit.kind.loses_data())
-            && !facts.is_crowded(replica.process, &period)
-            && !facts.is_slow_for_recipes(replica.process)
+    let period = *resumed.start()..=*seen.period.end();
+    let losses = facts.losses(period.clone());
+    let is_remembered = (0..history.replicas.len()).any(|replica| {
+        time_to_notice(facts, replica, &period).is_some_and(|notices| {
+            losses.clone().all(|loss| *resumed.end() + notices < loss && loss + notices < at)
+        })
     });
     verdict
         .charge(Rule::Resumed, at, seen.process, "finds the job paused again".into())

@@ -7,14 +7,16 @@ use lock_core::Error;
 use lock_core::loss::Loss;
 
 use super::facts::{SECOND, TICK, at_least, at_most};
-use super::{Excuse, Facts, Rule, Verdict};
+use super::{Excuse, Facts, Rule, Scope, Verdict};
 use crate::history::{Answer, Call, CallKind, Hold, Request, Time, Verb, meet};
+use crate::keys::Keys;
 use crate::scenario::{Attention, ms};
 
 pub(super) fn check(facts: &Facts<'_>, verdict: &mut Verdict) {
     let mut work = vec![Vec::new(); facts.history.calls.len()];
     for hold in &facts.history.holds {
         outlived(facts, verdict, hold);
+        bounded(facts, verdict, hold);
         if let Some(index) = hold.terms.supervisor {
             work[index].push(hold);
             stopped(facts, verdict, hold, &facts.history.calls[index]);
@@ -23,7 +25,7 @@ pub(super) fn check(facts: &Facts<'_>, verdict: &mut Verdict) {
     for (call, work) in facts.history.calls.iter().zip(work) {
         returned(facts, verdict, call, &work);
         match call.kind {
-            CallKind::Run(takes) | CallKind::Set(takes, _) => {
+            CallKind::Run(takes) | CallKind::Set { takes, .. } => {
                 reported(facts, verdict, call, &work, takes);
             }
             CallKind::Drain(run) => drained(facts, verdict, call, run),
@@ -42,7 +44,10 @@ pub(super) fn check(facts: &Facts<'_>, verdict: &mut Verdict) {
 fn waited_after_loss(facts: &Facts<'_>, verdict: &mut Verdict, key: &str, renewal: &Request) {
     let history = facts.history;
     let owner = renewal.owner.unwrap();
-    if history.holds.iter().any(|hold| hold.owner == owner) {
+    // A set releases its gate, and may give its permits back.
+    let mut requests = facts.requests_of(owner);
+    let is_released = requests.any(|one| one.verb == Verb::Release && one.began <= renewal.ended);
+    if is_released || history.holds.iter().any(|hold| hold.owner == owner) {
         return;
     }
     // The owner belongs to one of the uses that were in progress when its token was generated.
@@ -53,7 +58,7 @@ fn waited_after_loss(facts: &Facts<'_>, verdict: &mut Verdict, key: &str, renewa
             && call.keys.iter().any(|one| one == key)
     });
     let first = uses.min_by_key(|call| *call.period().end());
-    let Some(set) = first.filter(|call| matches!(call.kind, CallKind::Set(..))) else { return };
+    let Some(set) = first.filter(|call| matches!(call.kind, CallKind::Set { .. })) else { return };
     let period = renewal.began..=renewal.ended + SECOND + 10 * facts.slowest();
     if set.period().contains(period.end()) {
         let text = format!("goes on waiting for its set, although it has lost {key}");
@@ -73,6 +78,18 @@ fn outlived(facts: &Facts<'_>, verdict: &mut Verdict, hold: &Hold) {
             hold.process,
             format!("releases {} while it is in use", hold.key),
         );
+    }
+}
+
+/// Checks that a job's task finds the lock lost once `at_most` has passed and the run is recorded.
+fn bounded(facts: &Facts<'_>, verdict: &mut Verdict, hold: &Hold) {
+    let (Some(limit), Some(_)) = (hold.terms.at_most, hold.terms.parent) else { return };
+    // The end of a run can include the last second of `at_least`.
+    let end = hold.received + at_most(limit + SECOND) + 20 * facts.slowest();
+    if let Some(late) = hold.samples.iter().find(|sample| sample.at > end) {
+        let scope = Scope::of_recipe(facts, Keys::of(&hold.key), hold.received..=late.at);
+        let text = format!("still holds {} for a task, beyond `at_most`", hold.key);
+        verdict.charge(Rule::Stopped, late.at, hold.process, text).within_envelope(facts, &scope);
     }
 }
 
@@ -118,7 +135,7 @@ fn returned(facts: &Facts<'_>, verdict: &mut Verdict, call: &Call, work: &[&Hold
         }
         return;
     };
-    let mut requests = facts.requests(&call.keys[0]).iter();
+    let mut requests = call.keys.iter().flat_map(|key| facts.requests(key));
     let is_active = requests.any(|one| {
         one.process == process
             && one.verb == Verb::Release
@@ -165,8 +182,13 @@ fn reported(
     let (Some(result), Some(ended)) = (&call.result, call.ended) else { return };
     let process = call.process;
     let period = call.period();
-    let keys: BTreeSet<_> = call.keys.iter().collect();
-    let has_all = work.iter().map(|hold| &hold.key).collect::<BTreeSet<_>>() == keys;
+    let keys: BTreeSet<_> = call.keys.iter().filter(|key| !key.ends_with("/gate")).collect();
+    let more_permits = match call.kind {
+        CallKind::Set { permits: Some(permits), .. } => permits.count as usize - 1,
+        _ => 0,
+    };
+    let has_all = work.iter().map(|hold| &hold.key).collect::<BTreeSet<_>>() == keys
+        && work.len() == keys.len() + more_permits;
     let is_whole = has_all && work.iter().all(|hold| hold.ended >= hold.received + takes);
     let was_told = |hold: &&Hold| {
         hold.terms.attention != Attention::Blind
@@ -179,7 +201,7 @@ fn reported(
                 work.iter().all(|hold| hold.ended >= at + at_least(grace))
             }),
             Err(error) if error.is_timed_out() => {
-                let wait = if let CallKind::Set(_, wait) = call.kind {
+                let wait = if let CallKind::Set { wait, .. } = call.kind {
                     wait
                 } else {
                     Some(Duration::ZERO)
@@ -203,7 +225,7 @@ fn reported(
         .is_err_and(|error| error.is_lost() || work.is_empty() && !error.is_timed_out())
     {
         let mut revocations = facts.history.revocations.iter();
-        let is_hasty = matches!(call.kind, CallKind::Set(_, Some(_)))
+        let is_hasty = matches!(call.kind, CallKind::Set { wait: Some(_), .. })
             && facts.setup.operation(process) * 3 > ms(100);
         let is_slow_grant = call.keys.iter().flat_map(|key| facts.requests(key)).any(|one| {
             one.process == process
@@ -227,7 +249,10 @@ fn reported(
 /// Checks that `drain` has waited for the tasks and the release of a run.
 fn drained(facts: &Facts<'_>, verdict: &mut Verdict, call: &Call, run: usize) {
     let returned: Time = *call.period().end();
+    // A replica's earlier attempts are long over.
+    let is_served = facts.history.calls[run].kind == CallKind::Serve;
     let holds = facts.history.holds.iter().filter(|_| call.result.is_some());
+    let holds = holds.filter(|hold| !is_served || hold.ended > call.began);
     for hold in holds.filter(|hold| [hold.terms.supervisor, hold.terms.parent].contains(&Some(run)))
     {
         let mut requests = facts.requests_of(hold.owner);

@@ -68,6 +68,13 @@ pub(super) fn check(facts: &Facts<'_>, verdict: &mut Verdict) {
                 &format!("which it finished itself at {:.3?}", success.run.ended),
             );
         }
+        let is_later = |other: &&Attempt<'_>| {
+            other.replica == one.replica && !other.is_requested && other.run.item > one.run.item
+        };
+        if let Some(later) = all.iter().find(is_later).filter(|_| !one.is_requested) {
+            let why = format!("although it has reached {} itself", later.run.item);
+            one.charge(verdict, Rule::Remembered, &why);
+        }
         if one.is_scheduled && one.run.began < ms(one.run.item) {
             one.charge(verdict, Rule::Attempts, "too early");
         }
@@ -87,7 +94,15 @@ pub(super) fn check(facts: &Facts<'_>, verdict: &mut Verdict) {
 
 fn limited(facts: &Facts<'_>, verdict: &mut Verdict, one: Attempt<'_>, earlier: &[Attempt<'_>]) {
     let limit = if one.is_scheduled { facts.setup.job.attempts as usize } else { 0 };
-    let is_lost = |other: &Attempt<'_>| facts.lost_data(&other.until(facts, one.run.began));
+    // A replica restores its own attempts, unless another has continued from what the store kept.
+    let is_lost = |other: &Attempt<'_>| {
+        let period = other.until(facts, one.run.began);
+        let mut grants = facts.requests("served").iter().filter(|request| request.is_grant());
+        let has_changed_hands = other.replica != one.replica
+            || grants
+                .any(|grant| grant.process != one.run.process && period.contains(&grant.ended));
+        facts.lost_data(&period) && has_changed_hands
+    };
     let counted = earlier.iter().filter(|other| other.counts(facts));
     if counted.clone().count() >= limit {
         let kept = counted.filter(|other| !is_lost(other)).count();
@@ -140,8 +155,20 @@ fn paused(facts: &Facts<'_>, verdict: &mut Verdict, one: Attempt<'_>) {
             Rule::Paused,
             &format!("although the job was paused during {inner:.3?}"),
         )
-        .unless(Excuse::DataLoss, facts.lost_data(&(*widest.start()..=run.began)));
+        .unless(Excuse::DataLoss, may_have_lost_pause(facts, *widest.start()..=run.began));
     }
+}
+
+/// Whether the store lost data in a period, and a replica that served afterwards had not seen the
+/// pause by then.
+fn may_have_lost_pause(facts: &Facts<'_>, period: Period) -> bool {
+    let history = facts.history;
+    facts.losses(period.clone()).any(|loss| {
+        history.replicas.iter().enumerate().any(|(index, replica)| {
+            let is_serving = meet(&history.calls[replica.call].period(), &(loss..=*period.end()));
+            is_serving && !facts.has_seen_pause(index, loss)
+        })
+    })
 }
 
 fn turns(facts: &Facts<'_>, verdict: &mut Verdict, one: Attempt<'_>, earlier: &[Attempt<'_>]) {
@@ -216,7 +243,7 @@ fn owed(
         })
     };
     let may_retry = made > 0 && successes.all(is_forgotten);
-    let ended = last.map_or(Time::ZERO, |one| one.run.ended);
+    let ended = last.map_or(Time::ZERO, |one| facts.left_at(one.run));
     // Another replica gets a head start, and a crashed attempt is waited for.
     let backoff = BACKOFF * (1 << made.min(3)) + SECOND;
     if may_retry {

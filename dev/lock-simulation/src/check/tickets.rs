@@ -1,13 +1,24 @@
 //! The rule for tickets.
 
-use lock_core::ErrorKind;
+use lock_core::{ErrorKind, LockClient};
 
-use super::facts::at_least;
+use super::facts::{at_least, at_most};
 use super::{Excuse, Facts, Rule, Verdict};
-use crate::history::{Answer, Issued, Redemption, Request, Time, Verb};
+use crate::history::{Answer, Call, CallKind, Issued, Redemption, Request, Time, Verb};
 
 pub(super) fn check(facts: &Facts<'_>, verdict: &mut Verdict) {
     let history = facts.history;
+    for call in &history.calls {
+        patient(verdict, call);
+    }
+    for issued in history.tickets.values() {
+        let hold = &history.holds[issued.hold];
+        if hold.terms.max_hold.is_some_and(|limit| issued.began > hold.received + at_most(limit)) {
+            let text = format!("passes {} on after its `max_hold`", hold.key);
+            verdict.charge(Rule::Ticket, issued.began, hold.process, text);
+        }
+    }
+
     for (index, one) in history.redemptions.iter().enumerate() {
         let Some((at, result)) = one.result else { continue };
         let issued = &history.tickets[&one.ticket];
@@ -50,6 +61,19 @@ pub(super) fn check(facts: &Facts<'_>, verdict: &mut Verdict) {
             }
             Err(_) => {}
         }
+    }
+}
+
+/// Checks that `pass_on` and `redeem` report an outage only after retrying for long enough.
+fn patient(verdict: &mut Verdict, call: &Call) {
+    let (CallKind::Transfer(ttl), Some(Err(error)), Some(ended)) =
+        (call.kind, &call.result, call.ended)
+    else {
+        return;
+    };
+    let patience = LockClient::DEFAULT_UNAVAILABLE_AFTER.min(ttl.mul_f64(0.98));
+    if error.is_unavailable() && ended < call.began + at_least(patience) {
+        verdict.charge(Rule::Ticket, ended, call.process, format!("gives up too early: {error}"));
     }
 }
 

@@ -14,7 +14,7 @@ pub(super) fn check(facts: &Facts<'_>, verdict: &mut Verdict) {
     let mut by_key = BTreeMap::<_, Vec<_>>::new();
     for (index, call) in facts.history.calls.iter().enumerate() {
         served(facts, verdict, index, call);
-        if let CallKind::Acquire(usage) = call.kind {
+        if let CallKind::Acquire(usage) | CallKind::UntilFree(usage) = call.kind {
             by_key.entry(&call.keys[0]).or_default().push((call, usage));
         }
     }
@@ -43,7 +43,7 @@ fn served(facts: &Facts<'_>, verdict: &mut Verdict, index: usize, call: &Call) {
     let default = if has_hints { 2 * SECOND } else { ms(250) };
     let delay = match call.kind {
         CallKind::Acquire(LockUse { retry: Retry::Fixed(delay), .. }) => ms(delay),
-        CallKind::Acquire(_) => default,
+        CallKind::Acquire(_) | CallKind::UntilFree(_) => default,
         CallKind::Elect | CallKind::Work { recipe: Recipe::RunJob, .. } => default + SECOND,
         _ => return,
     };
@@ -231,6 +231,11 @@ fn order(
         && first.began + time_to_queue < second.began
         && granted + time_to_queue < *first.period().end())
     {
+        return;
+    }
+    // `until_free` leaves the queue to permits, and returns only some time after its grant.
+    let is_watcher = |call: &Call| matches!(call.kind, CallKind::UntilFree(_));
+    if is_watcher(second) || is_watcher(first) && facts.is_semaphore(&first.keys[0]) {
         return;
     }
     let period = first.began..=granted;

@@ -1,7 +1,7 @@
 //! Chooses the faults of a scenario.
 
 use super::{Generator, MAX_TTL, any_scale, one_in, pick};
-use crate::scenario::{Aim, Fault, FaultKind, Store, Target};
+use crate::scenario::{Action, Aim, Extra, Fault, FaultKind, LockUse, Step, Store, Target};
 
 impl Generator {
     pub(super) fn faults(&mut self) -> Vec<Fault> {
@@ -37,6 +37,30 @@ impl Generator {
         }
         for _ in 0..pick(&mut self.rng, [0, 0, 1, 2, 4, 8]) {
             faults.extend(self.aimed_faults());
+        }
+        faults
+    }
+
+    /// Aims faults at the renewals of some holders that change their TTL when a renewal fails. By
+    /// chance, a change would hardly ever meet a renewal that is still unanswered.
+    pub(super) fn faults_for_changes_of_ttl(&mut self, steps: &[Step]) -> Vec<Fault> {
+        let is_nervous = |usage: &LockUse| {
+            usage.is_nervous && usage.renews && matches!(usage.extra, Extra::RenewTo(_))
+        };
+        let changes = steps.iter().filter(|step| match &step.action {
+            Action::Lock(usage) | Action::PassOn { usage, .. } => is_nervous(usage),
+            Action::Burst { each, .. } => is_nervous(each),
+            _ => false,
+        });
+
+        let mut faults = Vec::new();
+        for step in changes.take(pick(&mut self.rng, [0, 2])) {
+            let aim = Aim { target: Target::Renew, operations: 0, ..self.aim() };
+            faults.push(Fault {
+                at: step.at,
+                process: Some(step.process),
+                ..self.aimed_fault(aim)
+            });
         }
         faults
     }

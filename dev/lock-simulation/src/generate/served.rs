@@ -29,6 +29,7 @@ impl Generator {
             }
             if is_slow {
                 work.takes = SLOW_WORK;
+                work.spawns = false;
                 lasts += SLOW_WORK + 30_000;
             }
             let times = if at == 0 { Times::Usual } else { changed };
@@ -40,7 +41,9 @@ impl Generator {
         for _ in 0..pick(&mut self.rng, [0, 0, 1, 4]).max(u32::from(is_slow) * 2) {
             let rng = &mut self.rng;
             let withdraws = one_in(rng, 3).then(|| any_scale(rng, 8_000));
-            let action = Action::AskJob { retry: rng.bool(), chooses: rng.bool(), withdraws };
+            let races = one_in(rng, 4);
+            let action =
+                Action::AskJob { retry: rng.bool(), chooses: rng.bool(), withdraws, races };
             operations.push((rng.u64(..span), action));
         }
         for (at, action) in operations {

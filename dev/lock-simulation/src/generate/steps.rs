@@ -1,9 +1,9 @@
 //! Chooses what the applications of a scenario do.
 
-use super::{Generator, TTLS, any_scale, one_in, pick};
+use super::{Generator, MAX_TTL, TTLS, any_scale, one_in, pick};
 use crate::scenario::{
     Action, Attention, Ending, Exit, Extra, Fault, Features, LockUse, Millis, Mode, Order,
-    RegisterSetup, Renewals, Retry, RunUse, Shutdown, Step, Store, Wait, Work, ms,
+    RegisterSetup, Renewals, Retry, RunUse, SetUse, Shutdown, Step, Store, Wait, Work, ms,
 };
 
 impl Generator {
@@ -41,6 +41,9 @@ impl Generator {
                 steps.extend(self.deliveries(ticket, cancels));
             }
         }
+        if self.has_modes && one_in(&mut self.rng, 2) {
+            steps.extend(self.shared_key(cancels));
+        }
         // Jobs are the only workload with a long memory, so they have the most to lose.
         let loses_data = faults.iter().any(|fault| fault.kind.loses_data());
         if self.has_values && (loses_data || one_in(&mut self.rng, 4)) {
@@ -53,6 +56,9 @@ impl Generator {
     fn deliveries(&mut self, ticket: u32, cancels: u32) -> Vec<Step> {
         let usage = self.lock_use();
         let usage = LockUse { mode: Mode::Exclusive, work: usage.work / 4, ..usage };
+        // The manual advises this for a ticket that has to last.
+        let extra = pick(&mut self.rng, [usage.extra, usage.extra, Extra::RenewTo(MAX_TTL)]);
+        let usage = LockUse { extra, ..usage };
         let at = self.rng.u64(..self.span);
         let mut actions = vec![Action::PassOn { ticket, usage }];
         for _ in 0..self.rng.u32(1..=4) {
@@ -103,12 +109,24 @@ impl Generator {
                 Action::Burst { keys: pick(rng, [3, 8, 8, 20, 70]), each }
             }
             2 => {
-                let keys = (0..rng.u32(2..=7)).map(|_| rng.u32(..8)).collect();
-                let wait = rng.bool().then(|| any_scale(rng, 20_000));
-                Action::Set { keys, work: work.takes, wait }
+                // Only a large set tries several keys at once more than once.
+                let (most, range) = if one_in(rng, 4) { (30, 40) } else { (7, 8) };
+                let keys = (0..rng.u32(2..=most)).map(|_| rng.u32(..range)).collect();
+                Action::Set(SetUse {
+                    keys,
+                    work: work.takes,
+                    wait: rng.bool().then(|| any_scale(rng, 20_000)),
+                    permits: None,
+                    spawns: work.spawns,
+                    shutdown: one_in(rng, 4).then_some(after),
+                })
             }
             3 => Action::Revoke { key: each.key },
-            4 => Action::Elect { lasts: rng.u64(..self.span), lingers: pick(rng, [0, 300, 8_000]) },
+            4 => Action::Elect {
+                lasts: rng.u64(..self.span),
+                lingers: pick(rng, [0, 300, 8_000]),
+                spawns: work.spawns,
+            },
             5 => {
                 let occurrence = (!one_in(rng, 4)).then(|| rng.u32(..3));
                 Action::RunJob { occurrence, work, shutdown: one_in(rng, 3).then_some(shutdown) }
@@ -166,6 +184,8 @@ impl Generator {
             takes: any_scale(&mut self.rng, 6_000),
             fails: pick(&mut self.rng, [0, 0, 30]),
             attention,
+            spawns: one_in(&mut self.rng, 3),
+            panics: one_in(&mut self.rng, 4),
         }
     }
 
@@ -202,7 +222,7 @@ impl Generator {
         }
     }
 
-    fn lock_use(&mut self) -> LockUse {
+    pub(super) fn lock_use(&mut self) -> LockUse {
         let has_queue = match self.setup.store {
             Store::Memory(Features { queue, .. })
             | Store::Register(RegisterSetup { queue, .. }) => queue,
@@ -249,6 +269,7 @@ impl Generator {
                 0..3 => Ending::Drop,
                 3..6 => Ending::CancelRelease(rng.u32(1..5)),
                 6 => Ending::Forget,
+                7 => Ending::ReleaseTwice,
                 _ => Ending::Release,
             },
             times: if work < 500 { pick(rng, [1, 1, 3, 10]) } else { 1 },

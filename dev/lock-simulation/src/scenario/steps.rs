@@ -24,12 +24,9 @@ pub(crate) enum Action {
         keys: u32,
         each: LockUse,
     },
-    Set {
-        keys: Vec<u32>,
-        work: Millis,
-        #[serde(default, skip_serializing_if = "is_default")]
-        wait: Option<Millis>,
-    },
+    Set(SetUse),
+    /// Calls `until_free`, with the settings that concern the wait.
+    UntilFree(LockUse),
     Run(RunUse),
     Revoke {
         key: u32,
@@ -40,6 +37,9 @@ pub(crate) enum Action {
         /// How long the leader's work goes on once its term is over.
         #[serde(default, skip_serializing_if = "is_default")]
         lingers: Millis,
+        /// Whether it does that in a task from `Lease::spawn`.
+        #[serde(default, skip_serializing_if = "is_default")]
+        spawns: bool,
     },
     /// Serves the job, and shuts down after `lasts`.
     Serve {
@@ -77,6 +77,9 @@ pub(crate) enum Action {
         /// When the operator withdraws the request, if it has not ended.
         #[serde(default, skip_serializing_if = "is_default")]
         withdraws: Option<Millis>,
+        /// Whether the operator withdraws it earlier, as soon as a replica asks for the job's lock.
+        #[serde(default, skip_serializing_if = "is_default")]
+        races: bool,
     },
     /// Runs an occurrence of another job, or else calls `run_now`.
     RunJob {
@@ -163,6 +166,30 @@ pub(crate) enum Retry {
     Few(u32),
 }
 
+/// A call to `LockSet::run`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct SetUse {
+    pub(crate) keys: Vec<u32>,
+    pub(crate) work: Millis,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) wait: Option<Millis>,
+    /// Makes the first key a semaphore.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) permits: Option<Permits>,
+    /// Whether the work on the first lease is done by a task from `Lease::spawn`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) spawns: bool,
+    /// When the call's token is cancelled.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) shutdown: Option<Millis>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Permits {
+    pub(crate) limit: u32,
+    pub(crate) count: u32,
+}
+
 /// A call to `run`, followed by `drain`.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct RunUse {
@@ -229,14 +256,22 @@ pub(crate) enum Ending {
     Drop,
     /// Drops the release at its n-th await.
     CancelRelease(u32),
+    /// Calls `release_or_keep`, and releases again if that returns the guard.
+    ReleaseTwice,
     Forget,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Work {
     pub(crate) takes: Millis,
     /// The percentage of runs that fail.
     pub(crate) fails: u8,
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) attention: Attention,
+    /// Whether a task from `Lease::spawn` runs beside the work, and for as long.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) spawns: bool,
+    /// Whether a job's runs fail by panicking halfway through.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) panics: bool,
 }

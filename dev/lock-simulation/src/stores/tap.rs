@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use lock_core::__private::is_partial;
 use lock_core::backend::{
     Attempt, Batch, BatchOperation, BatchResponse, Claim, Effect, Grant, HandOver, Hints, Inspect,
     Mode, ProviderInfo, Queue, Release, RenewBatch, Renewal, Revoke, Subscription, Transfer, Ttl,
@@ -118,6 +119,11 @@ impl Log {
     ) -> Result<T> {
         let in_flight = self.begin(parts);
         let response = call.await;
+        if matches!(parts, [Part { verb: Verb::Renew, .. }])
+            && response.as_ref().is_err_and(is_partial)
+        {
+            self.process.world.count("partial renewal");
+        }
         in_flight.update(|index, request| {
             request.answer = match &response {
                 Ok(response) => answer(response, index),

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use lock_core::Lease;
+use tokio::task::JoinHandle;
 
 use super::App;
 use crate::history::{Hold, Sample, Stored, Terms};
@@ -16,6 +17,19 @@ pub(super) struct Holder {
     lease: Lease,
     attention: Attention,
     pub(super) index: usize,
+}
+
+/// A task from `Lease::spawn`.
+pub(super) struct Task {
+    handle: JoinHandle<()>,
+    /// The index of its hold.
+    pub(super) index: usize,
+}
+
+impl Task {
+    pub(super) async fn join(self) {
+        self.handle.await.unwrap();
+    }
 }
 
 impl Terms {
@@ -58,6 +72,27 @@ impl Holder {
             Self { app: app.clone(), lease: lease.clone(), attention: terms.attention, index };
         holder.sample();
         holder
+    }
+
+    /// Spawns a task that works under the same lease, and that only a crash can stop.
+    pub(super) fn spawn(&self, time: Millis) -> Task {
+        let world = self.app.world();
+        world.count("task under a lease");
+        let Hold { mode, terms, .. } = world.history().holds[self.index];
+        let parent = terms.supervisor;
+        let terms = Terms { attention: Attention::Blind, supervisor: None, parent, ..terms };
+        let holder = Self::new(&self.app, &self.lease, mode, terms);
+        let index = holder.index;
+
+        let process = self.app.process.clone();
+        let handle = self.lease.spawn(async move {
+            tokio::select! {
+                biased;
+                () = process.world.until(process.death) => {}
+                _ = holder.work(time) => {}
+            }
+        });
+        Task { handle, index }
     }
 
     /// Compares the client's promise with the store. This changes nothing in the client.

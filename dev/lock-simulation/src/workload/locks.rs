@@ -25,18 +25,29 @@ impl App {
                 continue;
             };
             let Some(guard) = self.hold(guard, usage).await else { continue };
-            let release = |guard: LockGuard| {
-                let owner = guard.owner();
-                let nodes = stored_for(self.world(), &guard).map(|all| all.len());
-                self.call(CallKind::Release { owner, nodes }, keys(), guard.release())
+            let describe_release = |guard: &LockGuard| {
+                let nodes = stored_for(self.world(), guard).map(|all| all.len());
+                CallKind::Release { owner: guard.owner(), nodes }
             };
+            let release =
+                |guard: LockGuard| self.call(describe_release(&guard), keys(), guard.release());
             match usage.ending {
                 Ending::Drop => drop(guard),
                 Ending::Forget => guard.forget(),
                 Ending::Release => drop(release(guard).await),
+                Ending::ReleaseTwice => {
+                    let kind = describe_release(&guard);
+                    self.call(kind, keys(), release_twice(guard)).await;
+                }
                 Ending::CancelRelease(at) => drop(self.cancelled(Some(at), release(guard)).await),
             }
         }
+    }
+
+    pub(super) async fn until_free(&self, usage: LockUse) {
+        self.world().count("call to until_free");
+        let keys = vec![key_name(usage.key)];
+        self.call(CallKind::UntilFree(usage), keys, self.options(usage).until_free()).await;
     }
 
     pub(super) fn options(&self, usage: LockUse) -> Acquire {
@@ -146,4 +157,10 @@ impl App {
         self.world().history().revocations.push(Revocation { at, key: key.clone(), owner, token });
         self.call(CallKind::Operate, vec![key.clone()], self.locks.revoke(&*key, token)).await;
     }
+}
+
+async fn release_twice(guard: LockGuard) -> Result<()> {
+    let Err(failed) = guard.release_or_keep().await else { return Ok(()) };
+    let error = failed.error().clone();
+    failed.into_guard().ok_or(error)?.release().await
 }

@@ -8,6 +8,7 @@ mod operators;
 mod recipes;
 mod runs;
 mod served;
+mod sets;
 mod tickets;
 
 use std::fmt;
@@ -19,6 +20,7 @@ use futures_util::future::join_all;
 use lock_core::clock::Clock as _;
 use lock_core::{CancellationToken, Error, LockClient};
 
+use self::operators::Withdrawal;
 use crate::history::{Call, CallKind, Returned};
 use crate::process::Process;
 use crate::scenario::{Action, LockUse, Millis, Shutdown, Step, ms};
@@ -49,18 +51,19 @@ impl App {
                 let keys = each.key..each.key + keys;
                 join_all(keys.map(|key| self.use_lock(LockUse { key, ..each }))).await;
             }
-            Action::Set { keys, work, wait } => self.use_set(&keys, work, wait).await,
+            Action::Set(usage) => self.use_set(usage).await,
+            Action::UntilFree(usage) => self.until_free(usage).await,
             Action::Run(usage) => self.run(usage).await,
             Action::Revoke { key } => self.revoke(key).await,
-            Action::Elect { lasts, lingers } => self.elect(lasts, lingers).await,
+            Action::Elect { lasts, lingers, spawns } => self.elect(lasts, lingers, spawns).await,
             Action::Serve { lasts, work, times, listens } => {
                 self.serve(self.served_job(), lasts, work, times, listens).await;
             }
             Action::PassOn { ticket, usage } => self.pass_on(ticket, usage).await,
             Action::Redeem { ticket, after, work } => self.redeem(ticket, after, work).await,
             Action::PauseJob { lasts, margin } => self.pause_job(lasts, margin).await,
-            Action::AskJob { retry, chooses, withdraws } => {
-                self.ask_job(retry, chooses, withdraws).await;
+            Action::AskJob { retry, chooses, withdraws, races } => {
+                self.ask_job(retry, chooses, Withdrawal { after: withdraws, races }).await;
             }
             Action::RunJob { occurrence, work, shutdown } => {
                 self.run_job(occurrence, work, shutdown).await;
@@ -115,7 +118,10 @@ impl App {
             }
             CallKind::Release { .. } => self.log(format_args!("releases {}", keys[0])),
             CallKind::Detach(_) => self.log(format_args!("detaches {}", keys[0])),
-            CallKind::Use | CallKind::UseAndLeave => {}
+            CallKind::UntilFree(LockUse { wait, .. }) => {
+                self.log(format_args!("waits until {} is free: {wait:?}", keys[0]));
+            }
+            CallKind::Use | CallKind::UseAndLeave | CallKind::Transfer(_) => {}
             _ => self.log(format_args!("calls {kind:?} on {}", keys.join(" "))),
         }
         let process = self.process.id;

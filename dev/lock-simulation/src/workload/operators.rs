@@ -5,12 +5,20 @@ use lock_core::{ErrorKind, Result};
 use lock_recipes::{Job, JobRequest, JobStatus};
 
 use super::App;
-use crate::history::{Asked, CallKind, Status};
+use crate::history::{Asked, CallKind, Status, Time};
 use crate::scenario::{Millis, ms};
 use crate::world::date;
 
 /// How long an operator waits for an attempt, before leaving the request to the replicas.
 const PATIENCE: Millis = 60_000;
+
+/// When an operator withdraws a request that has not ended.
+#[derive(Clone, Copy)]
+pub(super) struct Withdrawal {
+    pub(super) after: Option<Millis>,
+    /// Whether to do so earlier, as soon as a replica asks for the job's lock.
+    pub(super) races: bool,
+}
 
 impl App {
     pub(super) async fn read_status(&self, job: &Job) -> Option<JobStatus> {
@@ -21,6 +29,13 @@ impl App {
         let process = self.process.id;
         world.history().statuses.push(Status { process, period, status: status.clone() });
         Some(status)
+    }
+
+    async fn watch_status(&self, job: &Job, end: Time) {
+        while self.world().now() < end {
+            self.sleep(3_000).await;
+            self.read_status(job).await;
+        }
     }
 
     pub(super) async fn pause_job(&self, lasts: Millis, margin: Millis) {
@@ -34,7 +49,11 @@ impl App {
         {
             world.count("paused job");
             world.history().pause = Some(world.now()..=end);
-            self.sleep(lasts).await;
+            tokio::select! {
+                biased;
+                () = self.sleep(lasts) => {}
+                () = self.watch_status(&job, end) => {}
+            }
             let mut history = world.history();
             history.pause = history.pause.take().map(|pause| *pause.start()..=world.now().min(end));
         }
@@ -42,14 +61,13 @@ impl App {
         let began = world.now();
         if self.call(CallKind::Operate, keys(), job.resume()).await == Some(true) {
             world.history().resumed = Some(began..=world.now());
-            while margin > 0 && world.now() < end {
-                self.sleep(3_000).await;
-                self.read_status(&job).await;
+            if margin > 0 {
+                self.watch_status(&job, end).await;
             }
         }
     }
 
-    pub(super) async fn ask_job(&self, retry: bool, chooses: bool, withdraws: Option<Millis>) {
+    pub(super) async fn ask_job(&self, retry: bool, chooses: bool, withdrawal: Withdrawal) {
         let job = self.served_job().build().unwrap();
         let chosen = if retry && chooses { self.oldest_failure(&job).await } else { None };
         let asked =
@@ -63,7 +81,7 @@ impl App {
                 None if retry => job.request_retry().await?,
                 None => job.request_run().await?,
             };
-            self.follow(&job, &request, index, withdraws).await
+            self.follow(&job, &request, index, withdrawal).await
         };
         tokio::select! {
             biased;
@@ -85,7 +103,7 @@ impl App {
         job: &Job,
         request: &JobRequest,
         index: usize,
-        withdraws: Option<Millis>,
+        withdrawal: Withdrawal,
     ) -> Result<()> {
         let world = self.world();
         self.log(format_args!("has asked for {}", request.occurrence()));
@@ -94,7 +112,7 @@ impl App {
         self.read_status(job).await;
         let is_withdrawn = tokio::select! {
             biased;
-            () = self.sleep(withdraws.unwrap_or(PATIENCE)) => {
+            () = self.wait_to_withdraw(withdrawal) => {
                 self.log(format_args!("withdraws the request"));
                 world.history().asked[index].withdrawing = Some(world.now());
                 request.withdraw().await?
@@ -113,6 +131,32 @@ impl App {
         }
         self.read_status(job).await;
         Ok(())
+    }
+
+    async fn wait_to_withdraw(&self, Withdrawal { after, races }: Withdrawal) {
+        let world = self.world();
+        let attempts = || {
+            let history = world.history();
+            history
+                .requests
+                .get("served")
+                .into_iter()
+                .flatten()
+                .rfind(|one| one.is_attempt())
+                .map(|one| one.number)
+        };
+        let until_next_attempt = async {
+            let before = attempts();
+            let step = world.scenario.setup.round_trip(self.process.id).max(ms(10));
+            while attempts() == before {
+                self.process.sleep_true(world.now() + step).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = self.sleep(after.unwrap_or(PATIENCE)) => {}
+            () = until_next_attempt, if races => {}
+        }
     }
 }
 

@@ -1,7 +1,9 @@
 //! Applications that use elections, `Job::run` and idempotency keys.
 
+use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use lock_core::{CancellationToken, Error, ErrorKind, Lease, Result};
 use lock_recipes::{
     Candidate, Election, Finished, Job, JobBuilder, Leadership, Occurrence, Once, Reply, Run, Term,
@@ -10,6 +12,7 @@ use lock_recipes::{
 use super::App;
 use super::holder::Holder;
 use crate::history::{CallKind, Recipe, Replay, Returned, Terms, View, WorkRun};
+use crate::network::Injected;
 use crate::scenario::{Attention, JobSetup, Millis, Mode, Shutdown, Work, ms};
 
 /// How long a success is remembered. No run lasts this long.
@@ -27,7 +30,7 @@ pub(super) struct Purpose {
 }
 
 impl App {
-    pub(super) async fn elect(&self, lasts: Millis, lingers: Millis) {
+    pub(super) async fn elect(&self, lasts: Millis, lingers: Millis, spawns: bool) {
         let calling = self.begin(CallKind::Elect, vec!["leader".into()]);
         let token = CancellationToken::new();
         let election =
@@ -41,7 +44,11 @@ impl App {
                 () = term.over() => {}
                 _ = holder.work(1 << 32) => {}
             }
+            let task = spawns.then(|| holder.spawn(lingers));
             holder.work(lingers).await;
+            if let Some(task) = task {
+                task.join().await;
+            }
         };
         let shutdown = Some(Shutdown { after: lasts, grace: LEADER_GRACE });
         let result = tokio::select! {
@@ -96,17 +103,24 @@ impl App {
         let job = job.build().unwrap();
         let purpose =
             Purpose { recipe, item, marker: format!("job/done/{item}"), call: calling.index };
-        let work = async |lease| self.work(purpose, &lease, work).await;
-        if occurrence.is_some() {
-            let run = job.run_detailed(Occurrence::named(item.to_string()), work);
-            let result = calling.with_shutdown(shutdown, &token, run).await;
-            calling.finish(result, describe);
-        } else {
-            let result = calling.with_shutdown(shutdown, &token, job.run_now(work)).await;
-            calling.finish(result, |run| match run {
+        let attempt = async |lease| self.work(purpose, &lease, work).await;
+        let run = async {
+            if occurrence.is_some() {
+                let run = job.run_detailed(Occurrence::named(item.to_string()), attempt).await?;
+                return Ok(describe(&run));
+            }
+            Ok(match job.run_now(attempt).await? {
                 Run::Done(_) => Returned::Done { is_recorded: false },
-                Run::Skipped(why) => Returned::Skipped(*why),
-            });
+                Run::Skipped(why) => Returned::Skipped(why),
+            })
+        };
+
+        let run = AssertUnwindSafe(run).catch_unwind();
+        let result = calling.with_shutdown(shutdown, &token, run).await;
+        let call = calling.index;
+        calling.finish(result.unwrap_or_else(|_| Err(failure("the work panicked"))), |one| *one);
+        if work.spawns {
+            self.drain(call, vec!["job".into()]).await;
         }
     }
 
@@ -164,8 +178,11 @@ impl App {
     pub(super) async fn work(&self, purpose: Purpose, lease: &Lease, work: Work) -> Result<usize> {
         let Purpose { recipe, item, marker, call } = purpose;
         let world = self.world();
-        let holder =
-            Holder::new(self, lease, Mode::Exclusive, Terms::of_work(call, work.attention));
+        let is_job = !matches!(recipe, Recipe::Once | Recipe::Request);
+        let at_most = world.scenario.setup.job.at_most.map(ms).filter(|_| is_job);
+        let terms = Terms { at_most, ..Terms::of_work(call, work.attention) };
+        let holder = Holder::new(self, lease, Mode::Exclusive, terms);
+        let task = work.spawns.then(|| holder.spawn(work.takes));
         self.log(format_args!("starts the work of {recipe:?} {item}"));
         world.count("runs of recipes");
         world.history().runs.push(WorkRun {
@@ -175,6 +192,7 @@ impl App {
             marker,
             call,
             hold: holder.index,
+            task: task.as_ref().map(|task| task.index),
             takes: ms(work.takes),
             began: world.now(),
             ended: world.now(),
@@ -184,7 +202,18 @@ impl App {
         });
         let index = world.history().runs.len() - 1;
         let _running = Running { app: self, index };
-        if !holder.work(work.takes).await || self.process.rng(index).u8(..100) < work.fails {
+        let fails = self.process.rng(index).u8(..100) < work.fails;
+        if fails && work.panics && is_job {
+            holder.work(work.takes / 2).await;
+            world.history().runs[index].has_failed = true;
+            resume_unwind(Box::new(Injected));
+        }
+
+        let has_lasted = holder.work(work.takes).await;
+        if let Some(task) = task.filter(|_| has_lasted) {
+            task.join().await;
+        }
+        if !has_lasted || fails {
             world.history().runs[index].has_failed = true;
             return Err(failure("the work failed"));
         }

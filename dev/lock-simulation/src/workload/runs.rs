@@ -1,19 +1,16 @@
-//! Applications that pass their work to `run`, on one key or on a set.
+//! Applications that pass their work to `run`.
 
 use std::panic::{AssertUnwindSafe, resume_unwind};
 
 use futures_util::FutureExt as _;
-use futures_util::future::join_all;
-use lock_core::{CancellationToken, Lease};
-use lock_recipes::LockSet;
-use tokio::task::JoinHandle;
+use lock_core::CancellationToken;
 
 use super::App;
 use super::holder::Holder;
 use crate::history::{CallKind, Returned, Terms};
 use crate::keys::key_name;
 use crate::network::Injected;
-use crate::scenario::{Attention, Exit, Millis, Mode, RunUse, ms};
+use crate::scenario::{Exit, Mode, RunUse, ms};
 
 impl App {
     pub(super) async fn run(&self, usage: RunUse) {
@@ -28,12 +25,14 @@ impl App {
         let run = lock.run(async |lease| {
             let terms = Terms::of_work(index, usage.attention);
             let holder = Holder::new(self, &lease, Mode::Exclusive, terms);
-            let task = usage.task.map(|time| self.spawn(&lease, time, index));
+            let task = usage.task.map(|time| holder.spawn(time));
             holder.work(usage.work).await;
             if usage.exit == Exit::Panic {
                 resume_unwind(Box::new(Injected));
             }
-            join_all(task).await;
+            if let Some(task) = task {
+                task.join().await;
+            }
         });
         let drop_after = if let Exit::Drop(after) = usage.exit { after } else { 1 << 32 };
         let result = tokio::select! {
@@ -45,43 +44,16 @@ impl App {
             Some(result) => drop(calling.finish(result, |()| Returned::Ok)),
             None => drop(calling),
         }
+        self.drain(index, keys()).await;
+    }
+
+    /// Calls `drain` after the call with this index.
+    pub(super) async fn drain(&self, call: usize, keys: Vec<String>) {
         let drain = self.locks.drain().map(Ok);
         tokio::select! {
             biased;
-            _ = self.call(CallKind::Drain(index), keys(), drain) => {}
+            _ = self.call(CallKind::Drain(call), keys, drain) => {}
             () = self.sleep(120_000) => {}
         }
-    }
-
-    /// Spawns a task under a lease, which only a crash can stop.
-    fn spawn(&self, lease: &Lease, time: Millis, parent: usize) -> JoinHandle<()> {
-        let terms = Terms {
-            supervisor: None,
-            parent: Some(parent),
-            ..Terms::of_work(parent, Attention::Blind)
-        };
-        let holder = Holder::new(self, lease, Mode::Exclusive, terms);
-        let process = self.process.clone();
-        lease.spawn(async move {
-            tokio::select! {
-                biased;
-                () = process.world.until(process.death) => {}
-                _ = holder.work(time) => {}
-            }
-        })
-    }
-
-    pub(super) async fn use_set(&self, keys: &[u32], work: Millis, wait: Option<Millis>) {
-        let keys: Vec<_> = keys.iter().copied().map(key_name).collect();
-        let set = LockSet::new(&self.locks, &keys).wait_forever();
-        let set = wait.map(ms).into_iter().fold(set, LockSet::wait_at_most);
-        let calling = self.begin(CallKind::Set(ms(work), wait.map(ms)), keys);
-        let terms = Terms::of_work(calling.index, Attention::Ignores);
-        let run = set.run(async |set| {
-            let hold = |lease| Holder::new(self, lease, Mode::Exclusive, terms);
-            let holders: Vec<_> = set.leases().iter().map(hold).collect();
-            join_all(holders.iter().map(|holder| holder.work(work))).await;
-        });
-        calling.finish(run.await, |()| Returned::Ok);
     }
 }

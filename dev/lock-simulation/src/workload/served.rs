@@ -9,7 +9,7 @@ use super::App;
 use super::gauges::with_gauges;
 use super::recipes::Purpose;
 use crate::history::{CallKind, Recipe, Replica, Returned};
-use crate::scenario::{Attention, JobSetup, Millis, Shutdown, Times, Work, ms};
+use crate::scenario::{JobSetup, Millis, Shutdown, Times, Work, ms};
 use crate::world::date;
 
 impl App {
@@ -63,6 +63,9 @@ impl App {
         let serve = Box::pin(with_gauges(world, replica, job.serve(schedule, attempt)));
         let result = calling.with_shutdown(Some(shutdown), &token, serve).await;
         calling.finish(result, |()| Returned::Ok);
+        if work.spawns {
+            self.drain(call, vec!["served".into()]).await;
+        }
         drop(crash);
     }
 
@@ -93,7 +96,7 @@ impl App {
             }
         };
         let replica = self.served_job().catch_up(CatchUp::Latest).at_least(Duration::ZERO);
-        let work = Work { takes: 0, fails: 0, attention: Attention::Stops };
+        let work = Work::default();
         tokio::select! {
             biased;
             () = observe => {}
