@@ -56,6 +56,9 @@ impl KubernetesConfig {
     ///
     /// A client is tied to the Tokio runtime that created it. Build it with `default_retry` set to
     /// `false` if you can. Its retries are safe, but can use up a renewal's timeout.
+    ///
+    /// Because it may resend a release, a release that finds the lock gone does not report a loss,
+    /// unless the lease has run out by the client's clock (guarantee G4).
     pub fn client(client: kube::Client) -> Self {
         Self { client: Some(client), ..Self::new() }
     }
