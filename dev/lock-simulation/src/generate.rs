@@ -53,6 +53,7 @@ impl Scenario {
         let mut faults = generator.faults();
         let mut steps = generator.steps(&faults);
         faults.extend(generator.faults_for_changes_of_ttl(&steps));
+        faults.extend(generator.faults_for_tickets(&steps));
         steps.sort_by_key(|step| step.at);
         faults.sort_by_key(|fault| fault.at);
         Self { setup: generator.setup, steps, faults }

@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::faults::{Aim, Fault, FaultKind, Target};
 pub(crate) use self::steps::{
-    Action, Attention, Ending, Exit, Extra, LockUse, Mode, Order, Permits, Renewals, Retry, RunUse,
-    SetUse, Shutdown, Step, Times, Wait, Work,
+    Action, Attention, Ending, Exit, Extra, LockUse, Mode, Order, Permits, Race, Renewals, Retry,
+    RunUse, SetUse, Shutdown, Step, Times, Wait, Work,
 };
 
 pub(crate) type Millis = u64;

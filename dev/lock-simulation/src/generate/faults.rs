@@ -65,6 +65,30 @@ impl Generator {
         faults
     }
 
+    /// Starts an outage with the hand-over of some tickets, or just after its response was lost. It
+    /// outlasts the client's retries.
+    pub(super) fn faults_for_tickets(&mut self, steps: &[Step]) -> Vec<Fault> {
+        let transfers = steps
+            .iter()
+            .filter(|step| matches!(step.action, Action::PassOn { .. } | Action::Redeem { .. }));
+
+        let mut faults = Vec::new();
+        for step in transfers.skip(self.rng.usize(..2)).take(pick(&mut self.rng, [0, 1])) {
+            let aimed = |kind, lasts, operations| Fault {
+                at: step.at,
+                lasts,
+                kind,
+                process: Some(step.process),
+                node: None,
+                aim: Some(Aim { target: Target::HandOver, operations, requests: 0, delay: 0 }),
+            };
+            let loses_response = self.rng.bool();
+            faults.extend(loses_response.then(|| aimed(FaultKind::LoseResponses(100), 1, 0)));
+            faults.push(aimed(FaultKind::Down, self.rng.u64(4_000..10_000), loses_response.into()));
+        }
+        faults
+    }
+
     /// Returns a fault that is aimed at a request, and often a second that follows it closely.
     fn aimed_faults(&mut self) -> Vec<Fault> {
         let process = Some(self.process());

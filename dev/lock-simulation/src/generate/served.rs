@@ -1,7 +1,7 @@
 //! Chooses the replicas of the served job, and what its operators do.
 
 use super::{Generator, any_scale, one_in, pick};
-use crate::scenario::{Action, Fault, FaultKind, Millis, Step, Times};
+use crate::scenario::{Action, Fault, FaultKind, Millis, Race, Step, Times};
 
 /// How long the work of a slow job takes, which is longer than a request lasts by itself.
 const SLOW_WORK: Millis = 660_000;
@@ -41,13 +41,17 @@ impl Generator {
         for _ in 0..pick(&mut self.rng, [0, 0, 1, 4]).max(u32::from(is_slow) * 2) {
             let rng = &mut self.rng;
             let withdraws = one_in(rng, 3).then(|| any_scale(rng, 8_000));
-            let races = one_in(rng, 4);
+            let races = pick(rng, [None, None, Some(Race::Turn), Some(Race::Taking)]);
             let action =
                 Action::AskJob { retry: rng.bool(), chooses: rng.bool(), withdraws, races };
             operations.push((rng.u64(..span), action));
         }
         for (at, action) in operations {
-            steps.push(Step { at, process: self.process(), action, cancel: None });
+            // An operator needs more requests than a replica, so only a closer one can overtake it.
+            let races = matches!(action, Action::AskJob { races: Some(_), .. });
+            let closest = (0..processes).min_by_key(|process| self.setup.round_trip(*process));
+            let process = closest.filter(|_| races).unwrap_or_else(|| self.process());
+            steps.push(Step { at, process, action, cancel: None });
         }
         steps
     }

@@ -5,15 +5,18 @@ use crate::scenario::{
     Action, Ending, Extra, LockUse, Millis, Mode, Permits, Renewals, Retry, SetUse, Step, Wait,
 };
 
-/// The keys that a set of permits may need as well. They sort after the semaphore.
-const LATER_KEYS: [u32; 2] = [5, 6];
+/// The keys that a set of permits may need as well. They sort before and after [`OWN_KEY`].
+const OTHER_KEYS: [u32; 2] = [41, 46];
+
+/// A key that few other steps use.
+const OWN_KEY: u32 = 45;
 
 impl Generator {
     /// Returns steps that meet on one key, as its readers, its permits, its only holder, or callers
     /// that wait until it is free.
     pub(super) fn shared_key(&mut self, cancels: u32) -> Vec<Step> {
         // The other steps use the first keys too.
-        let key = pick(&mut self.rng, [0, 45]);
+        let key = pick(&mut self.rng, [0, OWN_KEY]);
         let limit = pick(&mut self.rng, [3, 4, 8]);
         let start = self.rng.u64(..self.span);
         let spread = pick(&mut self.rng, [10, 1_000, 10_000]);
@@ -35,6 +38,49 @@ impl Generator {
         steps
     }
 
+    /// Returns steps in which a caller waits for a long time beside free permits, and another then
+    /// asks for some of those. A random mix seldom leaves a semaphore alone for that long.
+    pub(super) fn half_used_semaphore(&mut self) -> Vec<Step> {
+        const KEY: u32 = 55;
+        const LATER_KEY: u32 = 56;
+        const LIMIT: u32 = 8;
+        let usage = LockUse {
+            key: KEY,
+            mode: Mode::Permit(LIMIT),
+            ttl: 10_000,
+            wait: Wait::AtMost(30_000),
+            renews: true,
+            work: 25_000,
+            extra: Extra::Nothing,
+            times: 1,
+            max_hold: None,
+            renewals: Renewals::Default,
+            retry: Retry::Default,
+            ..self.lock_use()
+        };
+        let set = |keys| {
+            let permits = Some(Permits { limit: LIMIT, count: 2 });
+            let wait = Some(30_000);
+            Action::Set(SetUse { keys, work: 100, wait, permits, spawns: false, shutdown: None })
+        };
+
+        let actions = if self.rng.bool() {
+            let watcher = LockUse { renews: false, ..usage };
+            [
+                Action::Lock(usage),
+                Action::UntilFree(watcher),
+                Action::Lock(LockUse { work: 100, ..usage }),
+            ]
+        } else {
+            let holder = LockUse { key: LATER_KEY, mode: Mode::Exclusive, ..usage };
+            [Action::Lock(holder), set(vec![KEY, LATER_KEY]), set(vec![KEY])]
+        };
+        let start = self.rng.u64(..self.span);
+        let times = (start..).step_by(1_000);
+        let step = |(action, at)| Step { at, process: self.process(), action, cancel: None };
+        actions.into_iter().zip(times).map(step).collect()
+    }
+
     fn sharer(&mut self, kind: u32, key: u32, limit: u32) -> Action {
         let has_permits = self.setup.nodes() == 1;
         let usage = self.lock_use();
@@ -46,7 +92,7 @@ impl Generator {
         match kind {
             0 if has_permits => Action::Lock(LockUse { mode: Mode::Permit(limit), ..usage }),
             1 | 2 if has_permits => {
-                let other = (kind == 2).then(|| pick(rng, LATER_KEYS));
+                let other = (kind == 2).then(|| pick(rng, OTHER_KEYS));
                 Action::Set(SetUse {
                     keys: [key].into_iter().chain(other).collect(),
                     work,
@@ -58,7 +104,7 @@ impl Generator {
             }
             3 => Action::Lock(LockUse { mode: Mode::Exclusive, ..usage }),
             4 => Action::UntilFree(LockUse {
-                mode: Mode::Shared,
+                mode: if has_permits && rng.bool() { Mode::Permit(limit) } else { Mode::Exclusive },
                 renews: false,
                 renewals: Renewals::Default,
                 retry: Retry::Default,
@@ -66,7 +112,7 @@ impl Generator {
                 ..usage
             }),
             5 => {
-                Action::Lock(LockUse { key: pick(rng, LATER_KEYS), mode: Mode::Exclusive, ..usage })
+                Action::Lock(LockUse { key: pick(rng, OTHER_KEYS), mode: Mode::Exclusive, ..usage })
             }
             _ => Action::Lock(LockUse { mode: Mode::Shared, ..usage }),
         }

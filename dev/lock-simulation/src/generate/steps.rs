@@ -44,6 +44,9 @@ impl Generator {
         if self.has_modes && one_in(&mut self.rng, 2) {
             steps.extend(self.shared_key(cancels));
         }
+        if self.has_modes && self.setup.nodes() == 1 && one_in(&mut self.rng, 8) {
+            steps.extend(self.half_used_semaphore());
+        }
         // Jobs are the only workload with a long memory, so they have the most to lose.
         let loses_data = faults.iter().any(|fault| fault.kind.loses_data());
         if self.has_values && (loses_data || one_in(&mut self.rng, 4)) {
@@ -58,7 +61,11 @@ impl Generator {
         let usage = LockUse { mode: Mode::Exclusive, work: usage.work / 4, ..usage };
         // The manual advises this for a ticket that has to last.
         let extra = pick(&mut self.rng, [usage.extra, usage.extra, Extra::RenewTo(MAX_TTL)]);
-        let usage = LockUse { extra, ..usage };
+        let mut usage = LockUse { extra, ..usage };
+        if self.is_impolite && one_in(&mut self.rng, 8) {
+            usage.max_hold = Some(usage.work / 2 + 1);
+            usage.attention = Attention::Blind;
+        }
         let at = self.rng.u64(..self.span);
         let mut actions = vec![Action::PassOn { ticket, usage }];
         for _ in 0..self.rng.u32(1..=4) {

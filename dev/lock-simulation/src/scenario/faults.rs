@@ -39,6 +39,7 @@ pub(crate) enum Target {
     /// A renewal that changes the grant's TTL.
     ChangeTtl,
     Release,
+    HandOver,
     /// Writing a recipe's marker.
     Marker,
     /// Writing a fenced value.

@@ -77,9 +77,9 @@ pub(crate) enum Action {
         /// When the operator withdraws the request, if it has not ended.
         #[serde(default, skip_serializing_if = "is_default")]
         withdraws: Option<Millis>,
-        /// Whether the operator withdraws it earlier, as soon as a replica asks for the job's lock.
+        /// Makes the operator withdraw it earlier.
         #[serde(default, skip_serializing_if = "is_default")]
-        races: bool,
+        races: Option<Race>,
     },
     /// Runs an occurrence of another job, or else calls `run_now`.
     RunJob {
@@ -97,6 +97,15 @@ pub(crate) enum Action {
         payload: u8,
         work: Work,
     },
+}
+
+/// The request of a replica that an operator tries to overtake.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) enum Race {
+    /// It asks for the job's lock.
+    Turn,
+    /// It asks for the lock under which it marks a request as taken.
+    Taking,
 }
 
 /// The schedule with which a replica serves the job.

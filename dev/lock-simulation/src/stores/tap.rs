@@ -74,7 +74,8 @@ impl<'a> Part<'a> {
             Verb::Renew if self.ttl != self.claim?.ttl().as_duration() => Target::ChangeTtl,
             Verb::Renew => Target::Renew,
             Verb::Release => Target::Release,
-            Verb::Receive | Verb::Inspect | Verb::Other => return None,
+            Verb::Receive => Target::HandOver,
+            Verb::Inspect | Verb::Other => return None,
         })
     }
 }
@@ -137,11 +138,10 @@ impl Log {
     fn begin<'a>(&'a self, parts: &[Part<'a>]) -> InFlight<'a> {
         let Process { world, id, .. } = &self.process;
         world.count("calls to a backend");
-        parts
-            .first()
-            .and_then(Part::target)
-            .into_iter()
-            .for_each(|one| world.aim_at(*id, Some(one)));
+        let receiver = parts.last().filter(|part| part.verb == Verb::Receive);
+        for target in parts.first().into_iter().chain(receiver).filter_map(Part::target) {
+            world.aim_at(*id, Some(target));
+        }
         self.change_load(|load| {
             load.calls += 1;
             load.parts += parts.len();

@@ -47,7 +47,9 @@ impl App {
     pub(super) async fn until_free(&self, usage: LockUse) {
         self.world().count("call to until_free");
         let keys = vec![key_name(usage.key)];
-        self.call(CallKind::UntilFree(usage), keys, self.options(usage).until_free()).await;
+        // It waits as a reader, whatever mode its options name.
+        let kind = CallKind::UntilFree(LockUse { mode: Mode::Shared, ..usage });
+        self.call(kind, keys, self.options(usage).until_free()).await;
     }
 
     pub(super) fn options(&self, usage: LockUse) -> Acquire {

@@ -6,7 +6,7 @@ use lock_recipes::{Job, JobRequest, JobStatus};
 
 use super::App;
 use crate::history::{Asked, CallKind, Status, Time};
-use crate::scenario::{Millis, ms};
+use crate::scenario::{Millis, Race, ms};
 use crate::world::date;
 
 /// How long an operator waits for an attempt, before leaving the request to the replicas.
@@ -16,8 +16,7 @@ const PATIENCE: Millis = 60_000;
 #[derive(Clone, Copy)]
 pub(super) struct Withdrawal {
     pub(super) after: Option<Millis>,
-    /// Whether to do so earlier, as soon as a replica asks for the job's lock.
-    pub(super) races: bool,
+    pub(super) races: Option<Race>,
 }
 
 impl App {
@@ -135,11 +134,12 @@ impl App {
 
     async fn wait_to_withdraw(&self, Withdrawal { after, races }: Withdrawal) {
         let world = self.world();
+        let key = if races == Some(Race::Taking) { "served/control" } else { "served" };
         let attempts = || {
             let history = world.history();
             history
                 .requests
-                .get("served")
+                .get(key)
                 .into_iter()
                 .flatten()
                 .rfind(|one| one.is_attempt())
@@ -155,7 +155,7 @@ impl App {
         tokio::select! {
             biased;
             () = self.sleep(after.unwrap_or(PATIENCE)) => {}
-            () = until_next_attempt, if races => {}
+            () = until_next_attempt, if races.is_some() => {}
         }
     }
 }
