@@ -14,13 +14,14 @@ const SQL: &str = include_str!("schema.sql");
 /// **Any change to the objects that `schema.sql` creates needs a new entry here**, which raises the
 /// version. Clients upgrade only older versions, so the change would otherwise never reach an
 /// existing database. A test in `tests/all/upgrade.rs` enforces this.
-const DEFECTS: [&str; 6] = [
+const DEFECTS: [&str; 7] = [
     "stopped clients in the queue delay others by a second each, rather than two seconds in total",
     "`REINDEX TABLE` can deadlock with requests",
     "the function `fingerprint`, which matches owners to log entries, is missing",
     "each renewal needs a separate commit, and a long transaction slows down busy keys",
     "fenced values, which store job records and idempotent responses, are missing",
     "each acquisition needs a separate commit, and keys with many readers or waiters are slow",
+    "idle rows are never deleted if a publication for logical replication includes the tables",
 ];
 
 /// The first version that has the function `renew_batch`.

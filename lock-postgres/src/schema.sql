@@ -37,6 +37,7 @@ DECLARE
     model regproc;
     grantee_name text;
     privilege text;
+    usual_timeout text := current_setting('lock_timeout');
 BEGIN
 
 -- Concurrent upgrades take turns. The version comes from the catalog, because the session may have cached the function
@@ -833,6 +834,14 @@ FOREACH name IN ARRAY '{
     EXECUTE format('ALTER FUNCTION {schema}.%I
         SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off', name);
 END LOOP;
+
+-- A published table can be updated only if it has a primary key or a replica identity. Requests wait behind this
+-- statement, so it comes last, and gives up if a long transaction such as a dump has read the table.
+IF (SELECT relreplident <> 'f' FROM pg_catalog.pg_class WHERE oid = '{schema}.swept'::regclass) THEN
+    PERFORM set_config('lock_timeout', '1s', true);
+    ALTER TABLE {schema}.swept REPLICA IDENTITY FULL;
+    PERFORM set_config('lock_timeout', usual_timeout, true);
+END IF;
 
 CREATE OR REPLACE FUNCTION {schema}.version() RETURNS int LANGUAGE sql IMMUTABLE AS 'SELECT {version}';
 

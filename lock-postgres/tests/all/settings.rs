@@ -177,6 +177,17 @@ async fn idle_rows_are_deleted_in_batches() {
     until(async || left().await == 0).await;
 }
 
+#[tokio::test]
+async fn idle_rows_are_deleted_although_all_tables_are_published() {
+    let database = Database::create().await;
+    let admin = connect(&database.config()).await;
+    admin.batch_execute(&schema_sql("locks").unwrap()).await.unwrap();
+    admin.batch_execute("CREATE PUBLICATION everything FOR ALL TABLES").await.unwrap();
+    admin.batch_execute("INSERT INTO locks.keys VALUES ('k', 1, '{}', '{}', 1)").await.unwrap();
+    admin.batch_execute("SELECT locks.sweep(0)").await.unwrap();
+    assert!(admin.query("SELECT FROM locks.keys", &[]).await.unwrap().is_empty());
+}
+
 /// Sets the schema's clock back by an hour.
 async fn set_clock_back(admin: &Client) {
     let now =

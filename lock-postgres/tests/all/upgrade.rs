@@ -17,7 +17,7 @@ use crate::support::{
 pub(crate) const FIRST: &str = include_str!("../released/v1.sql");
 
 /// The hash of the SQL of each version, the newest last.
-const HASHES: [u64; 7] = [
+const HASHES: [u64; 8] = [
     0x4279_e92d_bc19_cdc2,
     0x7cb5_2ce2_90c0_319b,
     0xdc4f_9c97_c48c_8924,
@@ -25,6 +25,7 @@ const HASHES: [u64; 7] = [
     0xe1ff_80f2_98c3_70c9,
     0xffba_f615_49cd_a9f6,
     0x69a5_b142_1c29_3b70,
+    0x8cd3_1c29_dc15_cd06,
 ];
 
 /// The version that this crate creates.
