@@ -31,10 +31,19 @@ struct Seen {
 /// The token of an owner that is still acquiring may yet increase, but it is already larger than
 /// those of earlier holders.
 pub(crate) async fn inspect(members: &Members, key: &LockKey) -> Result<Occupancy> {
+    inspect_within(members, key, LATE_RESPONSE_TIMEOUT).await
+}
+
+/// Like [`inspect`], but waits for up to `patience` for the slow nodes if it needs them.
+pub(crate) async fn inspect_within(
+    members: &Members,
+    key: &LockKey,
+    patience: Duration,
+) -> Result<Occupancy> {
     let mut last = Vec::new();
     let mut unlisted = None;
     for _ in 0..=INSPECT_RETRIES {
-        (last, unlisted) = query_patiently(members, key).await?;
+        (last, unlisted) = query_patiently(members, key, patience).await?;
         if last.iter().all(|seen| seen.agreed) {
             break;
         }
@@ -47,12 +56,16 @@ pub(crate) async fn inspect(members: &Members, key: &LockKey) -> Result<Occupanc
 }
 
 /// Queries the nodes, and gives the slow ones more time if the others cannot decide.
-async fn query_patiently(members: &Members, key: &LockKey) -> Result<(Vec<Seen>, Option<usize>)> {
+async fn query_patiently(
+    members: &Members,
+    key: &LockKey,
+    patience: Duration,
+) -> Result<(Vec<Seen>, Option<usize>)> {
     let Members { clock, node_timeout, .. } = members;
     let timed_out_at = clock.now().after(*node_timeout);
     match query(members, key, *node_timeout).await {
-        Err(_) if clock.now() >= timed_out_at && *node_timeout < LATE_RESPONSE_TIMEOUT => {
-            query(members, key, LATE_RESPONSE_TIMEOUT).await
+        Err(_) if clock.now() >= timed_out_at && *node_timeout < patience => {
+            query(members, key, patience).await
         }
         found => found,
     }

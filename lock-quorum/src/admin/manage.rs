@@ -1,6 +1,7 @@
 //! Administrative operations: listing held keys, examining the nodes and revoking grants.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
@@ -10,13 +11,16 @@ use lock_core::{
     Error, ErrorKind, FencingToken, Holder, LockKey, LockProvider, OwnerFingerprint, Result,
 };
 
-use crate::admin::inspect::inspect;
+use crate::admin::inspect::{inspect, inspect_within};
 use crate::campaign::Campaign;
 use crate::nodes::members::Members;
 use crate::nodes::node::{Pending, Requests};
 
 /// Multiplies the node timeout for these operations, which take several requests per node.
 const TIMEOUT_FACTOR: u32 = 5;
+
+/// How long a revocation waits for a majority. The client's request timeout normally ends it first.
+const REVOKE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How many node timeouts the examination of a node may take, since its checks are separate
 /// requests.
@@ -128,7 +132,7 @@ pub(crate) async fn revoke(
     key: &LockKey,
     fencing: FencingToken,
 ) -> Result<Release> {
-    let occupancy = inspect(members, key).await?;
+    let occupancy = inspect_within(members, key, REVOKE_TIMEOUT).await?;
     let mut found = occupancy.holders().iter().filter(|one| one.fencing() == Some(fencing));
     let Some(owner) = found.next().map(Holder::owner) else { return Ok(Release::NotHeld) };
     if found.next().is_some() {
@@ -140,24 +144,28 @@ pub(crate) async fn revoke(
         let provider = Arc::clone(&members.nodes[number].provider);
         let key = key.clone();
         let clock = Arc::clone(&members.clock);
-        let limit = members.node_timeout * TIMEOUT_FACTOR;
+        let limit = REVOKE_TIMEOUT.max(members.node_timeout * TIMEOUT_FACTOR);
         Box::pin(async move {
             let ended = limited(&*clock, limit, revoke_on(&*provider, &key, owner)).await;
             (number, ended)
         })
     };
+    let others_until = members.clock.now().after(members.node_timeout * TIMEOUT_FACTOR);
     let mut requests: Requests<_> = (0..members.nodes.len()).map(ask).collect();
+
     let mut ended = 0;
     let mut errors = Vec::new();
-    while let Some((number, response)) = requests.next().await {
-        match response {
-            Ok(()) => ended += 1,
-            Err(error) => errors.push((number, error)),
+    while ended < Campaign::<Error>::majority_of(members.nodes.len()) {
+        match requests.next().await {
+            Some((_, Ok(()))) => ended += 1,
+            Some((number, Err(error))) => errors.push((number, error)),
+            None => return Err(members.failure(errors).with_effect(Effect::Unknown)),
         }
     }
-    if ended < Campaign::<Error>::majority_of(members.nodes.len()) {
-        return Err(members.failure(errors).with_effect(Effect::Unknown));
-    }
+
+    // The grant has ended. A node that is still missing keeps its copy until the lease expires.
+    let others = async { Ok(requests.count().await) };
+    let _ = limited(&*members.clock, others_until.since(members.clock.now()), others).await;
     Ok(Release::Released)
 }
 

@@ -42,6 +42,18 @@ async fn slow_quorum_can_be_inspected() {
     assert!(locks.revoke("k", guard.fencing_token().unwrap()).await.unwrap());
 }
 
+/// Covers A1.
+#[tokio::test(start_paused = true)]
+async fn only_the_request_timeout_limits_a_revocation() {
+    let (quorum, faults) = quorum();
+    let locks = LockClient::builder(quorum).request_timeout(20 * SECOND).build().unwrap();
+    let guard = locks.lock("k").acquire().await.unwrap();
+    for (node, delay) in faults.iter().zip([2, 2, 100]) {
+        node.always(Verb::Inspect, Fault::DelayAnswer(delay * SECOND));
+    }
+    assert!(locks.revoke("k", guard.fencing_token().unwrap()).await.unwrap());
+}
+
 /// Covers G3.
 #[tokio::test(start_paused = true)]
 async fn retry_does_not_wait_for_an_overdue_renewal() {
