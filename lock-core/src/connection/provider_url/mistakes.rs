@@ -168,7 +168,10 @@ impl ProviderUrl {
         const SEPARATE: &str = "Write `&` between options, and wrap the URL only there.";
 
         let mut warnings = Vec::new();
-        if let Some(oddity) = oddity(&self.written_path.replace(' ', "")) {
+        // A space inside a file's name is ordinary, but one at either end of a name is not.
+        let has_stray_space = self.written_path.split('/').any(|name| name.trim() != name);
+        let stray_space = has_stray_space.then_some("a space at the start or the end of a name");
+        if let Some(oddity) = oddity(&self.written_path.replace(' ', "")).or(stray_space) {
             warnings.push((format!("the path in the URL contains {oddity}"), AS_WRITTEN));
         }
         for (index, option) in self.all_written().enumerate() {
@@ -338,6 +341,8 @@ mod tests {
         }
         for (text, count) in [
             ("s://h/${DB}", 1),
+            ("sqlite:///locks.db \n?prefix=a", 1),
+            ("sqlite:///data /locks.db", 1),
             ("s://h?name=a;sslmode=require", 1),
             ("s://h?name=a\nsslmode=require", 1),
             ("s://h?sslrootcert=system&sslmode=prefer", 1),

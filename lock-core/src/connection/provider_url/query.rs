@@ -103,7 +103,7 @@ impl ProviderUrl {
             alias.map(|(_, name)| (*name).to_owned()).or(own)
         };
         let mut options = BTreeMap::<String, String>::new();
-        let mut spellings = BTreeMap::new();
+        let mut spellings = BTreeMap::<String, String>::new();
         let mut before: Option<String> = None;
         for (position, option) in self.written() {
             let (given, value) = read(option)?;
@@ -114,9 +114,10 @@ impl ProviderUrl {
                 let has_tls = own_name("sslmode").is_some();
                 return Err(unknown(position, option, before.as_deref(), &available, has_tls));
             };
-            let value = match options.get(&name) {
-                Some(_) if spellings.get(&name) == Some(&given) => return Err(given_twice(&name)),
-                Some(first) => agree(&name, first, &value).ok_or_else(|| given_twice(&name))?,
+            let value = match options.get(&name).zip(spellings.get(&name)) {
+                Some((_, earlier)) if *earlier == given => return Err(given_twice(&given)),
+                Some((first, earlier)) => agree(&name, first, &value)
+                    .ok_or_else(|| spelled_twice(&name, earlier, &given))?,
                 None => value,
             };
             spellings.insert(name.clone(), given.clone());
@@ -189,6 +190,17 @@ fn read(option: &str) -> Result<(String, String)> {
 
 fn given_twice(name: &str) -> Error {
     Error::misconfigured(format!("the option `{name}` is given twice"))
+}
+
+/// Builds the error for an option that is given under two of its names.
+fn spelled_twice(name: &str, first: &str, second: &str) -> Error {
+    let advice = match name {
+        "sslmode" => "replace both with `sslmode=require`, or with `sslmode=disable`",
+        _ => "remove one of them",
+    };
+    Error::misconfigured(format!(
+        "the option `{name}` is given twice, as `{first}` and as `{second}`; {advice}"
+    ))
 }
 
 #[cfg(test)]

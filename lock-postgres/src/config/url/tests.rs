@@ -155,7 +155,7 @@ fn invalid_options_are_rejected_with_advice() {
         ("postgres://h?connections=many", "must be a number"),
         ("postgres://h?prefx=a", "available: schema, migrate"),
         ("postgres:///app", "?socket=/directory"),
-        ("postgres://h?ssl=true&sslmode=disable", "`sslmode` is given twice"),
+        ("postgres://h?ssl=true&sslmode=disable", "twice, as `ssl` and as `sslmode`; replace"),
         ("postgres://h?pgbouncer=true?sslmode=require", "write `&` between options"),
     ] {
         let error = read(url).err().unwrap_or_else(|| panic!("{url} is accepted"));
