@@ -18,6 +18,9 @@ const MIN_STABLE_TIME: Duration = Duration::from_secs(1);
 /// How long to fall back to polling after the store denies permission to subscribe or queue.
 const DENIAL_BACKOFF: Duration = Duration::from_secs(60);
 
+/// Subscribing may have to open a connection, so it gets this long on top of the request timeout.
+const TIME_TO_CONNECT: Duration = Duration::from_secs(5);
+
 /// Manages the subscription of one acquisition.
 #[derive(Default)]
 pub(super) struct Listener {
@@ -141,6 +144,6 @@ fn hints(bound: &Bound, fairness: Fairness) -> Option<&dyn Hints> {
 async fn request_subscription(bound: Bound, fairness: Fairness) -> Result<Subscription> {
     let unsupported = || Error::new(ErrorKind::Unsupported, "the store sends no signals");
     let hints = hints(&bound, fairness).ok_or_else(unsupported)?;
-    let mut slot = Slot::unlimited(bound.engine.request_timeout);
+    let mut slot = Slot::unlimited(bound.engine.request_timeout.saturating_add(TIME_TO_CONNECT));
     bound.request(Verb::Subscribe, &mut slot, |_| hints.subscribe()).await
 }

@@ -289,3 +289,15 @@ async fn waiter_joins_the_queue_although_subscribing_outlasts_its_retry_delay() 
     assert_eq!(faults.count(Verb::Subscribe), 1);
     second.abort();
 }
+
+/// Covers M3.
+#[tokio::test(start_paused = true)]
+async fn waiter_joins_the_queue_although_subscribing_outlasts_the_request_timeout() {
+    let (store, faults, client) = setup();
+    faults.always(Verb::Subscribe, Fault::DelayAnswer(s(3)));
+    let other = LockClient::new(store);
+    let _holder = other.lock("k").acquire().await.unwrap();
+    let _waiter = tokio::spawn(client.lock("k").acquire());
+    sleep(s(5)).await;
+    assert_eq!(other.inspect("k").await.unwrap().waiting(), Some(1));
+}
