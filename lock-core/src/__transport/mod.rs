@@ -1,6 +1,7 @@
 //! The connection handling that this workspace's stores share. It is not public API, and can change
 //! in any release.
 
+mod allowance;
 mod lasting;
 mod link;
 mod renewing;
@@ -9,6 +10,7 @@ mod silence;
 #[cfg(feature = "__tls")]
 pub mod tls;
 
+pub use allowance::{Allowance, delayed_by, time_left};
 pub use lasting::{Work, lasting};
 pub use link::{Link, Linked};
 pub use renewing::{as_renewal, renewing_since};

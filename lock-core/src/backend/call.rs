@@ -7,6 +7,7 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use crate::__transport::Allowance;
 use crate::clock::{Clock, Moment, Sleep};
 use crate::error::{Error, ErrorKind, Result};
 
@@ -54,11 +55,18 @@ pub(crate) struct Timeout<'a> {
     clock: &'a dyn Clock,
     limit: Duration,
     started: Option<(Moment, Sleep)>,
+    allowance: Option<Allowance>,
 }
 
 impl<'a> Timeout<'a> {
     pub(crate) fn new(clock: &'a dyn Clock, limit: Duration) -> Self {
-        Self { clock, limit, started: None }
+        Self { clock, limit, started: None, allowance: None }
+    }
+
+    /// Lets the store see this timeout, and explain it.
+    #[cold]
+    pub(crate) fn share(&mut self) {
+        self.allowance = Some(Allowance::new(self.limit));
     }
 
     /// Starts the timeout if necessary, and returns its start and its timer.
@@ -74,12 +82,24 @@ impl<'a> Timeout<'a> {
         &mut self,
         mut request: Pin<&mut impl Future<Output = Result<T>>>,
     ) -> impl Future<Output = Result<T>> {
-        poll_fn(move |context| match poll_caught(request.as_mut(), context) {
-            Poll::Pending => {
-                self.start().1.as_mut().poll(context).map(|()| Err(timed_out(self.limit)))
+        poll_fn(move |context| {
+            let mut poll = || poll_caught(request.as_mut(), context);
+            let response = match &self.allowance {
+                Some(allowance) => allowance.enter(poll),
+                None => poll(),
+            };
+            match response {
+                Poll::Pending => self.start().1.as_mut().poll(context).map(|()| Err(self.error())),
+                response => response,
             }
-            response => response,
         })
+    }
+
+    fn error(&self) -> Error {
+        match self.allowance.as_ref().and_then(Allowance::explain_timeout) {
+            Some(how) => Error::new(ErrorKind::Unavailable, format!("{HELD_UP} {how}")),
+            None => timed_out(self.limit),
+        }
     }
 }
 
@@ -106,9 +126,13 @@ pub(crate) fn timed_out(limit: Duration) -> Error {
 
 const TIMED_OUT: &str = "the backend did not respond within";
 
-/// Returns whether [`timed_out`] has built this error.
+/// Replaces [`TIMED_OUT`] if the request was waiting for something other than its response.
+const HELD_UP: &str = "the request timed out";
+
+/// Returns whether this is the error of a [`Timeout`].
 pub(crate) fn is_timed_out(error: &Error) -> bool {
-    error.to_string().starts_with(TIMED_OUT)
+    let message = error.to_string();
+    message.starts_with(TIMED_OUT) || message.starts_with(HELD_UP)
 }
 
 /// Checks that a tokio runtime is available. Call this before connecting, since drivers panic

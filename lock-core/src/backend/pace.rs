@@ -12,6 +12,8 @@ pub(super) struct Pace {
     poll_interval: Duration,
     has_early_polls: bool,
     request_timeout: Option<Duration>,
+    has_allowances: bool,
+    write_interval: Duration,
 }
 
 impl ProviderInfo {
@@ -62,5 +64,31 @@ impl ProviderInfo {
     /// Returns the default request timeout of the provider's clients, if it sets one.
     pub fn request_timeout(&self) -> Option<Duration> {
         self.pace.request_timeout
+    }
+
+    /// Gives each request an [`Allowance`](crate::__transport::Allowance), which costs an
+    /// allocation. The stores that use HTTP need it to repeat a request within its timeout.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_allowances(mut self) -> Self {
+        self.pace.has_allowances = true;
+        self
+    }
+
+    pub(crate) fn has_allowances(&self) -> bool {
+        self.pace.has_allowances
+    }
+
+    /// Declares how long the store needs between two writes of one key, so that the client can warn
+    /// of a TTL that is too short to renew. Google Cloud Storage and R2 need a second.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_write_interval(mut self, interval: Duration) -> Self {
+        self.pace.write_interval = interval;
+        self
+    }
+
+    pub(crate) fn write_interval(&self) -> Duration {
+        self.pace.write_interval
     }
 }

@@ -98,6 +98,9 @@ impl LockClient {
         let source = Arc::new(Source::new(provider_name, name));
         let default_timeout = provider.info().request_timeout();
         let default_timeout = default_timeout.unwrap_or(Self::DEFAULT_REQUEST_TIMEOUT);
+        let has_allowances = provider.info().has_allowances();
+        // A lease is renewed three times in each TTL.
+        let shortest_renewable_ttl = provider.info().write_interval().saturating_mul(3);
         Self {
             engine: Arc::new(Engine {
                 provider,
@@ -115,6 +118,9 @@ impl LockClient {
                 is_timeout_chosen: request_timeout.is_some(),
                 unavailable_after,
                 login_pending_at: Default::default(),
+                has_allowances,
+                shortest_renewable_ttl,
+                warn_of_short_ttl: std::sync::Once::new(),
                 margins,
             }),
             renewal_queues: Arc::default(),

@@ -64,6 +64,12 @@ pub(crate) struct Engine {
     pub(crate) unavailable_after: Duration,
     /// When a request last found a login pending.
     pub(crate) login_pending_at: std::sync::Mutex<Option<crate::clock::Moment>>,
+    /// Whether the provider wants to know how much time each request has left.
+    pub(crate) has_allowances: bool,
+    /// A shorter TTL is renewed more often than the store allows. Usually zero.
+    pub(crate) shortest_renewable_ttl: Duration,
+    /// Logs that at most once.
+    pub(crate) warn_of_short_ttl: std::sync::Once,
     /// How much of a TTL the client relies on.
     pub(crate) margins: Margins,
 }

@@ -153,8 +153,12 @@ impl Engine {
         mut send: impl FnMut(bool) -> F,
     ) -> Result<T> {
         let mut timeout = Timeout::new(&*self.clock, slot.budget.limit());
+        if self.has_allowances {
+            timeout.share();
+        }
         let mut stray = false;
         let mut copies = 1;
+        let mut resent = None;
         loop {
             // The async block lets a panic in `send` itself be caught too.
             let response = timeout.run(pin!(async { send(stray).await })).await;
@@ -169,7 +173,13 @@ impl Engine {
                 // An open connection may become free, or the new password may arrive. Stopping
                 // early reports this error rather than a timeout.
                 let pause = (now.since(began) / 2).clamp(MIN_LOGIN_PAUSE, MAX_LOGIN_PAUSE);
-                if is_unsent && now.since(began) + 2 * pause < slot.budget.limit() {
+                // Over HTTP, each copy travels to the store, and takes as long as the last one.
+                let copy_takes = match self.has_allowances {
+                    true => now.since(resent.unwrap_or(began)),
+                    false => Duration::ZERO,
+                };
+                if is_unsent && now.since(began) + 2 * (pause + copy_takes) < slot.budget.limit() {
+                    resent = Some(now.after(pause));
                     self.clock.sleep(pause).await;
                     continue;
                 }

@@ -84,6 +84,7 @@ struct Inner {
     effect: Effect,
     disconnected: bool,
     login_pending: bool,
+    store_pause: Duration,
     partial: Option<Partial>,
     message: Cow<'static, str>,
     operation: Option<Operation>,
@@ -122,6 +123,7 @@ impl Error {
             effect,
             disconnected: false,
             login_pending: false,
+            store_pause: Duration::ZERO,
             partial: None,
             message: message.into(),
             operation: None,
@@ -185,6 +187,19 @@ impl Error {
     #[must_use]
     pub fn with_login_pending(self, pending: bool) -> Self {
         self.edit(|inner| inner.login_pending = pending)
+    }
+
+    /// Notes for how much longer the store wants to be left alone. `lockctl` needs this, because
+    /// the first attempt of each new acquisition is sent regardless.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_store_pause(self, pause: Duration) -> Self {
+        self.edit(|inner| inner.store_pause = pause)
+    }
+
+    #[doc(hidden)]
+    pub fn store_pause(&self) -> Duration {
+        self.0.store_pause
     }
 
     /// Fills in the operation, key and provider where they are not already set. Applied to every

@@ -18,6 +18,11 @@ use crate::limiter::Budget;
 pub(crate) fn keep_alive(hold: &Arc<Hold>) {
     hold.stop_if_due(); // a lease that ran out before this call is not blamed on the runtime
     if !std::mem::replace(&mut hold.state().auto_renewing, true) {
+        if hold.has_too_short_ttl() {
+            let key = hold.bound.key();
+            let warn = || tracing::warn!(%key, "{}", hold.describe_short_ttl());
+            hold.bound.engine.warn_of_short_ttl.call_once(warn);
+        }
         schedule(hold, After::Grant);
     }
 }

@@ -126,10 +126,30 @@ impl Hold {
         budget.at_most(chosen).at_most(half.max(MIN_RENEWAL_TIMEOUT))
     }
 
+    /// Returns whether the store limits the writes of a key so much that renewals fall behind.
+    pub(super) fn has_too_short_ttl(&self) -> bool {
+        let shortest = self.bound.engine.shortest_renewable_ttl;
+        !shortest.is_zero() && self.ttl().as_duration() < shortest
+    }
+
+    pub(super) fn describe_short_ttl(&self) -> String {
+        let engine = &self.bound.engine;
+        format!(
+            "a TTL below {:?} is too short to renew, because the store allows only one write every \
+             {:?} to a key",
+            engine.shortest_renewable_ttl,
+            engine.provider.info().write_interval()
+        )
+    }
+
     /// Reports the failure of the renewal that `began` at this time. A failure leaves the outcome
     /// unknown and does not lose the lock (guarantee G3), unless it reaches the caller's limit.
     pub(super) fn record_failure(&self, error: Error, began: Moment) -> Error {
         let is_timeout = is_timed_out(&error);
+        let error = match is_timeout && self.has_too_short_ttl() {
+            true => error.prefixed(format_args!("{}", self.describe_short_ttl())),
+            false => error,
+        };
         let cause = self.bound.explain(error, Operation::Renew);
         let now = self.now();
         let mut state = self.state();

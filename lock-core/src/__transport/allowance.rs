@@ -1,0 +1,85 @@
+//! Tells a store how much time its request has left, and lets it say what held the request up.
+//!
+//! A store needs the first to decide whether a repeat still fits. The second keeps a timeout from
+//! blaming a server that was never asked.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::mutex::lock;
+
+tokio::task_local! {
+    static CURRENT: Allowance;
+}
+
+/// The time that one request may take. Clones refer to the same request.
+#[derive(Clone, Debug)]
+pub struct Allowance(Arc<Inner>);
+
+#[derive(Debug)]
+struct Inner {
+    began: Instant,
+    limit: Duration,
+    delay: Mutex<Delay>,
+}
+
+/// The time that a request has spent waiting for something other than a response.
+#[derive(Debug, Default)]
+struct Delay {
+    reason: &'static str,
+    /// The length of the waits that have ended.
+    past: Duration,
+    waiting_since: Option<Instant>,
+}
+
+impl Allowance {
+    /// Starts an allowance. It does not enforce the limit.
+    pub fn new(limit: Duration) -> Self {
+        Self(Arc::new(Inner { began: Instant::now(), limit, delay: Mutex::default() }))
+    }
+
+    /// Makes this the allowance of all that `request` does.
+    pub fn scope<F: Future>(&self, request: F) -> impl Future<Output = F::Output> + use<F> {
+        CURRENT.scope(self.clone(), request)
+    }
+
+    /// Like [`scope`](Self::scope), for a single poll.
+    pub(crate) fn enter<T>(&self, poll: impl FnOnce() -> T) -> T {
+        CURRENT.sync_scope(self.clone(), poll)
+    }
+
+    /// Describes the timeout, if the request spent a good part of its time [held up](delayed_by).
+    pub fn explain_timeout(&self) -> Option<String> {
+        let Inner { limit, delay, .. } = &*self.0;
+        let Delay { reason, past, waiting_since } = *lock(delay);
+        let waited = past + waiting_since.map_or(Duration::ZERO, |since| since.elapsed());
+        (waited > *limit / 4).then(|| {
+            let waited = waited.min(*limit);
+            format!("after {limit:.1?}, of which it waited {waited:.1?} for {reason}")
+        })
+    }
+}
+
+/// Returns the time that the caller's request has left, if that is known.
+pub fn time_left() -> Option<Duration> {
+    CURRENT.try_with(|Allowance(it)| it.limit.saturating_sub(it.began.elapsed())).ok()
+}
+
+/// Counts a wait as a delay of the caller's request. `reason` completes "it waited for".
+pub async fn delayed_by<T>(reason: &'static str, wait: impl Future<Output = T>) -> T {
+    let Ok(Allowance(request)) = CURRENT.try_with(Allowance::clone) else { return wait.await };
+    {
+        let mut delay = lock(&request.delay);
+        delay.reason = reason;
+        delay.waiting_since.get_or_insert_with(Instant::now);
+    }
+
+    let output = wait.await;
+
+    let mut delay = lock(&request.delay);
+    let waited = delay.waiting_since.take().map_or(Duration::ZERO, |since| since.elapsed());
+    delay.past += waited;
+    output
+}
