@@ -17,6 +17,8 @@ pub use contract::limits::Limits;
 pub use contract::name::{Names, VALUE_SUFFIX};
 pub use contract::records::{Listed, Records};
 pub use contract::register::{Batches, Change, Found, NewRecord, Register, Replacement, Write};
+#[doc(hidden)]
+pub use contract::repeats::Repeats;
 pub use contract::sweep::{Scanned, Sweep};
 #[doc(hidden)]
 pub use contract::throttle::Throttle;

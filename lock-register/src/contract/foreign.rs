@@ -55,4 +55,8 @@ pub struct HolderSummary {
     pub as_of: Duration,
     /// The time from `as_of` until the last holder's lease expires.
     pub remaining: Duration,
+    /// Whether anyone other than the writer holds the key. A bucket that limits the writes of an
+    /// object needs this, to leave room for their renewals.
+    #[doc(hidden)]
+    pub has_others: bool,
 }

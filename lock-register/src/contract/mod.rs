@@ -7,6 +7,7 @@ pub(crate) mod limits;
 pub(crate) mod name;
 pub(crate) mod records;
 pub(crate) mod register;
+pub(crate) mod repeats;
 pub(crate) mod sweep;
 pub(crate) mod throttle;
 pub(crate) mod time;

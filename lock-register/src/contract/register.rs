@@ -90,9 +90,9 @@ pub trait Register: Debug + Send + Sync + 'static {
     /// Like [`update`](Self::update), but locks the record first so that it cannot lose a race.
     ///
     /// Compare-and-swap favours the fastest writer, so on a busy key a distant client could lose
-    /// every race until its lease expires. The provider therefore switches to this method once a
-    /// renewal, release or revocation has lost a race, or an acquisition has lost three. The key's
-    /// next few renewals and releases use it from the start. An uncontended key never does.
+    /// every race until its lease expires. The provider therefore switches to this method once an
+    /// operation has lost a race. If that was a holder's, the key's next few renewals and releases
+    /// use it from the start. An uncontended key never does.
     ///
     /// The default calls `update`, which is safe but **cannot guarantee progress**. Renewals and
     /// releases then only get a head start: they retry immediately, and afterwards back off a

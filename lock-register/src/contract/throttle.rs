@@ -6,8 +6,13 @@ use std::time::Duration;
 use lock_core::__private::locked;
 use tokio::time::Instant;
 
+use crate::contract::repeats::Failures;
+
 /// The longest pause that is honored. A waiter that is silent for longer loses its place.
 const MAX_PAUSE: Duration = Duration::from_secs(20);
+
+/// A longer `Retry-After` is cut to this, which no request's timeout is likely to reach.
+const MAX_ASKED: Duration = Duration::from_secs(600);
 
 /// The range of the pauses if the server names none. They double until a request succeeds.
 const MIN_GUESS: Duration = Duration::from_secs(1);
@@ -15,11 +20,16 @@ const MAX_GUESS: Duration = Duration::from_secs(8);
 
 /// Computes [`Register::throttled_for`](crate::Register::throttled_for) from a store's responses.
 #[derive(Debug, Default)]
-pub struct Throttle(Mutex<State>);
+pub struct Throttle {
+    state: Mutex<State>,
+    pub(super) failures: Failures,
+}
 
 #[derive(Debug, Default)]
 struct State {
     until: Option<Instant>,
+    /// The end of the pause that the server has named, as opposed to one that was guessed.
+    asked_until: Option<Instant>,
     last_guess: Duration,
 }
 
@@ -27,9 +37,12 @@ impl Throttle {
     /// Records a response, given its status and its `Retry-After` and `Date` headers.
     pub fn record(&self, status: u16, retry_after: Option<&str>, date: Option<&str>) {
         let is_paused = !self.remaining().is_zero();
-        let mut state = locked(&self.0);
+        let mut state = locked(&self.state);
         let pause = match (status, retry_after.and_then(|text| parse(text.trim(), date))) {
-            (429 | 500.., Some(pause)) => pause.min(MAX_PAUSE),
+            (429 | 500.., Some(pause)) => {
+                state.asked_until = Some(Instant::now() + pause.min(MAX_ASKED));
+                pause.min(MAX_PAUSE)
+            }
             // A request that was sent during the pause does not extend it.
             (429, None) if is_paused => return,
             (429, None) => {
@@ -38,6 +51,8 @@ impl Throttle {
             }
             _ => {
                 state.last_guess = Duration::ZERO;
+                // A store that serves requests again should not lose its repeats for minutes.
+                state.asked_until = state.asked_until.min(state.until);
                 return;
             }
         };
@@ -46,8 +61,17 @@ impl Throttle {
 
     /// Returns how long the current pause still lasts.
     pub fn remaining(&self) -> Duration {
-        locked(&self.0).until.map_or(Duration::ZERO, |until| until.duration_since(Instant::now()))
+        time_until(locked(&self.state).until)
     }
+
+    /// Returns what is left of the server's last `Retry-After`.
+    pub(super) fn asked_for(&self) -> Duration {
+        time_until(locked(&self.state).asked_until)
+    }
+}
+
+fn time_until(end: Option<Instant>) -> Duration {
+    end.map_or(Duration::ZERO, |end| end.duration_since(Instant::now()))
 }
 
 /// Parses a number of seconds, or a time on the server's clock.

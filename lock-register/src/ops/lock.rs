@@ -56,10 +56,6 @@ impl Priority {
 /// The longest backoff, as a multiple of the time that one attempt takes.
 const MAX_BACKOFF: u32 = 32;
 
-/// How many races an acquisition loses before it locks the record. It usually finds the key held
-/// after the first, but a reader of a busy key could lose them all.
-const ACQUIRE_RACES: u32 = 3;
-
 /// The state that all locks of one provider share.
 #[derive(Debug)]
 pub(crate) struct Shared {
@@ -163,7 +159,7 @@ impl<R: Register> RegisterLock<R> {
         step: impl Fn(&Claim, &mut Record, &Time) -> Result<Step<T>> + Clone + Send + 'static,
     ) -> Result<T> {
         let mut exclusive = match priority {
-            // On a slow link, an attempt can time out before it has lost `ACQUIRE_RACES` races.
+            // On a slow link, an attempt can time out before its second try.
             Priority::Acquire => self.was_outraced.load(Ordering::Relaxed),
             _ => self.queues.take_exclusive_write(),
         };
@@ -241,9 +237,13 @@ impl<R: Register> RegisterLock<R> {
             if has_rival {
                 self.queues.mark_contended();
             }
-            sleep(priority.backoff(races, started.elapsed())).await;
+
+            // A try that locks the record cannot lose, so a distant client need not wait for it.
+            exclusive = has_rival || priority == Priority::Acquire || races > 0;
+            if races > 0 || !self.register.limits().has_record_locks() {
+                sleep(priority.backoff(races, started.elapsed())).await;
+            }
             races += 1;
-            exclusive = has_rival || races >= ACQUIRE_RACES;
         }
     }
 
@@ -296,7 +296,8 @@ impl<R: Register> RegisterLock<R> {
         let attempt = self.step(Priority::Acquire, move |claim, record, time| {
             record.attempt(claim, request, max_holders, time)
         });
-        let attempt = attempt.await?;
+        let attempt =
+            attempt.await.map_err(|error| error.with_store_pause(self.register.throttled_for()))?;
         self.races_before.store(u64::MAX, Ordering::Relaxed);
         if matches!(attempt, Attempt::Granted(_)) {
             self.traces.record_grant();
@@ -312,7 +313,8 @@ fn throttled(pause: Duration) -> Result<()> {
         return Ok(());
     }
     let message = format!("the store is throttling this client for another {pause:.1?}");
-    Err(Error::new(ErrorKind::Unavailable, message).with_effect(Effect::NotApplied))
+    let error = Error::new(ErrorKind::Unavailable, message).with_effect(Effect::NotApplied);
+    Err(error.with_store_pause(pause))
 }
 
 #[async_trait]

@@ -168,11 +168,13 @@ impl Record {
     fn summary(&self, writer: Option<&OwnerToken>, time: &Time) -> Option<HolderSummary> {
         let first = self.holders.first().filter(|_| self.foreign_expiry(time).is_none())?;
         let ends = self.holders.iter().map(|lease| lease.ends).max()?;
+        let is_writer = writer.is_some_and(|writer| writer.expose() == first.owner);
         Some(HolderSummary {
             owner: first.fingerprint(),
-            is_writer: writer.is_some_and(|writer| writer.expose() == first.owner),
+            is_writer,
             as_of: time.day(),
             remaining: Duration::from_micros(ends).saturating_sub(time.lease()),
+            has_others: !is_writer || self.holders.len() > 1,
         })
     }
 

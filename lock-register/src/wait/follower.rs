@@ -120,6 +120,11 @@ impl<R: Register> Follower<R> {
             if let Some(until) = denied_until.filter(|until| Instant::now() < *until) {
                 tokio::time::sleep_until(until).await;
             }
+            // Other requests can extend a pause, and a follower can start in the middle of one.
+            while !lock.register.throttled_for().is_zero() {
+                sleep(lock.register.throttled_for()).await;
+            }
+
             let began = Instant::now();
             let mut events = changes.0.subscribe();
             let silence = async { while timeout(MAX_SILENCE, events.changed()).await.is_ok() {} };
@@ -135,7 +140,7 @@ impl<R: Register> Follower<R> {
                     *following.watch_denied_until() = Some(Instant::now() + DENIAL_BACKOFF);
                 }
             }
-            sleep(RETRY.saturating_sub(began.elapsed()).max(lock.register.throttled_for())).await;
+            sleep(RETRY.saturating_sub(began.elapsed())).await;
         }
     }
 
@@ -224,6 +229,9 @@ impl<R: Register> Follower<R> {
 
     /// Extends the waiters' places. Returns `false` if that fails.
     async fn keep_places(&self) -> bool {
+        if !self.lock.register.throttled_for().is_zero() {
+            return false;
+        }
         let waiting = Arc::new(self.lock.queues.waiters.owners());
         let extend = self
             .lock

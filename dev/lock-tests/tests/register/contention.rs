@@ -117,3 +117,14 @@ async fn lost_races_are_not_reported_as_an_outage() {
         }
     }
 }
+
+/// Covers W3.
+#[tokio::test(start_paused = true)]
+async fn a_distant_attempt_on_a_busy_key_gets_an_answer() {
+    let server = Server::start();
+    let locks = LockClient::new(server.connect(300).provider);
+    let _busy = keep_busy(&server).await;
+    for _ in 0..10 {
+        locks.lock("k").shared().try_acquire().await.unwrap().release().await.unwrap();
+    }
+}
