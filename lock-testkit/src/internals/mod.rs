@@ -5,6 +5,8 @@ pub mod batching;
 pub mod full_server;
 pub mod hand_overs;
 pub mod logins;
+#[cfg(feature = "recipes")]
+pub mod routine_errors;
 
 use std::time::Duration;
 
