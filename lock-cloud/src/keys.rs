@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
 use lock_core::__private::locked;
+use lock_core::__transport::{delayed_by, time_left};
 use lock_core::backend::Effect;
 use lock_core::clock::{Clock, SystemClock};
 use lock_core::{Error, ErrorKind, Result};
@@ -18,8 +19,13 @@ use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, timeout};
 
+use crate::logins::{Cause, Login};
+
 /// The shortest interval between two calls to the source.
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long requests wait for the replacement of rejected keys, before they try those again.
+const REPLACEMENT_WAIT: Duration = Duration::from_secs(2);
 
 /// A call that takes longer is abandoned, so that the next one can start.
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -64,10 +70,13 @@ struct Current<T> {
     loaded: Instant,
     refresh_at: SystemTime,
     expires_at: Option<SystemTime>,
+    /// When the store rejected these keys, unless the source has responded since.
+    rejected: Option<Instant>,
 }
 
 struct Call {
-    began: Instant,
+    /// When the call began or, if it has failed, when it ended.
+    counts_from: Instant,
     runtime: runtime::Id,
     task: AbortHandle,
     has_ended: bool,
@@ -86,7 +95,7 @@ impl<T: Clone + Send + 'static> Keys<T> {
         Self(Arc::new(Shared { clock, advice, refresh_every, state, call_ended: Notify::new() }))
     }
 
-    /// Returns valid keys, and waits for `load` only if there are none.
+    /// Returns valid keys. It waits for `load` if there are none, and briefly after a rejection.
     pub async fn get<F>(&self, load: impl Fn() -> F) -> Result<T>
     where
         F: Future<Output = Loaded<T>> + Send + 'static,
@@ -98,14 +107,21 @@ impl<T: Clone + Send + 'static> Keys<T> {
                 return result;
             }
             // The call may not have been allowed to start yet, or its runtime may have stopped.
-            let _ = timeout(MIN_INTERVAL / 4, call_ended).await;
+            let _ = delayed_by("credentials", timeout(MIN_INTERVAL / 4, call_ended)).await;
         }
     }
 
-    /// Stops using the keys of a rejected request, unless they have been replaced since it was
-    /// `sent`. Returns whether they were still in use.
+    /// Asks for new keys after a request was rejected, unless they have been replaced since it was
+    /// `sent`. Returns whether this is the first such rejection.
+    ///
+    /// The keys stay until new ones arrive, because the request may only have had an old signature.
     pub fn reject(&self, sent: Instant) -> bool {
-        locked(&self.0.state).current.take_if(|current| current.loaded <= sent).is_some()
+        let mut state = locked(&self.0.state);
+        let is_news =
+            |current: &&mut Current<T>| current.loaded <= sent && current.rejected.is_none();
+        let Some(current) = state.current.as_mut().filter(is_news) else { return false };
+        current.rejected = Some(Instant::now());
+        true
     }
 
     fn try_get<F>(&self, load: &impl Fn() -> F) -> Option<Result<T>>
@@ -115,12 +131,15 @@ impl<T: Clone + Send + 'static> Keys<T> {
         let now = self.0.clock.wall_time();
         let mut state = locked(&self.0.state);
         state.current.take_if(|current| current.expires_at.is_some_and(|at| at <= now));
-        let is_due = state.current.as_ref().is_none_or(|current| current.refresh_at <= now);
-        if is_due && state.last_call.as_ref().is_none_or(Call::allows_another) {
+        let is_due = |current: &Current<T>| current.refresh_at <= now || current.rejected.is_some();
+        if state.current.as_ref().is_none_or(is_due)
+            && state.last_call.as_ref().is_none_or(Call::allows_another)
+        {
             state.last_call = Some(self.call(load()));
         }
         let has_ended = state.last_call.as_ref().is_some_and(|call| call.has_ended);
         match &state.current {
+            Some(current) if current.awaits_replacement() => None,
             Some(current) => Some(Ok(current.keys.clone())),
             None => state.error.clone().filter(|_| has_ended).map(Err),
         }
@@ -130,12 +149,24 @@ impl<T: Clone + Send + 'static> Keys<T> {
         let shared = Arc::clone(&self.0);
         let runtime = Handle::current();
         let task = runtime.spawn(async move {
-            let loaded = timeout(CALL_TIMEOUT, loading).await;
-            shared.record(loaded.unwrap_or_else(|late| Err(late.into())));
+            let login = Login::default();
+            let loaded = timeout(CALL_TIMEOUT, login.observe(loading)).await;
+            let loaded = loaded.unwrap_or_else(|_| {
+                Err(Error::new(ErrorKind::Unavailable, "the source did not respond").into())
+            });
+            shared.record(loaded.map_err(|error| login.cause_of(&*error)));
             shared.call_ended.notify_waiters();
         });
         let task = task.abort_handle();
-        Call { began: Instant::now(), runtime: runtime.id(), task, has_ended: false }
+        Call { counts_from: Instant::now(), runtime: runtime.id(), task, has_ended: false }
+    }
+}
+
+impl<T> Current<T> {
+    /// Returns whether the caller should wait for new keys. It must have time left to try these.
+    fn awaits_replacement(&self) -> bool {
+        let has_time = time_left().is_none_or(|left| left > MIN_INTERVAL);
+        has_time && self.rejected.is_some_and(|at| at.elapsed() < REPLACEMENT_WAIT)
     }
 }
 
@@ -144,19 +175,23 @@ impl Call {
     fn allows_another(&self) -> bool {
         let is_running = !self.has_ended && !self.task.is_finished();
         let is_ours = self.runtime == Handle::current().id();
-        self.began.elapsed() >= MIN_INTERVAL && !(is_running && is_ours)
+        self.counts_from.elapsed() >= MIN_INTERVAL && !(is_running && is_ours)
     }
 }
 
 impl<T> Shared<T> {
     /// Records the result of the call that the current task has made.
-    fn record(&self, loaded: Loaded<T>) {
+    fn record(&self, loaded: Result<(T, Option<SystemTime>), Cause>) {
         let now = self.clock.wall_time();
         let left = |expiry: SystemTime| expiry.duration_since(now).unwrap_or_default();
         let state = &mut *locked(&self.state);
         if let Some(call) = state.last_call.as_mut().filter(|it| it.task.id() == tokio::task::id())
         {
             call.has_ended = true;
+            // Those who have waited for a slow call must see its error before the next one starts.
+            if loaded.is_err() {
+                call.counts_from = Instant::now();
+            }
         }
         match loaded {
             Ok((keys, expiry)) => {
@@ -167,15 +202,17 @@ impl<T> Shared<T> {
                     loaded: Instant::now(),
                     refresh_at: now + fresh_for.unwrap_or(self.refresh_every),
                     expires_at: lifetime.map(|lifetime| now + lifetime),
+                    rejected: None,
                 });
                 state.has_loaded = true;
                 state.error = None;
             }
             Err(cause) => {
-                let error = self.failure(&*cause, state.has_loaded);
+                let error = self.failure(cause, state.has_loaded);
                 if let Some(current) = &mut state.current {
                     let pause = current.expires_at.map_or(MAX_PAUSE, |expiry| left(expiry) / 4);
                     current.refresh_at = now + pause.min(MAX_PAUSE);
+                    current.rejected = None;
                     if state.error.is_none() {
                         let error = format!("{error:#}");
                         tracing::warn!(%error, "using the last credentials that worked");
@@ -187,21 +224,15 @@ impl<T> Shared<T> {
     }
 
     /// Translates a source's failure. One that has worked before is probably just unreachable.
-    fn failure(&self, cause: &(dyn StdError + 'static), has_loaded: bool) -> Error {
-        // Only the messages are kept, because the errors themselves can hold a service's response.
-        let mut text = String::new();
-        for cause in std::iter::successors(Some(cause), |&cause| cause.source()) {
-            let message = Vec::from_iter(cause.to_string().split_whitespace()).join(" ");
-            // Some libraries repeat a cause in the message of its effect.
-            if !text.contains(&message) {
-                text = if text.is_empty() { message } else { format!("{text}: {message}") };
-            }
-        }
-        let error = match has_loaded {
-            true => Error::new(ErrorKind::Unavailable, "failed to refresh the credentials"),
-            false => Error::new(ErrorKind::Denied, self.advice),
+    fn failure(&self, cause: Cause, has_loaded: bool) -> Error {
+        let error = if has_loaded {
+            Error::new(ErrorKind::Unavailable, "failed to refresh the credentials")
+        } else if cause.is_passing {
+            Error::new(ErrorKind::Unavailable, "the source of the credentials is unavailable")
+        } else {
+            Error::new(ErrorKind::Denied, self.advice)
         };
-        error.with_effect(Effect::NotApplied).with_source(text)
+        error.with_effect(Effect::NotApplied).with_source(cause.text)
     }
 }
 
@@ -292,8 +323,29 @@ mod tests {
     async fn a_call_that_hangs_is_abandoned() {
         let source = Source::new(|call| (if call == 0 { Duration::MAX } else { SECOND }, true));
         let began = Instant::now();
+        assert!(source.get().await.unwrap_err().is_unavailable());
+        sleep(MIN_INTERVAL).await;
         assert_eq!(source.get().await.unwrap().0, 1);
-        assert_eq!(began.elapsed(), CALL_TIMEOUT + SECOND);
+        assert_eq!(began.elapsed(), CALL_TIMEOUT + MIN_INTERVAL + SECOND);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_denial_is_reported() {
+        let source = Source::new(|_| (2 * SECOND, false));
+        let error = timeout(3 * SECOND, source.get()).await.unwrap().unwrap_err();
+        assert!(error.is_denied(), "{error}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn rejected_keys_are_kept_while_the_source_fails_or_hangs() {
+        let hangs: Script = |call| (if call == 0 { Duration::ZERO } else { Duration::MAX }, true);
+        for script in [hangs, |call| (Duration::ZERO, call == 0)] {
+            let source = Source::new(script);
+            source.get().await.unwrap();
+            source.keys.reject(Instant::now());
+            assert_eq!(timeout(3 * SECOND, source.get()).await.unwrap().unwrap().0, 0);
+            source.use_for(15).await;
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -5,6 +5,7 @@
 pub mod aws;
 mod http;
 mod keys;
+mod logins;
 mod settings;
 mod signature;
 

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use lock_core::__transport::Allowance;
 use lock_core::backend::{Effect, ProviderInfo, ProviderUrl, UrlOptions, check_prefix};
 use lock_core::{Error, ErrorKind, Result};
 use lock_register::{HttpClock, Limits};
@@ -97,14 +98,20 @@ impl Settings {
             .with_request_timeout(Duration::from_secs(5))
             .with_poll_interval(self.poll_interval)
             .with_early_polls()
+            .with_allowances()
     }
 
     /// Runs the steps of connecting, under the timeout for that.
     pub async fn connecting<T>(&self, steps: impl Future<Output = Result<T>>) -> Result<T> {
-        let result = tokio::time::timeout(self.connect_timeout, Box::pin(steps)).await;
-        result.unwrap_or_else(|_| {
-            let message = "timed out connecting; the store or the source of its credentials is \
-                           unreachable, or the link is slow and needs a larger `connect_timeout`";
+        let allowance = Allowance::new(self.connect_timeout);
+        let steps = Box::pin(allowance.scope(steps));
+        tokio::time::timeout(self.connect_timeout, steps).await.unwrap_or_else(|_| {
+            let message = match allowance.explain_timeout() {
+                Some(how) => format!("timed out connecting {how}; see `connect_timeout`"),
+                None => "timed out connecting; the store is unreachable, or the link is slow and \
+                         needs a larger `connect_timeout`"
+                    .to_owned(),
+            };
             Err(Error::new(ErrorKind::Unavailable, message).with_effect(Effect::NotApplied))
         })
     }

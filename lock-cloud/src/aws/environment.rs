@@ -19,7 +19,7 @@ use lock_core::{Error, Result};
 use super::SdkHttp;
 use crate::{Http, Settings, access_key};
 
-/// The region for a custom endpoint, if none is configured. Emulators accept any.
+/// The region for a custom endpoint, if nothing names one. Emulators accept any.
 const ANY_REGION: &str = "us-east-1";
 
 /// The settings that take precedence over the environment.
@@ -71,13 +71,13 @@ impl Account {
         loader = loader.profile_name(profile);
         if let Some(region) = &self.region {
             loader = loader.region(Region::new(region.clone()));
-        } else if settings.endpoint.is_some() {
-            loader = loader.region(self.region_without_metadata_service());
+        } else if let Some(endpoint) = &settings.endpoint {
+            loader = loader.region(self.region_without_metadata_service(endpoint));
         }
         let config = loader.load().await;
 
         let endpoint = settings.endpoint.clone().or_else(|| configured_endpoint(&config, service));
-        let any_region = || endpoint.as_ref().map(|_| Region::new(ANY_REGION));
+        let any_region = || endpoint.as_deref().map(region_of);
         let region = config.region().filter(|region| !region.as_ref().is_empty());
         let Some(region) = region.cloned().or_else(any_region) else {
             return Err(Error::misconfigured(
@@ -109,12 +109,29 @@ impl Account {
         self.profile.clone().or_else(selected).unwrap_or_else(|| "default".to_owned())
     }
 
-    fn region_without_metadata_service(&self) -> RegionProviderChain {
+    fn region_without_metadata_service(&self, endpoint: &str) -> RegionProviderChain {
         let profile = ProfileFileRegionProvider::builder().profile_name(self.profile());
         RegionProviderChain::first_try(EnvironmentVariableRegionProvider::new())
             .or_else(profile.build())
-            .or_else(ANY_REGION)
+            .or_else(region_of(endpoint))
     }
+}
+
+/// Returns the region in the host name of one of AWS's endpoints, such as a private one.
+fn region_of(endpoint: &str) -> Region {
+    let uri = endpoint.parse::<http::Uri>().unwrap_or_default();
+    let host = uri.host().unwrap_or_default().to_ascii_lowercase();
+    let is_aws = host.contains(".amazonaws.") || host.ends_with(".api.aws");
+
+    // A region looks like `eu-west-1`, and only the domain follows it.
+    let is_region = |label: &&str| {
+        label.rsplit_once('-').is_some_and(|(name, number)| {
+            let is_name = name.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-');
+            is_name && name.contains('-') && number.parse::<u8>().is_ok()
+        })
+    };
+    let region = host.rsplit('.').find(is_region).filter(|_| is_aws);
+    Region::new(region.unwrap_or(ANY_REGION).to_owned())
 }
 
 /// Checks a region, which becomes part of a host name.
@@ -150,4 +167,22 @@ fn configured_endpoint(config: &SdkConfig, service: &str) -> Option<String> {
     let key = key.env("AWS_ENDPOINT_URL").profile("endpoint_url").build().ok()?;
     let own = config.service_config().and_then(|all| all.load_config(key));
     own.or_else(|| config.endpoint_url().map(str::to_owned))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_private_endpoint_names_its_region() {
+        for (endpoint, region) in [
+            ("https://vpce-1a-5e6f-eu-west-1a.dynamodb.eu-west-1.vpce.amazonaws.com", "eu-west-1"),
+            ("https://bucket.vpce-1a-5e6f.s3.us-gov-west-1.vpce.amazonaws.com/", "us-gov-west-1"),
+            ("https://s3.cn-north-1.amazonaws.com.cn:443", "cn-north-1"),
+            ("https://s3.amazonaws.com", ANY_REGION),
+            ("http://my-minio-1.example:9000", ANY_REGION),
+        ] {
+            assert_eq!(region_of(endpoint).as_ref(), region);
+        }
+    }
 }

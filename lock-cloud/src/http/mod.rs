@@ -24,6 +24,7 @@ use lock_core::{Error, ErrorKind, Result};
 use tokio::time::timeout;
 
 use self::connector::Connector;
+use crate::logins;
 
 /// An idle connection is closed after this long, well before a NAT gateway would forget it.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(50);
@@ -41,7 +42,7 @@ pub struct Http {
 /// What to do with a response whose headers have arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Handling {
-    /// Read its body.
+    /// Read its body. The connection is used again unless the status is 5xx.
     Read,
     /// Read its body, and do not use the connection again.
     ReadAndClose,
@@ -80,6 +81,14 @@ impl Http {
 
     /// Like [`send`](Self::send), but lets the caller look at the response's headers first.
     pub async fn send_with(
+        &self,
+        request: Request<Bytes>,
+        handling: impl FnOnce(&Parts) -> Handling,
+    ) -> Result<Response<Bytes>> {
+        logins::screen(request.uri().clone(), self.send_in_pool(request, handling)).await
+    }
+
+    async fn send_in_pool(
         &self,
         request: Request<Bytes>,
         handling: impl FnOnce(&Parts) -> Handling,
@@ -125,8 +134,9 @@ impl Pool {
         let response = self.client.request(request.map(Full::new)).await.map_err(translate)?;
         let (parts, body) = response.into_parts();
         match handling(&parts) {
-            Handling::Read => {}
-            Handling::ReadAndClose => {
+            // Another connection may lead to a server that works.
+            Handling::Read if !parts.status.is_server_error() => {}
+            Handling::Read | Handling::ReadAndClose => {
                 connection.connection_metadata().iter().for_each(Connected::poison);
             }
             Handling::Skip => return Ok(Response::from_parts(parts, Bytes::new())),
