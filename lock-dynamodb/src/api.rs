@@ -1,4 +1,4 @@
-//! Sends requests through the SDK, at most once each, and checks their responses.
+//! Sends requests through the SDK with its retries turned off, and checks their responses.
 
 use std::error::Error as StdError;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -88,8 +88,32 @@ impl Api {
 
     /// Makes the request `action`. `send` must pass its argument to `config_override`.
     ///
-    /// A request is repeated, once, only if AWS has rejected its keys or its signature.
+    /// After a passing error, the request is [repeated](lock_register::Repeats) if that is safe.
     pub(crate) async fn call<T, E, F>(
+        &self,
+        action: &str,
+        send: impl Fn(Builder) -> F,
+    ) -> Result<Reply<T>, Failure>
+    where
+        E: StdError + ProvideErrorMetadata + 'static,
+        F: Future<Output = Result<T, SdkError<E>>>,
+    {
+        let mut repeats = match action {
+            "PutItem" => self.throttle.begin_write(),
+            _ => self.throttle.begin_read(),
+        };
+        loop {
+            let result = self.call_with_login(action, &send).await;
+            // A conflict is a lost race, which the caller handles.
+            let failure = result.as_ref().err().filter(|it| it.refusal != Some(Refusal::Conflict));
+            if !repeats.wait_after(failure.map(|failure| &failure.error)).await {
+                return result;
+            }
+        }
+    }
+
+    /// Makes a request, and signs and sends it once more if AWS rejects its keys or its signature.
+    async fn call_with_login<T, E, F>(
         &self,
         action: &str,
         send: impl Fn(Builder) -> F,
@@ -148,7 +172,8 @@ impl Api {
         let status = if refusal == Refusal::Throttled { 429 } else { head.status };
         self.throttle.record(status, head.retry_after.as_deref(), head.date.as_deref());
         if !head.is_from_store {
-            let may_recover = self.has_responded.load(Ordering::Relaxed) || status >= 429;
+            let is_passing = matches!(status, 408 | 429 | 500..);
+            let may_recover = is_passing || self.has_responded.load(Ordering::Relaxed);
             let error = error::not_from_store(head.status);
             return Err(if may_recover { error } else { wrong_protocol("DynamoDB") }.into());
         }
@@ -164,6 +189,11 @@ impl Api {
         let message = refused.message().unwrap_or_default();
         let error = Refused { head, code, message }.explain(action, &self.place);
         Err(Failure { error, refusal: Some(refusal) })
+    }
+
+    /// Returns the region that the requests are signed for.
+    pub(crate) fn region(&self) -> Option<&str> {
+        self.region.as_ref().or(self.client.config().region()).map(AsRef::as_ref)
     }
 
     pub(crate) fn throttled_for(&self) -> Duration {

@@ -82,7 +82,10 @@ impl DynamoDbConfig {
         self
     }
 
-    /// Sets the URL of an emulator or a private endpoint. No region is needed then.
+    /// Sets the URL of an emulator or a private endpoint.
+    ///
+    /// If no region is configured, it is taken from the endpoint's host name. Otherwise it is
+    /// `us-east-1`, which suits only an emulator.
     pub fn endpoint(mut self, url: impl Into<String>) -> Self {
         self.settings.endpoint = Some(url.into());
         self

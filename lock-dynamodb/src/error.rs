@@ -24,6 +24,9 @@ pub(crate) enum Refusal {
     Permission,
     NoTable,
     Invalid,
+    /// The account or the endpoint does not offer what was asked for. Nothing says whether a write
+    /// was applied.
+    Unsupported,
     /// Anything else, after which a write may have been applied.
     Other,
 }
@@ -50,6 +53,11 @@ impl Refusal {
             "AccessDeniedException" => Self::Permission,
             "ResourceNotFoundException" => Self::NoTable,
             "ValidationException" => Self::Invalid,
+            "UnknownOperationException"
+            | "SerializationException"
+            | "InvalidAction"
+            | "OptInRequired"
+            | "NotAuthorized" => Self::Unsupported,
             _ => Self::Other,
         }
     }
@@ -77,6 +85,9 @@ impl Refused<'_> {
             Refusal::Conflict => {
                 (ErrorKind::Unavailable, "another request is writing the item".to_owned())
             }
+            Refusal::Throttled if *code != "ProvisionedThroughputExceededException" => {
+                (ErrorKind::Unavailable, format!("DynamoDB is throttling requests to {table}"))
+            }
             Refusal::Throttled => (
                 ErrorKind::Unavailable,
                 format!(
@@ -88,8 +99,8 @@ impl Refused<'_> {
             Refusal::Login => (
                 ErrorKind::Denied,
                 format!(
-                    "AWS rejected the credentials with `{code}`; check that they are current, and \
-                     valid in this region"
+                    "AWS rejected the credentials with `{code}` for {table}; check that they are \
+                     current, and that `region` is right"
                 ),
             ),
             Refusal::Permission => (
@@ -102,6 +113,12 @@ impl Refused<'_> {
             ),
             Refusal::Invalid => {
                 (ErrorKind::Misconfigured, format!("DynamoDB rejected `{action}`: {said}"))
+            }
+            Refusal::Unsupported => {
+                let message = format!(
+                    "the server refused `{action}` with `{code}`; check the endpoint and the account"
+                );
+                return Error::misconfigured(message).with_effect(Effect::Unknown);
             }
             Refusal::Other => {
                 let message = format!("DynamoDB failed with {} `{code}`: {said}", head.status);

@@ -80,6 +80,17 @@ impl Items {
     }
 }
 
+/// Returns the error of a request for one item. A denial names the key as a policy sees it.
+fn for_item(failure: Failure, name: &str) -> Error {
+    let Failure { error, refusal } = failure;
+    if refusal != Some(Refusal::Permission) {
+        return error;
+    }
+    let message =
+        format!("{error}; any condition on `dynamodb:LeadingKeys` must match the key `{name}`");
+    Error::new(error.kind(), message).with_effect(error.effect())
+}
+
 fn number(number: u64) -> AttributeValue {
     AttributeValue::N(number.to_string())
 }
@@ -92,7 +103,8 @@ impl Register for Items {
         let request = self.api.client.get_item().table_name(&self.config.table);
         let request = request.set_key(Some(self.table.key_of(name))).consistent_read(true);
         let send = |overrides| request.clone().customize().config_override(overrides).send();
-        let Reply { output, time } = self.api.call("GetItem", send).await?;
+        let Reply { output, time } =
+            self.api.call("GetItem", send).await.map_err(|failure| for_item(failure, name))?;
         Ok(Found { time: time?, record: output.item.map(|item| self.decode(item)).transpose()? })
     }
 
@@ -113,7 +125,7 @@ impl Register for Items {
         match self.api.call("PutItem", send).await {
             Ok(_) => Ok(true),
             Err(Failure { refusal: Some(Refusal::Conflict), .. }) => Ok(false),
-            Err(failure) => Err(failure.error),
+            Err(failure) => Err(for_item(failure, name)),
         }
     }
 

@@ -42,10 +42,11 @@ impl Table {
         let send = |overrides| request.clone().customize().config_override(overrides).send();
         let Reply { output, time } = api.call("DescribeTable", send).await?;
         let description = output.table.ok_or_else(|| wrong_protocol("DynamoDB"))?;
-        Ok(Reply { output: Self::new(&description, config, &api.place)?, time })
+        Ok(Reply { output: Self::new(&description, config, api)?, time })
     }
 
-    fn new(description: &TableDescription, config: &DynamoDbConfig, place: &str) -> Result<Self> {
+    fn new(description: &TableDescription, config: &DynamoDbConfig, api: &Api) -> Result<Self> {
+        let place = &api.place;
         if description.table_status() == Some(&TableStatus::Creating) {
             let message = format!("{place} is still being created");
             return Err(Error::new(ErrorKind::Unavailable, message));
@@ -54,9 +55,13 @@ impl Table {
             let key = description.key_schema().iter().find(|key| key.key_type == kind);
             key.map(|key| key.attribute_name.clone())
         };
-        let replicas = description.replicas().iter().filter_map(|one| one.region_name.clone());
-        let is_global = !description.replicas().is_empty()
-            || description.global_table_version() == Some("2017.11.29");
+
+        // A global table can list its own region, even if it has no other.
+        let regions = description.replicas().iter().map(|replica| replica.region_name());
+        let others = regions.filter(|region| region.is_none() || *region != api.region());
+        let replicas = Vec::from_iter(others.map(|region| region.unwrap_or("?").to_owned()));
+        let is_global =
+            !replicas.is_empty() || description.global_table_version() == Some("2017.11.29");
         let is_strong =
             description.multi_region_consistency() == Some(&MultiRegionConsistency::Strong);
         let id = [description.table_arn(), description.table_id()].map(Option::unwrap_or_default);
@@ -64,7 +69,7 @@ impl Table {
             id: id.join(" "),
             partition_key: key(KeyType::Hash).ok_or_else(|| wrong_protocol("DynamoDB"))?,
             sort_key: key(KeyType::Range),
-            replicas: replicas.collect(),
+            replicas,
             is_eventually_consistent: is_global && !is_strong,
         };
         table.check_attributes(description, &config.ttl_attribute, place).map(|()| table)

@@ -4,6 +4,7 @@
 #![allow(clippy::print_stdout, reason = "the child reports its result")]
 
 use std::fs;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
 use lock_core::LockClient;
@@ -157,6 +158,37 @@ fn a_rotated_token_file_is_read_again() {
     });
     assert_eq!(run_as_pod(&machine, &Relay::new(assume_role)), "locked");
     assert_eq!(machine.take_keys(), ["FIRST", "SECOND"]);
+}
+
+#[test]
+fn a_login_is_denied_only_if_it_cannot_pass_and_never_quotes_the_service() {
+    let machine = Machine::new();
+    for (status, code, delay, starts) in [
+        (503, "ServiceUnavailable", 0, "Unavailable"),
+        (400, "Throttling", 0, "Unavailable"),
+        (403, "SignatureDoesNotMatch", 0, "Denied"),
+        (403, "AccessDenied", 1_200, "Denied"),
+    ] {
+        let error = format!("<Error><Code>{code}</Code><Message>token s3cret</Message></Error>");
+        let sts = Relay::new(move |_| {
+            std::thread::sleep(Duration::from_millis(delay));
+            Some(Message::response(status, &format!("<ErrorResponse>{error}</ErrorResponse>")))
+        });
+        let result = run_as_pod(&machine, &sts);
+        assert!(result.starts_with(starts) && result.contains(code), "{result}");
+    }
+}
+
+#[test]
+fn keys_survive_a_rejected_signature_while_their_source_is_down() {
+    let machine = Machine::new();
+    machine.table.answer("PutItem", 1, |_| Some(refusal(400, "InvalidSignatureException", "")));
+    let has_answered = AtomicBool::new(false);
+    let sts = Relay::new(move |request| match has_answered.swap(true, Ordering::Relaxed) {
+        true => Some(Message::response(503, "")),
+        false => assume_role(request),
+    });
+    assert_eq!(run_as_pod(&machine, &sts), "locked");
 }
 
 #[test]

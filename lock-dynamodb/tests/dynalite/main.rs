@@ -8,6 +8,7 @@ mod clocks;
 mod conformance;
 mod environment;
 mod responses;
+mod routine_errors;
 mod support;
 mod tables;
 mod urls;

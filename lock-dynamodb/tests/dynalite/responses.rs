@@ -71,11 +71,11 @@ async fn a_conflict_is_a_lost_race() {
     }
 }
 
-/// Returns the error of one attempt, whose first request of this kind gets `response`.
+/// Returns the error of one attempt, whose requests of this kind get `response`.
 async fn error_after(kind: &'static str, response: Message) -> lock_core::Error {
     let table = Table::new();
     let provider = support::connect(&support::url(&table.name, table.relay.port)).await.unwrap();
-    table.answer(kind, 1, move |_| Some(response.clone()));
+    table.answer(kind, u32::MAX, move |_| Some(response.clone()));
     let ttl = Ttl::new(Duration::from_secs(30)).unwrap();
     let claim = Claim::new("k".try_into().unwrap(), OwnerToken::mint().unwrap(), ttl);
     let error = (*provider.lock(claim)).try_acquire().await.unwrap_err();
@@ -89,11 +89,13 @@ async fn errors_are_classified_by_their_code() {
     for (status, code, kind, effect, says) in [
         (400, "ResourceNotFoundException", Misconfigured, NotApplied, "does not exist"),
         (400, "AccessDeniedException", Denied, NotApplied, "`dynamodb:PutItem`"),
+        (400, "AccessDeniedException", Denied, NotApplied, "must match the key `k`"),
         (400, "ValidationException", Misconfigured, NotApplied, "because"),
         (400, "ThrottlingException", Unavailable, NotApplied, "throttling"),
         (400, "ProvisionedThroughputExceededException", Unavailable, NotApplied, "throttling"),
         (400, "RequestLimitExceeded", Unavailable, NotApplied, "throttling"),
         (429, "TooManyRequests", Unavailable, NotApplied, "throttling"),
+        (400, "UnknownOperationException", Misconfigured, Unknown, "check the endpoint"),
         (404, "SomethingNew", Unavailable, Unknown, "404"),
         (409, "SomethingNew", Unavailable, Unknown, "409"),
         (412, "SomethingNew", Unavailable, Unknown, "412"),
@@ -168,4 +170,13 @@ async fn throttling_costs_no_lock_and_slows_waiters_down() {
     guard.renew().await.unwrap();
     guard.release().await.unwrap();
     waiter.await.unwrap().unwrap().release().await.unwrap();
+}
+
+#[tokio::test]
+async fn expired_keys_are_not_reported_as_silence() {
+    let table = Table::new();
+    let guard = table.client().await.lock("k").acquire().await.unwrap();
+    table.relay.script(|_| Some(refusal(400, "ExpiredTokenException", "")));
+    let error = guard.renew().await.unwrap_err();
+    assert!(error.to_string().contains("ExpiredTokenException"), "{error:#}");
 }

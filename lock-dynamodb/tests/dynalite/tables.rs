@@ -127,6 +127,9 @@ async fn only_strongly_consistent_global_tables_are_accepted() {
     }
     describe_as(&table, json!({ "Replicas": replicas, "MultiRegionConsistency": "STRONG" }));
     assert_eq!(problems(&table.client().await).await, [""; 0]);
+
+    describe_as(&table, json!({ "Replicas": [{ "RegionName": "eu-west-1" }] }));
+    table.try_client("").await.expect("the table's own region is not a replica");
 }
 
 #[tokio::test]
