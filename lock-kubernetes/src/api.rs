@@ -60,7 +60,27 @@ impl Api {
     }
 
     /// Sends a request, and reads the whole response.
+    ///
+    /// After a passing error, the request is [repeated](lock_register::Repeats) if that is safe.
     pub(crate) async fn call(&self, method: Method, path: &str, body: Vec<u8>) -> Result<Reply> {
+        let mut repeats = match method {
+            Method::GET => self.throttle.begin_read(),
+            _ => self.throttle.begin_write(),
+        };
+        loop {
+            let reply = self.call_once(method.clone(), path, body.clone()).await;
+            let error = match &reply {
+                Ok(reply) if reply.code.is_success() => None,
+                Ok(reply) => Some(self.error(reply, "")),
+                Err(error) => Some(error.clone()),
+            };
+            if !repeats.wait_after(error.as_ref()).await {
+                return reply;
+            }
+        }
+    }
+
+    async fn call_once(&self, method: Method, path: &str, body: Vec<u8>) -> Result<Reply> {
         let sent = SystemTime::now();
         let (parts, body) = self.send(method, path, body).await?.into_parts();
         let header = |name| parts.headers.get(name).map(|value| value.to_str().unwrap_or_default());

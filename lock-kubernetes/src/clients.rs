@@ -45,6 +45,8 @@ pub(crate) struct Connection {
     /// What the plugin supplied.
     issued: Option<Arc<Issued>>,
     silence: Silence,
+    /// Whether the last response had a 5xx status.
+    has_failed: AtomicBool,
     is_retired: AtomicBool,
 }
 
@@ -142,8 +144,14 @@ impl Builder {
                 _ => {}
             }
         }
-        let (silence, is_retired) = Default::default();
-        Ok(Connection { client, secrets, issued, silence, is_retired })
+        Ok(Connection {
+            client,
+            secrets,
+            issued,
+            silence: Silence::default(),
+            has_failed: AtomicBool::new(false),
+            is_retired: AtomicBool::new(false),
+        })
     }
 }
 
@@ -163,6 +171,13 @@ impl Connection {
         if response.is_ok() {
             waiting.answered();
         }
+
+        // After two failures in a row, another connection may lead to a server that works.
+        let has_failed = response.as_ref().is_ok_and(|one| one.status().is_server_error());
+        if self.has_failed.swap(has_failed, Ordering::Relaxed) && has_failed {
+            self.retire();
+        }
+
         let is_rejected =
             old == new && response.as_ref().is_err_and(|error| !error.is_unavailable());
         if let Some(issued) = issued.as_ref().filter(|_| is_rejected) {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use http::Method;
+use lock_core::__transport::Allowance;
 use lock_core::backend::{Prefixed, ProviderFactory, ProviderInfo, require_runtime};
 use lock_core::connection::{CredentialSource, timed_out, wrong_protocol};
 use lock_core::{LockKey, LockProvider, Result, forward};
@@ -54,7 +55,8 @@ impl KubernetesProvider {
         let began = Instant::now();
         let limit = config.connect_timeout.saturating_add(source);
         let api = timeout(limit, Api::new(&config)).await.map_err(|_| timed_out())??;
-        let checked = timeout(limit.saturating_sub(began.elapsed()), check(&api)).await;
+        let left = limit.saturating_sub(began.elapsed());
+        let checked = timeout(left, Allowance::new(left).scope(check(&api))).await;
         checked.map_err(|_| api.timed_out())??;
         let mut info = info(&config);
         if let Some(address) = &api.address {
@@ -85,6 +87,7 @@ fn info(config: &KubernetesConfig) -> ProviderInfo {
         .with_ttl_granularity(Duration::from_secs(1))
         .with_expiry_delay(config.skew.saturating_add(Duration::from_secs(2)))
         .with_request_timeout(Duration::from_secs(5))
+        .with_allowances()
         // The watch reports releases, so polling is only a safety net.
         .with_poll_interval(Duration::from_secs(5));
     match config.client {

@@ -15,4 +15,5 @@ mod credentials;
 mod leases;
 mod outages;
 mod proxies;
+mod routine_errors;
 mod support;

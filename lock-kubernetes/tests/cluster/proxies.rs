@@ -23,8 +23,8 @@ async fn scripted(namespace: &Namespace) -> (LockClient, Script) {
         async move {
             let Some(code) = code else { return real.send(request).await };
             let date = httpdate::fmt_http_date(std::time::SystemTime::now());
-            let response =
-                Response::builder().status(code).header("date", date).header("retry-after", "8");
+            let response = Response::builder().status(code).header("date", date);
+            let response = if code == 429 { response.header("retry-after", "8") } else { response };
             let reason = if code == 404 { "NotFound" } else { "Other" };
             let body = json!({"kind": "Status", "reason": reason}).to_string();
             Ok(response.body(Body::from(body.into_bytes())).unwrap())
