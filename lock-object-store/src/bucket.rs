@@ -1,5 +1,5 @@
-//! Reads, conditionally writes and lists objects, with one request each. Nothing is ever deleted,
-//! because some servers ignore the condition of a `DELETE`.
+//! Reads, conditionally writes and lists objects. Each takes one request, unless that fails and can
+//! be repeated. Nothing is ever deleted, because some servers ignore the condition of a `DELETE`.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
@@ -8,7 +8,7 @@ use bytes::Bytes;
 use http::{Extensions, Response, StatusCode};
 use lock_core::connection::{Credentials, Login, wrong_protocol};
 use lock_core::{Error, ErrorKind, Result};
-use lock_register::{HttpClock, Throttle, Time};
+use lock_register::{HttpClock, Repeats, Throttle, Time};
 use object_store::list::PaginatedListOptions;
 use object_store::path::Path;
 use object_store::{Attribute, Attributes, GetOptions, PutMode, PutOptions, UpdateVersion};
@@ -17,7 +17,7 @@ use crate::clouds::{Dialect, Opened};
 use crate::config::ObjectStoreConfig;
 use crate::error::{self, Refusal, header};
 use crate::pace::Pace;
-use crate::retention::Retention;
+use crate::retention::{LONGEST_KEEP, Retention};
 use crate::transport::{Exchange, Slot, is_ours};
 
 /// The name of the metadata with the time until which an object must be kept, in seconds since the
@@ -42,6 +42,23 @@ pub(crate) struct Bucket {
 
 /// An object's version and content.
 pub(crate) type Object = (String, Bytes);
+
+/// What a write puts into an object.
+#[derive(Clone)]
+pub(crate) struct Content {
+    pub(crate) bytes: Bytes,
+    /// How long the object must be kept.
+    pub(crate) keep: Duration,
+    /// Whether it has leases that someone other than the writer needs to renew.
+    pub(crate) has_other_holders: bool,
+}
+
+impl Content {
+    /// Describes one of the probe's objects.
+    pub(crate) fn for_probe(bytes: impl Into<Bytes>) -> Self {
+        Self { bytes: bytes.into(), keep: LONGEST_KEEP, has_other_holders: false }
+    }
+}
 
 /// The outcome of a conditional write.
 #[derive(Debug)]
@@ -89,17 +106,20 @@ impl Bucket {
 
     /// Reads an object, given its name within the URL's path.
     pub(crate) async fn get(&self, name: &str) -> Result<(Option<Object>, Time)> {
+        repeating(self.throttle.begin_read(), || self.get_once(name)).await
+    }
+
+    async fn get_once(&self, name: &str) -> Result<(Option<Object>, Time)> {
         let path = self.path_of(name)?;
         let send = |extensions| {
             self.opened.store.get_opts(&path, GetOptions { extensions, ..GetOptions::default() })
         };
-        let needs = self.dialect.to_read;
         let Reply { response, sent_at, .. } = self.call(Some(self.dialect.marker), send).await?;
         let version = header(&response, self.dialect.version).filter(|it| !it.is_empty());
         let object = match (response.status(), version) {
             (StatusCode::OK, Some(version)) => Some((version.to_owned(), self.content(&response)?)),
             _ if Refusal::of(&response) == Refusal::Absent => None,
-            _ => return Err(self.explain(&response, needs)),
+            _ => return Err(self.explain(&response, self.dialect.to_read, &path)),
         };
         self.has_responded.store(true, Ordering::Relaxed);
         Ok((object, self.time(&response, sent_at)?))
@@ -128,30 +148,54 @@ impl Bucket {
         &self,
         name: &str,
         expected: Option<&str>,
-        content: Bytes,
-        keep: Duration,
+        content: Content,
     ) -> Result<Put> {
+        self.pace.wait(name).await;
+        let send = || self.put_once(name, expected, &content);
+        let put = repeating(self.throttle.begin_write(), send).await?;
+        match put {
+            Put::Written(_) => self.pace.record_write(name, content.has_other_holders),
+            Put::Busy => self.pace.record_refusal(name),
+            Put::Mismatch => {}
+        }
+        Ok(put)
+    }
+
+    async fn put_once(&self, name: &str, expected: Option<&str>, content: &Content) -> Result<Put> {
         let path = self.path_of(name)?;
-        let options = self.put_options(expected, keep);
+        let options = self.put_options(expected, content.keep);
         let send = |extensions| {
             let options = PutOptions { extensions, ..options.clone() };
-            self.opened.store.put_opts(&path, content.clone().into(), options)
+            self.opened.store.put_opts(&path, content.bytes.clone().into(), options)
         };
-        self.pace.wait(name).await;
-        let Reply { response, output, .. } = self.call(None, send).await?;
         let is_paced = !self.pace.interval.is_zero();
-        let put = match Refusal::of(&response) {
-            _ if output.is_some() && header(&response, self.dialect.version).is_some() => {
-                Put::Written(Retention::of(&response, is_paced))
+
+        let mut refusals = 0;
+        loop {
+            let Reply { response, output, .. } = self.call(None, send).await?;
+            if output.is_some() && header(&response, self.dialect.version).is_some() {
+                return Ok(Put::Written(Retention::of(&response, is_paced)));
             }
-            Refusal::Mismatch => return Ok(Put::Mismatch),
-            Refusal::Absent if expected.is_some() => return Ok(Put::Mismatch),
-            Refusal::Conflict => Put::Busy,
-            Refusal::RateLimit if is_paced => Put::Busy,
-            _ => return Err(self.explain(&response, self.dialect.to_write)),
-        };
-        self.pace.record(name);
-        Ok(put)
+            match Refusal::of(&response) {
+                Refusal::Mismatch => return Ok(Put::Mismatch),
+                Refusal::Absent if expected.is_some() => return Ok(Put::Mismatch),
+                Refusal::Conflict => return Ok(Put::Busy),
+                _ if self.is_too_soon(&response) => refusals += 1,
+                _ => return Err(self.explain(&response, self.dialect.to_write, &path)),
+            }
+            if !self.pace.wait_for_gap(refusals).await {
+                return Ok(Put::Busy);
+            }
+        }
+    }
+
+    /// Returns whether the response to a write only says that someone has just written the object.
+    fn is_too_soon(&self, response: &Response<Bytes>) -> bool {
+        let asked = header(response, "retry-after").and_then(|seconds| seconds.parse().ok());
+        let asks_for_more = asked.is_some_and(|it| Duration::from_secs(it) > self.pace.interval);
+        Refusal::of(response) == Refusal::RateLimit
+            && !self.pace.interval.is_zero()
+            && !asks_for_more
     }
 
     fn put_options(&self, expected: Option<&str>, keep: Duration) -> PutOptions {
@@ -179,6 +223,15 @@ impl Bucket {
         token: Option<&str>,
         limit: usize,
     ) -> Result<(Vec<String>, Option<String>, Time)> {
+        repeating(self.throttle.begin_read(), || self.list_once(prefix, token, limit)).await
+    }
+
+    async fn list_once(
+        &self,
+        prefix: &str,
+        token: Option<&str>,
+        limit: usize,
+    ) -> Result<(Vec<String>, Option<String>, Time)> {
         let prefix = format!("{}{prefix}", self.path);
         let send = |extensions| {
             let options = PaginatedListOptions {
@@ -196,14 +249,14 @@ impl Bucket {
         let is_listing =
             ["</ListBucketResult>", "</EnumerationResults>"].map(|it| body.contains(it));
         let Some(page) = output.filter(|_| is_listing.contains(&true)) else {
-            return Err(self.explain(&response, self.dialect.to_list));
+            return Err(self.explain(&response, self.dialect.to_list, &prefix));
         };
         let names = page.result.objects.iter();
         let names = names.filter_map(|object| object.location.as_ref().strip_prefix(&self.path));
         Ok((names.map(str::to_owned).collect(), page.page_token, self.time(&response, sent_at)?))
     }
 
-    /// Makes a request. It is repeated, once, only if the store has rejected its credentials.
+    /// Makes a request, and signs and sends it once more if the store rejects its credentials.
     async fn call<T, F>(
         &self,
         marker: Option<&'static str>,
@@ -230,7 +283,7 @@ impl Bucket {
             }
             (self.opened.reject)(sent);
             if is_repeat {
-                return self.login.observe(Err(self.explain(&response, "")));
+                return self.login.observe(Err(error::explain(&response, &self.place, "")));
             }
             is_repeat = true;
         }
@@ -238,20 +291,19 @@ impl Bucket {
 
     fn record_throttling(&self, response: &Response<Bytes>, refusal: Refusal, is_read: bool) {
         let status = match refusal {
-            // This only says that someone else has just written the object.
-            Refusal::RateLimit if !is_read && !self.pace.interval.is_zero() => return,
+            _ if !is_read && self.is_too_soon(response) => return,
             Refusal::Overload => 429,
             _ => response.status().as_u16(),
         };
         self.throttle.record(status, header(response, "retry-after"), header(response, "date"));
     }
 
-    fn explain(&self, response: &Response<Bytes>, needs: &str) -> Error {
-        let error = error::explain(response, &self.place, needs);
-        // An unexpected first response shows a wrong setting, and a later one a passing fault.
-        let is_first = !self.has_responded.load(Ordering::Relaxed);
-        let is_unexpected = Refusal::of(response) == Refusal::Other;
-        match is_first && is_unexpected && !response.status().is_server_error() {
+    /// Returns the error for a request for `target`, which `needs` these permissions.
+    fn explain(&self, response: &Response<Bytes>, needs: &str, target: impl AsRef<str>) -> Error {
+        let needs = format!("for `{}`, this needs {needs}", target.as_ref());
+        let error = error::explain(response, &self.place, &needs);
+        // A strange first response shows a wrong setting, and a later one a passing fault.
+        match error::is_strange(response) && !self.has_responded.load(Ordering::Relaxed) {
             true => wrong_protocol(self.dialect.name).with_source(error),
             false => error,
         }
@@ -265,5 +317,18 @@ impl Bucket {
         // `Path::from` would percent-encode the name.
         let path = Path::parse(format!("{}{name}", self.path));
         path.map_err(|_| Error::misconfigured("the path is not valid in an object's name"))
+    }
+}
+
+/// Makes a request, and repeats it after a passing error if `repeats` allows that.
+async fn repeating<T, F>(mut repeats: Repeats<'_>, request: impl Fn() -> F) -> Result<T>
+where
+    F: Future<Output = Result<T>>,
+{
+    loop {
+        let result = request().await;
+        if !repeats.wait_after(result.as_ref().err()).await {
+            return result;
+        }
     }
 }

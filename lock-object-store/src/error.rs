@@ -9,6 +9,44 @@ use lock_cloud::wrong_clock;
 use lock_core::backend::Effect;
 use lock_core::{Error, ErrorKind};
 
+/// The codes of a 4xx response that say that the bucket or the account never takes such a request.
+const PERMANENT_CODES: &[&str] = &[
+    // S3, its imitators, and Google Cloud Storage
+    "InvalidArgument",
+    "InvalidBucketName",
+    "InvalidEncryptionAlgorithmError",
+    "InvalidRequest",
+    "InvalidStorageClass",
+    "InvalidURI",
+    "KMS.DisabledException",
+    "KMS.InvalidKeyUsageException",
+    "KMS.KMSInvalidStateException",
+    "KMS.NotFoundException",
+    "KeyTooLongError",
+    "MethodNotAllowed",
+    "MissingContentMD5",
+    "MissingSecurityHeader",
+    "NotImplemented",
+    "UserProjectMissing",
+    // Azure
+    "AccountRequiresHttps",
+    "BlobArchived",
+    "BlobImmutableDueToLegalHold",
+    "BlobImmutableDueToPolicy",
+    "BlobUsesCustomerSpecifiedEncryption",
+    "ContainerDisabled",
+    "InvalidBlobType",
+    "InvalidHeaderValue",
+    "InvalidQueryParameterValue",
+    "InvalidResourceName",
+    "InvalidUri",
+    "MissingRequiredHeader",
+    "OutOfRangeInput",
+    "ResourceNotFound",
+    "UnsupportedHeader",
+    "UnsupportedHttpVerb",
+];
+
 /// What an unsuccessful response means.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
@@ -30,6 +68,8 @@ pub(crate) enum Refusal {
     /// The blob has one of Azure's own leases.
     Leased,
     Unsupported,
+    /// One of the [`PERMANENT_CODES`]. Nothing says whether a write was applied.
+    Permanent,
     /// Anything else, after which a write may have been applied.
     Other,
 }
@@ -80,13 +120,20 @@ impl Refusal {
             }
             (412, "LeaseIdMissing") => Self::Leased,
             (501, "NotImplemented") => Self::Unsupported,
+            (400..=499, code) if PERMANENT_CODES.contains(&code) => Self::Permanent,
             _ => Self::Other,
         }
     }
 }
 
-/// Returns the error for an unsuccessful response. `place` describes the bucket, and `needs` the
-/// permissions that the request needs.
+/// Returns whether a response is neither a store's refusal nor a sign of passing trouble.
+pub(crate) fn is_strange(response: &Response<Bytes>) -> bool {
+    let is_passing = matches!(response.status().as_u16(), 408 | 429 | 500..);
+    !is_passing && code(response).is_empty() && Refusal::of(response) == Refusal::Other
+}
+
+/// Returns the error for an unsuccessful response. `place` describes the bucket, and `needs` says
+/// which permissions the request needs.
 pub(crate) fn explain(response: &Response<Bytes>, place: &str, needs: &str) -> Error {
     let code = code(response);
     let status = response.status().as_u16();
@@ -106,7 +153,7 @@ pub(crate) fn explain(response: &Response<Bytes>, place: &str, needs: &str) -> E
         ),
         Refusal::Permission => (
             ErrorKind::Denied,
-            format!("access to {place} was denied with `{code}`: {said}; this needs {needs}"),
+            format!("access to {place} was denied with `{code}`: {said}; {needs}"),
         ),
         Refusal::NoBucket => {
             (ErrorKind::Misconfigured, format!("{place} does not exist; create it first"))
@@ -123,14 +170,31 @@ pub(crate) fn explain(response: &Response<Bytes>, place: &str, needs: &str) -> E
             ErrorKind::Foreign,
             "another program has taken an Azure lease on the key's blob".to_owned(),
         ),
-        Refusal::Unsupported => (
+        Refusal::Permanent if said.contains("Object Lock") || code.contains("Immutable") => (
+            ErrorKind::Misconfigured,
+            format!(
+                "{place} retains its objects with Object Lock or an immutability policy, but locks \
+                 must be rewritten; use one without"
+            ),
+        ),
+        Refusal::Unsupported | Refusal::Permanent if said.to_lowercase().contains("encryption") => {
+            (
+                ErrorKind::Misconfigured,
+                format!("{place} refused the encryption settings with `{code}`: {said}"),
+            )
+        }
+        Refusal::Permanent if code != "NotImplemented" => (
+            ErrorKind::Misconfigured,
+            format!("{place} refused the request with {status} `{code}`: {said}"),
+        ),
+        Refusal::Unsupported | Refusal::Permanent => (
             ErrorKind::Misconfigured,
             format!("the server does not support conditional writes, which locks need: {said}"),
         ),
         _ if code.is_empty() => return not_from_store(status),
         _ => (ErrorKind::Unavailable, format!("the store failed with {status} `{code}`: {said}")),
     };
-    let may_apply = matches!(refusal, Refusal::Overload | Refusal::Other);
+    let may_apply = matches!(refusal, Refusal::Overload | Refusal::Permanent | Refusal::Other);
     let effect = if may_apply { Effect::Unknown } else { Effect::NotApplied };
     Error::new(kind, message).with_effect(effect)
 }

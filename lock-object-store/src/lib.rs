@@ -5,6 +5,7 @@
 mod bucket;
 mod clouds;
 mod config;
+mod deferred;
 mod error;
 mod examine;
 mod pace;

@@ -6,19 +6,29 @@
 //! so a refusal is never their fault.
 
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
-use bytes::Bytes;
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 use lock_core::{Error, Result};
+use tokio::time::Instant;
 
-use crate::bucket::{Bucket, Put};
-use crate::retention::{LONGEST_KEEP, Retention};
+use crate::bucket::{Bucket, Content, Put};
+use crate::retention::Retention;
 
 /// How many objects there are to choose from, so that clients rarely disturb each other.
 const OBJECTS: u32 = 16;
 
-const RACES: usize = 3;
 const RACERS: usize = 8;
+
+/// A server that fails one race in ten passes this many less than once in twenty.
+const RACES: usize = 32;
+
+/// On a slow link, the races stop after this long, once there have been [`MIN_RACES`].
+const RACE_FOR: Duration = Duration::from_secs(20);
+const MIN_RACES: usize = 3;
+
+/// How many races in a row may show nothing before the probe stops.
+const MAX_VOID_RACES: usize = 5;
 
 /// Why a probe has not passed.
 pub(crate) enum Stop {
@@ -27,6 +37,17 @@ pub(crate) enum Stop {
     /// The server has accepted a write that it should have rejected. The text says which.
     Unsafe(String),
     Failed(Error),
+}
+
+impl Stop {
+    /// Returns whether another try could end differently.
+    fn may_pass(&self) -> bool {
+        match self {
+            Self::Disturbed => true,
+            Self::Unsafe(_) => false,
+            Self::Failed(error) => error.is_unavailable(),
+        }
+    }
 }
 
 impl From<Error> for Stop {
@@ -70,10 +91,26 @@ impl Probe<'_> {
         for stale in [&first, &second] {
             self.expect_refusal(Some(stale), "accepts a version that has been replaced").await?;
         }
-        for _ in 0..RACES {
-            self.race(Some(&self.existing_version().await?)).await?;
-        }
+        self.race_repeatedly().await?;
         Ok(retention)
+    }
+
+    /// Runs races to replace the object. One that was disturbed or had an error does not count.
+    async fn race_repeatedly(&self) -> Result<(), Stop> {
+        let began = Instant::now();
+        let mut passed = 0;
+        let mut void = 0;
+        while passed < MIN_RACES || passed < RACES && began.elapsed() < RACE_FOR {
+            match self.race(Some(&self.existing_version().await?)).await {
+                Ok(()) => {
+                    passed += 1;
+                    void = 0;
+                }
+                Err(stop) if stop.may_pass() && void + 1 < MAX_VOID_RACES => void += 1,
+                Err(stop) => return Err(stop),
+            }
+        }
+        Ok(())
     }
 
     /// Writes with the current version, and returns that version.
@@ -103,19 +140,23 @@ impl Probe<'_> {
     async fn race(&self, version: Option<&str>) -> Result<(), Stop> {
         // Each racer needs an open connection, or the one that has it would win by a handshake.
         try_join_all((0..RACERS).map(|_| self.version())).await?;
-        let writes = try_join_all((0..RACERS).map(|_| self.write(version))).await?;
-        match writes.iter().filter(|put| matches!(put, Put::Written(_))).count() {
-            0 => Err(Stop::Disturbed),
-            1 => Ok(()),
-            count => {
+        let writes = join_all((0..RACERS).map(|_| self.write(version))).await;
+
+        // Another racer's error cannot excuse two winners, but can hide a second one.
+        let winners = writes.iter().filter(|put| matches!(put, Ok(Put::Written(_)))).count();
+        match (winners, writes.into_iter().find_map(Result::err)) {
+            (0 | 1, Some(error)) => Err(Stop::Failed(error)),
+            (0, None) => Err(Stop::Disturbed),
+            (1, None) => Ok(()),
+            (count, _) => {
                 Err(Stop::Unsafe(format!("let {count} of {RACERS} concurrent writes succeed")))
             }
         }
     }
 
     async fn write(&self, version: Option<&str>) -> Result<Put> {
-        let content = Bytes::from(format!(r#"{{"probe":"{:016x}"}}"#, fastrand::u64(..)));
-        self.bucket.put(&self.name, version, content, LONGEST_KEEP).await
+        let text = format!(r#"{{"probe":"{:016x}"}}"#, fastrand::u64(..));
+        self.bucket.put(&self.name, version, Content::for_probe(text)).await
     }
 
     async fn version(&self) -> Result<Option<String>> {

@@ -20,7 +20,8 @@ impl ObjectStoreProvider {
     /// Gets credentials, and checks the bucket with one request.
     ///
     /// A custom endpoint must also show that it enforces conditional writes, unless it has done so
-    /// in the last 30 days. That takes about eighty requests, and may take a minute.
+    /// in the last 30 days. That takes about 600 requests, and may take a minute. If the user may
+    /// not write, it is put off until the first write.
     ///
     /// # Errors
     ///
@@ -35,9 +36,11 @@ impl ObjectStoreProvider {
         let server = opened.endpoint.as_deref().unwrap_or(&opened.account);
         let ObjectStoreConfig { cloud, bucket, settings, .. } = &config;
         let id = format!("{} {server} {bucket}", cloud.dialect().name);
-        let has_queue = has_queue(&config, objects.bucket.pace.interval);
-        let provider =
-            RegisterProvider::new(objects, info(&config).with_store_id(id)).with_values();
+        let write_interval = objects.bucket.pace.interval;
+        let info = info(&config).with_store_id(id).with_write_interval(write_interval);
+
+        let has_queue = has_queue(&config, write_interval);
+        let provider = RegisterProvider::new(objects, info).with_values();
         let provider = if has_queue { provider.with_queue() } else { provider };
         Prefixed::new(provider, &settings.prefix).map(Self)
     }
@@ -52,7 +55,8 @@ fn info(config: &ObjectStoreConfig) -> ProviderInfo {
     let ObjectStoreConfig { cloud, bucket, path, settings } = config;
     let name = cloud.dialect().name;
     let place = (name, cloud.account(), &settings.endpoint, bucket, path, &settings.prefix);
-    settings.info(name).with_store_alias(place)
+    let write_interval = cloud.write_interval(settings.endpoint.as_deref());
+    settings.info(name).with_store_alias(place).with_write_interval(write_interval)
 }
 
 #[deny(clippy::missing_trait_methods)]

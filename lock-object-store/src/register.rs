@@ -1,7 +1,7 @@
 //! The objects under a path as a compare-and-swap register.
 
 use std::fmt;
-use std::sync::Once;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -11,8 +11,9 @@ use lock_core::Result;
 use lock_core::backend::{Examine, Finding, Limit};
 use lock_register::{Found, Limits, Listed, Records, Register, VALUE_SUFFIX, Write};
 
-use crate::bucket::{Bucket, Put};
+use crate::bucket::{Bucket, Content, Put};
 use crate::config::ObjectStoreConfig;
+use crate::deferred::DeferredProbe;
 use crate::stuck::Stuck;
 use crate::verdict::{Verdicts, judge};
 
@@ -26,7 +27,8 @@ const PAGE: usize = 32;
 const PACED_HOLDERS: u32 = 4;
 
 pub(crate) struct Objects {
-    pub(crate) bucket: Bucket,
+    pub(crate) bucket: Arc<Bucket>,
+    deferred_probe: Option<DeferredProbe>,
     stuck: Stuck,
     warn_of_deletion: Once,
     warn_of_versions: Once,
@@ -41,11 +43,17 @@ impl Objects {
             Ok((bucket, is_trusted))
         };
         let (bucket, is_trusted) = config.settings.connecting(connecting).await?;
+
+        let mut deferred_probe = None;
         if !is_trusted {
-            judge(&bucket, true).await?;
+            match judge(&bucket, true).await {
+                Err(error) if error.is_denied() => deferred_probe = Some(DeferredProbe::default()),
+                judged => judged.map(drop)?,
+            }
         }
         Ok(Self {
-            bucket,
+            bucket: Arc::new(bucket),
+            deferred_probe,
             stuck: Stuck::default(),
             warn_of_deletion: Once::new(),
             warn_of_versions: Once::new(),
@@ -88,9 +96,17 @@ impl Register for Objects {
     }
 
     async fn swap(&self, name: &str, expected: Option<&String>, new: Write<'_>) -> Result<bool> {
+        if let Some(probe) = &self.deferred_probe {
+            probe.pass(&self.bucket).await?;
+        }
+
         let expected = expected.map(String::as_str);
-        let content = Bytes::copy_from_slice(new.record);
-        match self.bucket.put(&object_of(name), expected, content, new.keep).await? {
+        let content = Content {
+            bytes: Bytes::copy_from_slice(new.record),
+            keep: new.keep,
+            has_other_holders: new.holder.is_some_and(|holder| holder.has_others),
+        };
+        match self.bucket.put(&object_of(name), expected, content).await? {
             Put::Written(retention) => {
                 self.warn(&self.warn_of_deletion, retention.early_deletion(new.keep));
                 self.warn(&self.warn_of_versions, retention.versioning());
@@ -115,7 +131,7 @@ impl Register for Objects {
     }
 
     fn as_examine(&self) -> Option<&dyn Examine> {
-        Some(&self.bucket)
+        Some(&*self.bucket)
     }
 
     fn throttled_for(&self) -> Duration {

@@ -10,9 +10,9 @@ use lock_core::{Error, ErrorKind, Result};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
-use crate::bucket::{Bucket, Put};
+use crate::bucket::{Bucket, Content, Put};
 use crate::probe::{Stop, probe};
-use crate::retention::{LONGEST_KEEP, Retention};
+use crate::retention::Retention;
 
 const NAME: &str = "probe/verdict";
 
@@ -22,11 +22,15 @@ const VALID_FOR: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 /// How many endpoints of one bucket are remembered.
 const MAX_ENDPOINTS: usize = 16;
 
-/// The probe makes about twenty requests in a row, and some stores need a second between writes.
+/// The probe makes about a hundred requests in a row, and some stores need a second between writes.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The longest pause after another client has disturbed a probe.
 const MAX_PAUSE: Duration = Duration::from_secs(2);
+
+/// How often a probe starts over after a passing error. It cannot repeat a write that may have
+/// arrived.
+const RESTARTS: usize = 2;
 
 /// How often to try to record a verdict while other clients record theirs.
 const UPDATES: usize = 3;
@@ -102,11 +106,11 @@ impl Verdicts {
             }
             stored.passed.truncate(MAX_ENDPOINTS);
             stored.refused.truncate(MAX_ENDPOINTS);
-            let content = serde_json::to_vec(&stored).unwrap_or_default().into();
-            if let Put::Written(_) =
-                bucket.put(NAME, version.as_deref(), content, LONGEST_KEEP).await?
-            {
-                break;
+            let content = Content::for_probe(serde_json::to_vec(&stored).unwrap_or_default());
+            match bucket.put(NAME, version.as_deref(), content).await {
+                Ok(Put::Written(_)) => break,
+                Err(error) if !error.is_unavailable() => return Err(error),
+                _ => {}
             }
         }
         Ok(())
@@ -127,6 +131,7 @@ fn refusal(bucket: &Bucket, fault: &str) -> Error {
 /// `None` in that case.
 pub(crate) async fn judge(bucket: &Bucket, trusts_others: bool) -> Result<Option<Retention>> {
     let probing = async {
+        let mut restarts = 0;
         loop {
             match probe(bucket).await {
                 Ok(retention) => {
@@ -139,6 +144,10 @@ pub(crate) async fn judge(bucket: &Bucket, trusts_others: bool) -> Result<Option
                 Err(Stop::Unsafe(fault)) => {
                     let _ = Verdicts::record(bucket, Some(&fault)).await;
                     return Err(refusal(bucket, &fault));
+                }
+                Err(Stop::Failed(error)) if error.is_unavailable() && restarts < RESTARTS => {
+                    restarts += 1;
+                    sleep(bucket.throttle.remaining()).await;
                 }
                 Err(Stop::Failed(error)) => return Err(error),
                 Err(Stop::Disturbed) => sleep(MAX_PAUSE.mul_f64(fastrand::f64())).await,

@@ -1,5 +1,6 @@
 //! Google Cloud Storage, whose conditional writes name an object's generation.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use lock_core::{Error, Result};
 use object_store::gcp::{GcpCredential, GoogleCloudStorageBuilder, GoogleConfigKey};
 
 use super::tokens::{self, Token, Tokens};
-use super::{Cloud, Dialect, Opened, Options, no_retries};
+use super::{Cloud, Dialect, Opened, Options, no_retries, variable, variables};
 use crate::config::ObjectStoreConfig;
 use crate::transport::Transport;
 
@@ -41,6 +42,33 @@ pub(super) fn parse(url: &ProviderUrl) -> Result<(Cloud, Settings)> {
     Ok((Arc::new(Gcs { source: tokens::callback(url) }), settings))
 }
 
+/// Reads the variables as the library does, except for a `SERVICE_ACCOUNT` that names no file.
+/// Deployments often use that for the name of an account.
+fn from_environment() -> GoogleCloudStorageBuilder {
+    let mut builder = GoogleCloudStorageBuilder::new();
+    let is_file = |path: &String| Path::new(path).metadata().is_ok_and(|found| !found.is_dir());
+    if let Some(path) = variable("SERVICE_ACCOUNT").filter(is_file) {
+        builder = builder.with_service_account_path(path);
+    }
+    for (name, value) in variables("GOOGLE_") {
+        if let Ok(key) = name.parse() {
+            builder = builder.with_config(key, value);
+        }
+    }
+    builder
+}
+
+/// Earlier versions ignore this variable, so obeying it would put a client's locks elsewhere.
+fn warn_of_ignored_emulator(endpoint: Option<&str>) {
+    let Some(emulator) = variable("STORAGE_EMULATOR_HOST") else { return };
+    if !endpoint.is_some_and(|endpoint| endpoint.ends_with(emulator.trim_end_matches('/'))) {
+        tracing::warn!(
+            "`STORAGE_EMULATOR_HOST` is ignored; to use an emulator, add `endpoint` to the URL or \
+             set `GOOGLE_BASE_URL`"
+        );
+    }
+}
+
 impl Token for GcpCredential {
     fn from_bearer(bearer: String) -> Self {
         Self { bearer }
@@ -63,16 +91,19 @@ impl Options for Gcs {
 
     async fn open(&self, config: &ObjectStoreConfig) -> Result<Opened> {
         let settings = &config.settings;
-        let environment = GoogleCloudStorageBuilder::from_env().with_bucket_name(&config.bucket);
+        let environment = from_environment().with_bucket_name(&config.bucket);
         let configured = environment.get_config_value(&GoogleConfigKey::BaseUrl);
         let endpoint = settings.endpoint.clone().or(configured);
         let endpoint = endpoint.map(|url| url.trim_end_matches('/').to_owned());
         settings.check_endpoint(endpoint.as_deref())?;
+        warn_of_ignored_emulator(endpoint.as_deref());
+
         // The library's error can quote a private key that was put where a path belongs.
         let invalid = |_| {
             Error::misconfigured(
-                "unusable Google credentials; `GOOGLE_APPLICATION_CREDENTIALS` must name the JSON \
-                 file of a service account or a user. For others, use a `CredentialSource`",
+                "unusable Google credentials; `GOOGLE_APPLICATION_CREDENTIALS`, \
+                 `GOOGLE_SERVICE_ACCOUNT` or `SERVICE_ACCOUNT` must name the JSON file of a service \
+                 account or a user. For others, use a `CredentialSource`",
             )
         };
         let tokens = match self.source.clone() {

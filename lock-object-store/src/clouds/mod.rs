@@ -96,7 +96,7 @@ impl<S: ObjectStore + PaginatedListStore> Store for S {}
 /// A client, and where it leads.
 pub(crate) struct Opened {
     pub(crate) store: Box<dyn Store>,
-    /// Discards the credentials of a request that was sent at this time.
+    /// Asks for new credentials in place of those of a request that was sent at this time.
     pub(crate) reject: Box<dyn Fn(Instant) + Send + Sync>,
     /// The endpoint, unless it is the cloud's own.
     pub(crate) endpoint: Option<String>,
@@ -107,6 +107,21 @@ pub(crate) struct Opened {
 /// Turns the library's retries off. A repeated write would collide with its own first copy.
 fn no_retries() -> RetryConfig {
     RetryConfig { max_retries: 0, ..RetryConfig::default() }
+}
+
+/// Returns a variable, unless it is empty.
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+/// Returns the variables that start with `prefix`, in their order and with names in lower case.
+/// That is how the library reads them.
+#[cfg(any(feature = "azure", feature = "gcs"))]
+fn variables(prefix: &str) -> impl Iterator<Item = (String, String)> {
+    std::env::vars_os().filter_map(move |(name, value)| {
+        let name = name.to_str().filter(|name| name.starts_with(prefix))?;
+        Some((name.to_ascii_lowercase(), value.into_string().ok()?))
+    })
 }
 
 /// Passes an error of ours through the library.

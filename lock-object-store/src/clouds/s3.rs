@@ -12,7 +12,7 @@ use lock_core::{Error, Result};
 use object_store::CredentialProvider;
 use object_store::aws::{AmazonS3Builder, AwsCredential};
 
-use super::{Cloud, Dialect, Opened, Options, authority, check_header, no_retries, wrap};
+use super::{Cloud, Dialect, Opened, Options, authority, check_header, no_retries, variable, wrap};
 use crate::config::ObjectStoreConfig;
 use crate::transport::Transport;
 
@@ -23,12 +23,15 @@ static DIALECT: Dialect = Dialect {
     marker: "x-amz-meta-leaseholdkeep",
     to_read: "`s3:GetObject`, and `s3:ListBucket` to see that an object is absent; with SSE-KMS, \
               also `kms:Decrypt`",
-    to_write: "`s3:PutObject`; with SSE-KMS, also `kms:GenerateDataKey`",
+    to_write: "`s3:PutObject`; with SSE-KMS, also `kms:GenerateDataKey`; if a policy demands an \
+               encryption header, set `AWS_SERVER_SIDE_ENCRYPTION`",
     to_list: "`s3:ListBucket`",
 };
 
 /// A request, with the wait before its write, must fit into the request timeout.
 const MAX_WRITE_INTERVAL: Duration = Duration::from_secs(2);
+
+const ENCRYPTION: &str = "AWS_SERVER_SIDE_ENCRYPTION";
 
 struct S3 {
     account: Account,
@@ -112,7 +115,7 @@ impl Options for S3 {
         let source = sdk.credentials_provider();
         let source = source.ok_or_else(|| Error::misconfigured("found no AWS credentials"))?;
         let keys = aws::keys();
-        let store = AmazonS3Builder::new()
+        let store = with_encryption(AmazonS3Builder::new())
             .with_bucket_name(bucket)
             .with_region(region)
             .with_endpoint(address)
@@ -127,6 +130,32 @@ impl Options for S3 {
         });
         Ok(Opened { store: Box::new(store), reject, endpoint, account: String::new() })
     }
+}
+
+/// Applies the variables that ask S3 to encrypt an object, which some policies demand.
+///
+/// A customer's own key is left out, because clients without it could not read the locks.
+fn with_encryption(mut builder: AmazonS3Builder) -> AmazonS3Builder {
+    let Some(kind) = variable(ENCRYPTION) else { return builder };
+    let names = match &*kind {
+        "AES256" => &[ENCRYPTION][..],
+        "aws:kms" | "aws:kms:dsse" => {
+            &[ENCRYPTION, "AWS_SSE_KMS_KEY_ID", "AWS_SSE_BUCKET_KEY_ENABLED"]
+        }
+        _ => {
+            tracing::warn!(
+                "ignoring `{ENCRYPTION}`; expected `AES256`, `aws:kms` or `aws:kms:dsse`"
+            );
+            &[]
+        }
+    };
+
+    for name in names {
+        if let (Ok(key), Some(value)) = (name.to_ascii_lowercase().parse(), variable(name)) {
+            builder = builder.with_config(key, value);
+        }
+    }
+    builder
 }
 
 fn aws_server(region: &str, is_fips: bool, is_dual_stack: bool) -> String {

@@ -25,13 +25,7 @@ fn url(place: &Place, port: u16) -> String {
 /// Connects without a probe, which has its own tests and would dwarf most cases.
 async fn connect(place: &Place, port: u16) -> Result<ObjectStoreProvider> {
     let url = url(place, port);
-    let endpoint = url.split_once("endpoint=").unwrap().1.split('&').next().unwrap();
-    let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs();
-    let known = place.get("probe/verdict").map(|it| it.text().parse::<Value>().unwrap());
-    let mut known = known.unwrap_or_else(|| serde_json::json!({ "passed": [] }));
-    let passed = serde_json::json!({ "endpoint": endpoint, "at": now, "unquoted": false });
-    known["passed"].as_array_mut().unwrap().push(passed);
-    place.put("probe/verdict", &known.to_string(), true);
+    place.trust(&url);
     support::connect(&url).await
 }
 

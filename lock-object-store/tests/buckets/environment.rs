@@ -25,7 +25,8 @@ async fn child() {
     tracing_subscriber::fmt().with_max_level(tracing::Level::WARN).with_writer(file).init();
     let run = async {
         let locks = LockClient::new(support::connect(&url).await?);
-        locks.lock("k").run(async |_| ()).await
+        let ttl = std::env::var("CHILD_TTL").map_or(30, |seconds| seconds.parse().unwrap());
+        locks.lock("k").ttl(Duration::from_secs(ttl)).run(async |_| ()).await
     };
     let result =
         run.await.map_or_else(|it| format!("{:?}: {it:#} {it:?}", it.kind()), |()| "locked".into());
@@ -49,7 +50,7 @@ fn run(url: &str, variables: &[(&str, &str)]) -> String {
 
 #[test]
 fn s3_uses_a_profile_and_probes_its_endpoint() {
-    let place = Place::new(Service::S3);
+    let place = Place::unprobed(Service::S3);
     let [id, secret] = minio::KEY;
     let files = directory();
     let config = files.path().join("config");
@@ -241,4 +242,70 @@ fn a_slow_azure_command_line_does_not_block_the_runtime() {
     let result = run_isolated("environment::child", programs.path(), &store, &variables);
     assert!(result.starts_with("Unavailable: timed out connecting"), "{result}");
     assert!(!az.with_extension("finished").exists(), "the timeout waited for the command");
+}
+
+/// The proxy refuses each tunnel, so nothing leaves this machine.
+#[test]
+fn azure_endpoint_is_ignored_only_if_it_belongs_to_another_service() {
+    let place = Place::new(Service::Azure);
+    let proxy = Relay::new(|_| Some(Message::response(403, "")));
+    let endpoint = format!("{}/{}", place.relay.url(), azurite::ACCOUNT);
+    let login = format!("AccountName={};AccountKey={}", azurite::ACCOUNT, azurite::KEY);
+    let with_endpoint = format!("{login};BlobEndpoint={endpoint}");
+    for (string, ambiguous, starts, warns) in [
+        (&with_endpoint, "https://acme.openai.azure.com/", "locked", false),
+        (&with_endpoint, "https://proxy.example", "Misconfigured: `AZURE_ENDPOINT` contra", true),
+        (&login, &endpoint, "locked", true),
+    ] {
+        let variables = [
+            ("HTTPS_PROXY", &*proxy.url()),
+            ("AZURE_STORAGE_CONNECTION_STRING", string),
+            ("AZURE_ENDPOINT", ambiguous),
+        ];
+        let result = run(&format!("az://{}", place.name), &variables);
+        assert!(result.starts_with(starts), "{result}");
+        assert_eq!(result.contains("AZURE_STORAGE_ENDPOINT"), warns, "{result}");
+    }
+    assert!(proxy.take_requests().is_empty());
+}
+
+#[test]
+fn google_ignores_an_account_name_and_warns_of_an_emulator_and_a_short_ttl() {
+    let place = Place::new(Service::S3);
+    place.relay.script(|request| Some(as_google(request)));
+    let url = format!("gs://{}?endpoint={}", place.name, place.relay.url());
+    let token = ("GOOGLE_BEARER_TOKEN", "s3cret");
+    assert_eq!(run(&url, &[token, ("SERVICE_ACCOUNT", "deployer")]), "locked");
+
+    let result = run(&url, &[token, ("STORAGE_EMULATOR_HOST", "emulator"), ("CHILD_TTL", "2")]);
+    for warning in ["`STORAGE_EMULATOR_HOST` is ignored", "too short to renew"] {
+        assert!(result.contains(warning), "{result}");
+    }
+}
+
+#[test]
+fn s3_sends_the_encryption_headers_with_each_write() {
+    const HEADER: &str = "x-amz-server-side-encryption";
+    let place = Place::new(Service::S3);
+    let key_header = format!("{HEADER}-aws-kms-key-id");
+    place.relay.script(move |request| {
+        let headers = [HEADER, &key_header].map(|name| request.header(name));
+        let expected = if request.is("PUT") { [Some("aws:kms"), Some("key")] } else { [None; 2] };
+        let plain = minio::unsigned(request).without(HEADER).without(&key_header);
+        let is_allowed = headers == expected;
+        Some(if is_allowed { Service::S3.forward(&plain) } else { refusal(403, "AccessDenied") })
+    });
+    assert!(run(&place.url(), &[]).contains("set `AWS_SERVER_SIDE_ENCRYPTION`"));
+    let variables = [("AWS_SERVER_SIDE_ENCRYPTION", "aws:kms"), ("AWS_SSE_KMS_KEY_ID", "key")];
+    assert_eq!(run(&place.url(), &variables), "locked");
+}
+
+#[test]
+fn a_failing_metadata_service_is_an_outage_and_is_not_quoted() {
+    let store = Relay::new(|_| None);
+    let metadata = Relay::new(|_| Some(Message::response(503, "s3cret")));
+    for url in ["gs://locks?", "s3://locks?"] {
+        let result = run_with(&metadata, &format!("{url}endpoint={}", store.url()), &[]);
+        assert!(result.starts_with("Unavailable") && result.contains("503"), "{result}");
+    }
 }

@@ -9,5 +9,6 @@ mod objects;
 mod paced;
 mod probe;
 mod responses;
+mod routine_errors;
 mod support;
 mod urls;

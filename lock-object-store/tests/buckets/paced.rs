@@ -8,12 +8,13 @@ use std::time::{Duration, Instant};
 
 use lock_core::backend::ProviderUrl;
 use lock_core::connection::{CredentialSource, Credentials};
-use lock_core::{Capability, LockClient};
+use lock_core::{Capability, LockClient, Result};
 use lock_harness::http::Message;
 use lock_harness::minio::unsigned;
 use lock_object_store::{ObjectStoreConfig, ObjectStoreProvider};
+use tokio::time::sleep;
 
-use crate::support::{Place, Service, listed, refusal};
+use crate::support::{self, Place, Service, listed, refusal};
 
 /// Translates a request of Google's XML API for MinIO, and the response back.
 pub(crate) fn as_google(request: &Message) -> Message {
@@ -70,7 +71,7 @@ async fn works_within_the_limit(one: &LockClient, other: &LockClient, exceeded: 
 
 #[tokio::test]
 async fn r2_is_written_once_a_second() {
-    let place = Place::new(Service::S3);
+    let place = Place::unprobed(Service::S3);
     let exceeded = limit_writes(&place, |request| Service::S3.forward(request));
     let one = place.try_client("&write_interval=1s").await.unwrap();
     let other = place.try_client("&write_interval=1s").await.unwrap();
@@ -78,7 +79,7 @@ async fn r2_is_written_once_a_second() {
 }
 
 /// Connects to the relay as Google Cloud Storage, with a new bearer token for each call.
-async fn google_client(place: &Place) -> LockClient {
+pub(crate) async fn google(place: &Place) -> Result<ObjectStoreProvider> {
     let calls = AtomicU32::new(0);
     let source = CredentialSource::from_fn(move |_| {
         let token = format!("token-{}", calls.fetch_add(1, Ordering::Relaxed));
@@ -86,8 +87,11 @@ async fn google_client(place: &Place) -> LockClient {
     });
     let url = format!("gs://{}?connect_timeout=60s&endpoint={}", place.name, place.relay.url());
     let url = ProviderUrl::parse(&url).unwrap().with_credentials(source);
-    let config = ObjectStoreConfig::from_url(&url).unwrap();
-    LockClient::new(ObjectStoreProvider::connect(config).await.unwrap())
+    ObjectStoreProvider::connect(ObjectStoreConfig::from_url(&url)?).await
+}
+
+async fn google_client(place: &Place) -> LockClient {
+    LockClient::new(google(place).await.unwrap())
 }
 
 #[tokio::test]
@@ -102,4 +106,53 @@ async fn google_is_written_once_a_second_by_generation() {
         _ => Some(as_google(request)),
     });
     assert!(one.inspect("k").await.unwrap().is_free());
+}
+
+/// Covers M2.
+#[tokio::test]
+async fn a_busy_reader_leaves_room_for_the_renewals_of_another() {
+    let place = Place::new(Service::S3);
+    limit_writes(&place, as_google);
+    let holder = google_client(&place).await;
+    let busy = google_client(&place).await;
+    let guard = holder.lock("k").shared().auto_renew().acquire().await.unwrap();
+
+    let reading = async {
+        loop {
+            let read = async |_| sleep(Duration::from_millis(200)).await;
+            busy.lock("k").shared().run(read).await.unwrap();
+        }
+    };
+    let renewing = async {
+        for _ in 0..3 {
+            sleep(Duration::from_millis(3_300)).await;
+            guard.renew().await.unwrap();
+        }
+    };
+    tokio::select! {
+        () = reading => {}
+        () = renewing => {}
+    }
+}
+
+#[tokio::test]
+async fn the_loss_of_a_short_lease_names_the_limit() {
+    let place = Place::new(Service::S3);
+    limit_writes(&place, as_google);
+    let locks = google_client(&place).await;
+    let work = async |_| sleep(Duration::from_secs(60)).await;
+    let error = locks.lock("k").ttl(Duration::from_secs(2)).run(work).await.unwrap_err();
+    let text = format!("{error:#}");
+    assert!(error.is_lost() && text.contains("only one write every 1s"), "{text}");
+}
+
+#[tokio::test]
+async fn a_timeout_in_our_own_pause_does_not_blame_the_store() {
+    let place = Place::new(Service::S3);
+    let provider = support::connect(&(place.url() + "&write_interval=2s")).await.unwrap();
+    let patient = LockClient::new(provider.clone());
+    let hasty = LockClient::builder(provider).request_timeout(Duration::from_secs(1));
+    let _guard = patient.lock("k").shared().acquire().await.unwrap();
+    let error = hasty.build().unwrap().lock("k").shared().try_acquire().await.unwrap_err();
+    assert!(error.to_string().contains("how often one object is written"), "{error}");
 }

@@ -1,5 +1,6 @@
 //! Servers that do not enforce conditions, and the memory of those that do.
 
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
 use std::time::{Duration, SystemTime};
@@ -60,7 +61,7 @@ async fn a_server_that_does_not_enforce_conditions_is_refused() {
         ),
     ];
     for (server, says) in servers {
-        let place = Place::new(Service::S3);
+        let place = Place::unprobed(Service::S3);
         place.relay.script(move |request| Some(server(request)));
         let error = place.try_client("").await.unwrap_err();
         assert!(error.is_misconfigured() && error.to_string().contains(says), "{says}: {error}");
@@ -71,7 +72,7 @@ async fn a_server_that_does_not_enforce_conditions_is_refused() {
 /// The objects of the probe are never deleted, so only its first run can race to create one.
 #[tokio::test]
 async fn a_server_is_also_refused_if_the_objects_exist() {
-    let place = Place::new(Service::S3);
+    let place = Place::unprobed(Service::S3);
     (0..16).for_each(|number| place.put(&format!("probe/{number}"), "{}", true));
     place.relay.script(|request| Some(forward(&unsigned(request).without("if-none-match"))));
     let error = place.try_client("").await.unwrap_err();
@@ -88,7 +89,7 @@ async fn a_server_is_also_refused_if_the_objects_exist() {
 
 #[tokio::test]
 async fn a_verdict_counts_for_one_endpoint_and_thirty_days() {
-    let place = Place::new(Service::S3);
+    let place = Place::unprobed(Service::S3);
     place.client().await;
     let broken = Relay::new(|request| Some(forward(&without_conditions(request))));
     support::connect(&place.service.url(&place.name, broken.port)).await.unwrap_err();
@@ -105,7 +106,7 @@ async fn a_verdict_counts_for_one_endpoint_and_thirty_days() {
 
 #[tokio::test]
 async fn doctor_always_probes_and_a_refusal_stays_until_it_is_deleted() {
-    let place = Place::new(Service::S3);
+    let place = Place::unprobed(Service::S3);
     let locks = place.client().await;
     for _ in 0..2 {
         assert!(problems(&locks).await.contains("replace an object that does not exist"));
@@ -119,12 +120,12 @@ async fn doctor_always_probes_and_a_refusal_stays_until_it_is_deleted() {
     place.delete("probe/verdict");
     place.client().await;
 
-    assert_eq!(problems(&Place::new(Service::Azure).client().await).await, "");
+    assert_eq!(problems(&Place::unprobed(Service::Azure).client().await).await, "");
 }
 
 #[tokio::test]
 async fn clients_that_start_together_do_not_refuse_a_good_server() {
-    let place = Place::new(Service::S3);
+    let place = Place::unprobed(Service::S3);
     // Another client writes the probe's object before each of the first few of our writes.
     let writes = AtomicU32::new(0);
     place.relay.script(move |request| {
@@ -141,11 +142,60 @@ async fn clients_that_start_together_do_not_refuse_a_good_server() {
 
 #[tokio::test]
 async fn the_spelling_of_etags_is_remembered() {
-    let place = Place::new(Service::S3);
+    let place = Place::unprobed(Service::S3);
     let relay = minio::strict_relay(MINIO.port, |version| !version.starts_with('"'));
     for _ in 0..2 {
         let provider = support::connect(&place.service.url(&place.name, relay.port)).await.unwrap();
         let locks = lock_core::LockClient::new(provider);
         locks.lock("k").try_acquire().await.unwrap().release().await.unwrap();
     }
+}
+
+#[tokio::test]
+async fn a_server_that_fails_only_a_late_race_is_refused() {
+    let place = Place::unprobed(Service::S3);
+    let versions = Mutex::new(std::collections::HashSet::new());
+    place.relay.script(move |request| {
+        let is_late = request.header("if-match").is_some_and(|version| {
+            let mut versions = versions.lock().unwrap();
+            versions.insert(version.to_owned());
+            versions.len() > 6
+        });
+        Some(if is_late { check_then_write(request) } else { forward(request) })
+    });
+    let error = place.try_client("").await.unwrap_err();
+    assert!(error.to_string().contains("concurrent writes succeed"), "{error}");
+}
+
+/// The writes are the race to create the object, the two replacements, the three that must be
+/// refused, and the other races.
+#[tokio::test]
+async fn routine_errors_neither_fail_the_probe_nor_count_as_a_refusal() {
+    let place = Place::unprobed(Service::S3);
+    let errors = [(500, "InternalError"), (429, "SlowDown"), (409, "OperationAborted")];
+    let [reads, writes] = [0, 0].map(AtomicU32::new);
+    place.relay.script(move |request| {
+        let number =
+            if request.is("PUT") { &writes } else { &reads }.fetch_add(1, Ordering::SeqCst);
+        let (status, code) = errors[number as usize % errors.len()];
+        let fails = number == 9 || number % 53 == 52;
+        Some(if fails { refusal(status, code) } else { forward(request) })
+    });
+    place.client().await;
+    assert!(place.get("probe/verdict").unwrap().text().contains(r#""refused":[]"#));
+}
+
+#[tokio::test]
+async fn a_user_who_may_only_read_can_look_and_is_probed_before_a_write() {
+    let place = Place::unprobed(Service::S3);
+    place.answer("PUT", u32::MAX, |_| Some(refusal(403, "AccessDenied")));
+    let locks = place.client().await;
+    assert!(locks.inspect("k").await.unwrap().is_free());
+    let error = locks.lock("k").try_acquire().await.unwrap_err();
+    assert!(error.is_denied() && error.to_string().contains("s3:PutObject"), "{error}");
+
+    place.relay.script(|request| Some(forward(&without_conditions(request))));
+    let error = locks.lock("k").acquire().await.unwrap_err();
+    assert!(error.to_string().contains("not safe for locks"), "{error}");
+    assert!(place.get("locks/k").is_none());
 }

@@ -81,8 +81,12 @@ async fn errors_are_classified_by_their_code() {
         (301, "PermanentRedirect", Misconfigured, NotApplied, "`region=eu-north-1`"),
         (412, "LeaseIdMissing", Foreign, NotApplied, "Azure lease"),
         (403, "AccessDenied", Denied, NotApplied, "this needs `s3:"),
+        (403, "AccessDenied", Denied, NotApplied, "/locks/k`"),
         (429, "TooManyRequests", Unavailable, NotApplied, "throttling"),
         (503, "SlowDown", Unavailable, Unknown, "throttling"),
+        (400, "InvalidRequest", Misconfigured, Unknown, "`InvalidRequest`"),
+        (400, "NotImplemented", Misconfigured, Unknown, "does not support"),
+        (409, "BlobImmutableDueToPolicy", Misconfigured, Unknown, "Object Lock"),
         (404, "SomethingNew", Unavailable, Unknown, "404"),
         (409, "OperationAborted", Unavailable, Unknown, "409"),
         (412, "SomethingNew", Unavailable, Unknown, "412"),
@@ -90,7 +94,7 @@ async fn errors_are_classified_by_their_code() {
     ] {
         for (method, effect) in [("GET", NotApplied), ("PUT", effect)] {
             let response = refusal(status, code).with("x-amz-bucket-region", "eu-north-1");
-            place.answer(method, 1, move |_| Some(response.clone()));
+            place.answer(method, u32::MAX, move |_| Some(response.clone()));
             let error = attempt(&provider, "k").await;
             assert_eq!((error.kind(), error.effect()), (kind, effect), "{method} {code}");
             assert!(error.to_string().contains(says), "{error}");
@@ -133,7 +137,7 @@ async fn a_damaged_or_made_up_response_is_neither_absent_nor_written() {
         for response in responses {
             let response = dated(response.clone(), SystemTime::now());
             let shown = format!("{method} {response:?}");
-            place.answer(method, 1, move |_| Some(response.clone()));
+            place.answer(method, u32::MAX, move |_| Some(response.clone()));
             let error = attempt(&provider, "k").await;
             assert!(error.is_unavailable() && error.effect() == effect, "{shown}: {error:?}");
         }
@@ -141,7 +145,7 @@ async fn a_damaged_or_made_up_response_is_neither_absent_nor_written() {
     let emptied = dated(record.with_body(""), SystemTime::now());
     place.answer("GET", 1, move |_| Some(emptied.clone()));
     assert!(attempt(&provider, "k").await.is_foreign());
-    place.answer("GET", 1, |_| {
+    place.answer("GET", u32::MAX, |_| {
         Some(dated(Message::response(200, "<html></html>"), SystemTime::now()))
     });
     assert!(provider.as_list().unwrap().list("", None).await.unwrap_err().is_unavailable());
@@ -238,4 +242,15 @@ async fn a_connection_is_not_used_after_a_failed_condition() {
     });
     // The probe has dozens of failed conditions, and repeats no request.
     support::connect(&place.service.url(&place.name, proxy.port)).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_bucket_with_object_lock_ends_a_wait() {
+    let place = Place::new(Service::S3);
+    let locks = place.client().await;
+    let said = "<Message>a checksum is required with Object Lock parameters</Message>";
+    let body = format!("<Error><Code>InvalidRequest</Code>{said}</Error>");
+    place.answer("PUT", u32::MAX, move |_| Some(refusal(400, "").with_body(&body)));
+    let error = locks.lock("k").acquire().await.unwrap_err();
+    assert!(error.is_misconfigured() && error.to_string().contains("use one without"), "{error}");
 }

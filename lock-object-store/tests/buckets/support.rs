@@ -9,6 +9,7 @@ use lock_core::{LockClient, Result};
 use lock_harness::http::{Message, Relay};
 use lock_harness::{allow_for_load, azurite, minio};
 use lock_object_store::{ObjectStoreConfig, ObjectStoreProvider};
+use serde_json::{Value, json};
 
 pub(crate) static MINIO: LazyLock<minio::Server> = LazyLock::new(minio::Server::start);
 static AZURITE: LazyLock<azurite::Server> = LazyLock::new(azurite::Server::start);
@@ -64,10 +65,28 @@ pub(crate) struct Place {
 }
 
 impl Place {
+    /// Creates a place whose relay has passed the probe, which would dwarf most tests.
     pub(crate) fn new(service: Service) -> Self {
+        let place = Self::unprobed(service);
+        place.trust(&place.url());
+        place
+    }
+
+    pub(crate) fn unprobed(service: Service) -> Self {
         static CREATED: AtomicU32 = AtomicU32::new(0);
         let name = format!("locks/{}", CREATED.fetch_add(1, Ordering::Relaxed));
         Self { service, name, relay: Relay::to(service.port()) }
+    }
+
+    /// Records a pass of the probe for the endpoint in a URL.
+    pub(crate) fn trust(&self, url: &str) {
+        let endpoint = url.split_once("endpoint=").unwrap().1.split('&').next().unwrap();
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs();
+        let known = self.get("probe/verdict").map(|it| it.text().parse::<Value>().unwrap());
+        let mut known = known.unwrap_or_else(|| json!({ "passed": [] }));
+        let passed = json!({ "endpoint": endpoint, "at": now, "unquoted": false });
+        known["passed"].as_array_mut().unwrap().push(passed);
+        self.put("probe/verdict", &known.to_string(), true);
     }
 
     pub(crate) fn url(&self) -> String {
@@ -157,7 +176,7 @@ impl Place {
 }
 
 /// Returns whether a request only tests a new connection.
-fn is_link_probe(request: &Message) -> bool {
+pub(crate) fn is_link_probe(request: &Message) -> bool {
     request.target() == "/"
 }
 

@@ -1,6 +1,7 @@
 //! Azure Blob Storage. It uses ETags, because its own leases have no fencing token and no queue.
 
 mod command;
+mod endpoint;
 mod variables;
 
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use object_store::azure::{
 use self::command::OnThread;
 use self::variables::{Variables, account_of};
 use super::tokens::{self, Token, Tokens};
-use super::{Cloud, Dialect, Opened, Options, no_retries};
+use super::{Cloud, Dialect, Opened, Options, no_retries, variable, variables};
 use crate::config::ObjectStoreConfig;
 use crate::transport::Transport;
 
@@ -60,19 +61,35 @@ fn check_place(account: Option<&str>, endpoint: Option<&str>) -> Result<()> {
     }
 }
 
+/// Reads the variables as the library does, except for those that select the [`endpoint`].
+fn from_environment() -> MicrosoftAzureBuilder {
+    let mut builder = MicrosoftAzureBuilder::new();
+    for (name, value) in variables("AZURE_").filter(|(name, _)| !endpoint::is_endpoint(name)) {
+        if let Ok(key) = name.parse() {
+            builder = builder.with_config(key, value);
+        }
+    }
+    match variable("IDENTITY_ENDPOINT") {
+        Some(endpoint) => builder.with_msi_endpoint(endpoint),
+        None => builder,
+    }
+}
+
 impl Azure {
     /// Combines the URL with the environment. Also returns the account and any endpoint.
     fn builder(
         &self,
         settings: &Settings,
     ) -> Result<(MicrosoftAzureBuilder, String, Option<String>)> {
-        let mut builder = MicrosoftAzureBuilder::from_env().with_use_emulator(false);
+        let mut builder = from_environment().with_use_emulator(false);
         let account =
             self.account.clone().or(builder.get_config_value(&AzureConfigKey::AccountName));
         let account = account.map(|name| name.to_ascii_lowercase());
         let variables = Variables::read(account.as_deref());
-        let configured = builder.get_config_value(&AzureConfigKey::Endpoint);
-        let endpoint = settings.endpoint.clone().or(configured).or(variables.endpoint);
+        let endpoint = match settings.endpoint.clone() {
+            Some(endpoint) => Some(endpoint),
+            None => endpoint::choose(variables.endpoint)?,
+        };
         let endpoint = endpoint.map(|url| url.trim_end_matches('/').to_owned());
         let reached = endpoint.as_deref().and_then(account_of);
         let account = account.or(variables.account).or(reached.clone()).ok_or_else(|| {

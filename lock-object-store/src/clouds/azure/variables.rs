@@ -1,9 +1,8 @@
 //! The variables of Azure's command line, which `object_store` does not read.
 
 use std::collections::HashMap;
-use std::env;
 
-use crate::clouds::authority;
+use crate::clouds::{authority, variable};
 
 #[derive(Default)]
 pub(super) struct Variables {
@@ -16,13 +15,13 @@ pub(super) struct Variables {
 impl Variables {
     /// Reads them, unless they are for another account than `wanted`.
     pub(super) fn read(wanted: Option<&str>) -> Self {
-        let get = |name| env::var(name).ok().filter(|value| !value.is_empty());
-        let found = match get("AZURE_STORAGE_CONNECTION_STRING") {
+        let found = match variable("AZURE_STORAGE_CONNECTION_STRING") {
             Some(text) => Self::from_connection_string(&text),
             None => {
-                let account = get("AZURE_STORAGE_ACCOUNT").map(|name| name.to_ascii_lowercase());
+                let account =
+                    variable("AZURE_STORAGE_ACCOUNT").map(|name| name.to_ascii_lowercase());
                 let account = account.or(wanted.map(str::to_owned));
-                Self { account, key: get("AZURE_STORAGE_KEY"), ..Self::default() }
+                Self { account, key: variable("AZURE_STORAGE_KEY"), ..Self::default() }
             }
         };
         if wanted.is_none() || wanted == found.account.as_deref() { found } else { Self::default() }

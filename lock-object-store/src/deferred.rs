@@ -1,0 +1,57 @@
+//! The probe of a client that was not allowed to write when it connected.
+//!
+//! Such a client can look at locks. It may be given the right to write later, and must then not use
+//! a server that nobody has probed.
+
+use std::sync::Arc;
+
+use lock_core::__transport::delayed_by;
+use lock_core::backend::Effect;
+use lock_core::{Error, ErrorKind, Result};
+use tokio::sync::Mutex;
+use tokio::task::JoinSet;
+
+use crate::bucket::Bucket;
+use crate::verdict::{Verdicts, judge};
+
+#[derive(Default)]
+pub(crate) struct DeferredProbe(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    has_passed: bool,
+    /// Has at most one task, since a probe can take longer than the request that starts it.
+    running: JoinSet<Result<()>>,
+}
+
+impl DeferredProbe {
+    /// Returns once the bucket's endpoint has passed.
+    pub(crate) async fn pass(&self, bucket: &Arc<Bucket>) -> Result<()> {
+        let reason = "the test of the server's conditional writes";
+        let result = delayed_by(reason, self.run_or_join(bucket)).await;
+        result.map_err(|error| error.with_effect(Effect::NotApplied))
+    }
+
+    async fn run_or_join(&self, bucket: &Arc<Bucket>) -> Result<()> {
+        let mut state = self.0.lock().await;
+        if state.has_passed {
+            return Ok(());
+        }
+
+        if state.running.is_empty() {
+            let bucket = Arc::clone(bucket);
+            state.running.spawn(async move {
+                match Verdicts::read(&bucket).await?.apply(&bucket)? {
+                    true => Ok(()),
+                    false => judge(&bucket, true).await.map(drop),
+                }
+            });
+        }
+
+        let Some(Ok(result)) = state.running.join_next().await else {
+            return Err(Error::new(ErrorKind::Unavailable, "the test of the server was cancelled"));
+        };
+        state.has_passed = result.is_ok();
+        result
+    }
+}
