@@ -92,6 +92,12 @@ fn obstacle(settings: &leasehold::Result<Vec<Finding>>) -> Option<&'static str> 
     }
 }
 
+/// Returns whether the store bills each request. Such a store is slow even when it is healthy, and
+/// its waiters poll, so its latency is reported but not judged.
+fn is_cloud(locks: &LockClient) -> bool {
+    matches!(locks.info().name(), "dynamodb" | "s3" | "azure" | "gcs")
+}
+
 fn print(finding: &Finding, json: bool) {
     if json {
         return say::json(&json!({ "what": finding.what, "advice": finding.advice }));
@@ -124,7 +130,9 @@ async fn try_lock(locks: &LockClient, key: &str) -> leasehold::Result<Vec<Findin
     let mut skew = None;
     let now =
         || locks.clock().wall_time().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    for _ in 0..10 {
+    // A bucket can need a second for each write.
+    let rounds = if is_cloud(locks) { 3 } else { 10 };
+    for _ in 0..rounds {
         let started = Instant::now();
         let before = now();
         let guard = locks.lock(key).try_acquire().await?;
@@ -146,7 +154,7 @@ async fn try_lock(locks: &LockClient, key: &str) -> leasehold::Result<Vec<Findin
     let latency = format!("acquiring takes {median:.1?} (median), and at most {max:.1?}");
     let mut findings = vec![
         Finding::fine("locks can be acquired, renewed, inspected and released"),
-        if median < MAX_LATENCY {
+        if median < MAX_LATENCY || is_cloud(locks) {
             Finding::fine(latency)
         } else {
             Finding::problem(latency, "The store is distant or busy, which delays every hand-over.")
@@ -189,7 +197,7 @@ async fn try_waiting(
     let (released, acquired) = tokio::join!(holder, waiter);
     let delay = acquired?.saturating_duration_since(released?);
     let what = format!("a waiter gets a released lock after {delay:.1?}");
-    Ok(vec![if delay < MAX_HAND_OVER + latency * HAND_OVER_REQUESTS {
+    Ok(vec![if delay < MAX_HAND_OVER + latency * HAND_OVER_REQUESTS || is_cloud(locks) {
         Finding::fine(what)
     } else if other.capabilities().has(Capability::Hints) {
         Finding::problem(
@@ -208,7 +216,7 @@ async fn check_locks(locks: &LockClient, limit: Duration) -> leasehold::Result<V
         return Ok(Vec::new());
     }
     // Listing reads a whole table, or every idle record in a bucket, and each page is billed.
-    let is_billed = matches!(locks.info().name(), "dynamodb" | "s3" | "azure" | "gcs");
+    let is_billed = is_cloud(locks);
     let mut listing = locks.list("");
     let mut held = 0;
     let mut findings = Vec::new();

@@ -1,6 +1,7 @@
 //! Exit codes, which follow `sysexits.h`, and the failures that carry them.
 
 use std::fmt;
+use std::time::Duration;
 
 use leasehold::{Error, ErrorKind};
 
@@ -21,11 +22,13 @@ pub(crate) struct Failure {
     pub(crate) code: u8,
     /// Whether the cause is that another owner holds the lock.
     pub(crate) is_busy: bool,
+    /// How long the store has asked to be left alone.
+    pub(crate) pause: Duration,
 }
 
 impl Failure {
     pub(crate) fn new(code: u8, message: impl Into<String>) -> Self {
-        Self { message: message.into(), code, is_busy: false }
+        Self { message: message.into(), code, is_busy: false, pause: Duration::ZERO }
     }
 
     pub(crate) fn usage(message: impl Into<String>) -> Self {
@@ -53,7 +56,7 @@ impl From<Error> for Failure {
         if code == CONFIG && message.contains("once with `migrate=on`") {
             message += "; from the command line, run `lockctl migrate`";
         }
-        Self { message, code, is_busy: code == BUSY }
+        Self { message, code, is_busy: code == BUSY, pause: error.store_pause() }
     }
 }
 

@@ -43,15 +43,16 @@ impl Patience {
     pub(crate) async fn retry<T>(self, attempt: impl AsyncFn() -> Result<T>) -> Result<T> {
         let mut is_reported = false;
         loop {
-            match attempt().await {
+            let pause = match attempt().await {
                 Err(failure) if failure.code == end::UNAVAILABLE && !self.left().is_zero() => {
                     if !std::mem::replace(&mut is_reported, true) {
                         say::remark(&format!("waiting for the store: {failure}"));
                     }
+                    failure.pause.max(RETRY_INTERVAL)
                 }
                 result => return result,
-            }
-            tokio::time::sleep(RETRY_INTERVAL.min(self.left())).await;
+            };
+            tokio::time::sleep(pause.min(self.left())).await;
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use leasehold::{LockClient, Occupancy, OwnerFingerprint, OwnerToken};
 
@@ -9,6 +10,9 @@ use crate::say;
 
 /// How many owners are remembered. A process that waits for one lock uses only the latest few.
 const MAX_OWNERS: usize = 64;
+
+/// A store that fails or throttles should not have to serve the display of progress too.
+const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(30);
 
 /// The latest owners that this process has created.
 static OWNERS: Mutex<VecDeque<OwnerFingerprint>> = Mutex::new(VecDeque::new());
@@ -33,7 +37,11 @@ pub(crate) async fn held_by_others(locks: &LockClient, key: &str) -> Option<Occu
     if !say::wants_progress() {
         return None;
     }
-    let occupancy = locks.inspect(key).await.ok()?;
+    let Ok(occupancy) = locks.inspect(key).await else {
+        tokio::time::sleep(PAUSE_AFTER_FAILURE).await;
+        return None;
+    };
+
     let owners = owners();
     let is_own = occupancy.holders().iter().any(|holder| owners.contains(&holder.owner()));
     (!is_own).then_some(occupancy)
