@@ -96,7 +96,9 @@ impl Login {
                 (format!("returned no usable credentials{detail}"), false)
             }
             Outcome::Refused { status, code } => {
+                // Azure's metadata service responds with 410 while it is being updated.
                 let is_passing = matches!(status, 408 | 429 | 500..)
+                    || is_metadata && status == 410
                     || code.as_deref().is_some_and(has_passing_code);
                 let code = code.map(|code| format!(" `{code}`")).unwrap_or_default();
                 (format!("responded with {status}{code}"), is_passing)
@@ -205,7 +207,8 @@ mod tests {
             (sts, Some((400, r#"{"error":"s3cret"}"#)), false, "400"),
             (sts, Some((200, "s3cret")), false, "no usable"),
             (metadata, None, false, "unreachable"),
-            (metadata, Some((429, "")), true, "429"),
+            (metadata, Some((404, "")), false, "404"),
+            (metadata, Some((410, "")), true, "410"),
         ] {
             let Cause { text, is_passing: found } = cause_after(uri, response).await;
             assert_eq!(found, is_passing, "{text}");

@@ -73,7 +73,7 @@ pub async fn endure<R: Clone, P: LockProvider, G>(
     let requests: usize = ended.iter().map(|state| state.requests).sum();
     let failures: usize = ended.iter().map(|state| state.failures).sum();
     let holds = record.holds.load(SeqCst);
-    format!("{failures} of {requests} requests failed; {holds} holds, runs for {runs:?}")
+    format!("{failures} of {requests} requests failed; {holds} holds, {} runs", runs.len())
 }
 
 async fn hold_repeatedly(locks: &LockClient, record: &Record, until: Instant) -> Result<()> {

@@ -123,7 +123,7 @@ async fn run_case<R: Clone, P: LockProvider, G>(
 }
 
 async fn attempt(locks: &LockClient, key: &str) -> Result<()> {
-    Ok(locks.lock(key).try_acquire().await?.release().await?)
+    locks.lock(key).try_acquire().await?.release().await
 }
 
 async fn list(locks: &LockClient, prefix: &str, held: &str) -> Result<()> {
