@@ -69,7 +69,8 @@ pub enum RunOutcome {
     Failed,
     /// The work was stopped by a lost lease, a shutdown or a crash.
     Interrupted,
-    /// An occurrence will not be attempted again, although it has not succeeded.
+    /// An occurrence will not be attempted again, although it has not succeeded. If its work had
+    /// finished but lost the lock, it can still be recorded as a success afterwards.
     GaveUp,
     /// The work was not started, because it is done, running elsewhere or not due.
     Skipped,

@@ -244,6 +244,9 @@ fn check(journal: &Journal, job: &str, first: usize, status: &Status) -> String 
         journal.find(0, job, "event:missed").map(|line| line[3].parse::<usize>().unwrap()).sum();
     let reported_failed = journal.find(0, job, "event:gave_up").count();
     assert!((1..=missed).contains(&reported_missed), "{job}: {reported_missed}; {summary}");
-    assert!((1..=failed).contains(&reported_failed), "{job}: {reported_failed}; {summary}");
+    // Work that finished but lost its lock can be given up, and then be recorded after all.
+    let corrected = runs.iter().filter(|run| run.is_done() && run.lost).count();
+    let given_up = 1..=failed + corrected;
+    assert!(given_up.contains(&reported_failed), "{job}: {reported_failed}; {summary}");
     format!("{summary}; events for {reported_failed} failed and {reported_missed} missed")
 }

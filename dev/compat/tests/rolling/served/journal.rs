@@ -22,7 +22,7 @@ pub(super) struct Run<'a> {
     /// Whether the lease had ended when the work did.
     outlasted: bool,
     /// Whether the lease was lost at any time before its release.
-    lost: bool,
+    pub(super) lost: bool,
     killed: bool,
     /// The event that says whether finished work was recorded, and where it is.
     report: Option<(&'a str, usize)>,
