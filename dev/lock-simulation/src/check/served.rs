@@ -189,6 +189,10 @@ fn turns(facts: &Facts<'_>, verdict: &mut Verdict, one: Attempt<'_>, earlier: &[
     {
         return;
     }
+    // The head start counts from the failure, so a task that keeps the lock can use it up.
+    if facts.left_at(failure.run) > failure.run.ended + BACKOFF / 2 {
+        return;
+    }
     let period = failure.until(facts, run.began);
     let others = history.replicas.iter().enumerate().filter(|(index, other)| {
         other.times == Times::Usual
