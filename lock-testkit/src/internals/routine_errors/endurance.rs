@@ -30,7 +30,7 @@ struct Record {
 }
 
 /// Runs three replicas with default settings for a time, and checks that there is no overlap, no
-/// lost lock and no missed run. Returns a summary. `connect` is as for [`sweep`](super::sweep).
+/// lost lock and no missed run. Returns a summary. `connect` is as for `sweep`.
 pub async fn endure<R: Clone, P: LockProvider, G>(
     time: Duration,
     errors: &[Routine<R>],
