@@ -233,10 +233,15 @@ fn reported(
                 && period.contains(&one.ended)
                 && one.ended - one.began > one.ttl / 3
         });
+        // One key may use only a share of the slots, and a quorum's split vote can keep it for long.
+        let is_behind = facts.setup.max_requests.is_some()
+            && call.keys.iter().flat_map(|key| facts.requests(key)).any(|one| {
+                one.process == process && one.began < call.began && one.ended > call.began + ms(100)
+            });
         charge
             .unless(Excuse::SlowGrant, is_slow_grant && result.as_ref().is_err_and(Error::is_lost))
             .unless(Excuse::Fault, facts.is_disturbed(process, call.key_set(), &period))
-            .unless(Excuse::Crowded, facts.is_crowded(process, &period))
+            .unless(Excuse::Crowded, is_behind || facts.is_crowded(process, &period))
             .unless(
                 Excuse::Revoked,
                 revocations.any(|one| call.keys.contains(&one.key) && one.at <= ended),
