@@ -1,9 +1,9 @@
 //! How `until_free` stays out of the way of permits.
 //!
-//! It waits as a reader, and a queued reader keeps every later claim from a semaphore's free permits.
-//! So while permits hold the key, it takes no place in the store's queue, and polls from a second
-//! local queue. A rejected attempt does not say who holds the key, so the head of either queue
-//! inspects it, and redirects all of that queue's callers if they are in the wrong one.
+//! It waits as a reader, and a queued reader keeps every later claim from a semaphore's free
+//! permits. So while permits hold the key, it takes no place in the store's queue, and polls from a
+//! second local queue. A rejected attempt does not say who holds the key, so the head of either
+//! queue inspects it, and redirects all of that queue's callers if they are in the wrong one.
 
 use super::acquisition::Acquisition;
 use super::schedule::Purpose;

@@ -49,7 +49,7 @@ async fn one_error_changes_no_outcome() {
 }
 
 #[tokio::test]
-#[ignore = "takes ten minutes"]
+#[ignore = "a ten-minute measurement; run it by name with `--ignored --nocapture`"]
 async fn replicas_endure_random_errors() {
     let table = Table::new();
     let connect = async |trouble| connect(&table, trouble).await;

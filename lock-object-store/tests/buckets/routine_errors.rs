@@ -99,7 +99,7 @@ async fn one_error_changes_no_outcome_on_google() {
 }
 
 #[tokio::test]
-#[ignore = "takes ten minutes"]
+#[ignore = "a ten-minute measurement; run it by name with `--ignored --nocapture`"]
 async fn replicas_endure_random_errors() {
     tokio::join!(Cloud::S3.endure(), Cloud::Azure.endure(), Cloud::Google.endure());
 }
