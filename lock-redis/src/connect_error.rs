@@ -18,6 +18,7 @@ pub(crate) enum Peer {
 /// Translates an error from opening a connection. `over_tls` is `None` for a Unix socket.
 pub(crate) fn explain(error: RedisError, peer: Peer, over_tls: Option<bool>) -> Error {
     let reject = |kind, message: String| Error::new(kind, message).with_effect(Effect::NotApplied);
+
     if over_tls == Some(true) && error.is_timeout() {
         // A plaintext server reads the TLS handshake as an incomplete command and waits for the
         // rest.
@@ -25,10 +26,12 @@ pub(crate) fn explain(error: RedisError, peer: Peer, over_tls: Option<bool>) -> 
             raise `connect_timeout` if the link is slow";
         return reject(ErrorKind::Unavailable, message.into()).with_source(error);
     }
+
     // With sentinels, the driver applies short timeouts of its own, which no option raises.
     if peer == Peer::Server && error.is_timeout() {
         return lock_core::connection::timed_out().with_source(error);
     }
+
     if over_tls == Some(false) && error.is_connection_dropped() && !error.is_connection_refusal() {
         let scheme = match peer {
             Peer::Server => "rediss",
@@ -39,10 +42,12 @@ pub(crate) fn explain(error: RedisError, peer: Peer, over_tls: Option<bool>) -> 
         );
         return reject(ErrorKind::Unavailable, message).with_source(error);
     }
+
     if error.kind() == RedisKind::Parse && !is_truncated(&error) && !is_tls_alert(&error) {
         // Omit the source, which would only show the first bytes as numbers.
         return lock_core::connection::wrong_protocol("Redis").with_effect(Effect::NotApplied);
     }
+
     if peer == Peer::Sentinels { explain_sentinels(error) } else { translate(error) }
 }
 
@@ -64,6 +69,7 @@ pub(crate) fn explain_cluster(error: RedisError) -> Error {
 
 fn explain_sentinels(error: RedisError) -> Error {
     let translated = translate(error.clone());
+
     let (kind, message) = if error.kind() == RedisKind::MasterNameNotFoundBySentinel {
         // This also happens during a failover, so it is not necessarily a misconfiguration.
         let message = "the sentinels have no working master with this name; check the name, and \
@@ -85,5 +91,6 @@ fn explain_sentinels(error: RedisError) -> Error {
     } else {
         return translated;
     };
+
     Error::new(kind, message).with_effect(translated.effect()).with_source(error)
 }

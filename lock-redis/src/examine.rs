@@ -31,6 +31,7 @@ impl Examine for RedisProvider {
 fn analyze(info: &InfoDict, waits_for: u32, settles: bool) -> Vec<Finding> {
     let text = |name| info.get::<String>(name).unwrap_or_default();
     let number = |name| info.get::<u64>(name).unwrap_or_default();
+
     let valkey = text("valkey_version");
     let version = if valkey.is_empty() {
         format!("Redis {}", text("redis_version"))
@@ -47,6 +48,7 @@ fn analyze(info: &InfoDict, waits_for: u32, settles: bool) -> Vec<Finding> {
             "When its memory is full, the server deletes locks that are held. Set it to `noeviction`.",
         ),
     });
+
     let used = number("used_memory");
     let max = number("maxmemory");
     if max > 0 && used > max / 10 * 9 {
@@ -55,9 +57,17 @@ fn analyze(info: &InfoDict, waits_for: u32, settles: bool) -> Vec<Finding> {
             "A full server rejects new locks. Raise `maxmemory`, or delete other data.",
         ));
     }
-    if settles {
-        return all;
+
+    if !settles {
+        analyze_durability(info, waits_for, &mut all);
     }
+    all
+}
+
+/// Reports whether locks survive a restart and a failover.
+fn analyze_durability(info: &InfoDict, waits_for: u32, all: &mut Vec<Finding>) {
+    let number = |name| info.get::<u64>(name).unwrap_or_default();
+
     all.push(match number("aof_enabled") {
         1 => Finding::fine(
             "locks are written to the disk, and none is lost if `appendfsync` is `always`",
@@ -68,6 +78,7 @@ fn analyze(info: &InfoDict, waits_for: u32, settles: bool) -> Vec<Finding> {
              yes` and `appendfsync always`, or keep a crashed server offline for the longest TTL.",
         ),
     });
+
     let replicas = number("connected_slaves");
     if replicas > 0 && waits_for == 0 {
         all.push(Finding::problem(
@@ -81,7 +92,6 @@ fn analyze(info: &InfoDict, waits_for: u32, settles: bool) -> Vec<Finding> {
             "{replicas} replicas, and each grant waits for {waits_for}"
         )));
     }
-    all
 }
 
 #[cfg(test)]
@@ -91,14 +101,16 @@ mod tests {
     #[test]
     fn reports_problems_with_advice() {
         let good = "redis_version:7.0.15\r\nmaxmemory_policy:noeviction\r\naof_enabled:1\r\n";
+        let settles = false;
         let problems = |more: &str, waits_for| {
-            let findings = analyze(&InfoDict::new(&format!("{more}{good}")), waits_for, false);
+            let findings = analyze(&InfoDict::new(&format!("{more}{good}")), waits_for, settles);
             findings
                 .into_iter()
                 .filter(|one| one.advice.is_some())
                 .map(|one| one.what)
                 .collect::<Vec<_>>()
         };
+
         assert!(problems("", 0).is_empty());
         assert_eq!(problems("connected_slaves:2\r\n", 0).len(), 1);
         assert!(problems("connected_slaves:2\r\n", 1).is_empty());
@@ -106,7 +118,8 @@ mod tests {
             problems("used_memory:95\r\nmaxmemory:100\r\n", 0),
             ["95 % of the memory is used"]
         );
+
         let bad = InfoDict::new("maxmemory_policy:allkeys-lru\r\naof_enabled:0\r\n");
-        assert_eq!(analyze(&bad, 0, false).iter().filter(|one| one.advice.is_some()).count(), 2);
+        assert_eq!(analyze(&bad, 0, settles).iter().filter(|one| one.advice.is_some()).count(), 2);
     }
 }

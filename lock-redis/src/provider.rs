@@ -234,11 +234,13 @@ impl RedisProvider {
         if config.is_cluster() {
             return misconfigured("a quorum node must be a single server, not a cluster");
         }
+
         let endpoint = Endpoint::Config(Connector::new(config)?);
         options.reject_replicas("a node of a quorum")?;
         let prefix = Prefix::new(&options.prefix)?;
         // Waiters on a quorum poll, so there is no subscriber.
         let (links, _) = prepare(endpoint, &options, &prefix, Some(checks))?;
+
         let info = info.with_ttls(Ttl::MIN..=settle.unwrap_or(Ttl::MAX));
         let node_mark = settle.map(|time| (prefix.mark(), time));
         let scripts = Scripts::eager(options.node_token_retention()?);

@@ -131,11 +131,13 @@ impl RedlockConfig {
         known.extend(tls.then_some(TLS_OPTIONS).into_iter().flatten());
         known.extend(["node_timeout", "settle"]);
         let given = url.connection_options(&known, &OPTION_ALIASES)?;
+
         let nodes = url
             .hosts()
             .iter()
             .map(|(host, port)| RedisConfig::for_host(url, &given, tls, host, *port));
         let mut config = Self::new(nodes.collect::<Result<Vec<_>>>()?);
+
         if let Some(limit) = given.duration("node_timeout")? {
             config = config.node_timeout(limit);
         }
@@ -258,11 +260,13 @@ async fn connect_majority(
             connected.map(|()| node).map_err(|error| at(format!("node {number}"), &error))
         })
         .collect();
+
     let majority = nodes.len() / 2 + 1;
     let mut reached = Vec::new();
     let mut failures = Vec::new();
     let mut deadline = None;
     loop {
+        // The deadline starts once a majority is reached. It is lifted if the quorum may be new.
         let next = connecting.join_next();
         let connected = match deadline {
             None => next.await,
@@ -275,6 +279,7 @@ async fn connect_majority(
                 }
             },
         };
+
         match connected {
             None => break,
             Some(Ok(Ok(node))) => {
@@ -292,9 +297,11 @@ async fn connect_majority(
             }
         }
     }
+
     if reached.len() >= majority {
         return Ok(reached);
     }
+
     failures.sort();
     Err(Error::new(
         ErrorKind::Unavailable,

@@ -48,8 +48,15 @@ pub struct RedisConfig {
 
 impl RedisConfig {
     fn at(topology: Topology) -> Self {
-        let (over_tls, files, login, source, database, options) = Default::default();
-        Self { topology, over_tls, files, login, source, database, options }
+        Self {
+            topology,
+            over_tls: false,
+            files: TlsFiles::default(),
+            login: Credentials::default(),
+            source: None,
+            database: 0,
+            options: RedisOptions::default(),
+        }
     }
 
     /// Creates a configuration for a single server over unencrypted TCP.
@@ -267,6 +274,7 @@ impl RedisConfig {
     /// Validates the options, and rejects settings that would be silently misinterpreted.
     pub(super) fn check(&self) -> Result<()> {
         self.options.check()?;
+
         let source = self.source.as_ref();
         let lacks_password = |login: &Credentials, source: Option<&CredentialSource>| {
             login.user.is_some()
@@ -276,6 +284,7 @@ impl RedisConfig {
         if lacks_password(&self.login, source) {
             return misconfigured(NO_PASSWORD);
         }
+
         match &self.topology {
             Topology::Sentinel(Sentinels { login, .. })
                 if lacks_password(login, source.and_then(CredentialSource::sentinel)) =>

@@ -50,6 +50,7 @@ pub(crate) struct Connector {
 impl Connector {
     pub(crate) fn new(config: RedisConfig) -> Result<Arc<Self>> {
         config.check()?;
+
         let missing = |name: &str, feature: &str| {
             let message = format!("Redis {name} requires the `{feature}` feature of `lock-redis`");
             Err(Error::new(ErrorKind::Unsupported, message))
@@ -60,6 +61,7 @@ impl Connector {
         if config.has_sentinels() && !cfg!(feature = "sentinel") {
             return missing("Sentinel", "sentinel");
         }
+
         let server = config.topology.addresses().join(",");
         let mut login =
             Login::new(&server, config.login.clone()).with_source(config.source.clone());
@@ -67,12 +69,14 @@ impl Connector {
             tls::require_provider()?;
             login = login.with_files(config.files.clone());
         }
+
         #[cfg(feature = "sentinel")]
         let sentinel_login = match &config.topology {
             Topology::Sentinel(sentinels) => Login::new(server, sentinels.login.clone())
                 .with_source(config.source.as_ref().and_then(|source| source.sentinel().cloned())),
             _ => Login::new(server, Default::default()),
         };
+
         Ok(Arc::new(Self {
             config,
             login,
@@ -88,6 +92,7 @@ impl Connector {
     {
         let config = &self.config;
         let connect = &connect;
+
         // The driver does not say whether the sentinels or their master rejected a login, so the
         // two logins are nested.
         #[cfg(feature = "sentinel")]
@@ -95,11 +100,15 @@ impl Connector {
             let open = |theirs: Secrets| {
                 self.login.open(move |secrets| {
                     let client = config.sentinel_client(sentinels, &secrets, &theirs);
-                    async move { Ok((connect(config.find_master(client?).await?).await?, secrets)) }
+                    async move {
+                        let master = config.find_master(client?).await?;
+                        Ok((connect(master).await?, secrets))
+                    }
                 })
             };
             return self.sentinel_login.open(open).await;
         }
+
         self.login
             .open(|secrets| async move {
                 Ok((connect(config.server_client(&secrets)?).await?, secrets))
@@ -145,6 +154,7 @@ impl RedisConfig {
         loop {
             let asked = Instant::now();
             let client = sentinels.async_get_client().await;
+
             // The driver ignores our timeouts here and allows one second to connect and half a
             // second to respond, so retry until `connect_timeout` has elapsed.
             let is_late = client.as_ref().is_err_and(|error| {
@@ -193,6 +203,7 @@ impl RedisConfig {
         if let Some(password) = password {
             user = user.set_password(password);
         }
+
         let info = self.fixed_address()?.into_connection_info().map_err(translate)?;
         let info = info.set_redis_settings(user).set_tcp_settings(tcp());
         #[cfg(feature = "tls-no-provider")]
@@ -220,12 +231,14 @@ impl RedisConfig {
             .set_client_to_redis_db(self.database.into())
             .set_client_to_redis_tcp_settings(tcp())
             .set_client_to_sentinel_tcp_settings(tcp());
+
         if let Some(name) = name {
             builder = builder.set_client_to_redis_username(name);
         }
         if let Some(password) = password {
             builder = builder.set_client_to_redis_password(password);
         }
+
         let (name, password) = auth(sentinel_secrets)?;
         if let Some(name) = name {
             builder = builder.set_client_to_sentinel_username(name);
@@ -233,6 +246,7 @@ impl RedisConfig {
         if let Some(password) = password {
             builder = builder.set_client_to_sentinel_password(password);
         }
+
         #[cfg(feature = "tls-no-provider")]
         if self.over_tls {
             let certificates = tls::certificates(&self.files, secrets.certificates())?;
@@ -252,6 +266,7 @@ impl RedisConfig {
         let Topology::Cluster { nodes } = &self.topology else {
             return misconfigured("expected a cluster configuration; use `cluster`");
         };
+
         let nodes = nodes.iter().map(|(host, port)| self.address(host, *port));
         let mut builder = ClusterClientBuilder::new(nodes)
             .use_protocol(ProtocolVersion::RESP3)
@@ -262,12 +277,14 @@ impl RedisConfig {
             .retries(RETRIES)
             .min_retry_wait(20)
             .max_retry_wait(200);
+
         if let Some(name) = name {
             builder = builder.username(name);
         }
         if let Some(password) = password {
             builder = builder.password(password);
         }
+
         #[cfg(feature = "tls-no-provider")]
         if self.over_tls {
             builder = builder.certs(tls::certificates(&self.files, secrets.certificates())?);

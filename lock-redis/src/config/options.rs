@@ -67,10 +67,13 @@ pub(crate) struct Replicas {
 
 impl Default for RedisOptions {
     fn default() -> Self {
-        let connect_timeout = Timeouts::default().connect;
-        let (prefix, replicas, fencing_ttl) = Default::default();
-        let checks = EnabledChecks { server: true, eviction: true };
-        Self { prefix, checks, connect_timeout, replicas, fencing_ttl }
+        Self {
+            prefix: String::new(),
+            checks: EnabledChecks { server: true, eviction: true },
+            connect_timeout: Timeouts::default().connect,
+            replicas: None,
+            fencing_ttl: None,
+        }
     }
 }
 
@@ -192,9 +195,11 @@ impl RedisOptions {
                 "`fencing_ttl` is {time:?}; expected 60s to {longest:?}"
             ));
         }
+
         if self.connect_timeout.is_zero() {
             return misconfigured("`connect_timeout` is zero; use a positive duration");
         }
+
         let Some(Replicas { count, limit }) = self.replicas else { return Ok(()) };
         let longest = Timeouts::default().response / 2;
         if count == 0 {

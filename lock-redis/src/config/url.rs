@@ -91,6 +91,8 @@ impl RedisConfig {
                 ));
             }
         };
+
+        // Which options are valid depends on the scheme.
         let mut known = URL_OPTIONS.to_vec();
         known.extend(tls.then_some(TLS_OPTIONS).into_iter().flatten());
         known.extend(match topology {
@@ -100,34 +102,17 @@ impl RedisConfig {
         });
         known.extend((topology != "cluster").then_some(REPLICAS_OPTIONS).into_iter().flatten());
         let given = url.connection_options(&known, &OPTION_ALIASES)?;
+
         let config = match topology {
-            "unix" => {
-                if !url.hosts().is_empty() {
-                    return misconfigured(
-                        "a unix socket has no host; write `redis+unix:///path/to/socket`",
-                    );
-                }
-                if matches!(url.path().as_str(), "" | "/") {
-                    return misconfigured("write the socket as `redis+unix:///path/to/socket`");
-                }
-                Self::unix(url.path())
-            }
+            "unix" => unix_socket(url)?,
             "sentinel" => sentinels(url, &given)?,
-            "cluster" => {
-                if url.hosts().is_empty() || !url.path().trim_matches('/').is_empty() {
-                    let form = "`redis+cluster://host1,host2`; cluster locks always use database 0";
-                    return misconfigured(format!("write the cluster as {form}"));
-                }
-                let nodes = url.hosts().iter();
-                Self::cluster(
-                    nodes.map(|(host, port)| (strip_brackets(host), port.unwrap_or(SERVER_PORT))),
-                )
-            }
+            "cluster" => cluster(url)?,
             _ => {
                 let (host, port) = only_host(url)?;
                 return Self::for_host(url, &given, tls, host, port);
             }
         };
+
         let config = config.database(database(given.get("db").unwrap_or_default())?);
         config.with_url_options(url, &given, tls)
     }
@@ -170,6 +155,7 @@ impl RedisConfig {
             ));
         }
         self.files = given.tls_files()?;
+
         if let Some(prefix) = given.get("prefix") {
             self = self.prefix(prefix);
         }
@@ -185,6 +171,7 @@ impl RedisConfig {
         if let Some(time) = given.duration("fencing_ttl")? {
             self = self.fencing_ttl(time);
         }
+
         if let Some(count) = given.get("replicas") {
             let Ok(count) = count.parse() else {
                 let count = if_a_word(count);
@@ -198,9 +185,11 @@ impl RedisConfig {
                  remove it",
             );
         }
+
         if !matches!(given.get("protocol"), None | Some("3" | "resp3")) {
             return misconfigured("only RESP3 is supported; remove `protocol`");
         }
+
         self.login = given.credentials(url)?;
         self.source = url.credential_source().cloned();
         Ok(self)
@@ -222,6 +211,27 @@ fn uses_tls(given: &UrlOptions, by_scheme: bool) -> Result<bool> {
     }
 }
 
+fn unix_socket(url: &ProviderUrl) -> Result<RedisConfig> {
+    if !url.hosts().is_empty() {
+        return misconfigured("a unix socket has no host; write `redis+unix:///path/to/socket`");
+    }
+    if matches!(url.path().as_str(), "" | "/") {
+        return misconfigured("write the socket as `redis+unix:///path/to/socket`");
+    }
+    Ok(RedisConfig::unix(url.path()))
+}
+
+fn cluster(url: &ProviderUrl) -> Result<RedisConfig> {
+    if url.hosts().is_empty() || !url.path().trim_matches('/').is_empty() {
+        let form = "`redis+cluster://host1,host2`; cluster locks always use database 0";
+        return misconfigured(format!("write the cluster as {form}"));
+    }
+
+    let nodes = url.hosts().iter();
+    let nodes = nodes.map(|(host, port)| (strip_brackets(host), port.unwrap_or(SERVER_PORT)));
+    Ok(RedisConfig::cluster(nodes))
+}
+
 fn sentinels(url: &ProviderUrl, given: &UrlOptions) -> Result<RedisConfig> {
     let service = url.path().trim_matches('/').to_owned();
     if url.hosts().is_empty() || service.is_empty() {
@@ -235,9 +245,11 @@ fn sentinels(url: &ProviderUrl, given: &UrlOptions) -> Result<RedisConfig> {
             "`{service}` is not a valid service name; select a database with `?db=1`"
         ));
     }
+
     let hosts = url.hosts().iter();
     let hosts = hosts.map(|(host, port)| (strip_brackets(host), port.unwrap_or(SENTINEL_PORT)));
     let mut config = RedisConfig::sentinel(service, hosts);
+
     if let Some(user) = given.get("sentinel_user") {
         config = config.sentinel_user(user);
     }
@@ -323,6 +335,7 @@ mod tests {
         assert!(why("redis+unix://h/x").contains("a unix socket has no host; write `redis+unix:/"));
         assert!(why("redis+unix://").contains("redis+unix:///path/to/socket"));
         assert!(why("redis://h/1?db=2").contains("its database twice"));
+
         assert!(why("rediss://h?cert=x").contains("must be set together"));
         assert!(why("rediss://h?ssl_cert_reqs=none").contains("always verified"));
         assert!(why("redis://a:b@h?password=c").contains("sets `password` twice"));

@@ -19,6 +19,7 @@ pub(crate) fn translate(error: RedisError) -> Error {
             with `ca`; unset `SSL_CERT_FILE` and `SSL_CERT_DIR`, or point them at existing paths";
         return Error::misconfigured(message).with_effect(Effect::NotApplied).with_source(error);
     }
+
     if let Some(explained) = explain_tls(&error) {
         return explained.with_effect(Effect::Unknown).with_source(error);
     }
@@ -27,6 +28,7 @@ pub(crate) fn translate(error: RedisError) -> Error {
     {
         return explained.with_source(error);
     }
+
     if let Some(command) = missing_command(&error).filter(|command| *command != "HELLO") {
         let message = format!(
             "the required command `{command}` is not available on the server; check whether it \
@@ -34,12 +36,14 @@ pub(crate) fn translate(error: RedisError) -> Error {
         );
         return Error::new(ErrorKind::Misconfigured, message).with_effect(Effect::NotApplied);
     }
+
     if error.code() == Some("DENIED") {
         // Omit the source, which recommends disabling protected mode.
         let message = "the server is in protected mode and rejects remote clients; set a password \
             on the server and in this configuration";
         return Error::new(ErrorKind::Denied, message).with_effect(Effect::NotApplied);
     }
+
     let (kind, effect, message) =
         classify_cluster_denial(&error).unwrap_or_else(|| classify(&error));
     let translated = Error::new(kind, message).with_effect(effect);
@@ -77,6 +81,7 @@ pub(crate) fn at(server: impl Display, error: &Error) -> Error {
 fn classify(error: &RedisError) -> (ErrorKind, Effect, &'static str) {
     use Effect::{NotApplied, Unknown};
     use ErrorKind::{Corrupt, Denied, Misconfigured, Unavailable, Unsupported};
+
     match error.kind() {
         RedisKind::AuthenticationFailed => {
             (Denied, NotApplied, "the server rejected the user name or password")
@@ -178,6 +183,7 @@ mod tests {
     fn classifies_server_errors() {
         use Effect::{NotApplied, Unknown};
         use ErrorKind::{Denied, Foreign, Misconfigured, Unavailable};
+
         for (line, kind, effect) in [
             ("OOM command not allowed when used memory > 'maxmemory'.", Unavailable, NotApplied),
             ("READONLY You can't write against a read only replica.", Unavailable, NotApplied),
@@ -248,6 +254,7 @@ mod tests {
             let value = redis::parse_redis_value(format!("-{line}\r\n").as_bytes()).unwrap();
             from_nodes(&value.extract_error().unwrap_err().to_string())
         };
+
         for denied in [
             line("WRONGPASS invalid username-password pair or user is disabled."),
             line("NOAUTH HELLO must be called with the client already authenticated"),
@@ -255,6 +262,7 @@ mod tests {
         ] {
             assert_eq!((denied.kind(), denied.effect()), (ErrorKind::Denied, Effect::NotApplied));
         }
+
         for other in [
             line("LOADING Redis is loading the dataset in memory"),
             from_nodes("Connection refused (os error 111)"),
@@ -289,6 +297,7 @@ mod tests {
         let opened = MultiplexedConnection::new_with_config(&plain, client, config).await;
         let (mut connection, driver) = opened.unwrap();
         tokio::spawn(driver);
+
         let asking = async {
             let command = redis::cmd("EVALSHA");
             if commands == 1 {
@@ -300,6 +309,7 @@ mod tests {
             }
             together.query_async(&mut connection).await
         };
+
         let responding = async {
             server.read_u8().await.unwrap();
             server.write_all(bytes).await.unwrap();

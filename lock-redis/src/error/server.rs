@@ -16,6 +16,8 @@ pub(super) fn classify_server(
 ) -> (ErrorKind, Effect, &'static str) {
     use Effect::{NotApplied, Unknown};
     use ErrorKind::{Denied, Misconfigured, Unavailable};
+
+    // The driver has no kind for these errors, so they are recognized by their text.
     let detail = error.detail().unwrap_or_default();
     if detail == "DB index is out of range" {
         return (Misconfigured, NotApplied, "the database number is out of range for this server");
@@ -38,6 +40,7 @@ pub(super) fn classify_server(
              need `INFO` and `LASTSAVE` unless you set `settle=off`",
         );
     }
+
     if is_denied_in_script(detail) {
         // The commands that the script ran before this one keep their effect.
         let command = "the server's ACL denies this user a command used by the lock scripts; see \
@@ -50,6 +53,7 @@ pub(super) fn classify_server(
     if kind == ServerErrorKind::NoPerm || detail.contains("has no permissions to run") {
         return (Denied, NotApplied, denied(detail, NO_PERMISSION));
     }
+
     match kind {
         ServerErrorKind::BusyLoading => (Unavailable, NotApplied, "the server is loading its data"),
         ServerErrorKind::ReadOnly => (Unavailable, NotApplied, IS_REPLICA),
@@ -74,6 +78,7 @@ pub(super) fn classify_server(
 pub(super) fn classify_code(code: &str) -> (ErrorKind, Effect, &'static str) {
     use Effect::{NotApplied, Unknown};
     use ErrorKind::{Denied, Foreign, Unavailable};
+
     match code {
         "NOPROTO" => (ErrorKind::Misconfigured, NotApplied, NO_RESP3),
         "READONLY" => (Unavailable, NotApplied, IS_REPLICA),

@@ -63,7 +63,7 @@ impl ServerChecks {
     /// Rejects a server that is unsafe for locks or is already another quorum node. Returns its run
     /// ID.
     pub(crate) fn check(&self, info: &InfoDict) -> Result<Arc<str>> {
-        let lost_by = match &self.subject {
+        let if_demoted = match &self.subject {
             Subject::Server(was_master) => was_master.load(Ordering::Relaxed).then_some(
                 "the server is no longer a master; wait until it is promoted again or replaced at \
                  the same address",
@@ -73,15 +73,17 @@ impl ServerChecks {
             ),
             Subject::Node(..) => None,
         };
-        if let Some(message) = lost_by
+        if let Some(message) = if_demoted
             && is_replica(info)
         {
             // It was a master before, so a retry may succeed.
             return Err(Error::new(ErrorKind::Unavailable, message));
         }
+
         if self.checks.server {
-            check_server(info, self.checks, false)?;
+            check_server(info, self.checks, Deployment::Standalone)?;
         }
+
         let run_id = info.get::<String>("run_id").unwrap_or_default();
         let (node, processes) = match &self.subject {
             Subject::Node(node, processes) => (node, processes),
@@ -91,6 +93,8 @@ impl ServerChecks {
                 return Ok(run_id.into());
             }
         };
+
+        // A server that is listed as two nodes would have two votes.
         let mut processes = locked(processes);
         processes.remove(node); // its run ID may have changed
         let same = |other: &(&usize, &String)| *other.1 == run_id;
@@ -129,8 +133,19 @@ fn is_replica(info: &InfoDict) -> bool {
     info.get::<String>("role").is_some_and(|role| role != "master")
 }
 
+/// Whether a server is part of a Redis Cluster, which needs a later version.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Deployment {
+    Standalone,
+    Cluster,
+}
+
 /// Rejects a server that is too old, is not writable or may evict locks.
-pub(crate) fn check_server(info: &InfoDict, checks: EnabledChecks, in_cluster: bool) -> Result<()> {
+pub(crate) fn check_server(
+    info: &InfoDict,
+    checks: EnabledChecks,
+    deployment: Deployment,
+) -> Result<()> {
     let reject = |message: String| Err(Error::new(ErrorKind::Misconfigured, message));
     let is_sentinel = |name| info.get::<String>(name).as_deref() == Some("sentinel");
     if is_sentinel("redis_mode") || is_sentinel("server_mode") {
@@ -140,6 +155,7 @@ pub(crate) fn check_server(info: &InfoDict, checks: EnabledChecks, in_cluster: b
                 .into(),
         );
     }
+
     let version = info.get::<String>("redis_version").unwrap_or_default();
     let major = version.split('.').next().and_then(|major| major.parse::<u32>().ok());
     if major.is_none_or(|major| major < MIN_VERSION) {
@@ -147,17 +163,19 @@ pub(crate) fn check_server(info: &InfoDict, checks: EnabledChecks, in_cluster: b
             "unsupported server version `{version}`; use Redis 6 or later, or Valkey"
         ));
     }
-    if in_cluster && major.is_some_and(|major| major < MIN_CLUSTER_VERSION) {
+    if deployment == Deployment::Cluster && major.is_some_and(|major| major < MIN_CLUSTER_VERSION) {
         return reject(format!(
             "the cluster runs version `{version}`, which lacks sharded pub/sub; use Redis 7 or \
              later, or Valkey"
         ));
     }
+
     if is_replica(info) {
         return reject(
             "the server is a replica, which cannot take locks; connect to its master".into(),
         );
     }
+
     if !checks.eviction {
         return Ok(());
     }
@@ -183,10 +201,10 @@ mod tests {
     const ALL: EnabledChecks = EnabledChecks { server: true, eviction: true };
 
     fn check(lines: &str) -> String {
-        check_with(lines, ALL, false)
+        check_with(lines, ALL, Deployment::Standalone)
     }
 
-    fn check_with(lines: &str, checks: EnabledChecks, in_cluster: bool) -> String {
+    fn check_with(lines: &str, checks: EnabledChecks, deployment: Deployment) -> String {
         let good = "redis_version:7.0.15\r\nrole:master\r\nmaxmemory_policy:noeviction\r\n";
         let mut info = good.to_owned();
         for line in lines.lines() {
@@ -194,7 +212,7 @@ mod tests {
             let kept = info.lines().filter(|one| !one.starts_with(name));
             info = kept.chain([line]).collect::<Vec<_>>().join("\r\n");
         }
-        match check_server(&InfoDict::new(&info), checks, in_cluster) {
+        match check_server(&InfoDict::new(&info), checks, deployment) {
             Ok(()) => "fine".into(),
             Err(error) => error.to_string(),
         }
@@ -211,7 +229,10 @@ mod tests {
         assert!(check("redis_version:5.0.14").contains("use Redis 6"));
         assert!(check("redis_version:what").contains("use Redis 6"));
         assert_eq!(check("redis_version:6.0.16"), "fine");
-        assert!(check_with("redis_version:6.2.1", ALL, true).contains("lacks sharded pub/sub"));
+        assert!(
+            check_with("redis_version:6.2.1", ALL, Deployment::Cluster)
+                .contains("lacks sharded pub/sub")
+        );
     }
 
     /// Redis Cloud and Upstash omit some `INFO` fields.
@@ -221,8 +242,11 @@ mod tests {
     fn handles_missing_info_fields() {
         assert!(check("maxmemory_policy:").contains("does not report its maxmemory-policy"));
         let by_hand = EnabledChecks { eviction: false, ..ALL };
-        assert_eq!(check_with("maxmemory_policy:", by_hand, false), "fine");
-        assert!(check_with("role:slave", by_hand, false).contains("connect to its master"));
+        assert_eq!(check_with("maxmemory_policy:", by_hand, Deployment::Standalone), "fine");
+        assert!(
+            check_with("role:slave", by_hand, Deployment::Standalone)
+                .contains("connect to its master")
+        );
         assert_eq!(check("rol:"), "fine");
     }
 }

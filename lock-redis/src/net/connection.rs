@@ -62,9 +62,14 @@ pub(crate) struct Connection {
 impl Connection {
     /// Creates a connection that the first request will open.
     pub(crate) fn new(settings: Settings) -> Self {
-        let (slot, one_at_a_time, probes) = Default::default();
+        let slot = Arc::default();
         settings.peers.add(&slot);
-        Self { settings: Arc::new(settings), slot, one_at_a_time, probes }
+        Self {
+            settings: Arc::new(settings),
+            slot,
+            one_at_a_time: Arc::default(),
+            probes: Arc::default(),
+        }
     }
 
     /// Opens the connection unless it is already open.
@@ -138,9 +143,11 @@ impl Connection {
             }
             _ => Box::pin(self.open_or_check()).await?,
         };
+
         let _in_flight = InFlight::begin(self, generation);
         let waiting = opened.silence.begin();
         let reply = request(&mut opened.connection, opened.process.as_deref()).await;
+
         if reply.as_ref().is_err_and(RedisError::is_timeout) {
             self.slot.change(generation, State::discard_as_silent);
         } else if reply.as_ref().is_err_and(needs_reconnect) {
@@ -148,6 +155,8 @@ impl Connection {
         } else {
             waiting.answered();
         }
+
+        // After a denial, the connection is replaced if the credentials have changed.
         let error = match reply.map_err(translate_request_error) {
             // Many users may subscribe but not track keys, and no lock depends on that.
             Err(error) if error.is_denied() && self.settings.listener.is_none() => error,
@@ -179,7 +188,7 @@ impl Connection {
         let settings = Arc::clone(&self.settings);
         let slot = Arc::clone(&self.slot);
         let probe = || async move {
-            let generation = slot.begin(true);
+            let generation = slot.begin_probe();
             let opened = settings.open(&slot, generation).await.ok();
             let opened = opened.filter(|_| slot.prefer(generation, suspect));
             opened.map(|opened| settings.install(&slot, generation, opened)).is_some()
@@ -195,30 +204,36 @@ impl Connection {
         if let Some(state) = self.slot.opened() {
             return Ok(state);
         }
+
+        // Another request may open the connection while this one waits for its turn.
         let one_at_a_time = Arc::clone(&self.one_at_a_time).lock_owned().await;
         if let Some(state) = self.slot.opened() {
             return Ok(state);
         }
+
         let settings = Arc::clone(&self.settings);
         let slot = Arc::clone(&self.slot);
         let probes = Arc::clone(&self.probes);
         let task = tokio::spawn(async move {
             let _until_done = one_at_a_time;
-            let generation = slot.begin(false);
+            let generation = slot.begin();
             let began = Instant::now();
             let opened = settings.open(&slot, generation).await?;
             probes.record_opening(began.elapsed());
             settings.install(&slot, generation, opened.clone());
             Ok((generation, opened))
         });
+
         // The task is cancelled if its runtime shuts down while it is connecting. It panics if an
         // application's pool needs TLS and has no provider, which cannot be checked in advance.
-        let gone = |gone: tokio::task::JoinError| match gone.to_string().contains("CryptoProvider")
-        {
-            true => Err(lock_core::connection::no_crypto_provider()),
-            false => Err(translate(std::io::Error::other(gone).into()).with_disconnected(true)),
+        let task_failed = |error: tokio::task::JoinError| {
+            if error.to_string().contains("CryptoProvider") {
+                return Err(lock_core::connection::no_crypto_provider());
+            }
+            Err(translate(std::io::Error::other(error).into()).with_disconnected(true))
         };
-        task.await.unwrap_or_else(gone).map_err(|error| error.with_effect(Effect::NotApplied))
+        let opened = task.await.unwrap_or_else(task_failed);
+        opened.map_err(|error| error.with_effect(Effect::NotApplied))
     }
 }
 
@@ -303,11 +318,13 @@ impl Settings {
                 RuntimeWatch::begin(Arc::downgrade(slot), generation, Arc::clone(listener))
             });
         });
+
         // The peers are closed only now that the server has responded. While it is frozen, they are
         // the only way to get an undo into its buffers.
         if let Some(moment) = found_silent {
             self.peers.close_if_older(moment);
         }
+
         if let Some(replaced) = &self.replaced
             && generation > 1
             && (is_other || found_silent.is_some())
@@ -321,6 +338,7 @@ impl Settings {
         if let Some(listener) = &self.listener {
             listener.on_connecting();
         }
+
         let slot = Arc::downgrade(slot);
         let listener = self.listener.clone();
         let report = move |push: &PushInfo| {
@@ -336,11 +354,13 @@ impl Settings {
                 listener.on_push(push);
             }
         };
+
         let listens = self.listener.is_some();
         let (mut connection, secrets) = self.endpoint.open(self.timeouts, listens, report).await?;
         if let Some(channel) = self.listener.as_ref().and_then(|listener| listener.channel()) {
             connection.subscribe(channel).await.map_err(translate)?;
         }
+
         let mut process = None;
         if let Some(checks) = &self.checks {
             let info = redis::cmd("INFO").query_async(&mut connection).await;

@@ -14,7 +14,7 @@ use redis::{InfoDict, Value};
 use super::call::Call;
 use super::checks::ServerChecks;
 #[cfg(feature = "cluster")]
-use super::checks::check_server;
+use super::checks::{Deployment, check_server};
 #[cfg(feature = "cluster")]
 use super::cluster::{Nodes, infos};
 #[cfg(feature = "deadpool")]
@@ -119,6 +119,7 @@ impl Transport {
             #[cfg(feature = "cluster")]
             (Self::Cluster(nodes), _) => return Box::pin(nodes.run(call)).await,
         };
+
         let request = async |opened: &mut MultiplexedConnection, process: Option<&str>| {
             call.bind(process);
             call.run(opened).await
@@ -138,6 +139,7 @@ impl Transport {
                     Ok((reply, process))
                 };
                 let (reply, process) = connection.run(request).await?;
+
                 let mut scanned = scan::read(reply)?;
                 scanned.next = scanned.next.map(|next| format!("{process}{next}"));
                 Ok(scanned)
@@ -181,6 +183,7 @@ impl Links {
                 listener: None,
             })
         };
+
         let transport = || Transport::Connection(Box::new(connection()));
         let replicated = replicas.map(|replicas| Replicated {
             acquire: connection(),
@@ -249,14 +252,16 @@ impl Links {
             Nodes::connect(connector, replaced, None),
             Nodes::connect(connector, replaced, None)
         )?;
+
         let mut masters = Vec::new();
         if checks.server {
             for (node, info) in infos(&hold).await? {
-                let checked = check_server(&info, checks, true);
+                let checked = check_server(&info, checks, Deployment::Cluster);
                 checked.map_err(|error| at(format!("node {node}"), &error))?;
                 masters.extend(info.get::<String>("run_id").and_then(|id| Database::new(&id, 0)));
             }
         }
+
         let acquire = Transport::Cluster(acquire);
         let hold = Transport::Cluster(hold);
         Ok(Self { acquire, hold, replicated: None, masters, peers: Peers::default() })
@@ -278,8 +283,10 @@ impl Links {
             peers: peers.clone(),
             listener: None,
         };
+
         let hold = Transport::Connection(Box::new(Connection::new(settings)));
         hold.connect().await?;
+
         Ok(Self {
             acquire: Transport::Pool(pool),
             hold,
@@ -381,16 +388,19 @@ impl Links {
             Purpose::Acquire => acquire.or(hold).await?,
             Purpose::Hold | Purpose::Release => hold.or(acquire).await?,
         };
+
         let Replicas { count, limit } = *replicas;
         let request = async |opened: &mut MultiplexedConnection, _: Option<&str>| {
             call.run_and_wait(opened, count, limit).await
         };
+
         // Either pipelined command may have failed, so the effect of an error is unknown.
         let sent = Instant::now();
         let completed = connection.run(request).await;
         self.close_after(sent, &completed);
         let (reply, acked) = completed.map_err(|error| error.with_effect(Effect::Unknown))?;
-        let enough = if acked >= count {
+
+        let replicated = if acked >= count {
             Ok(())
         } else {
             let message = format!(
@@ -399,7 +409,7 @@ impl Links {
             );
             Err(Error::new(ErrorKind::Unavailable, message).with_effect(Effect::Unknown))
         };
-        Ok((reply, enough))
+        Ok((reply, replicated))
     }
 }
 

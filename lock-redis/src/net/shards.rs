@@ -59,24 +59,27 @@ impl Shards {
         let Value::Map(replies) = connection.route_command(command, all).await.ok()? else {
             return None;
         };
+
         let ranges = replies.first()?.1.as_sequence()?.iter().map(range);
         let mut ranges: Vec<_> = ranges.collect::<Option<_>>()?;
         ranges.sort_unstable();
         let mut masters: HashMap<_, _> =
             ranges.iter().map(|range| (range.master.clone(), Master::default())).collect();
+
         if replies.len() < masters.len() {
             let reached: Vec<String> = replies.iter().filter_map(|(node, _)| parse(node)).collect();
             for ((host, port), master) in &mut masters {
                 // A node may announce no host, and the driver may put brackets around one.
-                let is_it = |node: &String| {
+                let is_this_master = |node: &String| {
                     node.rsplit_once(':').is_some_and(|(its_host, its_port)| {
                         its_port.parse() == Ok(*port)
                             && (host.is_empty() || its_host.trim_matches(['[', ']']) == host)
                     })
                 };
-                master.is_unreachable = !reached.iter().any(is_it);
+                master.is_unreachable = !reached.iter().any(is_this_master);
             }
         }
+
         Some(Self { ranges, masters, waiting_since: HashMap::new() })
     }
 

@@ -80,13 +80,18 @@ impl Slot {
         state.opened.clone().map(|opened| (state.generation, opened))
     }
 
-    /// Returns the generation of a new connection. It is current at once unless it is a probe.
-    pub(super) fn begin(&self, is_probe: bool) -> u64 {
+    /// Returns the generation of a new connection, which is current at once.
+    pub(super) fn begin(&self) -> u64 {
         let mut state = self.lock();
         state.attempts += 1;
-        if !is_probe {
-            state.generation = state.attempts;
-        }
+        state.generation = state.attempts;
+        state.attempts
+    }
+
+    /// Returns the generation of a probe, which only [`prefer`](Self::prefer) makes current.
+    pub(super) fn begin_probe(&self) -> u64 {
+        let mut state = self.lock();
+        state.attempts += 1;
         state.attempts
     }
 

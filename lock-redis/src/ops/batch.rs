@@ -71,21 +71,26 @@ impl Store {
             if claim.mode() != Mode::Exclusive || repeats || has_waited().is_some() {
                 continue;
             }
+
             let keys = Keys::new(&self.prefix, claim.key(), claim.owner_token());
             match operation {
                 BatchOperation::Acquire(_) => acquisitions.push(Member { index, claim, keys }),
                 BatchOperation::Release(_) => releases.push(Member { index, claim, keys }),
             }
         }
+
         let mut responses = vec![None; operations.len()];
-        let Some(any) = acquisitions.first().or(releases.first()) else { return Ok(responses) };
+        let Some(first) = acquisitions.first().or(releases.first()) else { return Ok(responses) };
+
         // A release must not wait for a busy connection or an exhausted pool.
         let purpose = if releases.is_empty() { Purpose::Acquire } else { Purpose::Release };
         let mut call = self.batch_call(&acquisitions, &releases, floor);
         let request = self.links.invoke(purpose, &mut call);
-        let Some(reply) = self.unless_scattered(any.claim.key(), request).await.transpose()? else {
+        let Some(reply) = self.unless_scattered(first.claim.key(), request).await.transpose()?
+        else {
             return Ok(responses);
         };
+
         let unexpected = || unexpected(&reply);
         let words = words(&reply, acquisitions.len() + releases.len()).ok_or_else(unexpected)?;
         for (&Member { index, .. }, word) in acquisitions.iter().chain(&releases).zip(words) {
@@ -112,6 +117,7 @@ impl Store {
         all.extend(acquisitions.iter().map(|member| member.keys.queue()));
         let node_mark = self.node_mark.as_ref().filter(|_| !acquisitions.is_empty());
         all.extend(node_mark.map(|(mark, _)| mark.as_str()));
+
         let mut call = Call::with_keys(&self.scripts.apply_batch, &all);
         call.arg(acquisitions.len()).arg(releases.len());
         for Member { claim, .. } in acquisitions {
@@ -128,32 +134,38 @@ impl Store {
     }
 
     pub(crate) async fn renew_batch(&self, claims: &[Claim]) -> Result<Vec<Option<Grant>>> {
-        let name = |claim: &Claim| {
+        let keys_of = |claim: &Claim| {
             let keys = Keys::new(&self.prefix, claim.key(), claim.owner_token());
-            ((claim.mode() != Mode::Exclusive).then(|| keys.for_holders()), keys)
+            let holders = (claim.mode() != Mode::Exclusive).then(|| keys.for_holders());
+            (holders, keys)
         };
-        let named: Vec<_> = claims.iter().map(name).collect();
+        let claim_keys: Vec<_> = claims.iter().map(keys_of).collect();
+
         let mut all = Vec::with_capacity(2 * claims.len());
-        for (holders, keys) in &named {
+        for (holders, keys) in &claim_keys {
             all.extend([keys.lock(), keys.fence()]);
             if let Some([ends, records]) = holders {
                 // See `renew_joint` for why the lock key is repeated.
                 all.extend([keys.lock(), keys.lock(), ends, records]);
             }
         }
+
         let mut call = Call::with_keys(&self.scripts.renew_batch, &all);
         for claim in claims {
             let owner = claim.owner_token().expose();
             call.arg(owner).arg(claim.ttl().as_millis()).arg(letter(claim.mode()));
         }
-        let Some(any) = claims.first() else { return Ok(Vec::new()) };
+
+        let Some(first) = claims.first() else { return Ok(Vec::new()) };
         let renewing = self.links.grant(Purpose::Hold, &mut call);
-        let Some(completed) = self.unless_scattered(any.key(), renewing).await else {
+        let Some(completed) = self.unless_scattered(first.key(), renewing).await else {
             return Ok(vec![None; claims.len()]);
         };
+
         // An aborted script may already have renewed some of the claims.
         let (reply, replicated) = completed.map_err(|error| error.with_effect(Effect::Unknown))?;
         let grants: Vec<_> = one_each(&reply, claims.len())?.iter().map(confirmed).collect();
+
         // A replication error must not hide a lost lock. If any claim is unconfirmed, have them all
         // renewed individually.
         match replicated {

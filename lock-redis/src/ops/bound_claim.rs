@@ -84,6 +84,7 @@ impl BoundClaim {
             None => Call::new(&scripts.acquire, [lock, fence, tombstone, queue]),
             Some((mark, _)) => Call::new(&scripts.acquire, [lock, fence, tombstone, queue, mark]),
         };
+
         call.arg(value(&self.claim)).arg(self.claim.ttl().as_millis()).arg(floor);
         if let Some((_, time)) = node_mark {
             call.arg(time.as_millis()).name_process();
@@ -104,6 +105,7 @@ impl BoundClaim {
             None => self.joint_call(script),
             Some((mark, _)) => self.joint_call_about(script, mark),
         };
+
         call.arg(value(claim)).arg(claim.ttl().as_millis()).arg(floor);
         call.arg(self.queue_entry(takes)).arg(u8::from(takes.is_some()));
         call.arg(letter(claim.mode()));

@@ -10,6 +10,21 @@ use crate::net::call::Call;
 use crate::net::links::Purpose;
 use crate::wait::waiters::{Place, letter};
 
+/// When a release leaves a tombstone, which rejects late acquisitions by the same owner.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Tombstone {
+    /// Only if the owner did not hold the key.
+    IfNotHeld,
+    Always,
+}
+
+impl Tombstone {
+    /// An owner that has followed a foreign holder may still have an acquisition in flight.
+    pub(super) fn for_owner(has_followed: bool) -> Self {
+        if has_followed { Self::Always } else { Self::IfNotHeld }
+    }
+}
+
 impl BoundClaim {
     pub(super) async fn raise_joint(&self, to: FencingToken) -> Result<Option<FencingToken>> {
         let mut call = self.joint_call(&self.store.scripts.joint_raise);
@@ -32,6 +47,7 @@ impl BoundClaim {
         let all = [lock, keys.fence(), lock, lock, ends, records];
         let mut call = Call::new(&self.store.scripts.joint_renew, all);
         call.arg(self.owner()).arg(ttl.as_millis()).arg(letter(self.claim.mode()));
+
         let (reply, replicated) = self.store.links.grant(Purpose::Hold, &mut call).await?;
         match split_tag(&reply)? {
             (b"granted", [token, seat]) => {
@@ -44,21 +60,22 @@ impl BoundClaim {
     }
 
     /// Releases a reader or permit, or an exclusive claim that is queued behind them.
-    pub(super) async fn release_joint(&self, followed: bool) -> Result<Release> {
-        self.release_as(letter(self.claim.mode()), followed).await
+    pub(super) async fn release_joint(&self, tombstone: Tombstone) -> Result<Release> {
+        self.release_as(letter(self.claim.mode()), tombstone).await
     }
 
     /// After an exclusive release, admits the readers or permits at the head of the queue.
     pub(super) async fn admit_others(&self) -> Result<Release> {
-        self.release_as("-", false).await
+        self.release_as("-", Tombstone::IfNotHeld).await
     }
 
-    async fn release_as(&self, letter: &str, followed: bool) -> Result<Release> {
+    async fn release_as(&self, letter: &str, tombstone: Tombstone) -> Result<Release> {
         let mut call = self.joint_call(&self.store.scripts.joint_release);
         call.arg(self.owner()).arg(letter).arg(self.queue_entry(None));
-        if followed {
+        if tombstone == Tombstone::Always {
             call.arg(1);
         }
+
         match self.store.links.invoke(Purpose::Release, &mut call).await? {
             Value::Int(0) => Ok(Release::NotHeld),
             Value::Int(1) => Ok(Release::Released),
@@ -74,6 +91,7 @@ impl BoundClaim {
         let mut call = self.joint_call_about(script, &next_tombstone);
         call.arg(self.owner()).arg(value(next)).arg(next.ttl().as_millis());
         call.arg(next.mode().limit().map_or(0, Limit::get)).arg(u8::from(followed));
+
         // The next owner may be joining the queue concurrently on the other connection, so pass
         // both of its possible entries.
         if let Some(subscriber) = &self.store.subscriber {
@@ -81,6 +99,7 @@ impl BoundClaim {
                 call.arg(subscriber.queue_entry(next, place, &self.keys()));
             }
         }
+
         let (reply, replicated) = self.store.links.grant(Purpose::Release, &mut call).await?;
         match split_tag(&reply)? {
             (b"granted", [token, seat, Value::Int(others), repeated @ ..]) => {
@@ -88,10 +107,12 @@ impl BoundClaim {
                 replicated.map(|()| Transfer::Granted { grant, others: *others > 0 })
             }
             (b"lost", []) => Ok(Transfer::NotHeld),
-            (b"refused", []) => Ok(match self.release_joint(followed).await? {
-                Release::NotHeld => Transfer::NotHeld,
-                _ => Transfer::Refused,
-            }),
+            (b"refused", []) => {
+                Ok(match self.release_joint(Tombstone::for_owner(followed)).await? {
+                    Release::NotHeld => Transfer::NotHeld,
+                    _ => Transfer::Refused,
+                })
+            }
             _ => Err(unexpected(&reply)),
         }
     }

@@ -13,6 +13,7 @@ use lock_core::{Error, ErrorKind, FencingToken, Lock, Result};
 use redis::Value;
 
 use super::bound_claim::BoundClaim;
+use super::joint::Tombstone;
 use super::reply::{
     attempt, bad_fence, bare_tag, fencing, has_joined, is_foreign_string, split_tag, unexpected,
     value,
@@ -44,6 +45,7 @@ impl RedisLock {
             Some((subscriber, subscriber.reserve_place(bound.waiter(), wanted)?))
         });
         let takes = place.map(|(_, place)| place);
+
         let mut joint = bound.is_joint();
         let (reply, replicated) = loop {
             let mut call = bound.acquisition(joint, &keys, takes, floor);
@@ -59,6 +61,8 @@ impl RedisLock {
         if let Some((subscriber, _)) = place {
             subscriber.record_response(bound.waiter(), has_joined(&reply));
         }
+
+        // An exclusive grant is a bare fencing token.
         if let Value::BulkString(_) = reply {
             let fencing = Some(self.remember(&reply)?);
             return replicated.map(|()| Attempt::granted(fencing));
@@ -66,6 +70,7 @@ impl RedisLock {
         match attempt(&reply)? {
             Attempt::Granted(grant) => replicated.map(|()| Attempt::Granted(grant)),
             Attempt::Held(busy) => {
+                // Another library does not notify our waiters when it releases the key.
                 if let Some((subscriber, _)) = place
                     && is_foreign_string(&reply)
                 {
@@ -82,13 +87,15 @@ impl RedisLock {
         if self.bound.is_joint() {
             return self.bound.renew_joint(ttl).await;
         }
+
         let keys = self.bound.keys();
         let mut call = Call::new(&self.bound.store.scripts.renew, [keys.lock(), keys.fence()]);
         call.arg(self.bound.owner()).arg(ttl.as_millis());
-        match self.token.load(Ordering::Relaxed) {
-            0 => {}
-            token => drop(call.arg(token)),
+        let token = self.token.load(Ordering::Relaxed);
+        if token != 0 {
+            call.arg(token);
         }
+
         let (reply, replicated) = self.bound.store.links.grant(Purpose::Hold, &mut call).await?;
         match &reply {
             Value::BulkString(_) => {
@@ -107,27 +114,31 @@ impl RedisLock {
     /// accepts the tombstone only from a script that has already removed something.
     pub(crate) async fn revoke(&self) -> Result<Release> {
         match self.bound.claim.mode() {
-            Mode::Exclusive => self.release_exclusive(Some((String::new(), true))).await,
-            _ => self.bound.release_joint(true).await,
+            Mode::Exclusive => {
+                self.release_exclusive(Some((String::new(), Tombstone::Always))).await
+            }
+            _ => self.bound.release_joint(Tombstone::Always).await,
         }
     }
 
-    /// `queued` is the owner's queue entry, and whether to leave a tombstone even if it holds the
-    /// key.
-    async fn release_exclusive(&self, queued: Option<(String, bool)>) -> Result<Release> {
+    /// `queued` is the owner's queue entry, and when to leave a tombstone.
+    async fn release_exclusive(&self, queued: Option<(String, Tombstone)>) -> Result<Release> {
         let mut call = Call::new(&self.bound.store.scripts.release, self.bound.keys().for_grant());
         call.arg(self.bound.owner());
-        if let Some((entry, needs_tombstone)) = queued {
+        if let Some((entry, tombstone)) = queued {
             call.arg(entry);
-            if needs_tombstone {
+            if tombstone == Tombstone::Always {
                 call.arg(1);
             }
         }
+
         match self.bound.store.links.invoke(Purpose::Release, &mut call).await? {
             Value::Int(1) => Ok(Release::Released),
             Value::Int(2) => Ok(Release::Contested),
             Value::Int(0) => Ok(Release::NotHeld),
-            Value::Int(3) => Box::pin(self.bound.release_joint(false)).await,
+            // The owner did not hold the key, but may have waited behind readers or permits.
+            Value::Int(3) => Box::pin(self.bound.release_joint(Tombstone::IfNotHeld)).await,
+            // The queue has granted the key to a reader or permit, and more of them may fit.
             Value::Int(4) => {
                 // If this fails, the others are admitted when the first one confirms its grant.
                 let _ = Box::pin(self.bound.admit_others()).await;
@@ -166,14 +177,17 @@ impl Lock for RedisLock {
         let subscriber = self.bound.store.subscriber.as_ref();
         let waiter = subscriber.and_then(|all| Some((all, all.waiter_state(&self.bound.claim)?)));
         let followed = waiter.is_some_and(|(_, waiter_state)| waiter_state.followed);
+        let tombstone = Tombstone::for_owner(followed);
+
         let reply = match self.bound.claim.mode() {
             Mode::Exclusive => {
                 let place = waiter.and_then(|(_, waiter_state)| waiter_state.place);
-                let queued = place.map(|place| (self.bound.queue_entry(Some(place)), followed));
+                let queued = place.map(|place| (self.bound.queue_entry(Some(place)), tombstone));
                 self.release_exclusive(queued).await?
             }
-            _ => Box::pin(self.bound.release_joint(followed)).await?,
+            _ => Box::pin(self.bound.release_joint(tombstone)).await?,
         };
+
         if let Some((subscriber, _)) = waiter {
             subscriber.forget(self.bound.waiter(), reply == Release::NotHeld);
         }
@@ -232,9 +246,11 @@ impl FencingFloor for RedisLock {
         if self.bound.is_joint() {
             return self.bound.raise_joint(to).await;
         }
+
         let keys = self.bound.keys();
         let mut call = Call::new(&self.bound.store.scripts.raise, [keys.lock(), keys.fence()]);
         call.arg(self.bound.owner()).arg(to.as_u64());
+
         let reply = self.bound.store.links.invoke(Purpose::Acquire, &mut call).await?;
         match &reply {
             Value::BulkString(_) => Ok(Some(self.remember(&reply)?)),
@@ -277,6 +293,7 @@ impl RedisLock {
         let all = [lock, fence, tombstone, queue, &next_tombstone];
         let mut call = Call::new(&self.bound.store.scripts.hand_over, all);
         call.arg(self.bound.owner()).arg(value(next)).arg(next.ttl().as_millis());
+
         // The next owner may be joining the queue concurrently on the other connection, so pass
         // both of its possible entries.
         if let Some(subscriber) = &self.bound.store.subscriber {
@@ -287,6 +304,7 @@ impl RedisLock {
                 call.arg(1);
             }
         }
+
         let (reply, replicated) = self.bound.store.links.grant(Purpose::Release, &mut call).await?;
         match &reply {
             Value::Array(parts) => match parts.as_slice() {

@@ -65,6 +65,7 @@ impl Scripts {
             ("UNBROKEN", Transfer::LONGEST_UNBROKEN),
             ("BREAK", Transfer::BREAK),
         ];
+
         let script = |parts: &[&'static str]| {
             let parts = parts.to_vec();
             let assemble = move || {
@@ -78,6 +79,7 @@ impl Scripts {
             prepare(&script);
             script
         };
+
         Self {
             acquire: script(&[FENCE, MARK, QUEUE, include_str!("scripts/acquire.lua"), REFUSE]),
             renew: script(&[RENEW]),

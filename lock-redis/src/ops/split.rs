@@ -39,6 +39,7 @@ impl Store {
         if !self.links.is_cluster() {
             return Some(script.await);
         }
+
         let is_migrating = {
             let mut slots = locked(&self.migrations.0);
             slots.retain(|_, seen| seen.elapsed() < REMEMBERED);
@@ -47,6 +48,7 @@ impl Store {
         if is_migrating {
             return None;
         }
+
         let result = script.await;
         if result.as_ref().is_err_and(reveals_migration) {
             locked(&self.migrations.0).insert(self.prefix.slot(key), Instant::now());
@@ -75,8 +77,10 @@ impl Store {
         const NONE: &[&str] = &[];
         let read = |key| self.step::<(Value, i64)>(Purpose::Acquire, "read", key, NONE);
         let text = |text: &[u8]| Value::BulkString(text.to_vec());
+
         let (value, left) = read(keys.lock()).await?;
         let waiting: Value = self.step(Purpose::Acquire, "count", keys.queue(), NONE).await?;
+
         let reply = match &value {
             Value::BulkString(value) => match value.as_slice() {
                 [0x1f, mode @ (b's' | b'p')] => match self.list_holders(keys).await? {
@@ -101,11 +105,14 @@ impl Store {
                     vec![text(b"held"), text(value), Value::Int(left), token, waiting]
                 }
             },
+            // `PTTL` returns -2 for a missing key, and -1 for one that never expires.
             _ if left == -2 => vec![text(b"free"), waiting],
             _ if left < 0 => vec![text(b"foreign")],
             _ => vec![text(b"other"), Value::Int(left), waiting],
         };
-        Ok((read(keys.lock()).await?.0 == value).then_some(Value::Array(reply)))
+
+        let (latest, _) = read(keys.lock()).await?;
+        Ok((latest == value).then_some(Value::Array(reply)))
     }
 
     /// Returns the number of readers or permits, followed by the owner, record and remaining time
@@ -117,6 +124,7 @@ impl Store {
         if owners.is_empty() {
             return Ok(None);
         }
+
         let records: Vec<Value> = self.step(Purpose::Acquire, "records", records, &owners).await?;
         let mut listed = vec![live];
         for ((owner, record), left) in owners.into_iter().zip(records).zip(left) {
@@ -144,13 +152,16 @@ impl BoundClaim {
         let store = &self.store;
         let hold = Purpose::Hold;
         let arguments = (self.owner(), ttl.as_millis());
+
         if !self.is_joint() {
             if !store.step(hold, "renew", keys.lock(), arguments).await? {
                 return Ok(Renewal::Lost);
             }
             let fence = store.step(hold, "keep_fence", keys.fence(), arguments).await?;
-            return Ok(Renewal::renewed(Some(token.map_or_else(|| fencing(&fence), Ok)?)));
+            let token = token.map_or_else(|| fencing(&fence), Ok)?;
+            return Ok(Renewal::renewed(Some(token)));
         }
+
         let [ends, records] = &keys.for_holders();
         let mode = (letter(self.claim.mode()), ttl.as_millis());
         if !store.step(hold, "renew_lease", ends, arguments).await?
@@ -158,6 +169,7 @@ impl BoundClaim {
         {
             return Ok(Renewal::Lost);
         }
+
         let record: Vec<Value> = store.step(hold, "keep_record", records, arguments).await?;
         let [token, seat] = record.as_slice() else { return Ok(Renewal::Lost) };
         store.step::<Value>(hold, "keep_fence", keys.fence(), arguments).await?;

@@ -88,6 +88,7 @@ impl Store {
         let pattern = self.prefix.fences(key_prefix);
         let scanned = self.links.scan(&pattern, page.unwrap_or("0")).await?;
         let mut keys = scanned.keys.iter().filter_map(|fence| self.prefix.lock_of(fence));
+
         let mut held = Vec::new();
         let mut inspecting = JoinSet::new();
         loop {
@@ -100,6 +101,7 @@ impl Store {
                     (key, occupancy)
                 });
             }
+
             let Some(inspected) = inspecting.join_next().await else { break };
             let (key, occupancy) = inspected.map_err(|gone| {
                 let message = "an inspection task was cancelled or panicked";
@@ -115,6 +117,8 @@ impl Store {
 
     /// Reports who holds a key.
     pub(crate) async fn inspect(&self, key: &LockKey) -> Result<Occupancy> {
+        // While the slot migrates, its keys are read one by one. That has to be repeated if the
+        // lock changes hands in between.
         let reply = loop {
             let whole = self.run_inspect(key, Occupancy::MOST_LISTED);
             if let Some(reply) = self.unless_migrating(key, whole).await {
@@ -124,6 +128,7 @@ impl Store {
                 break reply;
             }
         };
+
         let (occupancy, waiting) = match split_tag(&reply)? {
             (b"free", [Value::Int(waiting)]) => (Occupancy::free(), waiting),
             (b"foreign", []) => return Err(foreign()),
@@ -141,6 +146,7 @@ impl Store {
             }
             _ => return Err(unexpected(&reply)),
         };
+
         // Only subscribed waiters are queued on the server, so polling ones are not counted.
         Ok(occupancy.with_waiting(usize::try_from(*waiting).ok()))
     }

@@ -44,6 +44,7 @@ impl Values for Store {
         let expected = expected.map(text).unwrap_or_default();
         let version = text(new.version);
         let stored = [version.as_bytes(), &[SEPARATOR], &new.bytes].concat();
+
         let (reply, replicated) = self
             .run_value(key, |mut call| {
                 call.arg(&expected).arg(&version).arg(&stored).arg(ttl.as_millis());
@@ -51,6 +52,7 @@ impl Values for Store {
                 async move { self.links.write(Purpose::Acquire, &mut call, "value").await }
             })
             .await?;
+
         match bare_tag(&reply) {
             Some(b"written") => replicated.map(|()| ValueWrite::Written),
             Some(b"conflict") => Ok(ValueWrite::Conflict),

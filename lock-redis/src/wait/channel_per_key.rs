@@ -46,17 +46,14 @@ pub(super) struct ChannelPerKey {
 
 impl ChannelPerKey {
     pub(super) fn new(connector: &Arc<Connector>, name: String, waiters: &Arc<Waiters>) -> Self {
-        let (nodes, open, subscribing) = Default::default();
-        let connector = Arc::clone(connector);
-        let waiters = Arc::clone(waiters);
         Self {
-            connector,
+            connector: Arc::clone(connector),
             name,
-            waiters,
-            nodes,
-            open,
+            waiters: Arc::clone(waiters),
+            nodes: OnceCell::new(),
+            open: Mutex::default(),
             sweep_at: AtomicUsize::new(MAX_IDLE),
-            subscribing,
+            subscribing: RwLock::default(),
         }
     }
 

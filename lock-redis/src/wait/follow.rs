@@ -61,9 +61,14 @@ struct Prepared {
 
 impl Followers {
     pub(super) fn new(waiters: &Arc<Waiters>) -> Self {
-        let (keys, prefixes, changing, connection, denied) = Default::default();
-        let waiters = Arc::clone(waiters);
-        Self { waiters, keys, prefixes, changing, connection, denied }
+        Self {
+            waiters: Arc::clone(waiters),
+            keys: Mutex::default(),
+            prefixes: Mutex::default(),
+            changing: tokio::sync::Mutex::default(),
+            connection: Mutex::default(),
+            denied: Mutex::default(),
+        }
     }
 
     /// Starts tracking a key on behalf of a waiter. If the ACL denies tracking, the waiter polls.
@@ -77,19 +82,21 @@ impl Followers {
         if locked(&self.denied).is_some_and(|when| when.elapsed() < Timeouts::DENIED_BACKOFF) {
             return;
         }
+
         *locked(&self.connection) = Arc::downgrade(connection);
         let followers = Arc::clone(self);
         let connection = Arc::clone(connection);
         let key = key.to_owned();
+
         // Run in the background so that the attempt can return without waiting.
         spawn(async move {
-            let asked = async |opened: &mut MultiplexedConnection, _: Option<&str>| {
+            let track_and_check = async |opened: &mut MultiplexedConnection, _: Option<&str>| {
                 let prepared = Prepared { command, connection: opened.clone() };
                 followers.add(&key, id.0, prepared);
                 followers.track(opened).await?;
                 redis::cmd("EXISTS").arg(&key).query_async::<bool>(opened).await
             };
-            match connection.run(asked).await {
+            match connection.run(track_and_check).await {
                 // The key was released before tracking started.
                 Ok(false) => followers.handle_change(&key),
                 Err(error) if error.is_denied() => {
@@ -118,6 +125,7 @@ impl Followers {
         if *locked(&self.prefixes) == wanted {
             return Ok(());
         }
+
         // The server's state is unknown until both commands have succeeded.
         locked(&self.prefixes).clear();
         let mut request = redis::pipe();
@@ -129,6 +137,7 @@ impl Followers {
             }
             request.ignore();
         }
+
         request.query_async::<()>(connection).await?;
         *locked(&self.prefixes) = wanted;
         Ok(())
@@ -162,6 +171,7 @@ impl Followers {
         let foreign = std::mem::take(&mut following.foreign);
         let prepared = following.waiters.values().next().cloned();
         drop(keys);
+
         match prepared {
             Some(prepared) if foreign => {
                 prepared.send();

@@ -109,11 +109,14 @@ impl Waiters {
         let sender = Some(sender);
         let seen = Instant::now();
         let mut waiters = self.lock();
+
+        // Sweeping only when the map has doubled keeps the amortized cost per waiter constant.
         if waiters.len() >= self.sweep_at.load(Ordering::Relaxed).max(SWEEP_FLOOR) {
             waiters
                 .retain(|_, waiter| waiter.listens() || waiter.seen.elapsed() < WAITER_RETENTION);
             self.sweep_at.store(2 * waiters.len(), Ordering::Relaxed);
         }
+
         let fresh = Waiter {
             sender: None,
             shard: None,
@@ -129,6 +132,7 @@ impl Waiters {
         waiter.shard = shard;
         waiter.completed = false;
         waiter.seen = seen;
+
         self.count.store(waiters.len(), Ordering::Release);
         subscription
     }
@@ -258,6 +262,7 @@ impl Listener for Waiters {
                 let text = String::from_utf8_lossy(text);
                 let (id, what) = text.split_once(' ').unwrap_or((&text, ""));
                 let Ok(id) = u64::from_str_radix(id, 16) else { return };
+
                 if let Some(millis) = what.strip_prefix('~').and_then(|text| text.parse().ok()) {
                     return self.hint_after(id, Duration::from_millis(millis));
                 }
@@ -265,12 +270,13 @@ impl Listener for Waiters {
             }
             // The slot has moved, so its waiters must resubscribe on the new node.
             (PushKind::SUnsubscribe, [Value::BulkString(shard), ..]) => {
-                let of_it = |waiter: &Waiter| {
+                let is_on_shard = |waiter: &Waiter| {
                     waiter.shard.as_ref().is_some_and(|one| one.as_bytes() == shard.as_slice())
                 };
                 let mut waiters = self.lock();
-                let cut = waiters.values_mut().filter(|waiter| of_it(waiter));
-                cut.for_each(|waiter| waiter.sender = None);
+                for waiter in waiters.values_mut().filter(|waiter| is_on_shard(waiter)) {
+                    waiter.sender = None;
+                }
             }
             (PushKind::Disconnection, _) => self.end(),
             _ => {}

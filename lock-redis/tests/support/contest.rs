@@ -22,8 +22,13 @@ pub(crate) struct Contest {
 impl Contest {
     /// Creates a contest in which each step must finish within `timeout`.
     pub(crate) fn new(timeout: Duration) -> Self {
-        let (contenders, grants, tokens, over) = Default::default();
-        Self { contenders, grants, tokens, over, timeout }
+        Self {
+            contenders: JoinSet::new(),
+            grants: Vec::new(),
+            tokens: Arc::default(),
+            over: CancellationToken::new(),
+            timeout,
+        }
     }
 
     /// Adds a client that acquires, briefly holds and releases the lock in a loop.

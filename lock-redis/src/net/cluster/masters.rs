@@ -18,6 +18,7 @@ impl Nodes {
     pub(crate) async fn scan(&self, pattern: &str, from: &str) -> Result<Scanned> {
         // The driver would leave out a master that it has no connection to.
         self.wait_for_master(None).await?;
+
         let mut parts = from.splitn(3, ' ');
         let (masters, number, cursor) = match (parts.next(), parts.next(), parts.next()) {
             (Some(masters), Some(number), Some(cursor)) => {
@@ -25,24 +26,28 @@ impl Nodes {
             }
             _ => (self.masters().await?, 0_usize, "0"),
         };
+
         let address = masters.split(',').nth(number).unwrap_or_default();
         let (host, port) = address.rsplit_once(':').ok_or_else(no_masters)?;
         let port = port.parse().map_err(|_| no_masters())?;
         let node = SingleNodeRoutingInfo::ByAddress { host: host.to_owned(), port };
+
         let command = scan::command(pattern, cursor);
         let node = RoutingInfo::SingleNode(node);
         let reply = self.connection().route_command(command, node).await;
         let reply = reply.inspect_err(|error| self.reopen_after(error)).map_err(translate)?;
         let mut scanned = scan::read(reply)?;
+
+        // Continue on this master, move on to the next, or start over if the list has changed.
         scanned.next = match scanned.next {
             Some(cursor) => Some(format!("{masters} {number} {cursor}")),
             None => {
-                let now = self.masters().await?;
+                let latest = self.masters().await?;
                 let is_last = number + 1 == masters.split(',').count();
-                match now == masters {
+                match latest == masters {
                     true if is_last => None,
                     true => Some(format!("{masters} {} 0", number + 1)),
-                    false => Some(format!("{now} 0 0")),
+                    false => Some(format!("{latest} 0 0")),
                 }
             }
         };
@@ -73,6 +78,7 @@ pub(crate) async fn infos(nodes: &Nodes) -> Result<Vec<(String, InfoDict)>> {
             "failed to parse the cluster's response to `INFO`",
         ));
     };
+
     let read = |(address, info): (Value, Value)| {
         let info = info.extract_error().map_err(translate_info_error)?;
         let both = Value::Array(vec![address, info]);

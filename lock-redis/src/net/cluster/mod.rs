@@ -153,7 +153,7 @@ impl Nodes {
     async fn wait_for_master(&self, slot: Option<u16>) -> Result<()> {
         let mut began = None;
         while locked(&self.0.current).shards.is_silent(slot) {
-            self.reconnect(false);
+            self.reconnect(Replace::IfBetter);
             if began.get_or_insert_with(Instant::now).elapsed() >= Timeouts::default().response {
                 let message = "a master that this request needs is not responding";
                 let error = Error::new(ErrorKind::Unavailable, message);
@@ -183,11 +183,13 @@ impl Nodes {
             Box::pin(self.log_in(slot, generation)).await?;
         }
         self.wait_for_master(Some(slot)).await?;
+
         let tried_login = self.0.tried_login.notified();
         let (mut connection, generation, silence) = {
             let mut current = locked(&self.0.current);
             (current.connection.clone(), current.generation, current.shards.record_request(slot))
         };
+
         let mut in_flight = InFlight { nodes: self, key, slot, generation, has_response: false };
         let waiting = silence.begin();
         let reply = tokio::select! {
@@ -196,11 +198,13 @@ impl Nodes {
             error = self.until_stranded(slot, generation, tried_login) => Err(error),
             never = in_flight.watch() => match never {},
         };
+
         in_flight.has_response = !reply.as_ref().is_err_and(RedisError::is_timeout);
         if in_flight.has_response {
             waiting.answered();
         }
         drop(in_flight);
+
         let reply = match reply {
             Err(error) if needs_new_driver(&error) => {
                 // This request may have been applied, so a rejected login is left for its resent
@@ -221,6 +225,7 @@ impl Nodes {
         if !error.is_denied() || self.0.listener.is_some() {
             return error;
         }
+
         let used = {
             let current = locked(&self.0.current);
             (current.generation == generation).then(|| current.secrets.clone())
@@ -229,6 +234,7 @@ impl Nodes {
             let replaced = Error::new(ErrorKind::Unavailable, "the connection has been replaced");
             return replaced.with_source(error).with_disconnected(true);
         };
+
         let error = self.0.connector.login.after_denial(&used, error).await;
         if error.is_disconnected() {
             let _ = self.log_in(slot, generation).await;
@@ -263,10 +269,12 @@ impl Nodes {
             self.0.tried_login.notify_waiters();
             return Ok(());
         }
-        let replaced = self.0.replace(true).await;
+
+        let replaced = self.0.replace(Replace::Always).await;
         let mut current = locked(&self.0.current);
         // The woken requests cannot read `current` before it has been updated and unlocked.
         self.0.tried_login.notify_waiters();
+
         let shard = current.shards.id(slot);
         match replaced {
             Err(error) if error.is_login_pending() || !error.is_unavailable() => {
@@ -303,31 +311,40 @@ impl Nodes {
 
     /// Reconnects in the background. The current connections stay in use until that succeeds.
     pub(crate) fn reopen(&self) {
-        self.reconnect(true);
+        self.reconnect(Replace::Always);
     }
 
-    fn reconnect(&self, is_forced: bool) {
+    fn reconnect(&self, when: Replace) {
         let Ok(runtime) = Handle::try_current() else { return };
         let Ok(one_at_a_time) = Arc::clone(&self.0.opening).try_lock_owned() else { return };
         let shared = Arc::clone(&self.0);
         spawn_on(&runtime, async move {
             let _until_done = one_at_a_time;
             // A failure is ignored here, because later requests will report it.
-            if !shared.replace(is_forced).await.unwrap_or(false) {
+            if !shared.replace(when).await.unwrap_or(false) {
                 sleep(RECONNECT_PAUSE).await;
             }
         });
     }
 }
 
+/// When new connections take the place of the current ones.
+#[derive(Clone, Copy, PartialEq)]
+enum Replace {
+    Always,
+    IfBetter,
+}
+
 impl Inner {
-    /// Replaces all connections, unless the new ones would be no better. Returns whether it did.
-    async fn replace(&self, is_forced: bool) -> Result<bool> {
+    /// Opens new connections, and returns whether they have replaced the current ones.
+    async fn replace(&self, when: Replace) -> Result<bool> {
         let (mut connection, secrets) = open(&self.connector, self.listener.as_ref()).await?;
         let shards = Shards::discover(&mut connection).await;
+
         {
             let mut current = locked(&self.current);
-            if !is_forced && !shards.as_ref().is_some_and(|new| current.shards.is_improved_by(new))
+            if when == Replace::IfBetter
+                && !shards.as_ref().is_some_and(|new| current.shards.is_improved_by(new))
             {
                 return Ok(false);
             }
@@ -377,6 +394,7 @@ impl InFlight<'_> {
         if self.has_response {
             return current.shards.record_response(self.slot);
         }
+
         let needs_check = current.shards.needs_check(self.slot);
         let is_stuck = current.shards.is_stuck(self.slot);
         drop(current);
@@ -384,7 +402,7 @@ impl InFlight<'_> {
             spawn_on(&runtime, self.nodes.clone().check(self.key.to_owned(), self.generation));
         }
         if is_stuck {
-            self.nodes.reconnect(false);
+            self.nodes.reconnect(Replace::IfBetter);
         }
     }
 }
