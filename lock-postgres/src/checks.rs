@@ -27,6 +27,7 @@ pub(crate) async fn check_server(driver: &dyn Driver, pooled: bool) -> Result<()
     let facts = driver.checkout().await?.query_one(FACTS).await?;
     let version: i32 = column(&facts, "version")?;
     let product: &str = column(&facts, "product")?;
+
     let message = if product != "PostgreSQL" {
         format!("the server is {product}, which lacks PostgreSQL features that the locks need")
     } else if version < OLDEST {
@@ -53,6 +54,7 @@ pub(crate) async fn check_server(driver: &dyn Driver, pooled: bool) -> Result<()
     } else {
         return Ok(());
     };
+
     Err(Error::misconfigured(message))
 }
 

@@ -70,7 +70,8 @@ pub(crate) trait Connection: Send {
 impl dyn Connection {
     /// Runs a query that returns one row, without preparing it.
     pub(crate) async fn query_one(&mut self, sql: &str) -> Result<Row> {
-        only_row(self.query(sql, &[], false).await?)
+        let prepare = false;
+        only_row(self.query(sql, &[], prepare).await?)
     }
 }
 

@@ -62,9 +62,11 @@ fn explain(error: &tokio_postgres::Error) -> Option<Error> {
     if error.as_db_error().is_some() {
         return None;
     }
+
     let cause = error.source()?.to_string();
     let details = format!("{error:?}");
     let garbled = ["unknown message tag", "bytes remaining", "invalid message length"];
+
     Some(if garbled.iter().any(|part| details.contains(part)) {
         connection::wrong_protocol("PostgreSQL")
     } else if details.contains("CaUsedAsEndEntity") {
@@ -167,10 +169,12 @@ fn remedy(error: &DbError) -> &'static str {
 ///
 /// [`Unavailable`](ErrorKind::Unavailable) is reserved for errors that a retry may resolve.
 fn classify(error: &DbError) -> (ErrorKind, Cow<'static, str>) {
-    use ErrorKind::{Corrupt, Denied, Invalid, Misconfigured, Unavailable, Unsupported};
+    use ErrorKind::{Corrupt, Denied, Invalid, Misconfigured, Unavailable};
+
     let code = error.code().code();
     let text = error.message();
     let class = code.get(..2).unwrap_or_default();
+
     // A statement's error can quote a key or note, so the text is matched only for login errors.
     if matches!(class, "08" | "28" | "XX")
         && let text = text.to_lowercase()
@@ -178,6 +182,7 @@ fn classify(error: &DbError) -> (ErrorKind, Cow<'static, str>) {
     {
         return (*kind, (*message).into());
     }
+
     let (kind, message) = match code {
         "42501" => return (Denied, format!("{text}; {}", remedy(error)).into()),
         "3D000" => (Misconfigured, NO_DATABASE),
@@ -222,29 +227,29 @@ fn classify(error: &DbError) -> (ErrorKind, Cow<'static, str>) {
         "57P03" => (Unavailable, "the server is starting or shutting down"),
         "XX001" | "XX002" => (Corrupt, "the server has detected corrupt data"),
         "LK001" => (Unavailable, "the request arrived at the server after its deadline"),
-        _ => match class {
-            "28" => (Denied, LOGIN),
-            "3F" | "42" => (
-                Misconfigured,
-                "the lock schema is missing from this database or has been altered; to create it, \
-                 connect once with `migrate=on` or run the SQL from `schema_sql`",
-            ),
-            "40" => (Unavailable, "the transaction conflicted with another one; retry it"),
-            "08" | "25" | "53" | "55" | "57" | "58" | "XX" => {
-                return (
-                    Unavailable,
-                    format!("the server could not run the statement: {text}").into(),
-                );
-            }
-            "0A" => return (Unsupported, format!("the server lacks a feature: {text}").into()),
-            "22" | "54" => return (Invalid, format!("the server rejected a value: {text}").into()),
-            _ => {
-                return (
-                    Misconfigured,
-                    format!("the server rejected the statement: {text}").into(),
-                );
-            }
-        },
+        _ => return classify_by_class(class, text),
     };
     (kind, message.into())
+}
+
+/// Classifies an error by its class, which is the first two characters of its code.
+fn classify_by_class(class: &str, text: &str) -> (ErrorKind, Cow<'static, str>) {
+    use ErrorKind::{Denied, Invalid, Misconfigured, Unavailable, Unsupported};
+
+    match class {
+        "28" => (Denied, LOGIN.into()),
+        "3F" | "42" => (
+            Misconfigured,
+            "the lock schema is missing from this database or has been altered; to create it, \
+             connect once with `migrate=on` or run the SQL from `schema_sql`"
+                .into(),
+        ),
+        "40" => (Unavailable, "the transaction conflicted with another one; retry it".into()),
+        "08" | "25" | "53" | "55" | "57" | "58" | "XX" => {
+            (Unavailable, format!("the server could not run the statement: {text}").into())
+        }
+        "0A" => (Unsupported, format!("the server lacks a feature: {text}").into()),
+        "22" | "54" => (Invalid, format!("the server rejected a value: {text}").into()),
+        _ => (Misconfigured, format!("the server rejected the statement: {text}").into()),
+    }
 }

@@ -10,6 +10,13 @@ use crate::error::translate;
 /// The SQLSTATE of a stale token.
 const STALE: &str = "LK002";
 
+/// Whether a fenced transaction runs on behalf of a reader or a writer.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Access {
+    Read,
+    Write,
+}
+
 /// Records a fencing token for a resource, or fails if a later holder has already recorded its own.
 ///
 /// **`fence` does not check whether you still hold the lock.** An old holder can write until the
@@ -71,7 +78,7 @@ pub async fn fence(
     resource: &str,
     token: FencingToken,
 ) -> Result<()> {
-    admit(transaction, resource, token, false).await
+    admit(transaction, resource, token, Access::Write).await
 }
 
 /// Like [`fence`], for the holder of a [shared lock](lock_core::Acquire::shared).
@@ -103,19 +110,21 @@ pub async fn fence_reader(
     resource: &str,
     token: FencingToken,
 ) -> Result<()> {
-    admit(transaction, resource, token, true).await
+    admit(transaction, resource, token, Access::Read).await
 }
 
 async fn admit(
     transaction: &Transaction<'_>,
     resource: &str,
     token: FencingToken,
-    reader: bool,
+    access: Access,
 ) -> Result<()> {
     let token = i64::from(token);
+    let is_reader = access == Access::Read;
     let arguments =
-        [(&resource as _, Type::TEXT), (&token as _, Type::INT8), (&reader as _, Type::BOOL)];
+        [(&resource as _, Type::TEXT), (&token as _, Type::INT8), (&is_reader as _, Type::BOOL)];
     let fenced = transaction.query_typed("SELECT locks.fence($1, $2, $3)", &arguments).await;
+
     fenced.map(drop).map_err(|error| match error.as_db_error() {
         Some(report) if report.code().code() == STALE => {
             Error::new(ErrorKind::Lost, report.message().to_owned())

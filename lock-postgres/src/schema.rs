@@ -175,6 +175,8 @@ pub(crate) async fn prepare(
             )));
         }
     };
+
+    // The old version still works, so a failed upgrade is only logged.
     let mut error = None;
     if migrates {
         match migrate(pool, schema, limit).await {
@@ -182,6 +184,7 @@ pub(crate) async fn prepare(
             Err(failed) => error = Some(tracing::field::display(failed)),
         }
     }
+
     let defects = missing(installed).unwrap_or_default();
     tracing::warn!(
         error,

@@ -18,12 +18,13 @@ type Address = (Host, Option<IpAddr>, u16);
 pub(crate) async fn split(server: &Config, timeout: Duration) -> Vec<Config> {
     let hosts = hosts(server);
     let given = server.get_hostaddrs();
-    let is_matched = |count| count == 0 || count == hosts.len();
+    // If the lists differ in length, the driver explains the mistake.
+    let fits_hosts = |count| count == 0 || count == hosts.len();
+    let ports = server.get_ports().len();
+    let lists_agree = fits_hosts(given.len()) && (ports == 1 || fits_hosts(ports));
+
     let mut addresses = Vec::new();
-    // The driver explains lists of different lengths.
-    if is_matched(given.len())
-        && (server.get_ports().len() == 1 || is_matched(server.get_ports().len()))
-    {
+    if lists_agree {
         for (index, (host, port)) in hosts.iter().enumerate() {
             let ips: Vec<_> = match (host, given.get(index)) {
                 (Host::Tcp(name), None) => {
@@ -37,6 +38,7 @@ pub(crate) async fn split(server: &Config, timeout: Duration) -> Vec<Config> {
             addresses.extend(ips.into_iter().map(|ip| (host.clone(), ip, *port)));
         }
     }
+
     spread(server, addresses, timeout)
 }
 
@@ -76,6 +78,7 @@ fn only_for(server: &Config, (host, ip, port): Address) -> Config {
         #[cfg(unix)]
         Host::Unix(path) => copy.host_path(path),
     };
+
     copy.port(port)
         .ssl_mode(server.get_ssl_mode())
         .ssl_negotiation(server.get_ssl_negotiation())
@@ -83,6 +86,7 @@ fn only_for(server: &Config, (host, ip, port): Address) -> Config {
         .keepalives_idle(server.get_keepalives_idle())
         .target_session_attrs(server.get_target_session_attrs())
         .channel_binding(server.get_channel_binding());
+
     ip.map(|ip| copy.hostaddr(ip));
     server.get_user().map(|user| copy.user(user));
     server.get_password().map(|password| copy.password(password));

@@ -21,6 +21,7 @@ pub(super) fn is_for(certificate: &[u8], host: &str) -> bool {
         IpAddr::V4(address) => address.octets().to_vec(),
         IpAddr::V6(address) => address.octets().to_vec(),
     });
+
     // The common name counts only if there is no alternative name of the host's kind.
     let mut has_alternative = false;
     for name in names.into_iter().flat_map(|(_, names)| names.0) {
@@ -32,6 +33,7 @@ pub(super) fn is_for(certificate: &[u8], host: &str) -> bool {
             _ => {}
         }
     }
+
     let mut attributes = certificate.subject.0.iter().flat_map(|part| part.0.iter());
     let common = attributes.find(|attribute| attribute.oid == COMMON_NAME);
     let common = common.and_then(|attribute| str::from_utf8(attribute.value.value()).ok());

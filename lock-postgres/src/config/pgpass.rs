@@ -11,6 +11,7 @@ use tokio_postgres::config::Host;
 pub(crate) fn lookup(files: &[PathBuf], server: &Config) -> Option<String> {
     let user = &*user(server.get_user());
     let database = server.get_dbname().unwrap_or(user);
+
     files.iter().find_map(|file| {
         let text = read(file)?;
         let mut passwords =
@@ -22,6 +23,7 @@ pub(crate) fn lookup(files: &[PathBuf], server: &Config) -> Option<String> {
                     Host::Unix(path) => find(&path.to_string_lossy()).or_else(|| find("localhost")),
                 }
             });
+
         let first = passwords.next()??;
         passwords.all(|other| other.as_ref() == Some(&first)).then_some(first)
     })
@@ -51,6 +53,8 @@ fn find(text: &str, wanted: [&str; 4]) -> Option<String> {
         let mut characters = line.chars();
         let mut field = String::new();
         let mut wanted = wanted.iter();
+
+        // Each `:` ends a field that has to match. What follows the fourth is the password.
         while let Some(character) = characters.next() {
             match character {
                 '\\' => field.extend(characters.next()),

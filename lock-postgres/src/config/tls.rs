@@ -87,6 +87,7 @@ mod enabled {
 
     fn build(tls: &Tls, mode: TlsMode, files: &Certificates) -> Result<ClientConfig> {
         let provider = setup::provider().ok_or_else(no_crypto_provider)?;
+
         let pinned = setup::certificates("ca", files.ca().unwrap_or_default())?;
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(pinned.clone());
@@ -95,11 +96,12 @@ mod enabled {
         }
         let webpki = WebPkiServerVerifier::builder_with_provider(roots.into(), provider.clone());
         let webpki = webpki.build().ok();
-        let is_optional = mode == TlsMode::Prefer;
-        let is_optional = is_optional && files.ca().is_none();
+
+        let is_optional = mode == TlsMode::Prefer && files.ca().is_none();
         if webpki.is_none() && !is_optional {
             return Err(setup::no_roots());
         }
+
         let verifier = Verifier {
             webpki,
             pinned,
@@ -150,6 +152,7 @@ mod enabled {
                 Some(webpki) => webpki.verify_server_cert(server, intermediates, name, ocsp, now),
                 None => Err(rustls::CertificateError::UnknownIssuer.into()),
             };
+
             match verified {
                 Err(error) if self.is_optional => {
                     let message = "`sslmode=prefer`: the server's certificate is not verified";

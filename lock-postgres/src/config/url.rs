@@ -107,16 +107,19 @@ impl PostgresConfig {
         let given = url.connection_options(&OPTIONS, &ALIASES)?;
         let mut credentials = given.credentials(url)?;
         credentials.password = credentials.password.or_else(|| env("PGPASSWORD"));
+
         let mut server = Config::new();
         add_hosts(&mut server, url, &given)?;
         add_login(&mut server, credentials, given.beside("dbname", database(url))?);
         let mut mode = add_settings(&mut server, &given, env)?;
         let listen = given.get("listen").map(|address| listener(address, &server)).transpose()?;
+
         let mut config = Self::new(server);
         if let Some(mut listen) = listen {
             mode = mode.or(add_settings(&mut listen, &given, env)?);
             config = config.listen(listen);
         }
+
         config.tls = tls(mode, &given, env)?;
         if mode != Some(TlsMode::Require) && env("PGSSLROOTCERT").as_deref() == Some("system") {
             tracing::warn!(
@@ -124,6 +127,7 @@ impl PostgresConfig {
                  certificate is not verified"
             );
         }
+
         config.credentials = url.credential_source().cloned();
         let default_file = match cfg!(windows) {
             true => env("APPDATA").map(|home| PathBuf::from(home).join("postgresql/pgpass.conf")),
@@ -131,6 +135,7 @@ impl PostgresConfig {
         };
         config.password_files.extend(env("PGPASSFILE").map(PathBuf::from));
         config.password_files.extend(default_file);
+
         if let Some(schema) = given.get("schema") {
             config = config.schema(schema);
         }
@@ -143,6 +148,7 @@ impl PostgresConfig {
         if let Some(max) = given.number("connections")? {
             config = config.connections(max);
         }
+
         config.check()?;
         Ok(config)
     }
@@ -154,6 +160,7 @@ fn tls(mode: Option<TlsMode>, given: &UrlOptions, env: Env<'_>) -> Result<Tls> {
     if mode.is_none() && tls.files.client.is_some() {
         return Err(Error::misconfigured("`cert` and `key` require TLS; add `sslmode=require`"));
     }
+
     if matches!(mode, None | Some(TlsMode::Disable)) {
         if !tls.files.is_empty() {
             let option = if tls.files.ca.is_some() { "ca" } else { "cert" };
@@ -163,16 +170,19 @@ fn tls(mode: Option<TlsMode>, given: &UrlOptions, env: Env<'_>) -> Result<Tls> {
         }
         return Ok(tls);
     }
+
     tls.is_preferred = mode == Some(TlsMode::Prefer);
     let spelled = given.get("sslmode").map(str::to_owned).or_else(|| env("PGSSLMODE"));
     let spelled = spelled.unwrap_or_default().to_lowercase().replace('_', "-");
     tls.checks_pinned_name = matches!(spelled.trim(), "verify-full" | "verify-identity");
+
     // As in sqlx, the variable adds a root, and has no effect on `prefer`. It may be meant for
     // another server, so it must not break a connection that works without it.
     if !tls.is_preferred && given.get("ca").is_none() {
         tls.files.ca = env("PGSSLROOTCERT").filter(|ca| ca != "system").and_then(if_readable);
         tls.keeps_system_roots = true;
     }
+
     let file = |name| env(name).and_then(if_readable);
     tls.files.client = tls.files.client.take().or_else(|| file("PGSSLCERT").zip(file("PGSSLKEY")));
     Ok(tls)
@@ -230,25 +240,15 @@ fn add_settings(server: &mut Config, given: &UrlOptions, env: Env<'_>) -> Result
             "`target_session_attrs` must be `read-write`, because only the primary grants locks",
         ));
     }
+
     if let Some(timeout) = given.connect_timeout()? {
         server.connect_timeout(timeout);
     }
     if let Some(name) = given.get("application_name") {
         server.application_name(name);
     }
-    // sqlx 0.8 leaves it to the user to escape spaces, and 0.9 does it itself. Both forms work.
-    let settings = given.bracketed("options").map(|(name, value)| {
-        format!("-c {name}={}", value.replace("\\ ", " ").replace(' ', "\\ "))
-    });
-    // Form encoders write spaces as `+`, which is otherwise literal in our URLs.
-    let decoded = |text: &str| match text.starts_with("-c+") {
-        true => text.replace('+', " "),
-        false => text.to_owned(),
-    };
-    let options: Vec<_> = given.get("options").map(decoded).into_iter().chain(settings).collect();
-    if !options.is_empty() {
-        server.options(options.join(" "));
-    }
+    add_server_options(server, given);
+
     server.channel_binding(match given.get("channel_binding") {
         None | Some("prefer") => ChannelBinding::Prefer,
         Some("disable") => ChannelBinding::Disable,
@@ -259,6 +259,7 @@ fn add_settings(server: &mut Config, given: &UrlOptions, env: Env<'_>) -> Result
             ));
         }
     });
+
     // A Unix socket has no TLS, so there it takes an explicit `sslmode` to insist on it.
     let mode = given.tls_mode()?.filter(|_| given.get("sslmode").is_some() || !is_socket(server));
     let mode = match (mode, env("PGSSLMODE")) {
@@ -269,6 +270,7 @@ fn add_settings(server: &mut Config, given: &UrlOptions, env: Env<'_>) -> Result
         }
         (mode, _) => mode,
     };
+
     server.ssl_mode(match mode {
         Some(TlsMode::Disable) => SslMode::Disable,
         Some(TlsMode::Require) => SslMode::Require,
@@ -278,15 +280,35 @@ fn add_settings(server: &mut Config, given: &UrlOptions, env: Env<'_>) -> Result
     Ok(mode)
 }
 
+/// Adds the server's own settings, given as `options=…` or `options[name]=value`.
+fn add_server_options(server: &mut Config, given: &UrlOptions) {
+    // sqlx 0.8 leaves it to the user to escape spaces, and 0.9 does it itself. Both forms work.
+    let settings = given.bracketed("options").map(|(name, value)| {
+        format!("-c {name}={}", value.replace("\\ ", " ").replace(' ', "\\ "))
+    });
+    // Form encoders write spaces as `+`, which is otherwise literal in our URLs.
+    let decoded = |text: &str| match text.starts_with("-c+") {
+        true => text.replace('+', " "),
+        false => text.to_owned(),
+    };
+
+    let options: Vec<_> = given.get("options").map(decoded).into_iter().chain(settings).collect();
+    if !options.is_empty() {
+        server.options(options.join(" "));
+    }
+}
+
 /// Adds the hosts, or the directory of a Unix socket.
 fn add_hosts(server: &mut Config, url: &ProviderUrl, given: &UrlOptions) -> Result<()> {
     let port = given.number("port")?;
     let address = given.get("hostaddr").map(str::parse::<IpAddr>).transpose();
     let address = address.map_err(|_| Error::misconfigured("`hostaddr` must be an IP address"))?;
-    let overrides = |(_, own): &(_, Option<u16>)| own.zip(port).is_some_and(|(a, b)| a != b);
-    if given.get("socket").is_none() && url.hosts().iter().any(overrides) {
+
+    let has_other_port = |(_, own): &(_, Option<u16>)| own.zip(port).is_some_and(|(a, b)| a != b);
+    if given.get("socket").is_none() && url.hosts().iter().any(has_other_port) {
         tracing::warn!("the URL has two ports; using the one after the host, unlike sqlx");
     }
+
     // As in sqlx, the option replaces a single host, which is often just a placeholder.
     let hosts: Vec<(String, _)> = match (given.get("socket"), url.hosts()) {
         (None, []) => address.iter().map(|address| (address.to_string(), port)).collect(),
@@ -306,6 +328,7 @@ fn add_hosts(server: &mut Config, url: &ProviderUrl, given: &UrlOptions) -> Resu
              a Unix socket",
         ));
     }
+
     for (host, port) in hosts {
         if cfg!(not(unix)) && host.starts_with('/') {
             return Err(Error::misconfigured(

@@ -71,16 +71,19 @@ pub(crate) async fn connect(config: &PostgresConfig) -> Result<Connections> {
         Source::Server(server) => connect_timeout(server).max(CONNECT_TIMEOUT),
         Source::Pool(_) => CONNECT_TIMEOUT,
     };
+
     // Up to three logins precede the first that works: with and without settings, and for `listen`.
     let source = config.credentials.as_ref().map_or(Duration::ZERO, CredentialSource::timeout);
     let first = limit.saturating_mul(CHECKS).saturating_add(source.saturating_mul(3));
     let connections = in_time(config, first, open_checked(config)).await?;
+
     let pool = &*connections.driver;
     let schema = &*config.schema;
     let installed = in_time(config, limit.saturating_mul(CHECKS), installed(pool, schema)).await?;
     let version =
         prepare(pool, schema, installed, config.migrate, limit.saturating_mul(MIGRATION)).await?;
     in_time(config, limit.saturating_mul(CHECKS), check_privileges(pool, schema)).await?;
+
     let store_id = timeout(limit, store_id(pool, schema)).await.ok().flatten();
     Ok(Connections { version, store_id, ..connections })
 }
@@ -118,8 +121,10 @@ async fn open_checked(config: &PostgresConfig) -> Result<Connections> {
             }
         }
     };
+
     let pooled = direct.is_none();
     check_server(&*driver, pooled).await?;
+
     let listen = config.listen.as_ref().map(|listen| Dialer::for_listener(listen, config));
     if let Some(listen) = &listen {
         check_listen(listen, &*driver).await?;
@@ -161,6 +166,7 @@ async fn check_listen(listen: &Dialer, locks: &dyn Driver) -> Result<()> {
              direct address",
         ));
     };
+
     let mut listener = pool.checkout().await?;
     let mut locks = locks.checkout().await?;
     let listens = database(&mut listener).await?;
@@ -171,6 +177,7 @@ async fn check_listen(listen: &Dialer, locks: &dyn Driver) -> Result<()> {
              `/{stores}` to its address"
         )));
     }
+
     // An advisory lock conflicts only within the same server and database.
     let take = "SELECT n, pg_try_advisory_lock(n) FROM (SELECT (random() * 9e18)::bigint) r (n)";
     let number: i64 = column(&listener.query_one(take).await?, "n")?;

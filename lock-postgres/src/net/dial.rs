@@ -85,7 +85,8 @@ impl Account {
 
 impl Dialer {
     pub(crate) fn new(server: &Config, config: &PostgresConfig) -> Self {
-        Self::with_source(server, config, config.credentials.clone(), false)
+        let keeps_user = false;
+        Self::with_source(server, config, config.credentials.clone(), keeps_user)
     }
 
     /// Creates the dialer for `listen`. It follows the pool's credentials where it has no others.
@@ -114,6 +115,7 @@ impl Dialer {
             TlsMode::Disable => TlsFiles::default(),
             _ => config.tls.files.clone(),
         };
+
         let account = Account { keeps_user, default_database: Arc::default() };
         let look_up = {
             let account = account.clone();
@@ -125,6 +127,7 @@ impl Dialer {
             .with_source(source)
             .with_files(files)
             .with_password_file(Box::new(look_up));
+
         let mut server = server.clone();
         if server.get_application_name().is_none() {
             server.application_name("lock-postgres");
@@ -133,6 +136,7 @@ impl Dialer {
         if cfg!(target_os = "linux") {
             server.tcp_user_timeout(2 * KEEPALIVE);
         }
+
         Self {
             server,
             login: Arc::new(login),
@@ -169,10 +173,12 @@ impl Dialer {
         if let Some(password) = secrets.password() {
             server.password(password);
         }
+
         let mode = self.tls.mode(&server);
         let tls = (mode != TlsMode::Disable)
             .then(|| connector(&self.tls, mode, secrets.certificates()))
             .transpose()?;
+
         let opening = async {
             let mut failure = None;
             for address in addresses::split(&server, self.timeout()).await {

@@ -121,13 +121,16 @@ impl Lender {
         if !purpose.is_for_holder {
             self.abandoned.wait_for_room(purpose.key).await;
         }
+
         self.silence.notice_closure().await;
         if self.silence.health() != Health::Responsive {
             Box::pin(self.probes.run(|| self.silence.health(), || Arc::clone(self).probe())).await;
         }
+
         if let Some(reserve) = self.take_reserve() {
             return Ok(Lent::new(self, reserve, purpose));
         }
+
         let has_no_idle = self.pool.idle() == 0;
         let is_exhausted = self.is_shared && has_no_idle;
         // While a failure is held back, nothing else would take an idle connection.
@@ -137,6 +140,8 @@ impl Lender {
             lent.inspect_err(|_| has_failed.store(true, Ordering::Relaxed))
         };
         let needs_idle = || has_no_idle || has_failed.load(Ordering::Relaxed);
+
+        // Take the connection that becomes available first.
         tokio::select! {
             biased;
             pooled = open_patiently(pooled, || self.has_open()) => pooled,
@@ -182,6 +187,7 @@ impl Lender {
                 return Err(error.with_effect(Effect::NotApplied));
             }
         }
+
         let Ok(permit) = Arc::clone(&self.reserve_permits).acquire_owned().await else {
             return pending().await;
         };
@@ -203,6 +209,7 @@ impl Lender {
             return false;
         };
         let Ok(reserve) = self.open_reserve(permit).await else { return false };
+
         let is_better = self.silence.health() != Health::Responsive;
         if is_better {
             self.pool.evict_silent(self.silence.duration());
@@ -225,12 +232,12 @@ impl Lender {
                 lasting(Box::pin(async move { pool.checkout().await }), finish).await?;
             drop(validating);
             let mut lent = Lent::new(self, Checkout { connection, reserve: None }, purpose);
+
+            // While the pool may contain closed connections, each one is pinged before its use.
             let one_less = |suspects: usize| suspects.checked_sub(1);
-            let order = Ordering::Relaxed;
-            let suspects = &self.suspects;
-            if suspects.fetch_update(order, order, one_less).is_err()
-                || lent.connection()?.ping().await
-            {
+            let is_suspect =
+                self.suspects.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_less).is_ok();
+            if !is_suspect || lent.connection()?.ping().await {
                 return Ok(lent);
             }
             lent.close();
@@ -366,6 +373,7 @@ impl Abandoned {
     async fn recover(mut self, sent: Instant, limit: Duration) {
         let Some(checkout) = &mut self.checkout else { return };
         let lender = Arc::clone(&self.lender);
+
         // After `limit`, the link is either slow or silent.
         let give_up = async {
             let began = Instant::now();
@@ -376,12 +384,14 @@ impl Abandoned {
                 sleep(RESPONSE_GRACE / 4).await;
             }
         };
+
         let waiting = lender.silence.begin();
         let works = tokio::select! {
             biased;
             works = checkout.connection.ping() => works,
             () = give_up => return,
         };
+
         if works {
             waiting.answered();
             self.checkout.take().into_iter().for_each(|it| lender.put_back(it));

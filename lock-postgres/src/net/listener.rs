@@ -17,6 +17,8 @@ impl Listen for Dialer {
     async fn listen(&self, inbox: Inbox) -> Result<(i64, Box<dyn Send>)> {
         let (client, mut messages) = self.open().await?;
         let client = Arc::new(client);
+
+        // The task gets a weak reference, so that dropping the client closes the connection.
         let watched = Arc::downgrade(&client);
         tokio::spawn(async move {
             let receive = async {
@@ -32,6 +34,7 @@ impl Listen for Dialer {
                 () = wait_for_silence(&inbox, watched) => {}
             }
         });
+
         let subscribe = async {
             let number = client.query_typed_one(RANDOM_NUMBER, &[]).await?.try_get(0)?;
             client.batch_execute(&listen_sql(number)).await.map(|()| number)

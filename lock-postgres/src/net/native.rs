@@ -229,6 +229,7 @@ impl<M: Kind<Type: Sync>> Native<M> {
             let (values, types): (Vec<_>, Vec<_>) = arguments.iter().cloned().unzip();
             client.query(&client.prepare_typed_cached(sql, &types).await?, &values).await
         };
+
         match rows.await.map_err(translate) {
             Ok(rows) => Ok(rows.into_iter().map(Row::Native).collect()),
             Err(error) if error.is_denied() => {

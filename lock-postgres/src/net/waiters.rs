@@ -58,8 +58,11 @@ type Waiters = Arc<Mutex<Option<HashMap<i64, SignalSender>>>>;
 
 impl Listener {
     pub(crate) fn new(driver: impl Listen + 'static) -> Self {
-        let (connection, session) = Default::default();
-        Self { driver: Box::new(driver), connection, session }
+        Self {
+            driver: Box::new(driver),
+            connection: tokio::sync::Mutex::default(),
+            session: Mutex::default(),
+        }
     }
 
     /// Subscribes a waiter, opening a connection first if there is none.

@@ -16,6 +16,16 @@ use tokio_postgres::types::Type;
 use crate::driver::{Row, column};
 use crate::ops::store::{Store, micros};
 
+/// What an attempt does if the key is held.
+#[derive(Clone, Copy)]
+enum IfBusy {
+    Return,
+    /// Listens for the next release.
+    Listen,
+    /// Joins the queue.
+    Enqueue,
+}
+
 /// The lock for one claim.
 pub(crate) struct PostgresLock {
     store: Arc<Store>,
@@ -35,14 +45,19 @@ impl PostgresLock {
         (self.claim.owner_token().fingerprint().as_u64() ^ key.finish()).cast_signed()
     }
 
-    /// Tries to acquire the key. If it is held, `Some(true)` joins the queue, `Some(false)` listens
-    /// for the next release, and `None` does not wait.
-    async fn attempt(&self, queue: Option<bool>, floor: Option<i64>) -> Result<Attempt> {
+    /// Tries to acquire the key.
+    async fn attempt(&self, if_busy: IfBusy, floor: Option<i64>) -> Result<Attempt> {
         let Parts { key, owner, mode, ttl, note } = Parts::new(&self.claim);
         let id = self.id();
+
         // Without a subscription, the claim cannot wait in the database.
         let listener = self.store.listener.as_ref().and_then(|listener| listener.number(id));
-        let queue = listener.and(queue);
+        let queue = match if_busy {
+            IfBusy::Listen if listener.is_some() => Some(false),
+            IfBusy::Enqueue if listener.is_some() => Some(true),
+            _ => None,
+        };
+
         let arguments = [
             (&key as _, Type::TEXT),
             (&owner as _, Type::TEXT),
@@ -55,6 +70,7 @@ impl PostgresLock {
             (&id as _, Type::INT8),
         ];
         let row = self.store.call("acquire", Some(key), &arguments).await?;
+
         match column(&row, "answer")? {
             "granted" => Ok(Attempt::Granted(grant(&row)?)),
             "undone" => Ok(Attempt::Undone),
@@ -80,7 +96,7 @@ impl PostgresLock {
 #[async_trait]
 impl Lock for PostgresLock {
     async fn try_acquire(&self) -> Result<Attempt> {
-        self.attempt(None, None).await
+        self.attempt(IfBusy::Return, None).await
     }
 
     async fn renew(&self, ttl: Ttl) -> Result<Renewal> {
@@ -130,14 +146,14 @@ impl Hints for PostgresLock {
     }
 
     async fn try_acquire_or_listen(&self) -> Result<Attempt> {
-        self.attempt(Some(false), None).await
+        self.attempt(IfBusy::Listen, None).await
     }
 }
 
 #[async_trait]
 impl Queue for PostgresLock {
     async fn try_acquire_or_enqueue(&self) -> Result<Attempt> {
-        self.attempt(Some(true), None).await
+        self.attempt(IfBusy::Enqueue, None).await
     }
 }
 
@@ -145,6 +161,7 @@ impl Queue for PostgresLock {
 impl HandOver for PostgresLock {
     async fn hand_over(&self, next: &Claim) -> Result<Transfer> {
         self.claim.mode().require_hand_over_to(next.mode())?;
+
         let Parts { key, owner, mode, .. } = Parts::new(&self.claim);
         let next = Parts::new(next);
         let arguments = [
@@ -157,6 +174,7 @@ impl HandOver for PostgresLock {
             (&next.note as _, Type::BYTEA),
         ];
         let row = self.store.call("hand_over", Some(key), &arguments).await?;
+
         let was_held: bool = column(&row, "was_held")?;
         let grant = grant(&row)?.with_repeated(!was_held);
         Ok(match column(&row, "held")? {
@@ -170,7 +188,7 @@ impl HandOver for PostgresLock {
 #[async_trait]
 impl FencingFloor for PostgresLock {
     async fn try_acquire_above(&self, floor: FencingToken) -> Result<Attempt> {
-        self.attempt(None, Some(floor.into())).await
+        self.attempt(IfBusy::Return, Some(floor.into())).await
     }
 
     async fn raise(&self, to: FencingToken) -> Result<Option<FencingToken>> {

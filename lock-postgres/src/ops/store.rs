@@ -106,17 +106,21 @@ impl Store {
         // holder may even be what would free the pool.
         let releases = is_for_holder && matches!(function, "release" | "hand_over" | "apply_batch");
         let purpose = Purpose { key, is_for_holder, releases, is_blocked: false };
+
         let mut is_retry = false;
         loop {
+            // The server rejects a request that arrives after the deadline in its first argument.
             let deadline = self.clock.now() + micros(MAX_REQUEST_AGE);
             let mut all: Vec<Argument<'_>> = vec![(&deadline, Type::INT8)];
             all.extend_from_slice(arguments);
             let sql = self.invocation(function, all.len());
+
             // The keys of a batch are sent individually rather than wait for a blocked row.
             let rows = match key {
                 Some(_) => self.run(&sql, &all, purpose).await,
                 None => self.run_once(&sql, &all, purpose).await,
             };
+
             match rows {
                 // Either the server's clock has jumped or the request was delayed.
                 Err(error) if is_late(&error) && !is_retry => {
@@ -180,6 +184,7 @@ impl Store {
         if function == "apply_batch" {
             arguments = arguments.replace("$2", KEYS_WITHOUT_STANDBY);
         }
+
         // The function's `held` is also true if only the next owner has the key. This subquery uses
         // the statement's snapshot, so it sees the holders from before the call.
         let extra = match function {
@@ -189,6 +194,7 @@ impl Store {
             ),
             _ => String::new(),
         };
+
         format!(
             "SELECT f.*, {READ_ONLY}, {HAS_STANDBY}{extra} FROM \"{schema}\".{function}({arguments}) f"
         )
@@ -219,6 +225,8 @@ impl Store {
     ) -> Result<Vec<Row>> {
         let mut connection = self.lender.lend(purpose).await?;
         let rows = connection.connection()?.query(sql, arguments, self.prepares).await;
+
+        // The first row may also report the server's state.
         let first = rows.as_ref().ok().and_then(|rows| rows.first());
         if first.is_some_and(|row| column(row, "read_only").unwrap_or(false)) {
             // The next connection may reach the primary.
@@ -228,6 +236,7 @@ impl Store {
         if let Some(Ok(has_standby)) = first.map(|row| column(row, "has_standby")) {
             self.has_standby.store(has_standby, Ordering::Relaxed);
         }
+
         if rows.as_ref().err().is_none_or(|error| !error.is_disconnected()) {
             connection.put_back();
         } else {

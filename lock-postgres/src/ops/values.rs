@@ -48,6 +48,7 @@ impl Values for Store {
         let key = key.as_str();
         let bytes = Redacted(&new.bytes);
         let ttl = micros(ttl.as_duration());
+
         let arguments = [
             (&key as _, Type::TEXT),
             (&old_token as _, Type::INT8),
@@ -57,6 +58,7 @@ impl Values for Store {
             (&bytes as _, Type::BYTEA),
             (&ttl as _, Type::INT8),
         ];
+
         match self.call("swap_value", Some(key), &arguments).await {
             Ok(row) if column(&row, "written")? => Ok(ValueWrite::Written),
             Ok(_) => Ok(ValueWrite::Conflict),
@@ -76,10 +78,12 @@ impl Store {
             let source = format!("{message} (SQLSTATE {code})");
             return error.with_source(source);
         }
+
         // The function is also missing on a lagging standby, and in an empty schema.
         if let Err(error) = self.set_clock().await {
             return error.with_effect(Effect::NotApplied);
         }
+
         let message = format!(
             "the schema `{}` is too old for fenced values, which need version 6; to upgrade it, \
              connect once with `migrate=on` as its owner, or run the SQL that \

@@ -23,10 +23,12 @@ impl RenewBatch for PostgresProvider {
             (&modes as _, Type::INT4_ARRAY),
             (&ttls as _, Type::INT8_ARRAY),
         ];
+
         let row = match self.store.call("renew_batch", None, &arguments).await {
             Err(error) if is_lock_timeout(&error) => return Ok(vec![None; claims.len()]),
             row => row?,
         };
+
         let tokens: Vec<Option<i64>> = column(&row, "fencings")?;
         let seats: Vec<Option<i32>> = column(&row, "seats")?;
         let grants = tokens.into_iter().zip(seats).map(|(token, seat)| {
@@ -61,6 +63,7 @@ impl Batch for PostgresProvider {
             (&ttls as _, Type::INT8_ARRAY),
             (&notes as _, Type::BYTEA_ARRAY),
         ];
+
         let has_release = ttls.contains(&None);
         let row = match self.store.call_for("apply_batch", None, has_release, &arguments).await {
             Err(error) if is_lock_timeout(&error) || is_late(&error) => {
@@ -68,6 +71,7 @@ impl Batch for PostgresProvider {
             }
             row => row?,
         };
+
         if has_release {
             self.store.sweep_if_due();
         }
@@ -81,6 +85,7 @@ fn responses(row: &Row, operations: usize) -> Result<Vec<Option<BatchResponse>>>
     let answers: Vec<&str> = column(row, "answers")?;
     let numbers: Vec<i64> = column(row, "numbers")?;
     let unexpected = || Error::new(ErrorKind::Corrupt, "the response does not match the batch");
+
     let mut responses = vec![None; operations];
     for ((place, answer), number) in places.into_iter().zip(answers).zip(numbers) {
         let response = usize::try_from(place - 1).ok().and_then(|index| responses.get_mut(index));

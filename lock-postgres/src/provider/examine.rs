@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use lock_core::Result;
 use lock_core::backend::{Examine, Finding};
 
-use crate::driver::column;
+use crate::driver::{Row, column};
 use crate::provider::PostgresProvider;
 use crate::schema::{installed, missing};
 
@@ -21,24 +21,9 @@ impl Examine for PostgresProvider {
         let rows = self.store.select(SETTINGS, &[]).await?;
         let mut all = Vec::new();
         for row in &rows {
-            all.push(Finding::fine(format!("PostgreSQL {}", column::<&str>(row, "version")?)));
-            all.push(match column(row, "fsync")? {
-                true => Finding::fine("locks are flushed to disk"),
-                false => Finding::problem(
-                    "`fsync` is off",
-                    "After a crash, the server may grant a lock that is still held. Turn it on.",
-                ),
-            });
-            let standbys: i64 = column(row, "standbys")?;
-            let waits: bool = column(row, "waits")?;
-            if standbys > 0 && !waits {
-                all.push(Finding::problem(
-                    format!("replication is asynchronous (standbys: {standbys})"),
-                    "After a failover, recently granted locks may be granted again. Set \
-                     `synchronous_standby_names`.",
-                ));
-            }
+            examine_settings(row, &mut all)?;
         }
+
         let schema = &self.store.schema;
         let version = installed(&*self.store.driver, schema).await?.unwrap_or_default();
         all.push(match missing(version) {
@@ -48,6 +33,7 @@ impl Examine for PostgresProvider {
                 "Connect once with `migrate=on` as its owner.",
             ),
         });
+
         all.push(match (&self.store.listener, !self.store.prepares) {
             (Some(_), _) => Finding::fine("waiters are notified"),
             (None, pooled) => Finding::problem(
@@ -57,4 +43,27 @@ impl Examine for PostgresProvider {
         });
         Ok(all)
     }
+}
+
+/// Reports the server's version and durability, from a row of [`SETTINGS`].
+fn examine_settings(row: &Row, all: &mut Vec<Finding>) -> Result<()> {
+    all.push(Finding::fine(format!("PostgreSQL {}", column::<&str>(row, "version")?)));
+    all.push(match column(row, "fsync")? {
+        true => Finding::fine("locks are flushed to disk"),
+        false => Finding::problem(
+            "`fsync` is off",
+            "After a crash, the server may grant a lock that is still held. Turn it on.",
+        ),
+    });
+
+    let standbys: i64 = column(row, "standbys")?;
+    let waits: bool = column(row, "waits")?;
+    if standbys > 0 && !waits {
+        all.push(Finding::problem(
+            format!("replication is asynchronous (standbys: {standbys})"),
+            "After a failover, recently granted locks may be granted again. Set \
+             `synchronous_standby_names`.",
+        ));
+    }
+    Ok(())
 }

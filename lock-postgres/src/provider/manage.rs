@@ -67,6 +67,7 @@ impl List for PostgresProvider {
         let after = page.unwrap_or_default();
         let arguments = [(&after as _, Type::TEXT), (&prefix as _, Type::TEXT)];
         let rows = self.store.select_keys(LIST, &arguments).await?;
+
         let mut held = Vec::new();
         let mut next = None;
         for rows in rows.chunk_by(|a, b| column::<&str>(a, "key").ok() == column(b, "key").ok()) {

@@ -65,10 +65,12 @@ impl PostgresProvider {
     pub async fn connect(config: PostgresConfig) -> Result<Self> {
         require_runtime()?;
         let connections = connect(&config).await?;
+
         let mut info = with_alias(info(connections.size), &config);
         if let Some(id) = connections.store_id.as_deref() {
             info = info.with_store_id(id);
         }
+
         let setup = Setup {
             driver: connections.driver,
             is_shared: matches!(config.source, Source::Pool(_)),

@@ -91,11 +91,13 @@ impl SqlxConfig {
         check_name(&self.schema)?;
         let pool = SqlxPool::new(self.pool.clone());
         let schema = &*self.schema;
+
         let route = in_time(route(&pool)).await?;
         in_time(check_server(&pool, !route.is_direct)).await?;
         if let Some(server) = self.listen.clone() {
             in_time(check_listen(&pool, server)).await?;
         }
+
         let version = in_time(installed(&pool, schema)).await?;
         let version = prepare(&pool, schema, version, self.migrate, MIGRATION_TIMEOUT).await?;
         in_time(check_privileges(&pool, schema)).await?;
@@ -106,6 +108,7 @@ impl SqlxConfig {
         if let Ok(Some(id)) = timeout(CHECK_TIMEOUT, store_id(&pool, schema)).await {
             info = info.with_store_id(&*id);
         }
+
         let listens = route.is_direct || self.listen.is_some();
         let listener = SqlxListener { pool: pool.clone(), server: self.listen };
         let setup = Setup {

@@ -70,7 +70,10 @@ impl SqlxConnection {
 
     async fn finish<T>(&mut self, result: Result<T, SqlxError>) -> Result<T> {
         match &result {
-            Ok(_) => (self.is_busy, self.in_transaction) = (false, false),
+            Ok(_) => {
+                self.is_busy = false;
+                self.in_transaction = false;
+            }
             // If this fails, the connection stays busy and is never reused.
             Err(error) if is_statement_error(error) => _ = self.synchronize().await,
             Err(_) => {}
@@ -107,9 +110,12 @@ impl SqlxConnection {
         for argument in arguments {
             query = query.bind(Binary(argument));
         }
+
         if prepare {
             return self.start()?.fetch_all(query).await;
         }
+
+        // Inside a transaction, an unnamed statement works behind any pooler.
         self.in_transaction = true;
         let connection = self.start()?;
         connection.execute(BEGIN).await?;

@@ -56,9 +56,12 @@ pub(super) fn translate_connecting(error: SqlxError) -> Error {
 
 fn classify(report: &PgDatabaseError) -> Error {
     use ErrorKind::{Corrupt, Denied, Invalid, Lost, Misconfigured, Unavailable, Unsupported};
+
     let code = report.code();
     let text = report.message();
-    let (kind, remedy) = match (code.get(..2).unwrap_or_default(), code) {
+    let class = code.get(..2).unwrap_or_default();
+
+    let (kind, remedy) = match (class, code) {
         (_, "LK001") => (Unavailable, ""),
         (_, "LK002") => (Lost, ""),
         (_, "42501") => (Denied, "; the user needs privileges on the schema and all it contains"),
@@ -76,5 +79,6 @@ fn classify(report: &PgDatabaseError) -> Error {
         ("22" | "54", _) => (Invalid, ""),
         _ => (Misconfigured, ""),
     };
+
     Error::new(kind, format!("{text}{remedy}"))
 }

@@ -6,6 +6,7 @@ use sqlx_postgres::{PgTransaction, Postgres};
 
 use super::error::translate;
 use super::{sqlx_core, sqlx_postgres};
+use crate::fence::Access;
 
 /// Records the lease's fencing token, or fails if a later holder has already recorded its own.
 ///
@@ -34,7 +35,7 @@ use super::{sqlx_core, sqlx_postgres};
 ///
 /// See the [module documentation](super).
 pub async fn fence(transaction: &mut PgTransaction<'_>, lease: &Lease) -> Result<()> {
-    record(transaction, &resource(lease), token(lease)?, false).await
+    record(transaction, &resource(lease), token(lease)?, Access::Write).await
 }
 
 /// Like [`fence`], for the holder of a [shared lock](lock_core::Acquire::shared).
@@ -46,7 +47,7 @@ pub async fn fence(transaction: &mut PgTransaction<'_>, lease: &Lease) -> Result
 ///
 /// The same as [`fence`].
 pub async fn fence_reader(transaction: &mut PgTransaction<'_>, lease: &Lease) -> Result<()> {
-    record(transaction, &resource(lease), token(lease)?, true).await
+    record(transaction, &resource(lease), token(lease)?, Access::Read).await
 }
 
 /// Like [`fence`], with an explicit resource name and token.
@@ -62,7 +63,7 @@ pub async fn fence_resource(
     resource: &str,
     token: FencingToken,
 ) -> Result<()> {
-    record(transaction, resource, token, false).await
+    record(transaction, resource, token, Access::Write).await
 }
 
 /// Permit holders work concurrently, so each seat is a separate resource.
@@ -82,8 +83,9 @@ async fn record(
     transaction: &mut PgTransaction<'_>,
     resource: &str,
     token: FencingToken,
-    is_reader: bool,
+    access: Access,
 ) -> Result<()> {
+    let is_reader = access == Access::Read;
     // Inside a transaction, an unnamed statement works behind any pooler.
     let query = sqlx_core::query::query::<Postgres>("SELECT locks.fence($1, $2, $3)");
     let query = query.persistent(false).bind(resource).bind(i64::from(token)).bind(is_reader);

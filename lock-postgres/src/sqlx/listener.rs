@@ -77,6 +77,7 @@ async fn forward(
             }
         }
     };
+
     tokio::select! {
         () = receive => {}
         _ = dropped => {}
@@ -113,12 +114,14 @@ pub(super) async fn check_listen(pool: &SqlxPool, server: PgConnectOptions) -> R
              own address",
         ));
     };
+
     // Advisory locks conflict only within one server and database.
     let lock = format!("SELECT n, pg_advisory_lock(n) FROM ({RANDOM_NUMBER}) r (n)");
     let number = listener.fetch_one(dynamic(&lock)).await.and_then(|row| row.try_get::<i64, _>(0));
     let lock = format!("SELECT pg_try_advisory_xact_lock({}) AS free", number.map_err(translate)?);
     let row = pool.checkout().await?.query_one(&lock).await?;
     drop(listener.close().await);
+
     match column(&row, "free")? {
         false => Ok(()),
         true => Err(Error::misconfigured(

@@ -38,8 +38,10 @@ fn pgsslmode_applies_when_the_url_is_silent() {
         let (server, config) = read_with(url, vars).unwrap();
         assert_eq!(config.tls.mode(&server), expected, "{url} with {vars}");
     }
+
     let (_, config) = read_with("postgres://h?listen=i", "PGSSLMODE=require").unwrap();
     assert_eq!(config.tls.mode(config.listen.as_ref().unwrap()), Require);
+
     let error = read_with("postgres://h", "PGSSLMODE=verify-ful").unwrap_err();
     assert!(error.to_string().contains("`PGSSLMODE`"), "{error}");
 }
@@ -106,6 +108,7 @@ fn accepts_urls_from_consoles_and_other_clients() {
         let database = server.get_dbname().unwrap();
         assert!(["app", "neondb", "postgres"].contains(&database), "{url}: {database}");
     }
+
     let (_, config) = read("postgres://db-1?connection_limit=5&sslrootcert=/ca.pem").unwrap();
     assert_eq!((config.connections, config.tls.files.ca), (5, Some("/ca.pem".into())));
 }
