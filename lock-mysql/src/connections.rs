@@ -17,7 +17,7 @@ use mysql_async::{Opts, Pool};
 use tokio::runtime::{Handle, Id};
 use tokio::time::{Instant, sleep, timeout};
 
-use self::checkout::Checkout;
+use self::checkout::{Age, Checkout};
 use crate::config::{MysqlConfig, Source};
 use crate::dial::Dialer;
 use crate::renewals::Renewals;
@@ -156,9 +156,11 @@ impl Connections {
         if self.silence.health() != Health::Responsive {
             Box::pin(self.probes.run(|| self.silence.health(), || Arc::clone(self).probe())).await;
         }
+
         if let Some(session) = self.take_idle() {
-            return Ok(Checkout::new(self, session, busy, true));
+            return Ok(Checkout::new(self, session, busy, Age::Reused));
         }
+
         // If this request leaves, a later one can use the connection. Opening has its own timeouts.
         let opening = Box::pin(Arc::clone(self).open(busy));
         let opening = lasting(opening, |rest| async { drop(rest.await) });
@@ -185,7 +187,7 @@ impl Connections {
             if let Some(busy) = self.sessions.try_take(row, SERVER_TIMEOUT)
                 && let Some(session) = self.take_idle()
             {
-                return Checkout::new(self, session, busy, true);
+                return Checkout::new(self, session, busy, Age::Reused);
             }
         }
     }
@@ -198,11 +200,12 @@ impl Connections {
             return false;
         };
         let Ok(session) = self.dial(dialer).await else { return false };
+
         let is_better = self.silence.health() != Health::Responsive;
         if is_better {
             self.distrust_idle();
         }
-        drop(Checkout::new(&self, session, busy, false));
+        drop(Checkout::new(&self, session, busy, Age::Fresh));
         if is_better {
             self.silence.reset();
         }
@@ -252,8 +255,8 @@ impl Connections {
     async fn open(self: Arc<Self>, busy: SessionSlot) -> Result<Checkout> {
         let session = self.borrow_or_connect().await?;
         busy.restart(SERVER_TIMEOUT);
-        let is_reused = session.is_borrowed();
-        Ok(Checkout::new(&self, session, busy, is_reused))
+        let age = if session.is_borrowed() { Age::Reused } else { Age::Fresh };
+        Ok(Checkout::new(&self, session, busy, age))
     }
 
     async fn borrow_or_connect(&self) -> Result<Session> {
@@ -271,6 +274,7 @@ impl Connections {
                 }
                 (opened, _) => return opened,
             },
+            // The dialer takes its options from the first connection that the pool lends.
             (None, Some(pool)) => {
                 let first = timeout(self.config.connect_timeout, borrow_patiently(pool)).await;
                 let first = first.map_err(|_| pool_timed_out())??;
@@ -278,6 +282,7 @@ impl Connections {
             }
             (None, None) => unreachable!("a pool is never bypassed before it has a dialer"),
         };
+
         match borrowed {
             // A different socket means that the driver has switched to one by itself.
             Ok(session)
@@ -362,6 +367,7 @@ async fn borrow_patiently(pool: &Pool) -> Result<Session> {
             Err(error) if !is_rejected_login(&error) => error,
             borrowed => return borrowed,
         };
+
         loop {
             sleep(IDLE_POLL).await;
             if pool.metrics().connections_in_pool.load(Ordering::Relaxed) > 0 {

@@ -31,12 +31,14 @@ impl Dialer {
         if config.tls.is_some() || server.ssl_opts().is_some() {
             tls::ensure_crypto_provider()?;
         }
+
         let mut credentials = Credentials::default();
         credentials.user = server.user().map(str::to_owned);
         credentials.password = server.pass().map(str::to_owned);
         let login = Login::new(address(server), credentials)
             .with_source(config.credentials.clone())
             .with_files(config.tls.as_ref().map(|tls| tls.files.clone()).unwrap_or_default());
+
         let hardened = OptsBuilder::from_opts(server.clone())
             // The driver would open the server's socket path locally, where another server may
             // listen.
@@ -45,6 +47,7 @@ impl Dialer {
             .stmt_cache_size(0)
             .tcp_keepalive(Some(server.tcp_keepalive().unwrap_or(KEEPALIVE)))
             .enable_cleartext_plugin(config.cleartext || server.enable_cleartext_plugin());
+
         Ok(Self {
             server: hardened.into(),
             login,
@@ -81,6 +84,7 @@ impl Dialer {
             Session::open(server.user(secrets.user()).pass(secrets.password()).into())
         };
         let Some(tls) = &self.tls else { return open(&self.server).await };
+
         // Clones of these options share the driver's TLS connector.
         let secure = secrets.certificates().connector(|files| tls.apply(&self.server, files))?;
         match open(&secure).await {

@@ -95,6 +95,7 @@ pub(crate) fn translate(error: mysql_async::Error) -> Error {
         },
         _ => (Error::new(ErrorKind::Unavailable, "the connection to the server failed"), true),
     };
+
     translated.with_effect(Effect::Unknown).with_disconnected(disconnected).with_source(error)
 }
 
@@ -106,18 +107,22 @@ pub(crate) fn translate_connecting(error: mysql_async::Error) -> Error {
     {
         return Error::misconfigured("`ca`, `cert` or `key` is not valid PEM");
     }
-    let explained = match (classify_tls(&error).or_else(|| classify_login(&error)), &error) {
-        (Some(explained), _) => explained,
-        (
-            None,
+
+    let explained = match classify_tls(&error).or_else(|| classify_login(&error)) {
+        Some(explained) => explained,
+        None => match &error {
             mysql_async::Error::Driver(
                 DriverError::UnexpectedPacket { .. } | DriverError::PacketOutOfOrder,
-            ),
-        ) => wrong_protocol("MySQL"),
-        (None, mysql_async::Error::Io(_) | mysql_async::Error::Driver(_)) => explain(&error)
-            .unwrap_or_else(|| Error::new(ErrorKind::Unavailable, "cannot connect to the server")),
-        _ => return translate(error).with_effect(Effect::NotApplied).with_disconnected(false),
+            ) => wrong_protocol("MySQL"),
+            mysql_async::Error::Io(_) | mysql_async::Error::Driver(_) => {
+                let unreachable =
+                    || Error::new(ErrorKind::Unavailable, "cannot connect to the server");
+                explain(&error).unwrap_or_else(unreachable)
+            }
+            _ => return translate(error).with_effect(Effect::NotApplied).with_disconnected(false),
+        },
     };
+
     explained.with_effect(Effect::NotApplied).with_source(error)
 }
 
@@ -149,6 +154,7 @@ fn classify_login(error: &mysql_async::Error) -> Option<Error> {
         );
         Some(Error::new(ErrorKind::Denied, message))
     };
+
     match error {
         mysql_async::Error::Driver(driver) => match driver {
             DriverError::UnknownAuthPlugin { name } => {
@@ -194,6 +200,7 @@ fn classify_tls(error: &mysql_async::Error) -> Option<Error> {
              and `ssl_cert` to these files",
         ));
     }
+
     let message = match error {
         mysql_async::Error::Driver(DriverError::NoClientSslFlagFromServer) => {
             "the server does not support TLS; enable it there, or remove `sslmode`"
@@ -214,6 +221,7 @@ fn classify_tls(error: &mysql_async::Error) -> Option<Error> {
 /// Classifies the errors after which nothing was written. MariaDB and MySQL share these codes.
 fn classify(error: &ServerError) -> Option<(ErrorKind, &'static str)> {
     use ErrorKind::{Denied, Misconfigured, Unavailable};
+
     Some(match error.code {
         1045 | 1698 => (
             Denied,

@@ -34,6 +34,7 @@ impl Examine for Table {
                 facts.0.insert(name.to_lowercase(), value.unwrap_or_default());
             }
         }
+
         let mut findings = facts.findings();
         if self.connections.pool_prefers_socket() {
             findings.push(Finding::problem(
@@ -81,6 +82,7 @@ impl Facts {
     fn durability(&self) -> Finding {
         let flush = self.get("innodb_flush_log_at_trx_commit");
         let sync = self.get("sync_binlog");
+
         // MariaDB's value 3 flushes even more often than 1.
         if !matches!(flush, "1" | "3") {
             Finding::problem(

@@ -137,6 +137,7 @@ impl Fence<'_> {
                 format!("the resource name has {length} bytes; the limit is {MAX_RESOURCE_LEN}");
             return Err(Error::new(ErrorKind::Invalid, message));
         }
+
         let (rejection, had_conflict) = match self.record(transaction).await {
             Ok(rows) => match self.check(rows) {
                 Ok(()) => return Ok(()),
@@ -145,8 +146,10 @@ impl Fence<'_> {
             Err(error) if is_conflict(&error) => (translate(error), true),
             Err(error) => (translate(error), false),
         };
+
         // This fails only if the connection is gone, and then nothing can be committed either.
         let aborted = transaction.query_drop(ABORT).await;
+
         // With snapshot isolation, a later holder's token shows up as a conflict. The new
         // transaction can see it.
         if had_conflict

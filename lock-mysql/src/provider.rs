@@ -49,6 +49,7 @@ impl MysqlProvider {
     pub async fn connect(config: MysqlConfig) -> Result<Self> {
         require_runtime()?;
         let connections = Connections::new(&config)?;
+
         let preparing = async {
             match prepare(&connections, config.migrate).await {
                 // A connection from the pool was unusable, and the next one will be new.
@@ -58,8 +59,11 @@ impl MysqlProvider {
                 prepared => prepared,
             }
         };
-        let source = config.credentials.as_ref().map_or(Duration::ZERO, CredentialSource::timeout);
-        let limit = config.connect_timeout.saturating_add(source).saturating_add(PREPARE_TIMEOUT);
+
+        let source_timeout =
+            config.credentials.as_ref().map_or(Duration::ZERO, CredentialSource::timeout);
+        let limit =
+            config.connect_timeout.saturating_add(source_timeout).saturating_add(PREPARE_TIMEOUT);
         let prepared = timeout(limit, preparing);
         prepared.await.map_err(|_| {
             let message = "timed out checking the server; it is overloaded, another session has \
@@ -67,10 +71,12 @@ impl MysqlProvider {
                            `connect_timeout`";
             Error::new(ErrorKind::Unavailable, message)
         })??;
+
         let mut info = info(&config, connections.server());
         if let Ok(Some(id)) = timeout(config.connect_timeout, store_id(&connections)).await {
             info = info.with_store_id(id);
         }
+
         let provider = RegisterProvider::new(Table::new(connections), info).with_values();
         // A short-lived process would exit before a background sweep has finished.
         let _ = timeout(config.connect_timeout, provider.sweep()).await;
@@ -89,6 +95,7 @@ async fn prepare(connections: &Arc<Connections>, migrate: bool) -> Result<()> {
         let message = format!("server version {version} is too old; use MariaDB 10.6+ or MySQL 8+");
         return Err(Error::new(ErrorKind::Unsupported, message));
     }
+
     // Only `fence` uses the second table, so it is not required here.
     let tables = TABLES.into_iter().zip(SCHEMA.split(';')).take(if migrate { 2 } else { 1 });
     for (table, create) in tables {

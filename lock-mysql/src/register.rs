@@ -48,6 +48,7 @@ impl Table {
             "FROM lock_records FORCE INDEX (PRIMARY) WHERE name IN ({})",
             vec!["?"; list.len()].join(", ")
         );
+
         // Rows stay locked until the response has been sent, which depends on the client. The
         // locking read therefore comes last, and returns only versions.
         let sql = format!(
@@ -57,6 +58,8 @@ impl Table {
         );
         let statement = Statement::checked_read(sql, [list.clone(), list].concat()).frequent();
         let mut snapshot = Snapshot::decode(self.execute_for_batch(statement).await?)?;
+
+        // A row whose version the locking read did not return is locked, or has just changed.
         for (version, record) in snapshot.rows.values_mut() {
             record.take_if(|_| !snapshot.unlocked.contains(version));
         }
@@ -175,6 +178,7 @@ fn swap_statement(name: &str, expected: Option<u64>, new: Write<'_>) -> Statemen
              WHERE name = ? AND version = ?"
         )
     });
+
     let sql = if expected.is_some() { UPDATE.as_str() } else { INSERT.as_str() };
     let condition = [name.into()].into_iter().chain(expected.map(Parameter::Unsigned));
     Statement::checked_write(sql, columns(new).into_iter().chain(condition).collect()).frequent()
@@ -206,6 +210,7 @@ impl Register for Table {
         if self.connections.latency() >= Duration::from_secs(TIMEOUT_SECONDS.into()) {
             return self.update(name, change).await;
         }
+
         let row = Some(name);
         let name = name.to_owned();
         let updating = self.connections.run(row, move |session| {
@@ -216,12 +221,14 @@ impl Register for Table {
                     Err(error) if is_conflict(&error) => return Ok(Ok(false)),
                     outcome => outcome?,
                 };
+
                 let (version, new) = match decode_one(response) {
                     Ok(found) => change.apply(found),
                     Err(error) => return Ok(Err(error.with_effect(Effect::NotApplied))),
                 };
                 let write = new.map(|new| swap_statement(&name, version, new.as_write()));
                 let count = usize::from(write.is_some());
+
                 let outcome = match write {
                     // For a missing row the server locks the gap between its neighbours, so two
                     // transactions that went on to insert different keys could deadlock.
@@ -293,6 +300,7 @@ impl Batches<u64> for Table {
                 list.extend([one.name.as_str().into(), value]);
             }
         }
+
         let count = padded(&replacements).count();
         let cases = "WHEN ? THEN ? ".repeat(count);
         let unchanged = unchanged(count);
@@ -305,6 +313,7 @@ impl Batches<u64> for Table {
                  idle_from = {NOW} + CASE name {cases} ELSE idle_from END \
              WHERE {unchanged}"
         );
+
         let statement =
             Statement::checked_write(sql, lists.into_iter().flatten().collect()).frequent();
         Ok(self.execute_for_batch(statement).await?.affected == replacements.len() as u64)

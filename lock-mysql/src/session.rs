@@ -56,6 +56,7 @@ impl Session {
             let timeouts = LOCK_TIMEOUTS.map(|name| format!("{name} = {TIMEOUT_SECONDS}"));
             let settings = format!("SET SESSION autocommit = 1, {}", timeouts.join(", "));
             connection.query_drop(settings).await?;
+
             let format: Option<Value> = connection.query_first("SELECT @@binlog_format").await?;
             let may_log_statements = format != Some("ROW".into()) && format != Some("MIXED".into());
             Ok(Self {
@@ -116,6 +117,7 @@ impl Session {
             let response = self.script(&[&before], Some(&statement), &[], Some(&after)).await;
             return self.recover(response, &after).await;
         }
+
         self.is_clean = false;
         let response = match self.prepare(&statement).await {
             Ok(Some(prepared)) => self.execute_prepared(prepared, statement).await,
@@ -138,6 +140,7 @@ impl Session {
         if let Some((_, prepared)) = self.prepared.iter().find(|(known, _)| known == sql) {
             return Ok(prepared.clone());
         }
+
         let checked =
             if has_condition { format!("{sql} AND {IS_WRITABLE}") } else { sql.to_string() };
         let prepared = match self.connection.prep(checked).await {

@@ -20,6 +20,7 @@ impl Tls {
     pub(crate) fn from_options(options: &UrlOptions) -> Result<Option<Self>> {
         let files = options.tls_files()?;
         let has_socket = options.get("socket").is_some();
+
         match options.tls_mode()?.unwrap_or(TlsMode::Disable) {
             TlsMode::Disable if files.is_empty() => Ok(None),
             TlsMode::Disable => Err(Error::misconfigured(
@@ -57,6 +58,7 @@ impl Tls {
                 "`sslmode=prefer`: the server's certificate is not verified without `ca`"
             );
         }
+
         let roots = match contents.ca() {
             Some(ca) => vec![self.check_ca(ca)?.to_vec().into()],
             None if is_unverified => Vec::new(),
@@ -67,6 +69,7 @@ impl Tls {
         let identity = contents.client().map(|(certificate, key)| {
             ClientIdentity::new(certificate.to_vec().into(), key.to_vec().into())
         });
+
         let tls = SslOpts::default()
             .with_root_certs(roots)
             .with_disable_built_in_roots(contents.ca().is_some())

@@ -67,6 +67,7 @@ impl MysqlConfig {
                 "the URL has no database; expected `mysql://app@db-1/app`",
             ));
         }
+
         let credentials = options.credentials(url)?;
         let server: Opts = OptsBuilder::default()
             .ip_or_hostname(host)
@@ -77,6 +78,7 @@ impl MysqlConfig {
             .prefer_socket(false)
             .socket(options.get("socket"))
             .into();
+
         let mut config = Self::new(server.clone());
         config.credentials = url.credential_source().cloned();
         config.tls = Tls::from_options(&options)?;
@@ -87,6 +89,7 @@ impl MysqlConfig {
             Some(_) => options.switch("cleartext_password")? == Some(true),
         };
         config.check_cleartext(&server)?;
+
         if let Some(migrate) = options.switch("migrate")? {
             config = config.migrate(migrate);
         }

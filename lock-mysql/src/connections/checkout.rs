@@ -14,13 +14,20 @@ use super::{Connections, IDLE_POLL, MAX_LATENCY_TO_PREPARE, POOL_TIMEOUT, SERVER
 use crate::error::{is_broken, is_read_only, translate};
 use crate::session::Session;
 
+/// Whether a connection is known to have just been opened.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Age {
+    Fresh,
+    /// The connection may predate a switchover.
+    Reused,
+}
+
 /// A session in use. Dropping it returns the connection if it is clean, and closes it otherwise.
 pub(super) struct Checkout {
     connections: Arc<Connections>,
     session: Option<Session>,
     is_dedicated: bool,
-    /// Whether the connection may predate a switchover.
-    is_reused: bool,
+    age: Age,
     /// A renewal does not pass its connection to another, because its own write may come next.
     pub(super) is_renewing: bool,
     busy: SessionSlot,
@@ -31,7 +38,7 @@ impl Checkout {
         connections: &Arc<Connections>,
         session: Session,
         busy: SessionSlot,
-        is_reused: bool,
+        age: Age,
     ) -> Self {
         let is_dedicated = !session.is_borrowed();
         connections.dedicated_in_use.fetch_add(is_dedicated.into(), Ordering::SeqCst);
@@ -39,7 +46,7 @@ impl Checkout {
             connections: Arc::clone(connections),
             session: Some(session),
             is_dedicated,
-            is_reused,
+            age,
             is_renewing: false,
             busy,
         }
@@ -52,11 +59,13 @@ impl Checkout {
         let Some(session) = &mut self.session else { unreachable!("taken only when discarded") };
         let connections = Arc::clone(&self.connections);
         session.may_prepare = connections.latency() < MAX_LATENCY_TO_PREPARE;
+
         let waiting = connections.silence.begin();
         let outcome = work(session).await;
         if !outcome.as_ref().is_err_and(is_broken) {
             waiting.answered();
         }
+
         match outcome {
             Ok(_) if session.is_clean() && session.autocommits() == Some(false) => {
                 let message = "a connection has an open transaction or `autocommit` off, so \
@@ -78,7 +87,7 @@ impl Checkout {
             Err(error) if is_broken(&error) => {
                 self.discard();
                 // The client resends after a disconnect, and may then reach the new primary.
-                let should_resend = self.is_reused && is_read_only(&error);
+                let should_resend = self.age == Age::Reused && is_read_only(&error);
                 let error = translate(error);
                 Err(if should_resend { error.with_disconnected(true) } else { error })
             }
@@ -132,7 +141,7 @@ impl Checkout {
             return false;
         };
         // If the renewal has just left, dropping the checkout passes it on again.
-        drop(renewal.send(Self::new(&self.connections, session, busy, true)));
+        drop(renewal.send(Self::new(&self.connections, session, busy, Age::Reused)));
         true
     }
 
@@ -140,6 +149,7 @@ impl Checkout {
         if !self.is_renewing && self.pass_to_renewal(None) {
             return;
         }
+
         match (self.session.take(), Handle::try_current()) {
             (None, _) => {}
             (Some(session), Ok(runtime)) if session.is_clean() => {

@@ -95,6 +95,7 @@ async fn privileged_writes_do_not_reach_a_demoted_server() {
     let dedicated = connect(MysqlConfig::new(options(&server))).await;
     let borrowed = connect(MysqlConfig::pool(Pool::new(options(&server)))).await;
     let original = create(&dedicated, "old", Duration::ZERO).await;
+
     server.run("SET GLOBAL read_only = ON");
     for table in [&dedicated, &borrowed] {
         assert!(!table.swap("new", None, record(DAY).as_write()).await.unwrap());
@@ -104,6 +105,7 @@ async fn privileged_writes_do_not_reach_a_demoted_server() {
         assert!(!table.create_all(vec![("new".to_owned(), record(DAY))]).await.unwrap());
         table.delete(vec![("old".to_owned(), original)]).await.unwrap();
     }
+
     assert_eq!(
         server.run("SELECT name, version FROM app.lock_records"),
         format!("old\t{original}")
@@ -157,6 +159,7 @@ fn exclusive_updates_of_different_keys_do_not_conflict() {
             runtime.block_on(table.update_exclusive(name, change))
         })
     };
+
     std::thread::scope(|scope| {
         for client in ["gap-1", "gap-2"].map(|name| scope.spawn(move || update_twice(name))) {
             let outcomes = client.join().unwrap();
@@ -236,9 +239,11 @@ async fn row_that_changes_during_the_read_fails_no_other() {
     for name in &names {
         create(&table, name, DAY).await;
     }
+
     let mut rival = Conn::new(options(&SERVER)).await.unwrap();
     let rewrite = "UPDATE lock_records SET version = version ^ 1 WHERE name = 'hot-31';".repeat(50);
     let names: Vec<_> = names.iter().map(String::as_str).collect();
+
     let rewriting = async {
         loop {
             rival.query_drop(&rewrite).await.unwrap();
@@ -252,6 +257,7 @@ async fn row_that_changes_during_the_read_fails_no_other() {
             }
         }
     };
+
     tokio::select! {
         () = rewriting => {}
         () = reading => {}
