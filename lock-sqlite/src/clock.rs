@@ -50,6 +50,7 @@ impl HostClock {
             return Err(io::ErrorKind::Unsupported.into());
         }
         let boot = read_to_string(file)?;
+
         // The offsets describe the namespace of this process's children. If that is not also its
         // own, its clock cannot be related to the host's, and counts as a separate boot.
         if let Ok(own) = read_link("/proc/self/ns/time")
@@ -60,6 +61,7 @@ impl HostClock {
                 offset: 0,
             });
         }
+
         let offset = match read_to_string("/proc/self/timens_offsets") {
             Ok(offsets) => boottime_offset(&offsets).ok_or(io::ErrorKind::InvalidData)?,
             Err(error) if error.kind() == io::ErrorKind::NotFound => 0,

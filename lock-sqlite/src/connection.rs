@@ -43,10 +43,12 @@ impl Connection {
             database: Mutex::default(),
             turn: Arc::default(),
         });
+
         let mut all = locked(&CONNECTIONS);
         all.retain(|other| other.strong_count() > 0);
         all.push(Arc::downgrade(&connection));
         drop(all);
+
         match connection.reopen(timeout) {
             Ok(database) => *locked(&connection.database) = Some(database),
             Err(error) if is_busy(&error) => {}

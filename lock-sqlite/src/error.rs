@@ -50,6 +50,7 @@ pub(crate) fn translate(path: &Path, source: rusqlite::Error) -> Error {
         Some(ErrorCode::SystemIoFailure) => IO_FAILURE,
         _ => (ErrorKind::Unavailable, "rejected a statement"),
     };
+
     // A failed statement is rolled back, so only an I/O error leaves the outcome unknown.
     let is_certain = code.is_some_and(|code| code != ErrorCode::SystemIoFailure);
     let effect = if is_certain { Effect::NotApplied } else { Effect::Unknown };

@@ -12,33 +12,14 @@ const LOW_SPACE: u64 = 16 << 20;
 
 pub(crate) fn examine(connection: &Connection, path: &Path) -> rusqlite::Result<Vec<Finding>> {
     let journal_mode = file::journal_mode(connection)?;
-    let is_wal = journal_mode == "wal";
-    let version = format!("SQLite {}", rusqlite::version());
-    let mut findings = vec![
-        if is_wal && has_wal_reset_bug(rusqlite::version_number()) {
-            Finding::problem(
-                format!("{version} has the WAL-reset bug"),
-                "Concurrent writers can, in rare cases, lose commits or corrupt the file. Use \
-                 SQLite 3.51.3 or later, which rusqlite bundles from version 0.39.",
-            )
-        } else {
-            Finding::fine(version)
-        },
-        if is_wal {
-            Finding::fine(format!("{} uses a write-ahead log", path.display()))
-        } else {
-            Finding::problem(
-                format!("{} uses the journal mode `{journal_mode}`", path.display()),
-                "Even a long query blocks renewals, and can cost a lock. Run `PRAGMA journal_mode \
-                 = WAL`, or keep the locks in a separate file.",
-            )
-        },
-    ];
+    let mut findings = vec![examine_version(&journal_mode), examine_journal(&journal_mode, path)];
+
     let other_tables = "SELECT count(*) FROM sqlite_master
         WHERE type = 'table' AND name <> 'lock_records' AND name NOT LIKE 'sqlite%'";
     if connection.query_row(other_tables, [], |row| row.get::<_, i64>(0))? > 0 {
         findings.push(Finding::fine("the file has other tables, whose writers delay the locks"));
     }
+
     match host::file_system(path) {
         Some(host::TMPFS) => {
             findings.push(Finding::fine("the file is on tmpfs, so no lock survives a reboot"));
@@ -57,6 +38,31 @@ pub(crate) fn examine(connection: &Connection, path: &Path) -> rusqlite::Result<
         ));
     }
     Ok(findings)
+}
+
+fn examine_version(journal_mode: &str) -> Finding {
+    let version = format!("SQLite {}", rusqlite::version());
+    if journal_mode == "wal" && has_wal_reset_bug(rusqlite::version_number()) {
+        Finding::problem(
+            format!("{version} has the WAL-reset bug"),
+            "Concurrent writers can, in rare cases, lose commits or corrupt the file. Use \
+             SQLite 3.51.3 or later, which rusqlite bundles from version 0.39.",
+        )
+    } else {
+        Finding::fine(version)
+    }
+}
+
+fn examine_journal(journal_mode: &str, path: &Path) -> Finding {
+    if journal_mode == "wal" {
+        Finding::fine(format!("{} uses a write-ahead log", path.display()))
+    } else {
+        Finding::problem(
+            format!("{} uses the journal mode `{journal_mode}`", path.display()),
+            "Even a long query blocks renewals, and can cost a lock. Run `PRAGMA journal_mode \
+             = WAL`, or keep the locks in a separate file.",
+        )
+    }
 }
 
 /// The bug is fixed in 3.51.3, and in the backports 3.50.7 and 3.44.6.

@@ -89,6 +89,7 @@ fn parse(url: &ProviderUrl) -> Result<Config> {
     if options.get("mode").is_some_and(|mode| mode != "rwc") {
         return Err(Error::misconfigured("the file is always created and written; remove `mode`"));
     }
+
     if !url.hosts().is_empty()
         || url.username().is_some()
         || url.path().trim_matches('/').is_empty()

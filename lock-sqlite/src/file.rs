@@ -93,6 +93,7 @@ pub(crate) fn locate(path: &Path) -> Result<PathBuf> {
     let Some(name) = path.file_name() else {
         return reject(format!("`{}` is not a file path", path.display()));
     };
+
     let directory = match path.parent() {
         Some(directory) if directory != Path::new("") => directory,
         _ => Path::new("."),
@@ -110,9 +111,11 @@ pub(crate) fn locate(path: &Path) -> Result<PathBuf> {
     if path.is_dir() {
         return reject(format!("{} is a directory; add a file name", path.display()));
     }
+
     let file = directory.join(name);
     // A symbolic link can lead to another file system.
     host::reject_network(if file.exists() { &file } else { &directory })?;
+
     // SQLite finds the write-ahead log by the database's path, so each path would get its own.
     if host::is_mount(&file) || host::has_hard_links(&file) {
         return reject(format!(
@@ -148,11 +151,13 @@ pub(crate) fn open(path: &Path, timeout: Duration) -> Result<Database> {
             connected => break connected.map_err(|error| translate(path, error))?,
         }
     };
+
     let identify = |side_file: PathBuf| {
         host::copy_group(&file, &side_file);
         host::file_id(&side_file).ok().map(|id| (side_file, id))
     };
     let side_files = side_files.into_iter().filter_map(identify).collect();
+
     Ok(Database {
         connection,
         path: path.to_owned(),
@@ -189,6 +194,7 @@ fn connect(file: &Path) -> rusqlite::Result<Connection> {
         let _ = fs::remove_file(side_file(file, "-shm"));
     }
     transaction.commit()?;
+
     // An application's database keeps its journal mode.
     if is_new {
         connection.query_row("PRAGMA journal_mode = WAL", [], |_| Ok(()))?;
@@ -197,6 +203,7 @@ fn connect(file: &Path) -> rusqlite::Result<Connection> {
         // Commits skip the fsync. The register flushes those that must survive a power failure.
         connection.execute_batch("PRAGMA synchronous = NORMAL")?;
     }
+
     connection.execute_batch(TABLE)?;
     Ok(connection)
 }

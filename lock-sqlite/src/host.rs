@@ -100,6 +100,7 @@ mod platform {
         else {
             return Ok(());
         };
+
         let message = format!(
             "this user needs write permission on {} (owner {}, group {}, mode {:o}), even to list \
              locks; run as its owner, or make it writable for a shared group",

@@ -53,11 +53,13 @@ impl SqliteProvider {
     pub async fn open(path: impl AsRef<Path>) -> Result<Self> {
         require_runtime()?;
         let path = path.as_ref().to_owned();
+
         let provider = blocking(move || {
             let located = locate(&path)?;
             // Links stay unresolved, so that the provider notices when one is changed.
             let path = std::path::absolute(&path).unwrap_or_else(|_| located.clone());
             let file = File::open(&path)?;
+
             // A lazy provider only knows the path as written, and the file may be a symbolic link.
             let info = info()
                 .with_store_id(store_name(&located))
@@ -66,6 +68,7 @@ impl SqliteProvider {
             Ok(RegisterProvider::new(file, info).with_values())
         })
         .await?;
+
         // Many users of a lock file exit too soon for a background sweep to finish.
         provider.sweep().await;
         Ok(Self(provider))

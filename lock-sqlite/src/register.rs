@@ -115,12 +115,14 @@ fn swap(
     let now = micros(time.lease());
     let version = new.nonce.cast_signed();
     let keep = micros(new.keep);
+
     let written = match expected {
         None => db.prepare_cached(CREATE)?.execute(params![name, version, record, boot, now, keep]),
         Some(expected) => db
             .prepare_cached(REPLACE)?
             .execute(params![name, version, record, boot, now, keep, expected]),
     };
+
     Ok(match written? {
         0 => Outcome::Conflict,
         _ if new.in_use() > FLUSH_ABOVE || name.ends_with(VALUE_SUFFIX) => Outcome::NeedsFlush,
@@ -226,12 +228,15 @@ impl Sweep<i64> for File {
                     row.try_into()
                 })?
                 .collect::<rusqlite::Result<_>>()?;
+
+            // Only idle rows come with their record, but every row counts towards the page.
             let next = rows.last().filter(|_| rows.len() == limit).map(|(name, ..)| name.clone());
             let idle = rows
                 .into_iter()
                 .filter_map(|(name, version, record)| Some((name, version, record?)));
             Ok(Scanned { idle: idle.collect(), next, time })
         };
+
         self.reader.run_unqueued(scan).await
     }
 
