@@ -89,6 +89,7 @@ impl EtcdConfig {
             let message = "an etcd URL has no path; to keep locks under one, write `?prefix=path/`";
             return Err(Error::misconfigured(message));
         }
+
         let mut config = Self::new(url.hosts().iter().map(|(host, port)| match port {
             Some(port) => format!("{host}:{port}"),
             None => host.clone(),
@@ -99,6 +100,7 @@ impl EtcdConfig {
         config.tls = tls(url.scheme(), options.tls_mode()?, options.tls_files()?)?;
         config.connect_timeout = options.connect_timeout()?.unwrap_or(config.connect_timeout);
         config.max_requests = options.number("max_requests")?.unwrap_or(config.max_requests);
+
         config.check()?;
         Ok(config)
     }

@@ -26,6 +26,7 @@ impl Examine for Store {
     async fn examine(&self) -> Result<Vec<Finding>> {
         let endpoints = &self.client.dialer.endpoints;
         let members: Vec<_> = endpoints.iter().map(|one| self.examine_member(one)).collect();
+
         let mut findings = Vec::new();
         let mut clusters = BTreeSet::new();
         let mut reached = BTreeSet::new();
@@ -44,12 +45,14 @@ impl Examine for Store {
                 )),
             }
         }
+
         if clusters.len() > 1 {
             findings.push(Finding::problem(
                 format!("the endpoints belong to {} different clusters", clusters.len()),
                 "clients of different clusters can hold the same lock; list the members of only one",
             ));
         }
+
         findings.extend(self.examine_quota().await?);
         findings.extend(self.examine_permission().await?);
         let revision = self.prepare().await?.revision;
@@ -83,6 +86,7 @@ impl Store {
             let what = format!("{name} responds, but shows its status only to `root`");
             return Ok((header, vec![Finding::fine(what)]));
         };
+
         let version = &status.version;
         let megabytes = status.db_size.unsigned_abs().div_ceil(1 << 20);
         let what = format!("{name} runs etcd {version}, with a database of {megabytes} MiB");
@@ -90,6 +94,8 @@ impl Store {
             Some(advice) => Finding::problem(what, advice),
             None => Finding::fine(what),
         }];
+
+        // `examine_quota` reports a full quota, once for the whole cluster.
         let alarms = status.errors.iter().filter(|alarm| !alarm.contains("NOSPACE"));
         findings.extend(alarms.map(|alarm| {
             let advice = "requests may fail; see the member's log";
@@ -157,6 +163,7 @@ async fn examine_size(connection: &Connection, reached: usize) -> Result<Option<
             "it can confirm keep-alives that the leader has not received; list the members instead",
         )));
     }
+
     let voters = list.members.iter().filter(|member| !member.is_learner).count();
     let what = format!("voting members: {voters}; reached through the URL: {reached}");
     Ok(Some(match (voters, reached) {

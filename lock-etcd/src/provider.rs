@@ -67,6 +67,7 @@ impl EtcdProvider {
 /// Connects, and tries again within `limit` while the members respond but cannot serve requests.
 async fn prepare_despite_elections(store: &Store, limit: Duration) -> Result<Header> {
     const PAUSE: Duration = Duration::from_millis(250);
+
     let prepare = async || {
         let connection = store.client.connection().await?;
         let (prepared, ()) =
@@ -75,8 +76,10 @@ async fn prepare_despite_elections(store: &Store, limit: Duration) -> Result<Hea
     };
     let is_electing =
         |error: &_| matches!(Reason::of(error), Some(Reason::NoLeader | Reason::MemberFailed));
+
     let began = Instant::now();
     let mut result = prepare().await;
+
     let remaining = limit.saturating_sub(began.elapsed());
     let repeat = async {
         while result.as_ref().is_err_and(is_electing) {

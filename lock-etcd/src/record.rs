@@ -95,6 +95,7 @@ impl Record {
         let state = if self.hold.is_some() { "held" } else { "waiting" };
         let mut line = format!("{} {state} owner={:016x}", tag(self.mode), self.owner.as_u64());
         let mut field = |name: &str, value: u64| _ = write!(line, " {name}={value}");
+
         if let Some(limit) = self.mode.limit() {
             field("limit", limit.get().into());
         }
@@ -112,6 +113,7 @@ impl Record {
                 field("since", since);
             }
         }
+
         [line.as_bytes(), b"\n", &self.metadata].concat()
     }
 
@@ -122,7 +124,13 @@ impl Record {
         let (FORMAT, kind, state) = (words.next()?, words.next()?, words.next()?) else {
             return None;
         };
-        let (mut owner, mut limit, mut ttl, mut term, mut seat, mut token) = Default::default();
+
+        let mut owner = None;
+        let mut limit = None;
+        let mut ttl = None;
+        let mut term = None;
+        let mut seat = None;
+        let mut token = None;
         let mut since = None;
         for (name, text) in words.filter_map(|word| word.split_once('=')) {
             match name {
@@ -137,6 +145,7 @@ impl Record {
                 _ => {}
             }
         }
+
         let mode = match kind {
             "exclusive" => Mode::Exclusive,
             "shared" => Mode::Shared,

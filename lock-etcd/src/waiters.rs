@@ -70,6 +70,8 @@ impl Waiters {
     ) -> Subscription {
         let (signals, subscription) = Subscription::channel();
         let task = self.tasks.fetch_add(1, Ordering::Relaxed);
+
+        // The waiters on a line share one follower per runtime.
         let mut lines = locked(&self.lines);
         let all = lines.entry(span.clone()).or_default();
         let runtime = Handle::current().id();
@@ -80,6 +82,7 @@ impl Waiters {
         }
         let index = known.unwrap_or(all.len() - 1);
         all[index].waiters.insert(claim.start.clone(), waiter);
+
         // A runtime that is shutting down drops the follower at once, which needs the mutex.
         drop(lines);
         if known.is_none() {
@@ -122,6 +125,7 @@ impl Followed {
         let admitted = self.line.admitted();
         let mut is_blocked = false;
         let positions: HashMap<_, _> = line.entries.iter().map(|e| &e.key).zip(0..).collect();
+
         for (key, waiter) in &mut self.waiters {
             let position = positions.get(key).copied();
             let had_entry = std::mem::replace(&mut waiter.has_entry, position.is_some());
@@ -135,6 +139,7 @@ impl Followed {
                 None => {}
             }
         }
+
         let due = line.entries[..admitted].iter().filter(|entry| entry.is_waiting());
         (due.cloned().collect(), is_blocked)
     }
@@ -177,13 +182,17 @@ impl Follower {
         };
         let (mut watcher, (mut due, mut is_blocked)) =
             limited(&SystemClock, WATCH_TIMEOUT, start).await?;
+
         // When the confirmation window of each due waiter ends, by the revision of its entry.
         let mut windows = HashMap::new();
         loop {
+            // A waiter that was already due keeps its window. Its end matters only if one of our
+            // waiters is blocked.
             let next_end = Instant::now() + Signal::CONFIRM_WINDOW;
             let end_of = |entry: &Entry| windows.get(&entry.modified).copied().unwrap_or(next_end);
             windows = due.iter().map(|entry| (entry.modified, end_of(entry))).collect();
             let first_end = windows.values().min().copied().filter(|_| is_blocked);
+
             tokio::select! {
                 biased;
                 update = self.next_update(watcher.as_mut()) => (due, is_blocked) = update?,
@@ -243,6 +252,7 @@ impl Follower {
             sleep(TICK).await;
             let mut lines = locked(&self.waiters.lines);
             let Some(Followed { waiters, line, .. }) = self.find(&mut lines) else { return };
+
             let mut kept = Vec::new();
             let mut abandoned = Vec::new();
             let admitted = line.admitted();
@@ -255,17 +265,20 @@ impl Follower {
                     _ => {}
                 }
             }
+
             waiters.retain(|_, waiter| !waiter.signals.is_closed());
             let is_idle = waiters.is_empty();
             if is_idle {
                 self.remove(&mut lines);
             }
             drop(lines);
+
             // A grant has a lease of its own, so this cannot end one.
             abandoned.into_iter().for_each(|lease| self.client.discard(lease));
             if is_idle {
                 return;
             }
+
             if tick % TICKS_PER_KEEP_ALIVE == 0 && !kept.is_empty() {
                 self.client.keep_alive_later(kept);
             }

@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::dial::Dialer;
 use super::error::{Reason, Status, broken};
-use super::grpc::{Connection, Responses, only};
+use super::grpc::{Connection, RequestStream, Responses, only};
 use super::proto::{
     Event, LeaseGrant, LeaseKeepAlive, LeaseRevoke, LeaseTimeToLive, Range, RangeResponse, Request,
     Txn, TxnResponse, Watch, WatchCreate, WatchResponse,
@@ -181,7 +181,7 @@ impl Client {
     pub(crate) async fn watch(&self, span: &Span) -> Result<Option<Watcher<'_>>> {
         let create = WatchCreate { key: span.start.clone(), range_end: span.end.clone() };
         let Some(connection) = Watching::new(self.connection().await?) else { return Ok(None) };
-        let responses = connection.0.open(&[Watch { create }], false).await;
+        let responses = connection.0.open(&[Watch { create }], RequestStream::KeepOpen).await;
         let responses = responses.map_err(|error| self.react(&connection.0, error))?;
         let mut watcher = Watcher { client: self, connection, responses };
         watcher.next().await?; // the confirmation
@@ -195,6 +195,7 @@ impl Client {
     async fn call_each<R: Request>(&self, requests: &[R]) -> Result<Vec<R::Response>> {
         let mut logins = 0;
         let mut waits = 0;
+
         loop {
             let connection = self.connection().await?;
             let result = connection.call_each(requests).await;
@@ -207,13 +208,14 @@ impl Client {
                     logins += 1;
                 }
                 Err(error) if error.is_denied() && logins < MAX_LOGINS => {
-                    let Some(error) = Box::pin(self.dialer.after_denial(&connection, error)).await
-                    else {
-                        connection.retired.cancel();
-                        logins += 1;
-                        continue;
-                    };
-                    return Err(error);
+                    let after_denial = Box::pin(self.dialer.after_denial(&connection, error));
+                    if let Some(error) = after_denial.await {
+                        return Err(error);
+                    }
+
+                    // Logging in again may help, which takes a new connection.
+                    connection.retired.cancel();
+                    logins += 1;
                 }
                 Err(error) if is_backlog(&error) && waits < MAX_BACKLOG_WAITS => waits += 1,
                 result => return result,

@@ -137,15 +137,19 @@ impl Dialer {
         let first = self.preferred.load(Ordering::Relaxed);
         let count = listed.max(MIN_ATTEMPTS);
         let head_start = HEAD_START.min(self.timeout / u32::try_from(count).unwrap_or(u32::MAX));
+
         let mut idle: VecDeque<_> = (first..first + count).map(|index| index % listed).collect();
         let mut attempts = FuturesUnordered::new();
         let mut started = 0;
         let mut denials = 0;
+
         loop {
             if let Some(index) = idle.pop_front() {
                 attempts.push(async move { (index, self.open_at(index, secrets).await) });
                 started += 1;
             }
+
+            // Collect results until the head start is over.
             let mut pause = pin!(sleep(head_start));
             while let Some((index, result)) = tokio::select! {
                 finished = attempts.next() => finished,
@@ -157,17 +161,24 @@ impl Dialer {
                 };
                 let endpoint = &self.endpoints[index].authority;
                 tracing::debug!(%endpoint, %error, "cannot use an etcd member");
+
                 // All members have the same users, but one of them may be set up differently.
                 match error.is_denied() {
                     true => denials += 1,
                     false => idle.push_back(index),
                 }
+
+                // Keep the failure that says the most about the cluster.
                 let error =
                     worst.take().filter(|worst| rank(worst) > rank(&error)).unwrap_or(error);
-                if 2 * denials > listed || started >= count && attempts.is_empty() {
+                let is_denied_by_majority = 2 * denials > listed;
+                let have_all_failed = started >= count && attempts.is_empty();
+                if is_denied_by_majority || have_all_failed {
                     return Err(error);
                 }
                 *worst = Some(error);
+
+                // In the first round, a failure starts the next attempt at once.
                 if started < count {
                     break;
                 }
@@ -234,6 +245,8 @@ impl Dialer {
                 ));
             }
         }
+
+        // Without a login, a read serves as the proof.
         Ok(connection.call(&self.probe.range()).await?.header)
     }
 

@@ -78,6 +78,7 @@ impl From<Status> for Error {
         let denied = |message| Self::new(ErrorKind::Denied, message);
         let unavailable = |message| Self::new(ErrorKind::Unavailable, message);
         let rejected = |message| unavailable(message).with_effect(Effect::NotApplied);
+
         let error = match (status.reason(), status.code) {
             (Reason::StaleToken, _) => rejected("etcd no longer accepts the auth token"),
             (Reason::NoUser, _) => denied(
@@ -105,6 +106,7 @@ impl From<Status> for Error {
             ),
             _ => unavailable("etcd could not serve the request"),
         };
+
         error.with_source(status)
     }
 }
@@ -132,6 +134,7 @@ mod tests {
     fn classifies_server_errors() {
         use Effect::{NotApplied, Unknown};
         use ErrorKind::{Denied, Misconfigured, Unavailable};
+
         for (code, message, kind, effect) in [
             (
                 3,

@@ -32,6 +32,14 @@ const WINDOW: u32 = 4 << 20;
 const SLOW_READ: Duration = Duration::from_millis(400);
 const COMPARE_EVERY: Duration = Duration::from_secs(10);
 
+/// What happens to a call's request stream once its requests have been sent.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum RequestStream {
+    Close,
+    /// It stays open until the responses are dropped.
+    KeepOpen,
+}
+
 /// A connection to one member, which closes when it is dropped.
 pub(crate) struct Connection {
     requests: SendRequest<Bytes>,
@@ -61,6 +69,7 @@ impl Connection {
         // Late responses to cancelled requests count as errors, and must not end the connection.
         builder.enable_push(false).max_local_error_reset_streams(None);
         let (requests, connection) = builder.handshake(stream).await.map_err(broken)?;
+
         let retired = CancellationToken::new();
         // The guard also fires if the runtime shuts down.
         let guard = retired.clone().drop_guard();
@@ -70,9 +79,18 @@ impl Connection {
                 tracing::debug!(%error, "a connection to etcd ended");
             }
         });
-        let (token, secrets, silences, slow_read, watches) = Default::default();
-        let driver = driver.abort_handle();
-        Ok(Self { requests, origin, token, secrets, retired, silences, slow_read, watches, driver })
+
+        Ok(Self {
+            requests,
+            origin,
+            token: None,
+            secrets: None,
+            retired,
+            silences: Mutex::default(),
+            slow_read: Mutex::default(),
+            watches: AtomicUsize::new(0),
+            driver: driver.abort_handle(),
+        })
     }
 
     pub(super) fn authority(&self) -> &Authority {
@@ -91,7 +109,7 @@ impl Connection {
     /// Sends requests on one stream, and returns all of its responses.
     pub(super) async fn call_each<R: Request>(&self, requests: &[R]) -> Result<Vec<R::Response>> {
         let began = Instant::now();
-        let mut stream = self.open(requests, true).await?;
+        let mut stream = self.open(requests, RequestStream::Close).await?;
         if requests.iter().all(Request::is_read) {
             self.record_read(began.elapsed());
         }
@@ -113,28 +131,34 @@ impl Connection {
         }
     }
 
-    /// Starts a call. Unless `is_complete`, the request stream stays open as long as the result.
+    /// Starts a call, and returns once the response's headers have arrived.
     pub(super) async fn open<R: Request>(
         &self,
         requests: &[R],
-        is_complete: bool,
+        stream: RequestStream,
     ) -> Result<Responses> {
         let unsent = |cause| broken(cause).with_effect(Effect::NotApplied);
         let head = self.head(R::METHOD)?;
         let body = frames(requests)?;
-        // These are sent once, so one that was abandoned would look like silence for good.
-        let silence = match [MemberList::METHOD, MemberStatus::METHOD].contains(&R::METHOD) {
+
+        // These methods are called only once, so an abandoned call would look like permanent
+        // silence. They get a tracker that is not kept.
+        let is_one_off = [MemberList::METHOD, MemberStatus::METHOD].contains(&R::METHOD);
+        let silence = match is_one_off {
             true => Arc::default(),
             false => Arc::clone(locked(&self.silences).entry(R::METHOD).or_default()),
         };
         silence.notice_closure().await;
         let waiting = silence.begin();
+
         let mut ready = self.requests.clone().ready().await.map_err(unsent)?;
         let (response, mut sender) = ready.send_request(head, false).map_err(unsent)?;
         // If the server has already ended the stream, the response says why.
-        let _ = sender.send_data(body, is_complete);
+        let _ = sender.send_data(body, stream == RequestStream::Close);
         let (head, body) = response.await.map_err(broken)?.into_parts();
         waiting.answered();
+
+        // The response may come from a proxy, or from a server that does not speak gRPC.
         check_status(&head.headers)?;
         if head.status.is_server_error() {
             return Err(broken(format!("a proxy responded with {}", head.status)));
@@ -150,10 +174,12 @@ impl Connection {
         let (scheme, authority) = self.origin.clone();
         let uri = Uri::builder().scheme(scheme).authority(authority);
         let uri = uri.path_and_query(PathAndQuery::from_static(method)).build();
+
         let mut head = http::Request::new(());
         *head.method_mut() = http::Method::POST;
         *head.uri_mut() =
             uri.map_err(|error| Error::misconfigured("invalid endpoint").with_source(error))?;
+
         let headers = head.headers_mut();
         headers.insert(http::header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
         headers.insert(http::header::TE, HeaderValue::from_static("trailers"));
@@ -162,6 +188,7 @@ impl Connection {
         if let Some(token) = &self.token {
             headers.insert("token", token.clone());
         }
+
         Ok(head)
     }
 }

@@ -44,12 +44,15 @@ impl Survey {
     ) -> Result<(Opened, bool)> {
         let mut opened = Vec::new();
         let mut refusal = None;
-        let mut is_complete = false;
+        let mut has_enough_members = false;
         let mut clusters = vec![first.header.cluster_id];
+
+        // Collect responses until the known cluster appears, or one cluster has a majority. A new
+        // client waits only briefly if the first cluster has a member for each endpoint.
         {
             let mut give_up = pin!(timeout(self.timeout, async {
-                is_complete = self.has_enough_members(&first.connection).await;
-                if is_complete && self.known == 0 {
+                has_enough_members = self.has_enough_members(&first.connection).await;
+                if has_enough_members && self.known == 0 {
                     sleep(BRIEF_WAIT).await;
                 } else {
                     pending::<()>().await;
@@ -72,18 +75,23 @@ impl Survey {
                 }
             }
         }
+
         let known = clusters.contains(&self.known).then_some(self.known);
         let is_majority = majority(&clusters, self.count).is_some();
-        let chosen = known.or_else(|| majority(&clusters, clusters.len())).ok_or_else(undecided)?;
+        let cluster =
+            known.or_else(|| majority(&clusters, clusters.len())).ok_or_else(undecided)?;
+
         // A member that is electing a leader, or has other users, may be in the real cluster.
-        if let Some(refusal) = refusal.filter(|_| known.is_none() && !is_majority && !is_complete) {
+        let is_doubtful = known.is_none() && !is_majority && !has_enough_members;
+        if let Some(refusal) = refusal.filter(|_| is_doubtful) {
             let check = timeout(self.timeout, self.has_enough_members(&first.connection));
             if check.await != Ok(true) {
                 return Err(refusal);
             }
         }
+
         let mut all = [first].into_iter().chain(opened);
-        let chosen = all.find(|one| one.header.cluster_id == chosen).ok_or_else(undecided)?;
+        let chosen = all.find(|one| one.header.cluster_id == cluster).ok_or_else(undecided)?;
         self.warn(&chosen, &clusters);
         Ok((chosen, is_majority))
     }

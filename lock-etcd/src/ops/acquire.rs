@@ -7,7 +7,7 @@
 use lock_core::backend::{Attempt, Busy, Effect, Grant, Mode};
 use lock_core::{Error, ErrorKind, Result};
 
-use super::lock::EtcdLock;
+use super::lock::{EtcdLock, IfBusy};
 use super::store::{Spare, new_hold, seconds};
 use crate::line::Line;
 use crate::net::Lease;
@@ -24,22 +24,24 @@ struct View {
 }
 
 impl EtcdLock {
-    pub(super) async fn attempt(&self, may_queue: bool) -> Result<Attempt> {
+    pub(super) async fn attempt(&self, if_busy: IfBusy) -> Result<Attempt> {
         let mut has_joined = false;
-        let mut spare = Spare(&self.store, None);
-        let attempt = self.decide(may_queue, &mut has_joined, &mut spare).await;
-        if let Some(lease) = spare.1.take() {
+        let mut spare = Spare { store: &self.store, lease: None };
+        let attempt = self.decide(if_busy, &mut has_joined, &mut spare).await;
+
+        if let Some(lease) = spare.lease.take() {
             self.store.client.dispose_of(lease.id, seconds(self.claim.ttl())).await;
         }
         if let Ok(Attempt::Granted(_)) = attempt {
             self.store.waiters.unsubscribe(&self.line, &self.key);
         }
+
         attempt.map_err(|error| if has_joined { error.with_effect(Effect::Unknown) } else { error })
     }
 
     async fn decide(
         &self,
-        may_queue: bool,
+        if_busy: IfBusy,
         has_joined: &mut bool,
         spare: &mut Spare<'_>,
     ) -> Result<Attempt> {
@@ -50,10 +52,12 @@ impl EtcdLock {
             Some(guess) => guess,
             None => self.read().await?,
         };
+
         loop {
             if view.is_undone {
                 return Ok(Attempt::Undone);
             }
+
             let line = &view.line;
             let position = line.position(&self.key);
             let can_take = match position.map(|index| (index, &line.entries[index])) {
@@ -73,14 +77,16 @@ impl EtcdLock {
                     line.admits(mode)
                 }
             };
+
             // Another program may have overwritten our key, which is then not ours to replace.
             let has_key = line.entries.iter().any(|entry| entry.key == self.key.start);
+            let may_join = if_busy == IfBusy::Enqueue && is_subscribed && !has_key && !*has_joined;
             view = if can_take {
                 match self.take(&view, position, spare).await? {
                     Ok(grant) => return Ok(Attempt::Granted(grant)),
                     Err(fresh) => fresh,
                 }
-            } else if may_queue && is_subscribed && !has_key && !*has_joined {
+            } else if may_join {
                 let fresh = self.join().await?;
                 *has_joined = true;
                 fresh
@@ -157,10 +163,11 @@ impl EtcdLock {
         let store = &self.store;
         let line = &view.line;
         let ttl = seconds(self.claim.ttl());
-        let lease = match spare.1.take() {
+        let lease = match spare.lease.take() {
             Some(lease) => lease,
             None => store.client.grant(ttl).await?,
         };
+
         let place = position.map(|index| &line.entries[index]);
         // The claims behind a waiter were admitted by the limit that it joined with.
         let mode = place.and_then(|place| place.mode()).unwrap_or(self.claim.mode());
@@ -168,14 +175,16 @@ impl EtcdLock {
         let (base, mut txn) = store.on_base(view.base, line.revision);
         let hold = Hold { seat, ..new_hold(lease, base) };
         let record = Record::new(&self.claim, mode, Some(hold));
+
         txn.compare.extend(self.conditions(line, position, mode));
         txn.success.push(self.key.put(record.encode(), lease.id));
         txn.failure.extend(self.reads());
         let response = self.write(lease, txn).await?;
         if !response.succeeded {
-            spare.1 = Some(lease);
+            spare.lease = Some(lease);
             return self.view(response).map(Err);
         }
+
         store.set_base(Some(base));
         if let Some(place) = place {
             store.dispose_of(place).await;

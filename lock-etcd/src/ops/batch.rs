@@ -46,6 +46,7 @@ impl Batch for Store {
         &self,
         operations: &[BatchOperation],
     ) -> Result<Vec<Option<BatchResponse>>> {
+        // A batch takes only the first operation on each key, and only if it is exclusive.
         let mut acquisitions = Vec::new();
         let mut releases = Vec::new();
         let mut seen = HashSet::new();
@@ -54,6 +55,7 @@ impl Batch for Store {
             if !seen.insert(claim.key()) || claim.mode() != Mode::Exclusive {
                 continue;
             }
+
             let line = self.keys.line(claim.key());
             let key = self.keys.claim(claim);
             let member = Member { index, claim, line, key };
@@ -67,12 +69,15 @@ impl Batch for Store {
             join_all(acquisitions.chunks(MAX_MEMBERS).map(|some| self.acquire_together(some))),
             join_all(releases.chunks(MAX_MEMBERS).map(|some| self.release_together(some))),
         );
+
         let is_split = acquired.len() + released.len() > 1;
         let mut responses = vec![None; operations.len()];
         for result in acquired.into_iter().chain(released) {
             match result {
                 Ok(confirmed) => {
-                    confirmed.into_iter().for_each(|(index, one)| responses[index] = Some(one));
+                    for (index, response) in confirmed {
+                        responses[index] = Some(response);
+                    }
                 }
                 // A full quota, for example, rejects new leases but not the releases.
                 Err(error) if is_split && error.effect() == Effect::NotApplied => {}
@@ -95,16 +100,20 @@ impl Store {
             Some(base) => (Some(base), 0),
             None => self.prepare().await.map(|header| (self.base(), header.revision))?,
         };
+
+        // Each member gets its own lease, which is revoked unless a write uses it.
         let grants = members.iter().map(|member| async move {
             let lease = self.client.grant(seconds(member.claim.ttl())).await?;
-            Ok((member, lease, Spare(self, Some(lease))))
+            Ok((member, lease, Spare { store: self, lease: Some(lease) }))
         });
         let mut left = join_all(grants).await.into_iter().collect::<Result<Vec<_>>>()?;
+
         let mut took = Duration::ZERO;
         for _ in 0..ROUNDS {
             if left.is_empty() || !has_time_for(took) {
                 break;
             }
+
             let began = Instant::now();
             let (base, mut txn) = self.on_base(stored_base, revision);
             txn.failure.push(self.keys.base().get());
@@ -116,8 +125,9 @@ impl Store {
                 txn.success.push(key.put(record.encode(), lease.id));
                 txn.failure.extend([line.get_first(), tombstone.get()]);
                 claims.push((key, *lease));
-                spare.1 = None;
+                spare.lease = None;
             }
+
             let response = match self.attach(&claims, txn).await {
                 // One member's lease has expired or been revoked, which must not fail the others.
                 Err(error) if Reason::of(&error) == Some(Reason::NoLease) => break,
@@ -125,20 +135,26 @@ impl Store {
             };
             took = began.elapsed();
             revision = response.header.revision;
+
             if response.succeeded {
                 self.set_base(Some(base));
                 let granted = |lease| BatchResponse::Granted(new_hold(lease, base).grant(revision));
-                return Ok(left
-                    .iter()
-                    .map(|(one, lease, _)| (one.index, granted(*lease)))
-                    .collect());
+                let confirmed = left.iter().map(|(one, lease, _)| (one.index, granted(*lease)));
+                return Ok(confirmed.collect());
             }
-            left.iter_mut().for_each(|(_, lease, spare)| spare.1 = Some(*lease));
+
+            // Nothing was written, so the leases are spare again.
+            for (_, lease, spare) in &mut left {
+                spare.lease = Some(*lease);
+            }
+
+            // The reads show which members can try again. They return the base, and then each
+            // member's line and tombstone.
             let mut reads = response.reads();
             stored_base = self.learn_base(reads.next().unwrap_or_default().first())?;
             left.retain(|(member, ..)| {
-                let [is_busy, is_undone] =
-                    [(); 2].map(|()| reads.next().is_none_or(|keys| !keys.is_empty()));
+                let is_busy = reads.next().is_none_or(|line| !line.is_empty());
+                let is_undone = reads.next().is_none_or(|tombstone| !tombstone.is_empty());
                 self.busy.set(&member.line, is_busy);
                 !is_busy && !is_undone
             });
@@ -149,10 +165,12 @@ impl Store {
     async fn release_together(&self, members: &[Member<'_>]) -> Result<Confirmed> {
         let mut left: Vec<_> = members.iter().collect();
         let mut took = Duration::ZERO;
+
         for _ in 0..ROUNDS {
             if left.is_empty() || !has_time_for(took) {
                 break;
             }
+
             let began = Instant::now();
             let keys = || left.iter().map(|member| &member.key);
             let txn = Txn::when(
@@ -162,6 +180,7 @@ impl Store {
             );
             let response = self.client.txn(txn).await?;
             took = began.elapsed();
+
             let has_succeeded = response.succeeded;
             let mut entries = response.reads().map(|mut keys| keys.pop().map(Entry::new));
             if has_succeeded {
@@ -172,6 +191,8 @@ impl Store {
                 join_all(entries.flatten().map(async |entry| self.dispose_of(&entry).await)).await;
                 return Ok(left.iter().map(|one| (one.index, BatchResponse::Released)).collect());
             }
+
+            // Try again with only the members that still hold their locks.
             left.retain(|_| entries.next().flatten().is_some_and(|own| own.holds(Mode::Exclusive)));
         }
         Ok(Vec::new())

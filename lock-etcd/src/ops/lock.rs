@@ -11,6 +11,14 @@ use lock_core::{Lock, Result};
 use super::store::{Store, seconds};
 use crate::net::txn::Span;
 
+/// What an attempt does if it cannot take the lock.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum IfBusy {
+    Return,
+    /// Joins the queue, provided that the claim has subscribed.
+    Enqueue,
+}
+
 pub(crate) struct EtcdLock {
     pub(super) store: Arc<Store>,
     pub(super) claim: Claim,
@@ -31,7 +39,7 @@ impl EtcdLock {
 #[async_trait]
 impl Lock for EtcdLock {
     async fn try_acquire(&self) -> Result<Attempt> {
-        self.attempt(false).await
+        self.attempt(IfBusy::Return).await
     }
 
     async fn renew(&self, ttl: Ttl) -> Result<Renewal> {
@@ -60,14 +68,14 @@ impl Hints for EtcdLock {
     }
 
     async fn try_acquire_or_listen(&self) -> Result<Attempt> {
-        self.attempt(false).await
+        self.attempt(IfBusy::Return).await
     }
 }
 
 #[async_trait]
 impl Queue for EtcdLock {
     async fn try_acquire_or_enqueue(&self) -> Result<Attempt> {
-        self.attempt(true).await
+        self.attempt(IfBusy::Enqueue).await
     }
 }
 

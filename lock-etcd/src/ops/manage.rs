@@ -74,6 +74,7 @@ impl List for Store {
             let invalid = || Error::new(ErrorKind::Invalid, "invalid page token");
             start = start.max(unhex(page).ok_or_else(invalid)?.into());
         }
+
         // Step over the tombstones and values, which can be many and large.
         let internal = self.keys.internal();
         let mut next = None;
@@ -81,9 +82,12 @@ impl List for Store {
             end = internal.start;
             next = Some(internal.end);
         }
+
         let page = Range { limit: PAGE.into(), ..Span { start, end }.range() };
         let kvs = self.client.read(page).await?.kvs;
         let mut lines = self.lines(&kvs);
+
+        // After a full page, the next one starts just past its last key.
         if let Some(last) = kvs.last().filter(|_| kvs.len() == usize::from(PAGE)) {
             next = Some(Bytes::from([&last.key[..], &[0]].concat()));
             // The page may end in the middle of a line.
@@ -95,6 +99,7 @@ impl List for Store {
                 next = Some(span.end);
             }
         }
+
         lines.retain(|(_, line)| line.holders().any(|holder| holder.record.is_some()));
         let occupancies: Vec<_> = lines.iter().map(|(_, line)| self.occupancy(line)).collect();
         let occupancies = try_join_all(occupancies).await?;

@@ -76,6 +76,7 @@ impl Store {
             let lease = self.tombstone_lease().await?;
             self.client.txn(txn(Some(tombstone.put("", lease)))).await
         };
+
         let mut result = write().await;
         // The cluster has lost the lease, or this machine was suspended.
         if result.as_ref().err().and_then(Reason::of) == Some(Reason::NoLease) {
@@ -106,12 +107,14 @@ impl Revoke for Store {
         let has_token = |entry: &Entry| {
             entry.hold().is_some_and(|hold| hold.token.at(entry.modified) == fencing.as_u64())
         };
+
         // The comparison fails if the holder has just moved to another lease.
         loop {
             let line = self.read_line(&self.keys.line(key)).await?;
             let Some(entry) = line.entries.into_iter().find(has_token) else {
                 return Ok(Release::NotHeld);
             };
+
             let claim = entry.span();
             let txn = |tombstone: Option<Op>| {
                 let remove = [claim.delete()].into_iter().chain(tombstone);

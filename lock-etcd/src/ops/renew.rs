@@ -53,18 +53,21 @@ impl Store {
         if staying.is_empty() {
             return Ok(Vec::new());
         }
+
         let leases: Vec<_> = staying.iter().map(|entry| entry.lease).collect();
         let alive = tokio::select! {
             biased;
             alive = self.client.keep_alive(&leases) => alive?,
             () = self.until_overtaken() => return Ok(Vec::new()),
         };
+
         let confirm = async {
             // A member reports the term of the last entry that it applied, which is out of date
             // after it has caught up from a snapshot. Deleting nothing makes it apply an entry of
             // the current term, and creates no revision. It records that term only after
             // responding, so the term is taken from the read that follows.
             let barrier = self.client.txn(Txn::of([self.keys.nothing().delete()])).await?.header;
+
             // A keep-alive also succeeds if the key has been deleted.
             let keys: Vec<_> = staying.iter().map(|entry| entry.span()).collect();
             let (header, entries) = self.read_entries(&keys).await?;
@@ -74,12 +77,15 @@ impl Store {
                     && (after.modified, after.lease) == (before.modified, before.lease)
                     && alive.contains(&after.lease)
             };
+
             let pairs = staying.iter().zip(entries);
             let confirmed = pairs.filter_map(|(before, after)| {
                 after.filter(|after| is_confirmed(before, after)).map(|after| after.lease)
             });
             Ok(confirmed.collect())
         };
+
+        // The keep-alives have been sent, so an error no longer means that nothing has changed.
         confirm.await.map_err(|error: lock_core::Error| error.with_effect(Effect::Unknown))
     }
 
@@ -107,15 +113,19 @@ impl Store {
         if kept.contains(&entry.lease) {
             return Ok(Some(grant));
         }
+
         self.moves.begin(entry, ttl);
         let lease = self.client.grant(ttl).await;
         let lease = lease.inspect_err(|_| self.moves.cancel(entry))?;
+
+        // Rewriting the key changes its revision, so the token can no longer be derived from that.
         let token = Token::Fixed(hold.token.at(entry.modified));
         let hold = Some(Hold { ttl, term: lease.term, token, ..hold });
         let key = entry.span();
         let value = Record { hold, ..record.clone() }.encode();
         let txn = Txn::when([key.was_written_at(entry.modified)], [key.put(value, lease.id)], []);
         let has_moved = self.client.txn(txn).await?.succeeded;
+
         self.moves.resolve(entry);
         match has_moved {
             true => self.dispose_of(entry).await,
@@ -151,8 +161,10 @@ impl RenewBatch for Store {
             let entry = entry.as_ref().filter(|entry| entry.holds(claim.mode()));
             holders.push(entry.map(|entry| (entry, seconds(claim.ttl()))));
         }
+
         let present: Vec<_> = holders.iter().flatten().copied().collect();
         let kept = &self.keep_alive(&present).await?;
+
         let mut renewals = Vec::new();
         for holder in holders {
             renewals.push(async move {

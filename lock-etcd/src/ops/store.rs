@@ -128,12 +128,15 @@ impl Store {
 }
 
 /// A lease that no key is attached to, which is revoked unless a write uses it.
-pub(super) struct Spare<'a>(pub(super) &'a Store, pub(super) Option<Lease>);
+pub(super) struct Spare<'a> {
+    pub(super) store: &'a Store,
+    pub(super) lease: Option<Lease>,
+}
 
 impl Drop for Spare<'_> {
     fn drop(&mut self) {
-        if let Some(lease) = self.1 {
-            self.0.client.discard(lease.id);
+        if let Some(lease) = self.lease {
+            self.store.client.discard(lease.id);
         }
     }
 }

@@ -31,12 +31,14 @@ impl Values for Store {
             Some(version) => key.starts_with(&header(version)).into(),
             None => vec![key.is_absent()],
         };
+
         let lease = self.client.grant(seconds(ttl)).await?.id;
         let value = [header(new.version).as_bytes(), b"\n", &new.bytes].concat();
         let txn = Txn::when(conditions, [key.get(), key.put(value, lease)], [key.get()]);
         let response = self.client.txn(txn).await?;
         let is_written = response.succeeded;
         let previous = response.read().pop();
+
         if is_written {
             // The previous TTL is not stored, but is usually the same.
             if let Some(previous) = previous {
@@ -44,7 +46,9 @@ impl Values for Store {
             }
             return Ok(ValueWrite::Written);
         }
+
         self.client.dispose_of(lease, seconds(ttl)).await;
+        // The comparison also fails if an earlier attempt at this write has succeeded.
         let stored = previous.as_ref().map(decode).transpose()?;
         let is_repeat = stored.is_some_and(|stored| stored.version == new.version);
         Ok(if is_repeat { ValueWrite::Written } else { ValueWrite::Conflict })
