@@ -67,6 +67,7 @@ impl Api {
             Method::GET => self.throttle.begin_read(),
             _ => self.throttle.begin_write(),
         };
+
         loop {
             let reply = self.call_once(method.clone(), path, body.clone()).await;
             let error = match &reply {
@@ -101,12 +102,14 @@ impl Api {
         let request = request.header(header::USER_AGENT, "leasehold").body(Body::from(body));
         let request =
             request.map_err(|cause| Error::misconfigured("invalid request").with_source(cause))?;
+
         let response = self.clients.send(request).await;
         let is_down = |response: &Response<Body>| response.status().is_server_error();
         let has_failed = |error: &Error| error.is_unavailable() && !error.is_login_pending();
         if response.as_ref().map_or_else(has_failed, is_down) {
             *self.last_outage() = Some(Instant::now());
         }
+
         if let Ok(response) = &response {
             let header = |name| response.headers().get(name).and_then(|value| value.to_str().ok());
             let status = response.status().as_u16();

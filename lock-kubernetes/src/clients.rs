@@ -60,9 +60,11 @@ impl Clients {
                 None,
             ));
         }
+
         let source = config.clone();
         let cluster =
             spawn_blocking(move || Cluster::find(source)).await.map_err(interrupted)??;
+
         let kube::Config { cluster_url: url, default_namespace, .. } = cluster.config();
         let host = url.host().unwrap_or_default();
         let port = url.port_u16().unwrap_or(443);
@@ -70,6 +72,7 @@ impl Clients {
             let login = Login::new(format!("{host}:{port}"), Credentials::default());
             Arc::new(login.with_source(Some(source)))
         });
+
         let clients =
             Self::PerRuntime(Builder { cluster: Arc::new(cluster), login }, Link::default());
         Ok((clients, default_namespace, Some(format!("{host}:{port}{}", url.path()))))
@@ -86,6 +89,8 @@ impl Clients {
             Self::Application(client) => return send(client, request).await,
             Self::PerRuntime(builder, link) => (builder, link),
         };
+
+        // If the replacement takes too long to open, use the previous client.
         let open = |suspect: Option<&_>| builder.clone().open(suspect.is_some());
         let previous = async {
             sleep(REPLACEMENT_WAIT).await;
@@ -100,6 +105,7 @@ impl Clients {
             })?,
             Some(previous) = previous => previous,
         };
+
         let response = connection.send(builder, request).await;
         response.inspect_err(|_| connection.retire())
     }
@@ -119,7 +125,10 @@ impl Builder {
         let cluster = Arc::clone(&self.cluster);
         spawn_blocking(move || cluster.reload()).await.map_err(interrupted)?;
         match &self.login {
-            Some(login) => login.open(|secrets| self.build(Some(secrets), true)).await,
+            Some(login) => {
+                let needs_response = true;
+                login.open(|secrets| self.build(Some(secrets), needs_response)).await
+            }
             None => self.build(None, is_probe).await,
         }
     }
@@ -132,6 +141,7 @@ impl Builder {
         let build =
             move || cluster.client(token.as_ref().and_then(Secrets::password), identity.as_deref());
         let client = spawn_blocking(build).await.map_err(interrupted)??;
+
         if needs_response && let Ok(request) = Request::get("/version").body(Body::empty()) {
             let response = timeout(Silence::LONGEST_RESPONSE, send(&client, request)).await;
             let silent = |_| {
@@ -144,6 +154,7 @@ impl Builder {
                 _ => {}
             }
         }
+
         Ok(Connection {
             client,
             secrets,
@@ -184,7 +195,10 @@ impl Connection {
             builder.cluster.plugin.reject(issued);
         }
         let is_denied = response.as_ref().is_ok_and(|one| one.status() == StatusCode::FORBIDDEN);
-        if let (Some(login), Some(used), true) = (&builder.login, &self.secrets, is_denied) {
+        if is_denied
+            && let Some(login) = &builder.login
+            && let Some(used) = &self.secrets
+        {
             let denied = error::response(StatusCode::FORBIDDEN, &[], "", "");
             let error = login.after_denial(used, denied).await;
             if error.is_disconnected() {

@@ -46,10 +46,16 @@ impl KubernetesConfig {
     /// Creates a configuration that finds the cluster in `KUBECONFIG` or `~/.kube/config`,
     /// and otherwise through the pod's service account.
     pub fn new() -> Self {
-        let (client, kubeconfig, context, namespace, prefix, credentials) = Default::default();
-        let skew = HttpClock::DEFAULT_SKEW;
-        let connect_timeout = Duration::from_secs(10);
-        Self { client, kubeconfig, context, namespace, prefix, skew, connect_timeout, credentials }
+        Self {
+            client: None,
+            kubeconfig: None,
+            context: None,
+            namespace: None,
+            prefix: String::new(),
+            skew: HttpClock::DEFAULT_SKEW,
+            connect_timeout: Duration::from_secs(10),
+            credentials: None,
+        }
     }
 
     /// Creates a configuration that uses your application's client.
@@ -121,6 +127,8 @@ impl KubernetesConfig {
     pub fn from_url(url: &ProviderUrl) -> Result<Self> {
         let options = url.options(&OPTIONS)?;
         let defaults = Self::new();
+
+        // The namespace takes the place of the URL's host.
         let has_login = url.username().is_some() || url.password().is_some();
         let namespace = match url.hosts() {
             [] | [(_, None)] if !has_login && url.path().trim_matches('/').is_empty() => {
@@ -133,6 +141,7 @@ impl KubernetesConfig {
                 ));
             }
         };
+
         let config = Self {
             client: None,
             kubeconfig: options.get("kubeconfig").map(PathBuf::from),

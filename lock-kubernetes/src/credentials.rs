@@ -57,6 +57,7 @@ impl Cluster {
     pub(crate) fn client(&self, token: Option<&str>, issued: Option<&Issued>) -> Result<Client> {
         let mut config = self.config();
         let user = &mut config.auth_info;
+
         if let Some(token) = token {
             user.auth_provider = None;
             user.username = None;
@@ -68,11 +69,14 @@ impl Cluster {
             user.client_key_data = None;
             user.token = Some(token.trim().to_owned().into());
         }
+
         if let Some((certificate, key)) = issued.and_then(|issued| issued.certificate.as_ref()) {
             user.client_certificate_data = Some(STANDARD.encode(certificate));
             user.client_key_data = Some(STANDARD.encode(key).into());
         }
+        // The plugin runs separately, so the client library must not run it too.
         user.exec = None;
+
         tls::install_provider().ok_or_else(lock_core::connection::no_crypto_provider)?;
         Client::try_from(config).map_err(error::building)
     }

@@ -27,6 +27,7 @@ pub(crate) fn response(code: StatusCode, body: &[u8], verb: &str, namespace: &st
     // An admission webhook may quote the object, and with it the record's owner tokens.
     let said = message.split(['{', '\n']).next().unwrap_or_default();
     let said: String = said.chars().take(400).collect();
+
     let (kind, message) = match code.as_u16() {
         401 => (ErrorKind::Denied, "the API server rejected the credentials; renew them".into()),
         403 if said.contains("\"system:anonymous\"") => (
@@ -60,6 +61,7 @@ pub(crate) fn response(code: StatusCode, body: &[u8], verb: &str, namespace: &st
         }
         _ => (ErrorKind::Misconfigured, format!("the API server rejected the request: {said}")),
     };
+
     Error::new(kind, message).with_effect(Effect::NotApplied)
 }
 
@@ -73,6 +75,7 @@ pub(crate) fn transport(error: kube::Error) -> Error {
     if let Some(error) = plugin(&error) {
         return error;
     }
+
     let translated = match explain(&error) {
         Some(tls) if tls.is_misconfigured() => Error::misconfigured(
             "the TLS handshake failed; check the server's address and certificate authority, and \

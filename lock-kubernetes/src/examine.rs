@@ -31,6 +31,7 @@ impl Examine for Api {
         let version = version["gitVersion"].as_str().unwrap_or("of an unknown version");
         let mut findings =
             vec![Finding::fine(format!("Kubernetes {version}, namespace `{namespace}`"))];
+
         // The server read its clock at some point during the request.
         let time = reply.time?.day();
         let distance = sent.saturating_sub(time).max(time.saturating_sub(now())).as_secs();
@@ -40,12 +41,24 @@ impl Examine for Api {
                 "A crashed holder's lock is freed that much later. Synchronize the clocks.",
             ));
         }
+
+        self.examine_permissions(&mut findings).await?;
+        Ok(findings)
+    }
+}
+
+impl Api {
+    /// Reports each verb that the user lacks, and whether its Role covers only certain Leases.
+    async fn examine_permissions(&self, findings: &mut Vec<Finding>) -> Result<()> {
+        let namespace = &self.namespace;
         let names = self.named_leases().await?;
+
         let mut is_limited = false;
         for (verb, consequence) in VERBS {
             if self.may(verb, None).await? {
                 continue;
             }
+
             is_limited |= verb == "get" && !names.is_empty();
             // A few named Leases need no listing or cleanup.
             let mut is_fine = is_limited && matches!(verb, "list" | "delete");
@@ -59,16 +72,15 @@ impl Examine for Api {
                 ));
             }
         }
+
         if is_limited {
             // `lockctl doctor` skips its test lock if a finding starts with these words.
             let names = Vec::from_iter(names).join("`, `");
             findings.push(Finding::fine(format!("this user is limited to the Leases `{names}`")));
         }
-        Ok(findings)
+        Ok(())
     }
-}
 
-impl Api {
     /// Returns whether the user may apply a verb to one Lease, or to all.
     async fn may(&self, verb: &str, name: Option<&str>) -> Result<bool> {
         let resource = json!({
@@ -78,6 +90,7 @@ impl Api {
         let status =
             self.review("selfsubjectaccessreviews", json!({ "resourceAttributes": resource }));
         let status = status.await?;
+
         let is_decided = status["allowed"] == true || status["denied"] == true;
         match status["evaluationError"].as_str().filter(|_| !is_decided) {
             // For example, an authorization webhook has timed out.

@@ -26,8 +26,10 @@ pub(crate) fn load(source: &mut KubernetesConfig) -> Result<Config> {
         Ok(file) => file.clusters.is_empty() && file.contexts.is_empty(),
         Err(error) => listed.is_empty() && is_missing(error),
     };
+
     // A broken kubeconfig is an error, because the pod's own cluster may be another one.
-    let mut config = if is_absent && source.context.is_none() && source.kubeconfig.is_none() {
+    let use_pod = is_absent && source.context.is_none() && source.kubeconfig.is_none();
+    let mut config = if use_pod {
         Config::incluster().map_err(|cause| {
             let message = "no Kubernetes credentials; run in a pod with a service account token, \
                            or set `KUBECONFIG` or the option `kubeconfig`";
@@ -37,30 +39,42 @@ pub(crate) fn load(source: &mut KubernetesConfig) -> Result<Config> {
         let mut file = read.map_err(error::kubeconfig)?;
         file.current_context = source.context.clone().or(file.current_context);
         source.context.clone_from(&file.current_context);
-        let context =
-            file.contexts.iter().find(|one| Some(&one.name) == file.current_context.as_ref());
-        let name = context.and_then(|one| one.context.as_ref()).map(|context| &context.cluster);
-        let cluster = file.clusters.iter().find(|one| Some(&one.name) == name);
-        let has_proxy = cluster.and_then(|one| one.cluster.as_ref()?.proxy_url.as_ref()).is_some();
-        let mut config = Config::try_from(file).map_err(error::kubeconfig)?;
-        // The client library honours `HTTPS_PROXY`, but none of `kubectl`'s exceptions to it.
-        let exceptions = std::env::var("NO_PROXY").or_else(|_| std::env::var("no_proxy"));
-        let host = config.cluster_url.host().unwrap_or_default();
-        if !has_proxy && is_direct(host, &exceptions.unwrap_or_default()) {
-            config.proxy_url = None;
-        }
-        config
+        from_kubeconfig(file)?
     };
-    // The client library would put a line break into the header. After a rejection, this file is
-    // read again.
+
+    trim_token_file(&mut config);
+    // A retried write that had landed would look like someone else's.
+    config.default_retry = false;
+    Ok(config)
+}
+
+/// Returns the configuration of the file's current context.
+fn from_kubeconfig(file: Kubeconfig) -> Result<Config> {
+    let context = file.contexts.iter().find(|one| Some(&one.name) == file.current_context.as_ref());
+    let name = context.and_then(|one| one.context.as_ref()).map(|context| &context.cluster);
+    let cluster = file.clusters.iter().find(|one| Some(&one.name) == name);
+    let has_proxy = cluster.and_then(|one| one.cluster.as_ref()?.proxy_url.as_ref()).is_some();
+    let mut config = Config::try_from(file).map_err(error::kubeconfig)?;
+
+    // The client library honours `HTTPS_PROXY`, but none of `kubectl`'s exceptions to it.
+    let exceptions = std::env::var("NO_PROXY").or_else(|_| std::env::var("no_proxy"));
+    let host = config.cluster_url.host().unwrap_or_default();
+    if !has_proxy && is_direct(host, &exceptions.unwrap_or_default()) {
+        config.proxy_url = None;
+    }
+    Ok(config)
+}
+
+/// Uses the trimmed contents of the token file, if it has surrounding whitespace.
+///
+/// The client library would put a trailing line break into the header. After a rejection, the
+/// file is read again.
+fn trim_token_file(config: &mut Config) {
     let user = &mut config.auth_info;
     let text = user.token_file.as_ref().and_then(|path| std::fs::read_to_string(path).ok());
     if let Some(text) = text.filter(|text| text.trim() != text && user.token.is_none()) {
         user.token = Some(text.trim().to_owned().into());
     }
-    // A retried write that had landed would look like someone else's.
-    config.default_retry = false;
-    Ok(config)
 }
 
 fn read_default() -> Result<Kubeconfig, KubeconfigError> {

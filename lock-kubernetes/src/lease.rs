@@ -82,6 +82,8 @@ impl Lease {
         if let Some(idle_after) = labels.get_mut(IDLE_AFTER) {
             *idle_after = now().saturating_add(write.keep).as_secs().to_string();
         }
+
+        // The holder in `spec` is only ours to clear if we wrote it.
         let ours = annotations
             .remove(IDENTITY)
             .filter(|ours| Some(ours) == self.spec.holder_identity.as_ref());
@@ -103,6 +105,7 @@ impl Lease {
         if self.metadata.annotations.get(IDENTITY) == Some(identity) {
             return None;
         }
+
         // `renewTime` is by the holder's clock, which may be behind. These are by the server's.
         let writes = self.metadata.managed_fields.iter();
         let writes =
@@ -111,12 +114,11 @@ impl Lease {
             writes.filter_map(|one| one["time"].as_str()).chain(self.spec.renew_time.as_deref());
         let renewed = times.filter_map(|time| humantime::parse_rfc3339(time).ok()).max();
         let renewed = renewed.and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok());
+
         let duration =
             self.spec.lease_duration_seconds.map(|seconds| Duration::from_secs(seconds.into()));
-        Some(ForeignHolder::new(
-            identity,
-            renewed.zip(duration).map(|(time, duration)| time + duration),
-        ))
+        let expires = renewed.zip(duration).map(|(time, duration)| time + duration);
+        Some(ForeignHolder::new(identity, expires))
     }
 
     /// Returns whether the Lease has been deleted, and only a finalizer keeps it.
@@ -137,20 +139,25 @@ impl Spec {
     fn hold(&mut self, holder: &HolderSummary, shown: Option<String>) -> String {
         static HOST: LazyLock<String> =
             LazyLock::new(|| gethostname::gethostname().to_string_lossy().into_owned());
+
         let suffix = format!("_{:016x}", holder.owner.as_u64());
         let time =
             humantime::format_rfc3339_micros(SystemTime::UNIX_EPOCH + holder.as_of).to_string();
+
+        // A change of owner counts as a transition.
         let same = shown.filter(|shown| shown.ends_with(&suffix));
         if same.is_none() {
             let transitions = self.lease_transitions.map_or(0, |count| count.saturating_add(1));
             self.acquire_time = Some(time.clone());
             self.lease_transitions = Some(transitions);
         }
+
         // After a grant by the queue, only the holder's own next write can supply its host.
         let identity = match same {
             _ if holder.is_writer => format!("{}{suffix}", *HOST),
             same => same.unwrap_or_else(|| format!("unknown{suffix}")),
         };
+
         // client-go overlooks a change of `renewTime` within one second, hence the extra one.
         let seconds = holder.remaining.as_millis().div_ceil(1_000) + 1;
         let seconds = i32::try_from(seconds).unwrap_or(i32::MAX).cast_unsigned();

@@ -51,18 +51,22 @@ impl KubernetesProvider {
     pub async fn connect(config: KubernetesConfig) -> Result<Self> {
         require_runtime()?;
         config.check()?;
-        let source = config.credentials.as_ref().map_or(Duration::ZERO, CredentialSource::timeout);
+
+        let source_timeout =
+            config.credentials.as_ref().map_or(Duration::ZERO, CredentialSource::timeout);
         let began = Instant::now();
-        let limit = config.connect_timeout.saturating_add(source);
+        let limit = config.connect_timeout.saturating_add(source_timeout);
         let api = timeout(limit, Api::new(&config)).await.map_err(|_| timed_out())??;
         let left = limit.saturating_sub(began.elapsed());
         let checked = timeout(left, Allowance::new(left).scope(check(&api))).await;
         checked.map_err(|_| api.timed_out())??;
+
         let mut info = info(&config);
         if let Some(address) = &api.address {
             info = info
                 .with_store_id(format!("kubernetes {address} {} {}", api.namespace, config.prefix));
         }
+
         let provider = RegisterProvider::new(Leases(api), info).with_values().with_queue();
         // Finding idle Leases reads the whole namespace, which only a process that adds one does.
         Prefixed::new(provider.with_awaited_first_sweep(), &config.prefix).map(Self)

@@ -55,10 +55,12 @@ impl Leases {
             metadata: Value,
             items: Vec<Lease>,
         }
+
         let [selector, token] =
             [selector, token].map(|text| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string());
         let path = self.path(&format!("?labelSelector={selector}&limit={PAGE}&continue={token}"));
         let reply = self.0.call(Method::GET, &path, Vec::new()).await?;
+
         let Page { metadata, mut items } = match reply.code {
             // The token has expired, and the response has one that continues in the latest state.
             StatusCode::GONE if status(&reply).metadata["continue"].is_string() => {
@@ -66,6 +68,7 @@ impl Leases {
             }
             _ => self.0.decode(&reply, "list")?,
         };
+
         items.retain(|lease| lease.foreign_holder().is_none());
         let next = metadata["continue"].as_str().filter(|next| !next.is_empty());
         Ok((items, reply.time?, next.map(str::to_owned)))
@@ -99,6 +102,7 @@ impl Register for Leases {
         let body = serde_json::to_vec(&lease.with(&new)).map_err(|cause| {
             Error::new(ErrorKind::Corrupt, "failed to encode the Lease").with_source(cause)
         })?;
+
         // PUT also creates, and unlike POST it works under a Role with `resourceNames`.
         let path = self.path(&format!("/{name}?fieldManager={MANAGER}"));
         let reply = self.0.call(Method::PUT, &path, body).await?;
@@ -109,9 +113,10 @@ impl Register for Leases {
             422 if expected.is_none() && status(&reply).message.contains("resourceVersion") => {
                 Ok(false)
             }
-            _ => Err(self
-                .0
-                .error(&reply, if expected.is_some() { "update" } else { "create` and `update" })),
+            _ => {
+                let verbs = if expected.is_some() { "update" } else { "create` and `update" };
+                Err(self.0.error(&reply, verbs))
+            }
         }
     }
 
@@ -168,6 +173,7 @@ impl Watch<Version> for Leases {
             r#type: String,
             object: Lease,
         }
+
         // Version 0 starts with the current state, and lets the server use its cache.
         let query = format!("?watch=1&resourceVersion=0&fieldSelector=metadata.name%3D{name}");
         let response = self.0.send(Method::GET, &self.path(&query), Vec::new()).await?;
@@ -177,6 +183,8 @@ impl Watch<Version> for Leases {
             let body = body.collect_bytes().await.map_err(error::transport)?;
             return Err(self.0.explain(code, &body, "watch"));
         }
+
+        // Each event is one line of JSON, which may span several frames.
         let mut pending = Vec::new();
         while let Some(frame) = body.frame().await {
             pending.extend(frame.map_err(error::transport)?.data_ref().into_iter().flatten());
@@ -214,10 +222,13 @@ impl Sweep<Version> for Leases {
             let (mut leases, time, more) = self.list(&selector, &token).await?;
             leases.retain(|lease| lease.is_idle(time.lease()) && !lease.is_terminating());
             leases.retain(|lease| lease.metadata.name.as_str() > after);
+
+            // Skip pages that have nothing to clean up.
             if let Some(more) = more.clone().filter(|_| leases.is_empty()) {
                 token = more;
                 continue;
             }
+
             let has_more = more.is_some() || leases.len() > limit;
             leases.truncate(limit);
             let next = leases.last().filter(|_| has_more).map(|last| last.metadata.name.clone());
@@ -236,6 +247,7 @@ impl Sweep<Version> for Leases {
             let body = json!({ "preconditions": { "uid": uid, "resourceVersion": version } });
             let path = self.path(&format!("/{name}"));
             let reply = self.0.call(Method::DELETE, &path, body.to_string().into_bytes()).await?;
+
             match reply.code.as_u16() {
                 200 | 202 | 404 | 409 => {}
                 // An admission policy can protect some Leases, whereas a Role applies to all.
@@ -245,6 +257,7 @@ impl Sweep<Version> for Leases {
                 _ => return Err(self.0.error(&reply, "delete")),
             }
         }
+
         let Some((name, error)) = protected.first() else { return Ok(()) };
         let count = protected.len();
         tracing::warn!(lease = name, count, %error, "the cleanup skips Leases that it cannot delete");

@@ -79,6 +79,7 @@ impl State {
         let now = SystemTime::now();
         self.is_running = false;
         self.ended = Some(now);
+
         match result {
             Ok(mut issued) => {
                 // This machine's clock may be ahead, so the server decides.
@@ -108,6 +109,7 @@ impl Plugin {
         if self.0.send_if_modified(start) {
             self.start(command);
         }
+
         let mut states = self.0.subscribe();
         let state = states.wait_for(|state| !state.is_running || state.valid(now).is_some()).await;
         let state = state.map_err(|_| failed("was interrupted"))?;
@@ -130,6 +132,7 @@ impl Plugin {
                 states.send_modify(|state| state.finish(result, began.elapsed()));
             }
         });
+
         if let Err(error) = started {
             self.0.send_modify(|state| {
                 state

@@ -28,12 +28,14 @@ pub(super) fn run(
     let mut child = command(program, config)
         .spawn()
         .map_err(|error| failed(&format!("`{program}` cannot be started: {error}")))?;
+
     let timeout =
         timeout.filter(|_| !is_interactive(config)).map_or(TIMEOUT, |one| one.min(TIMEOUT));
     let output = read_output(&mut child, timeout, is_wanted);
     if output.is_err() {
         let _ = child.kill();
     }
+
     // Waiting fails if the process ignores SIGCHLD. The output then has to speak for itself.
     let has_failed = child.wait().is_ok_and(|status| !status.success());
     match output? {
@@ -57,6 +59,7 @@ fn command(program: &str, config: &ExecConfig) -> Command {
         spec["cluster"] = json!(config.cluster);
     }
     let info = json!({ "apiVersion": config.api_version, "kind": "ExecCredential", "spec": spec });
+
     let variables =
         config.env.iter().flatten().filter_map(|one| one.get("name").zip(one.get("value")));
     let mut command = Command::new(program);
@@ -65,6 +68,7 @@ fn command(program: &str, config: &ExecConfig) -> Command {
     for name in config.drop_env.iter().flatten() {
         command.env_remove(name);
     }
+
     let inherit_if = |condition| if condition { Stdio::inherit() } else { Stdio::null() };
     command
         .stdin(inherit_if(is_interactive))
@@ -78,6 +82,7 @@ fn read_output(
     timeout: Duration,
     is_wanted: impl Fn() -> bool,
 ) -> Result<String> {
+    // Reading blocks, so another thread does it while this one watches the time.
     let stdout = child.stdout.take();
     let (sender, output) = mpsc::channel();
     let read = move || {
@@ -86,6 +91,7 @@ fn read_output(
     };
     let started = std::thread::Builder::new().spawn(read);
     started.map_err(|error| failed("could not be started").with_source(error))?;
+
     let began = Instant::now();
     loop {
         match output.recv_timeout(Duration::from_millis(100)) {
