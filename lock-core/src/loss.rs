@@ -110,6 +110,7 @@ impl fmt::Display for Loss {
                 "{failures} consecutive renewals failed, reaching the configured limit"
             );
         }
+
         f.write_str(match self {
             Self::NotYours => "the backend reported that this owner no longer holds the lock",
             Self::Expired { stalled: true, .. } => {

@@ -47,14 +47,17 @@ pub(crate) fn time(what: &str, example: &str, text: &str) -> Result<Duration> {
             "{what} has the unit `M`, which could be minutes or months; write `m` or `months`"
         )));
     }
+
     let invalid = || Error::misconfigured(format!("{what} must be a duration such as {example}"));
     // The terms are added here, because `humantime` panics on some sums that overflow.
     let mut rest = text;
     let mut total = Duration::ZERO;
     loop {
-        let unit = rest.find(char::is_alphabetic).unwrap_or(rest.len());
-        let next = rest[unit..].find(|c: char| c.is_ascii_digit());
-        let (term, tail) = rest.split_at(next.map_or(rest.len(), |next| unit + next));
+        // A term ends at the first digit after its unit.
+        let unit_start = rest.find(char::is_alphabetic).unwrap_or(rest.len());
+        let unit_len = rest[unit_start..].find(|c: char| c.is_ascii_digit());
+        let (term, tail) = rest.split_at(unit_len.map_or(rest.len(), |len| unit_start + len));
+
         let term =
             humantime::parse_duration(term).map_err(|source| invalid().with_source(source))?;
         rest = tail;

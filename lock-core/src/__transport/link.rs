@@ -98,12 +98,21 @@ impl<C: Linked> Link<C> {
             Some(slot) if slot.is_usable() => return Arc::clone(slot),
             slot => Mutex::new(slot.and_then(|slot| slot.latest())),
         };
+
         slots.retain(|slot| slot.is_usable());
         if slots.len() >= MAX_RUNTIMES {
             slots.remove(0);
         }
-        let (opened, probes, task) = Default::default();
-        let slot = Arc::new(Slot { runtime, opened, probes, task, previous });
+
+        let slot = Arc::new(Slot {
+            runtime,
+            opened: watch::Sender::default(),
+            probes: Probes::default(),
+            task: Mutex::new(None),
+            previous,
+        });
+
+        // Connect in a task, so that connecting continues if the caller gives up.
         let opening = open(None);
         let ending = Ending(Arc::downgrade(&slot));
         let task = spawn(async move {
@@ -116,6 +125,7 @@ impl<C: Linked> Link<C> {
             }
             drop(ending);
         });
+
         *lock(&slot.task) = Some(task.abort_handle());
         slots.push(Arc::clone(&slot));
         slot

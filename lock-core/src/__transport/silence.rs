@@ -178,7 +178,10 @@ impl Drop for Waiting<'_> {
         } else if state.round == self.round {
             match &mut state.waiting {
                 Some((count @ 2.., _)) => *count -= 1,
-                _ => (state.waited, state.waiting) = (state.duration(), None),
+                _ => {
+                    state.waited = state.duration();
+                    state.waiting = None;
+                }
             }
         }
     }
@@ -297,15 +300,18 @@ mod tests {
             let silence = Arc::new(Silence::default());
             let _unanswered = silence.begin();
             sleep(SUSPECT_AFTER).await;
+
             let replaced = Arc::clone(&silence);
             let probe = async move || {
                 sleep(ms(opening)).await;
                 replaced.reset();
                 true
             };
+
             let began = Instant::now();
             Probes::default().run(|| silence.health(), probe).await;
             assert_eq!((began.elapsed(), silence.health()), (ms(waits), health));
+
             // A late probe still replaces the connection, for the next request.
             sleep(ms(opening)).await;
             assert_eq!(silence.health(), Health::Responsive);

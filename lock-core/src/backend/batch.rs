@@ -87,8 +87,11 @@ pub trait Batch: RenewBatch {
         operations: &[BatchOperation],
     ) -> Result<Vec<Option<BatchResponse>>>;
 
-    /// Returns whether grants take longer than releases, for example because they need another
-    /// round trip. The client then sends releases in separate batches. This is not public API.
+    /// Returns whether grants take longer than releases. The client then sends releases in separate
+    /// batches.
+    ///
+    /// etcd needs this, because a release takes one round trip there and should not wait for the
+    /// two of an acquisition. This is not public API.
     #[doc(hidden)]
     fn has_slow_grants(&self) -> bool {
         false

@@ -174,7 +174,7 @@ impl Capabilities {
 
     /// Builds the error for a capability that the named provider lacks.
     pub(crate) fn lack(self, provider: &str, missing: Capability) -> Error {
-        let who = match missing {
+        let advice = match missing {
             Capability::CrossProcess => {
                 "; its locks are visible only to this process, so use a store such as Redis or \
                  PostgreSQL"
@@ -191,8 +191,10 @@ impl Capabilities {
             }
             _ => "",
         };
+
         let message = format!(
-            "the provider `{provider}` does not have the capability `{missing}`; it has: {self}{who}"
+            "the provider `{provider}` does not have the capability `{missing}`; it has: \
+             {self}{advice}"
         );
         Error::new(ErrorKind::Unsupported, message)
     }

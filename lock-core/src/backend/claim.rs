@@ -53,8 +53,14 @@ impl PartialEq for Origin {
 impl Claim {
     /// Creates an exclusive claim without metadata.
     pub fn new(key: LockKey, owner: OwnerToken, ttl: Ttl) -> Self {
-        let (metadata, origin) = Default::default();
-        Self { key, owner, ttl, mode: Mode::Exclusive, metadata, origin }
+        Self {
+            key,
+            owner,
+            ttl,
+            mode: Mode::Exclusive,
+            metadata: Metadata::default(),
+            origin: Origin::default(),
+        }
     }
 
     /// Creates an exclusive claim with a newly generated owner token.
@@ -96,7 +102,12 @@ impl Claim {
     }
 
     /// Whether the client generated the owner token for this acquisition, so that no earlier one
-    /// can hold the key under it. For `lock-quorum` only.
+    /// can hold the key under it.
+    ///
+    /// Quorums, including Redlock, need this to know that there is no earlier fencing token to
+    /// preserve. The stores built on `lock-register` need it to skip the release of an owner whose
+    /// attempts wrote nothing, since that write would compete with the holder's renewals. This is
+    /// not public API.
     #[doc(hidden)]
     pub fn has_new_owner(&self) -> bool {
         self.origin.is_client

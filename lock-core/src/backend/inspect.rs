@@ -205,8 +205,15 @@ pub struct Holder {
 impl Holder {
     /// Creates an exclusive holder with only a fingerprint.
     pub fn new(owner: OwnerFingerprint) -> Self {
-        let (mode, metadata, remaining, fencing, acquired_at) = Default::default();
-        Self { owner, mode, metadata, remaining, fencing, acquired_at, foreign: false }
+        Self {
+            owner,
+            mode: Mode::Exclusive,
+            metadata: Metadata::default(),
+            remaining: None,
+            fencing: None,
+            acquired_at: None,
+            foreign: false,
+        }
     }
 
     /// Creates a holder that belongs to another lock library, from the value it stored.

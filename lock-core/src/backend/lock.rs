@@ -307,7 +307,10 @@ pub trait Lock: Debug + Send + Sync + 'static {
     }
 
     /// Returns whether the latest attempt had already run into another owner when it was dropped.
-    /// A backend's own retries would otherwise look like an outage. This is not public API.
+    ///
+    /// Quorums repeat a split vote within one attempt, and the stores built on `lock-register`
+    /// repeat a lost compare-and-swap. They need this so that a timeout during those retries is
+    /// reported as contention rather than as an outage. This is not public API.
     #[doc(hidden)]
     fn has_met_rival(&self) -> bool {
         false

@@ -36,7 +36,10 @@ impl ProviderInfo {
     }
 
     /// Lets waiters that get no hints poll more often at first, so that a lock that is held briefly
-    /// changes hands quickly. For this workspace's stores only.
+    /// changes hands quickly.
+    ///
+    /// DynamoDB and the object stores need this, because they cannot announce a release, and poll
+    /// slowly since every request is billed. This is not public API.
     #[doc(hidden)]
     #[must_use]
     pub fn with_early_polls(mut self) -> Self {
@@ -45,6 +48,9 @@ impl ProviderInfo {
     }
 
     /// Returns the poll interval for a key that has been found held for `elapsed`.
+    ///
+    /// This differs from `poll_interval` only for DynamoDB and the object stores, which set
+    /// `with_early_polls`. `lock-register` needs it to poll on behalf of their queued waiters.
     #[doc(hidden)]
     pub fn poll_interval_after(&self, elapsed: Duration) -> Duration {
         match self.pace.has_early_polls {
@@ -67,7 +73,10 @@ impl ProviderInfo {
     }
 
     /// Gives each request an [`Allowance`](crate::__transport::Allowance), which costs an
-    /// allocation. The stores that use HTTP need it to repeat a request within its timeout.
+    /// allocation.
+    ///
+    /// Kubernetes, DynamoDB and the object stores need it to know whether there is time to repeat a
+    /// failed HTTP request within its timeout.
     #[doc(hidden)]
     #[must_use]
     pub fn with_allowances(mut self) -> Self {
@@ -80,7 +89,10 @@ impl ProviderInfo {
     }
 
     /// Declares how long the store needs between two writes of one key, so that the client can warn
-    /// of a TTL that is too short to renew. Google Cloud Storage and R2 need a second.
+    /// of a TTL that is too short to renew.
+    ///
+    /// `lock-object-store` sets this for Google Cloud Storage and R2, which allow one write per
+    /// second to an object.
     #[doc(hidden)]
     #[must_use]
     pub fn with_write_interval(mut self, interval: Duration) -> Self {

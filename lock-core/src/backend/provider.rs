@@ -134,11 +134,13 @@ impl Capabilities {
     /// ```
     pub fn of(provider: &dyn LockProvider) -> Self {
         let info = provider.info();
+
         // Any claim reveals which traits a lock has. This key is valid, so the `else` is
         // unreachable.
         let Ok(key) = LockKey::new("k") else { return info.declared() };
         let probe = Claim::new(key, OwnerToken::from_bits([0; 16]), *info.ttls().start());
         let lock = provider.lock(probe);
+
         let found = [
             (Capability::CrossProcess, !info.is_process_local()),
             (Capability::FencingFloor, lock.as_fencing_floor().is_some()),
@@ -153,7 +155,7 @@ impl Capabilities {
             (Capability::Revoke, provider.as_revoke().is_some()),
             (Capability::Values, provider.as_values().is_some()),
         ];
-        let found = found.into_iter().filter(|(_, has)| *has).map(|(one, _)| one);
+        let found = found.into_iter().filter_map(|(capability, has)| has.then_some(capability));
         info.declared().iter().chain(found).collect()
     }
 }

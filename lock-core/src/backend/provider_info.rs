@@ -222,7 +222,12 @@ impl ProviderInfo {
         self
     }
 
-    /// Reserves [`HandOver`](super::HandOver) for tickets. For `lock-register` only.
+    /// Reserves [`HandOver`](super::HandOver) for tickets: a release never hands the key to a local
+    /// waiter, and the provider does not report the capability.
+    ///
+    /// The stores built on `lock-register` (MySQL, SQLite, Kubernetes, DynamoDB and the object
+    /// stores) need this. They implement the trait only because a ticket has to change owners in
+    /// one write, and their hand-over goes ahead of the waiters in the record's queue.
     #[doc(hidden)]
     #[must_use]
     pub fn with_hand_overs_for_tickets_only(mut self) -> Self {
@@ -230,6 +235,8 @@ impl ProviderInfo {
         self
     }
 
+    /// Returns whether hand-overs are reserved for tickets, as in the stores built on
+    /// `lock-register`. See `with_hand_overs_for_tickets_only` for the reason.
     #[doc(hidden)]
     pub fn hands_over_tickets_only(&self) -> bool {
         self.tickets_only

@@ -31,6 +31,13 @@ const DENIAL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long to wait for a callback if there are credentials that have worked.
 const PATIENCE: Duration = Duration::from_secs(1);
 
+/// Whether certificate files that have been read before are read again.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Files {
+    Cached,
+    Reread,
+}
+
 /// Looks up a user's password in a file.
 type PasswordFile =
     dyn Fn(Option<&str>) -> Option<String> + Send + Sync + UnwindSafe + RefUnwindSafe;
@@ -129,8 +136,10 @@ impl Login {
         self
     }
 
-    /// Sets where to look for a user's password if the credentials have none. This is not public
-    /// API.
+    /// Sets where to look for a user's password if the credentials have none.
+    ///
+    /// PostgreSQL needs this for `.pgpass`, which is consulted for each login because both the file
+    /// and the user can change. This is not public API.
     #[doc(hidden)]
     #[must_use]
     pub fn with_password_file(mut self, look_up: Box<PasswordFile>) -> Self {
@@ -159,12 +168,15 @@ impl Login {
         let is_retry = self.admit()?;
         let refresh = is_retry || self.is_refresh_due();
         let mut secrets = self.secrets(refresh).await.map_err(|error| self.reject(error))?;
+
         let pending = self.calls.outstanding();
         let mut result = connect(secrets.clone()).await;
         match result.as_ref().err().map(is_rejection) {
+            // The secrets were rejected and may be out of date, so try again if there are new ones.
             Some(true) if !refresh => {
                 let fetched = self.replace(&secrets, pending).await;
-                let fresh = fetched.and_then(|fetched| self.with_files_read(fetched, true));
+                let fresh =
+                    fetched.and_then(|fetched| self.with_files_read(fetched, Files::Reread));
                 let fresh = fresh.map_err(|error| self.reject(error))?;
                 if fresh != secrets {
                     secrets = fresh;
@@ -172,9 +184,10 @@ impl Login {
                 }
             }
             // With TLS 1.3, a rejected client certificate can look like a reset connection.
-            Some(false) => drop(self.certificates(true)),
+            Some(false) => drop(self.certificates(Files::Reread)),
             _ => {}
         }
+
         self.record(secrets, result.as_ref().err());
         self.observe(result)
     }
@@ -189,20 +202,26 @@ impl Login {
         if !error.is_denied() {
             return error;
         }
+
         let fetched = match self.source.as_ref().map(|source| (source.origin(), source.timeout())) {
             None => None,
             Some((Origin::File(file), _)) => file.try_read().ok(),
             Some((Origin::Callback(callback), timeout)) => {
-                let call = self.call((callback, timeout), true, Some(DENIAL_INTERVAL));
+                let after_rejection = true;
+                let call = self.call((callback, timeout), after_rejection, Some(DENIAL_INTERVAL));
                 // Some callbacks return another token each time, so an older one proves nothing.
                 call.wait(PATIENCE).await.ok().filter(|_| call.began > used.obtained)
             }
         };
+
         let credentials =
             if fetched.is_some() { self.remember(fetched) } else { used.credentials.clone() };
-        if !self.with_files_read(credentials, true).is_ok_and(|current| current != *used) {
+        let has_changed =
+            self.with_files_read(credentials, Files::Reread).is_ok_and(|current| current != *used);
+        if !has_changed {
             return error;
         }
+
         tracing::info!(server = %self.server, "reconnecting with new credentials after a denial");
         let replaced = unavailable("a request was denied, and the credentials have changed");
         replaced.with_effect(error.effect()).with_disconnected(true).with_source(error)
@@ -276,6 +295,7 @@ impl Login {
         let max_age = has_failed.then_some(REUSE_AFTER_FAILURE);
         let patience = if accepted.is_some() { PATIENCE } else { Duration::MAX };
         let fetched = self.fetch(after_rejection, max_age, patience).await;
+
         let was_failing = std::mem::replace(&mut self.state().is_source_failing, fetched.is_err());
         let credentials = match (fetched, accepted) {
             (Err(error), Some(accepted)) => {
@@ -287,7 +307,9 @@ impl Login {
             }
             (fetched, _) => fetched?,
         };
-        self.with_files_read(credentials, after_rejection)
+
+        let files = if after_rejection { Files::Reread } else { Files::Cached };
+        self.with_files_read(credentials, files)
     }
 
     /// Returns the credentials to try after these were rejected.
@@ -301,8 +323,11 @@ impl Login {
                 return Ok(credentials);
             }
         }
+
         // Another connection may have asked for new credentials in the meantime.
-        self.fetch(true, Some(rejected.obtained.elapsed()), Duration::MAX).await
+        let max_age = Some(rejected.obtained.elapsed());
+        let after_rejection = true;
+        self.fetch(after_rejection, max_age, Duration::MAX).await
     }
 
     /// Asks the source. A callback's result may be up to `max_age` old.
@@ -340,18 +365,18 @@ impl Login {
         state.credentials.clone().unwrap_or_default().or(&self.configured)
     }
 
-    fn with_files_read(&self, credentials: Credentials, reread: bool) -> Result<Secrets> {
-        let certificates = self.certificates(reread)?;
+    fn with_files_read(&self, credentials: Credentials, files: Files) -> Result<Secrets> {
+        let certificates = self.certificates(files)?;
         let password_file = self.password_file.as_ref().filter(|_| credentials.password.is_none());
         let stored_password =
             password_file.and_then(|look_up| look_up(credentials.user.as_deref()));
         Ok(Secrets { credentials, stored_password, certificates, obtained: Instant::now() })
     }
 
-    fn certificates(&self, reread: bool) -> Result<Arc<Certificates>> {
+    fn certificates(&self, files: Files) -> Result<Arc<Certificates>> {
         let known = self.state().certificates.clone();
         let read = match known {
-            Some(known) if !reread || self.files.has_stream() => return Ok(known),
+            Some(known) if files == Files::Cached || self.files.has_stream() => return Ok(known),
             // Keeping the same value keeps its cached connector.
             Some(known) => match self.files.read() {
                 Ok(read) if read != *known => read,
@@ -373,18 +398,21 @@ impl Login {
         if !state.has_worked {
             return error;
         }
+
         let now = Instant::now();
         let tried = state.tried.clone();
         // The previous rotation may have ended unnoticed, because no connection was needed.
         let has_callback = self.source.as_ref().is_some_and(CredentialSource::is_callback);
-        let is_same =
-            |earlier: &Rejection| earlier.tried == tried || has_callback && !earlier.was_idle;
-        let ongoing = state.rejection.take().filter(is_same);
+        let is_same_rotation =
+            |earlier: &Rejection| earlier.tried == tried || (has_callback && !earlier.was_idle);
+        let ongoing = state.rejection.take().filter(is_same_rotation);
         let since = ongoing.as_ref().map_or(now, |earlier| earlier.since);
+
         let rejection =
             Rejection { since, last_login: now, was_idle: false, tried, error: error.clone() };
         let reported = state.rejection.insert(rejection).error();
         drop(state);
+
         if ongoing.is_none() {
             tracing::warn!(server = %self.server, %error, "a login failed after earlier ones worked");
         }

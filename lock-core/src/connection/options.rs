@@ -207,11 +207,14 @@ mod tests {
             let mode = parse(query).unwrap().tls_mode().unwrap();
             assert_eq!(mode, Some(TlsMode::Require), "{query}");
         }
+
         for query in ["ssl=true&sslmode=verify-full", "sslmode=verify-full&ssl=true"] {
             assert_eq!(parse(query).unwrap().get("sslmode"), Some("verify-full"));
         }
+
         let explicit = parse("sslrootcert=system&sslmode=disable").unwrap();
         assert_eq!(explicit.tls_mode().unwrap(), Some(TlsMode::Disable));
+
         for (query, says) in [
             ("verifyServerCertificate=true", "write `sslmode=require`"),
             ("password=a&verify_ca=true", "write `sslmode=require`"),

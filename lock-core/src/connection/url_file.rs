@@ -49,6 +49,7 @@ impl UrlFile {
         if is_stream(&self.path) {
             return Err(Error::misconfigured("the URL file is not a regular file"));
         }
+
         let text = read_text(&self.path)
             .map_err(|error| Error::misconfigured(format!("cannot read the URL file: {error}")))?;
         let url = ProviderUrl::parse(&text)?;
@@ -58,6 +59,7 @@ impl UrlFile {
                  restart to switch servers",
             ));
         }
+
         Ok(if self.for_sentinel {
             let user = url.option("sentinel_user");
             let password = url.option("sentinel_password");

@@ -8,16 +8,17 @@ use super::{Effort, Error, Inner, Operation};
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Inner { operation, key, provider, message, effort, .. } = &*self.0;
-        let place = if *operation == Some(Operation::Connect) { "to" } else { "on" };
+        let preposition = if *operation == Some(Operation::Connect) { "to" } else { "on" };
         let subject = [
             operation.map(|operation| operation.to_string()),
             key.as_ref().map(|key| format!("`{key}`")),
-            provider.as_ref().map(|provider| format!("{place} {provider}")),
+            provider.as_ref().map(|provider| format!("{preposition} {provider}")),
         ];
         let subject = subject.into_iter().flatten().collect::<Vec<_>>().join(" ");
         if !subject.is_empty() {
             write!(f, "{subject}: ")?;
         }
+
         f.write_str(message)?;
         if let Some(Effort { attempts, waited }) = effort {
             write!(f, " (attempts: {attempts}, waited: {waited:.1?})")?;

@@ -132,6 +132,7 @@ mod tests {
             ErrorKind::Corrupt,
             ErrorKind::Conflict,
         ];
+
         let names: std::collections::BTreeSet<_> = kinds.map(ErrorKind::name).into();
         assert_eq!(names.len(), kinds.len());
         assert!(names.iter().all(|name| name.bytes().all(|b| b.is_ascii_lowercase() || b == b'_')));

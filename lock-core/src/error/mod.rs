@@ -118,6 +118,7 @@ impl Error {
             ErrorKind::Unavailable => Effect::Unknown,
             _ => Effect::NotApplied,
         };
+
         Self(Arc::new(Inner {
             kind,
             effect,
@@ -189,14 +190,19 @@ impl Error {
         self.edit(|inner| inner.login_pending = pending)
     }
 
-    /// Notes for how much longer the store wants to be left alone. `lockctl` needs this, because
-    /// the first attempt of each new acquisition is sent regardless.
+    /// Notes for how much longer the store has asked the client to send no requests.
+    ///
+    /// `lock-register` sets this when Kubernetes, DynamoDB or an object store throttles the client.
+    /// `lockctl` needs it to delay its next acquisition, whose first attempt would be sent
+    /// regardless.
     #[doc(hidden)]
     #[must_use]
     pub fn with_store_pause(self, pause: Duration) -> Self {
         self.edit(|inner| inner.store_pause = pause)
     }
 
+    /// Returns the pause that Kubernetes, DynamoDB or an object store has asked for, or zero. See
+    /// `with_store_pause` for why `lockctl` needs it.
     #[doc(hidden)]
     pub fn store_pause(&self) -> Duration {
         self.0.store_pause

@@ -151,6 +151,7 @@ impl Event {
         let provider = self.provider();
         let key = &self.key;
         let owner = self.owner().map(tracing::field::display);
+
         match &self.kind {
             EventKind::AcquireStarted => tracing::trace!(provider, %key, owner, "acquiring"),
             EventKind::Waiting { remaining } => {

@@ -129,12 +129,15 @@ impl Queue {
         let mut batch = Vec::new();
         let mut watched = Vec::new();
         let mut last_check = Instant::now();
+
         loop {
+            // Sleep until there is an event or a flush, or until the watched holds need a check.
             let mut state = mutex::lock(&self.state);
             while state.events.is_empty() && state.flushes_requested == state.flushes_done {
                 if state.is_closed {
                     return;
                 }
+
                 state.is_idle = true;
                 watched.append(&mut state.watched);
                 state.is_watching = !watched.is_empty();
@@ -142,40 +145,33 @@ impl Queue {
                     state = self.wake.wait(state).unwrap_or_else(PoisonError::into_inner);
                     continue;
                 }
+
                 let waited = self.wake.wait_timeout(state, EXPIRY_CHECK_INTERVAL);
-                let (again, timeout) = waited.unwrap_or_else(PoisonError::into_inner);
-                state = again;
+                let (relocked, timeout) = waited.unwrap_or_else(PoisonError::into_inner);
+                state = relocked;
                 if timeout.timed_out() {
                     break;
                 }
             }
+
             state.is_idle = false;
             watched.append(&mut state.watched);
             let flushes_requested = state.flushes_requested;
             let flushes_done = state.flushes_done;
             drop(state);
+
             if flushes_requested != flushes_done || last_check.elapsed() >= EXPIRY_CHECK_INTERVAL {
-                let mut live = Vec::with_capacity(watched.len());
-                for one in watched.drain(..) {
-                    let Some(hold) = one.upgrade() else { continue };
-                    // This runs the application's clock and log subscriber, which may panic.
-                    let is_over = catch_unwind(AssertUnwindSafe(|| hold.report_if_over()));
-                    if !is_over.unwrap_or(true) {
-                        live.push(one);
-                    }
-                    // Each expiry queues an event, and only this thread drains the queue.
-                    if mutex::lock(&self.state).waiting >= CAPACITY / 2 {
-                        self.deliver(&mut batch, &observe);
-                    }
-                }
-                watched = live;
+                self.report_expiries(&mut watched, &mut batch, &observe);
                 last_check = Instant::now();
             }
             self.deliver(&mut batch, &observe);
+
             let mut state = mutex::lock(&self.state);
             state.flushes_done = flushes_requested;
             state.is_watching = !watched.is_empty();
             self.served.notify_waiters();
+
+            // Let the next batch build up, unless something is urgent.
             if state.flushes_requested == flushes_requested
                 && !state.is_closed
                 && state.waiting < CAPACITY / 2
@@ -183,6 +179,30 @@ impl Queue {
                 drop(self.wake.wait_timeout(state, BATCH_INTERVAL));
             }
         }
+    }
+
+    /// Reports the watched holds that have expired, and stops watching all that have ended.
+    fn report_expiries(
+        &self,
+        watched: &mut Vec<Weak<dyn Watched>>,
+        batch: &mut Vec<Event>,
+        observe: &impl Fn(&Event),
+    ) {
+        let mut live = Vec::with_capacity(watched.len());
+        for weak in watched.drain(..) {
+            let Some(hold) = weak.upgrade() else { continue };
+            // This runs the application's clock and log subscriber, which may panic.
+            let is_over = catch_unwind(AssertUnwindSafe(|| hold.report_if_over()));
+            if !is_over.unwrap_or(true) {
+                live.push(weak);
+            }
+
+            // Each expiry queues an event, and only this thread drains the queue.
+            if mutex::lock(&self.state).waiting >= CAPACITY / 2 {
+                self.deliver(batch, observe);
+            }
+        }
+        *watched = live;
     }
 
     /// Delivers all queued events to the observer.

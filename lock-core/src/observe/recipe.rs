@@ -161,6 +161,7 @@ impl RecipeEvent {
                 }
             };
         }
+
         match self {
             Self::JobRun { outcome, took } => {
                 let took = took.map(tracing::field::debug);

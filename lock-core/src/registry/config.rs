@@ -230,8 +230,15 @@ impl ProviderConfig {
     ///
     /// The URL is not parsed until the [registry](crate::registry::ProviderRegistry) connects.
     pub fn new(url: impl Into<String>) -> Self {
-        let (ttl, wait, request_timeout, url_file, credentials, variables) = Default::default();
-        Self { url: url.into(), ttl, wait, request_timeout, url_file, credentials, variables }
+        Self {
+            url: url.into(),
+            ttl: None,
+            wait: None,
+            request_timeout: None,
+            url_file: None,
+            credentials: None,
+            variables: HashMap::new(),
+        }
     }
 
     /// Replaces the URL, keeping all other settings and the source of credentials.

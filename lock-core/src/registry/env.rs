@@ -155,11 +155,13 @@ impl LocksConfig {
         let vars: Vec<(String, String)> = vars.collect();
         let lock_vars = lock_vars(&vars);
         let named: Vec<_> = self.providers.keys().cloned().collect();
+
         // Apply URLs first, because they define the providers that the other variables refer to.
         for (variable, values) in &lock_vars {
             let Some((name, url)) = url(variable, values, &lock_vars)? else { continue };
             let source = variable_name(variable);
             check_name(name, &format!("the environment variable {}", shown(&source)))?;
+
             let entry = self.providers.entry(name.to_owned());
             let provider = entry.or_insert_with(|| ProviderConfig::new(""));
             provider.url = url;
@@ -168,9 +170,11 @@ impl LocksConfig {
             let file = variable.ends_with("_file").then(|| single_value(variable, values));
             provider.url_file = file.transpose()?.and_then(|file| std::path::absolute(file).ok());
         }
+
         // This comes before the remaining checks, because a misspelling often explains their
         // errors.
         Environment { vars: &vars, config: &self, named: &named }.warn();
+
         for (variable, values) in &lock_vars {
             if variable != "default" {
                 self.set(variable, values)?;
@@ -181,6 +185,7 @@ impl LocksConfig {
                 self.default = Some(name);
             }
         }
+
         self.check_with_advice(", or set")?;
         Ok(self)
     }
@@ -189,6 +194,7 @@ impl LocksConfig {
     fn set(&mut self, variable: &str, values: &[String]) -> Result<()> {
         let Some((name, setting)) = provider_of(variable, self.names()) else { return Ok(()) };
         let Some(provider) = self.providers.get_mut(name) else { return Ok(()) };
+
         let (field, slot) = match setting {
             "ttl" => ("ttl", &mut provider.ttl),
             "wait" => ("wait", &mut provider.wait),
@@ -204,6 +210,7 @@ impl LocksConfig {
                 )));
             }
         };
+
         if let Some(time) = time(variable, values)? {
             *slot = Some(time);
             provider.variables.insert(field, variable_name(variable));
@@ -231,16 +238,17 @@ fn url<'a>(
     values: &[String],
     lock_vars: &BTreeMap<String, Vec<String>>,
 ) -> Result<Option<(&'a str, String)>> {
-    let named = |end| variable.strip_suffix(end).filter(|name: &&str| !name.is_empty());
-    if let Some(name) = named("_url_file") {
+    let name_before = |suffix| variable.strip_suffix(suffix).filter(|name: &&str| !name.is_empty());
+    if let Some(name) = name_before("_url_file") {
         let file = single_value(variable, values)?;
         return Ok(if file.is_empty() { None } else { Some((name, read(variable, file)?)) });
     }
-    let Some(name) = named("_url") else { return Ok(None) };
+
+    let Some(name) = name_before("_url") else { return Ok(None) };
     let url = single_value(variable, values)?;
     let file = lock_vars.get(&format!("{variable}_file"));
-    match (url.is_empty(), file.is_some_and(|file| file.iter().any(|path| !tidy(path).is_empty())))
-    {
+    let has_file = file.is_some_and(|file| file.iter().any(|path| !tidy(path).is_empty()));
+    match (url.is_empty(), has_file) {
         (false, false) => Ok(Some((name, url.to_owned()))),
         (true, true) => Ok(None),
         (true, false) => Err(Error::misconfigured(format!(

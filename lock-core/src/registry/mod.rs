@@ -369,8 +369,10 @@ impl ProviderRegistry {
             let message = format!("the provider named `{name}` cannot be used{setting}");
             Error::new(error.kind(), message).with_source(error)
         };
+
         let provider = self.provider_for(entry).await;
         let provider = provider.map_err(|error| unusable(error, Some("url")))?;
+
         let builder = customize(entry.apply(ClientBuilder::new(provider)).name(name));
         let (ttl, timeout) = builder.ttl_and_timeout();
         let client = builder.build().map_err(|error| {
@@ -384,6 +386,7 @@ impl ProviderRegistry {
             };
             unusable(error, field)
         })?;
+
         client.mark_as_configured(name, entry.describe("url"));
         Ok(client)
     }

@@ -75,6 +75,7 @@ impl Environment<'_> {
 
     /// Returns the valid variable that `rest` resembles most. Both are without `LOCK_`.
     fn meant(&self, rest: &str, value: &str, names: &[&str]) -> Option<String> {
+        // A setting without a provider's name was probably meant for the default provider.
         let setting = rest.strip_prefix("default_").unwrap_or(rest);
         if SETTINGS.contains(&setting) {
             let only = names.first().copied().filter(|_| names.len() == 1);
@@ -84,6 +85,7 @@ impl Environment<'_> {
             let name = default.filter(|name| names.contains(name)).or(only).unwrap_or("<name>");
             return Some(format!("{name}_{setting}"));
         }
+
         // A URL may have been assigned to the provider's bare name.
         let with_url = value.contains("://").then(|| format!("{rest}_url"));
         let valid = names.iter().flat_map(|name| SETTINGS.map(|one| format!("{name}_{one}")));
@@ -91,7 +93,8 @@ impl Environment<'_> {
             let spellings = [rest].into_iter().chain(with_url.as_deref());
             let edits = spellings.map(|spelling| edit_distance(spelling, &valid)).min()?;
             // Two edits can turn a short name into an unrelated one.
-            (edits <= if valid.len() < 8 { 1 } else { 2 }).then_some((edits, valid))
+            let max_edits = if valid.len() < 8 { 1 } else { 2 };
+            (edits <= max_edits).then_some((edits, valid))
         });
         scored.min().map(|(_, valid)| valid)
     }

@@ -51,6 +51,7 @@ impl LockKey {
                 Self::MAX_LEN
             ));
         }
+
         // Most keys are printable ASCII, which needs no decoding.
         if !key.bytes().all(|byte| matches!(byte, b' '..=b'~'))
             && let Some((at, c)) = key.char_indices().find(|(_, c)| c.is_control())
@@ -59,6 +60,7 @@ impl LockKey {
                 "the lock key has the control character {c:?} at byte {at}; use printable characters"
             ));
         }
+
         Ok(Self(key.into()))
     }
 

@@ -42,10 +42,15 @@ impl Deferred {
         // Lets a quorum recognize this provider twice even if the factory names no store.
         static CREATED: AtomicU64 = AtomicU64::new(0);
         let info = info.with_store_alias(("deferred", CREATED.fetch_add(1, Ordering::Relaxed)));
-        let (provider, connect_lock) = Default::default();
+
         let tickets = info.hands_over_tickets_only().then_some(Capability::HandOver);
         let offered = offered.iter().chain(tickets).collect();
-        let store = Store { factory: Arc::clone(factory), url, provider, connect_lock };
+        let store = Store {
+            factory: Arc::clone(factory),
+            url,
+            provider: OnceLock::new(),
+            connect_lock: Arc::default(),
+        };
         Self { info, offered, store: Arc::new(store) }
     }
 }
@@ -59,16 +64,20 @@ impl Store {
         if let Some(provider) = self.provider.get() {
             return Ok(Arc::clone(provider));
         }
+
+        // Another caller may connect while this one waits for the lock.
         let connect_lock = Arc::clone(&self.connect_lock).lock_owned().await;
         if let Some(provider) = self.provider.get() {
             return Ok(Arc::clone(provider));
         }
+
         let store = Arc::clone(self);
         let connecting = tokio::spawn(async move {
             let _until_done = connect_lock;
             let provider = store.factory.connect(&store.url).await?;
             Ok(Arc::clone(store.provider.get_or_init(|| provider)))
         });
+
         let connected = connecting.await.unwrap_or_else(|error| {
             let message = "the task connecting to the store was aborted or panicked";
             Err(Error::new(ErrorKind::Unavailable, message).with_source(error))

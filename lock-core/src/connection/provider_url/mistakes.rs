@@ -39,6 +39,9 @@ pub(super) fn check_line_breaks(lines: &[&str]) -> Result<Vec<String>> {
         end += line.len();
         let (before, after) = whole.split_at(end);
         let Some((scheme, rest)) = before.split_once("://") else { continue };
+
+        // The text before the break shows which part of the URL it is in. A break between two parts
+        // is harmless.
         match rest.split_once('?') {
             _ if after.is_empty() => {}
             None if after.starts_with('?') => {}
@@ -79,17 +82,20 @@ pub(super) fn check_path(scheme: &str, path: &str) -> Result<()> {
         let flag = word.strip_prefix('-').map(|flag| flag.trim_start_matches('-'));
         word.contains('=') || flag.is_some_and(|flag| flag.starts_with(char::is_alphabetic))
     };
+
     // Neither message repeats the options, since one may be a password.
     let has_password = path.to_lowercase().contains("password=");
-    if path.contains('=') && path.contains(['&', ';', ',']) || has_password && !path.contains(' ') {
+    let has_options = path.contains('=') && path.contains(['&', ';', ',']);
+    if has_options || (has_password && !path.contains(' ')) {
         return Err(Error::misconfigured(
             "the path of the provider URL contains options; write `?` before the first one and \
              `&` between them, or `%3D` for a `=` that belongs to the path",
         ));
     }
+
     let has_arguments = path.split_whitespace().skip(1).any(is_argument);
     // A file can have almost any name, and SQLite has no secrets.
-    if has_password || has_arguments && !scheme.starts_with("sqlite") {
+    if has_password || (has_arguments && !scheme.starts_with("sqlite")) {
         return Err(Error::misconfigured(
             "the path of the provider URL is followed by a space and other settings; write them \
              as options, as in `?password=…&sslmode=require`, or write a space and a `=` that \
@@ -112,12 +118,14 @@ pub(super) fn check_value(
     let Some(inner) = names_after(value, &['?']).find(|inner| is_known(inner)) else {
         return Ok(());
     };
+
     // A bracketed name has a key of the user's own.
     let [name, inner] = [name, &inner].map(|name| name.split(['[', '%']).next().unwrap_or(name));
     let mut message = format!(
         "the value of `{name}` contains `?{inner}=`; write `&` between options, as in \
          `&{inner}=`"
     );
+
     if LOCATION_OPTIONS.contains(&name) || LOCATION_OPTIONS.contains(&inner) {
         let escaped = match is_quotable(option) && !is_wrapped {
             true => format!("`{}`", option.replace('?', "%3F")),
@@ -159,8 +167,10 @@ pub(super) fn is_quotable(option: &str) -> bool {
 }
 
 impl ProviderUrl {
-    /// Returns what is probably wrong with this URL, and what to do about it. This is not public
-    /// API.
+    /// Returns what is probably wrong with this URL, and what to do about it.
+    ///
+    /// No store needs this. `lockctl` does, to list the warnings among its findings. This is not
+    /// public API.
     #[doc(hidden)]
     pub fn warnings(&self) -> Vec<(String, &'static str)> {
         const AS_WRITTEN: &str = "It counts as written, so a client without it uses other locks. \
@@ -174,6 +184,7 @@ impl ProviderUrl {
         if let Some(oddity) = oddity(&self.written_path.replace(' ', "")).or(stray_space) {
             warnings.push((format!("the path in the URL contains {oddity}"), AS_WRITTEN));
         }
+
         for (index, option) in self.all_written().enumerate() {
             let (name, value) = option.split_once('=').unwrap_or_default();
             // Any other name could be the rest of a password.
@@ -181,6 +192,7 @@ impl ProviderUrl {
                 true => format!("the option `{name}`"),
                 false => format!("option number {}", index + 1),
             };
+
             let matters = |inner: &String| is_tls_mode(inner) || NAMING_OPTIONS.contains(&&**inner);
             if let Some(oddity) = oddity(value).filter(|_| NAMING_OPTIONS.contains(&name)) {
                 warnings.push((format!("{what} in the URL contains {oddity}"), AS_WRITTEN));
@@ -193,6 +205,7 @@ impl ProviderUrl {
                 warnings.push((format!("{what} in the URL continues on the next line"), SEPARATE));
             }
         }
+
         if self.has_unused_system_roots() {
             let warning = "`sslrootcert=system` has no effect with this `sslmode`, so the server's \
                            certificate is not verified";
@@ -220,6 +233,7 @@ fn oddity(text: &str) -> Option<&'static str> {
     };
     let is_variable =
         |rest: &str| rest.starts_with(|c: char| c.is_alphabetic() || "{(".contains(c));
+
     if text.contains(is_invisible) {
         Some("an invisible character")
     } else if text.split('$').skip(1).any(is_variable) || text.contains("{{") || text.contains('<')
@@ -299,6 +313,7 @@ mod tests {
             let error = rejection(text);
             assert!(error.contains(what) && error.contains("stop all clients"), "{error}");
         }
+
         for text in [
             "s://u:pass\nword@h\n/1\n?\nname=a\n&prefix=app:\n\t&\nschema=b\n",
             "kubernetes://billing\r\n?prefix=app:",
@@ -339,6 +354,7 @@ mod tests {
             let warnings = format!("{:?}", ProviderUrl::parse(&text).unwrap().warnings());
             assert!(warnings.contains(says) && !warnings.contains("hunter2"), "{warnings}");
         }
+
         for (text, count) in [
             ("s://h/${DB}", 1),
             ("sqlite:///locks.db \n?prefix=a", 1),

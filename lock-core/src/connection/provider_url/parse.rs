@@ -41,6 +41,7 @@ impl ProviderUrl {
         let wrapped_options = mistakes::check_line_breaks(&lines)?;
         let text = lines.concat();
         let text = text.strip_prefix("jdbc:").unwrap_or(&text);
+
         let (scheme, rest) = split_scheme(text)?;
         let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
         let (authority, tail) = rest.split_at(end);
@@ -51,6 +52,7 @@ impl ProviderUrl {
                  password or option as `%2F`, `%3F`, `%23` and `%40`",
             ));
         }
+
         let (user, hosts) = authority.rsplit_once('@').unwrap_or(("", authority));
         if hosts.contains('=') {
             // Azure's connection strings have the access key here.
@@ -60,10 +62,13 @@ impl ProviderUrl {
                  socket",
             ));
         }
+
         let (path, query) = tail.split_once('?').unwrap_or((tail, ""));
         mistakes::check_path(&scheme.to_lowercase(), path)?;
         let (username, password) = user.split_once(':').unwrap_or((user, ""));
-        let one = |host: &str| {
+
+        // `Url` accepts only one host, so parse the URL once for each.
+        let with_host = |host: &str| {
             Url::parse(&format!("{scheme}://{host}{tail}")).map_err(|source| {
                 Error::misconfigured(
                     "the provider URL is malformed; expected \
@@ -72,35 +77,17 @@ impl ProviderUrl {
                 .with_source(source)
             })
         };
-        let urls = hosts.split(',').map(one).collect::<Result<Vec<_>>>()?;
-        let several = urls.len() > 1;
-        let mut named = Vec::new();
-        for url in &urls {
-            match url.host_str() {
-                Some(host) if !host.is_empty() => {
-                    named.push((decoded("a host", host)?, url.port()));
-                }
-                _ if several => {
-                    return Err(Error::misconfigured("the provider URL has an empty host"));
-                }
-                _ => {}
-            }
-        }
+        let urls = hosts.split(',').map(with_host).collect::<Result<Vec<_>>>()?;
+        let hosts = hosts_of(&urls)?;
+
+        // The URLs differ only in their hosts, so the first one supplies the rest.
         let Some(mut url) = urls.into_iter().next() else {
             return Err(Error::misconfigured("the provider URL is malformed"));
         };
         if url.fragment().is_some() {
-            let message = match scheme.contains("sentinel") {
-                false => {
-                    "the provider URL has a fragment; write `#` in a password or prefix as `%23`"
-                }
-                true => {
-                    "the provider URL has a fragment; put the Sentinel service name in the path, as \
-                     in `redis+sentinel://host1,host2/service`"
-                }
-            };
-            return Err(Error::misconfigured(message));
+            return Err(unexpected_fragment(scheme));
         }
+
         decoded("the path", url.path())?;
         url.set_query(None);
         Ok(Self {
@@ -111,11 +98,40 @@ impl ProviderUrl {
             username: decoded("the user name", username)?,
             password: decoded("the password", password)?,
             url,
-            hosts: named,
+            hosts,
             separated: Vec::new(),
             credential_source: None,
         })
     }
+}
+
+/// Returns each URL's decoded host and its port. A host may be empty only if it is the only one.
+fn hosts_of(urls: &[Url]) -> Result<Vec<(String, Option<u16>)>> {
+    let several = urls.len() > 1;
+    let mut hosts = Vec::new();
+    for url in urls {
+        match url.host_str() {
+            Some(host) if !host.is_empty() => {
+                hosts.push((decoded("a host", host)?, url.port()));
+            }
+            _ if several => {
+                return Err(Error::misconfigured("the provider URL has an empty host"));
+            }
+            _ => {}
+        }
+    }
+    Ok(hosts)
+}
+
+fn unexpected_fragment(scheme: &str) -> Error {
+    let message = match scheme.contains("sentinel") {
+        false => "the provider URL has a fragment; write `#` in a password or prefix as `%23`",
+        true => {
+            "the provider URL has a fragment; put the Sentinel service name in the path, as \
+             in `redis+sentinel://host1,host2/service`"
+        }
+    };
+    Error::misconfigured(message)
 }
 
 /// Splits a URL after its scheme, with specific errors for common mistakes.
@@ -132,6 +148,7 @@ fn split_scheme(text: &str) -> Result<(&str, &str)> {
             "an empty string is not a provider URL; write one such as `redis://host:6379`",
         );
     }
+
     let Some((scheme, rest)) = text.split_once("://") else {
         return reject(match text.contains('=') {
             true => {
@@ -145,6 +162,7 @@ fn split_scheme(text: &str) -> Result<(&str, &str)> {
             }
         });
     };
+
     let address = rest.split('?').next().unwrap_or_default();
     if address.contains(",http://") || address.contains(",https://") {
         return reject(
@@ -230,6 +248,7 @@ mod tests {
         {
             assert_eq!(ProviderUrl::parse(text).unwrap().to_string(), "redis://h", "{text:?}");
         }
+
         for (text, says) in [
             ("host=localhost dbname=app", "a list of settings"),
             ("h.redis.cache.windows.net:6380,password=hunter2,ssl=True", "a list of settings"),

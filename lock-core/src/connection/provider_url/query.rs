@@ -93,6 +93,7 @@ impl ProviderUrl {
     /// # Ok::<(), lock_core::Error>(())
     /// ```
     pub fn options_or(&self, known: &[&str], others: &[(&str, &str)]) -> Result<UrlOptions> {
+        // Maps a name as it was written to its name in the result, or to `None` if it is unknown.
         let own_name = |given: &str| {
             let alias = others.iter().find(|(other, _)| *other == given);
             let base = given.strip_suffix(']').and_then(|rest| rest.split_once('['));
@@ -102,9 +103,10 @@ impl ProviderUrl {
             let own = (is_bracketed || known.contains(&given)).then(|| given.to_owned());
             alias.map(|(_, name)| (*name).to_owned()).or(own)
         };
+
         let mut options = BTreeMap::<String, String>::new();
         let mut spellings = BTreeMap::<String, String>::new();
-        let mut before: Option<String> = None;
+        let mut previous: Option<String> = None;
         for (position, option) in self.written() {
             let (given, value) = read(option)?;
             let Some(name) = own_name(&given) else {
@@ -112,8 +114,10 @@ impl ProviderUrl {
                 let separated = separated.filter(|name| !known.contains(name));
                 let available = listed(known.iter().copied().chain(separated));
                 let has_tls = own_name("sslmode").is_some();
-                return Err(unknown(position, option, before.as_deref(), &available, has_tls));
+                return Err(unknown(position, option, previous.as_deref(), &available, has_tls));
             };
+
+            // An option may appear under two of its names, provided that the values agree.
             let value = match options.get(&name).zip(spellings.get(&name)) {
                 Some((_, earlier)) if *earlier == given => return Err(given_twice(&given)),
                 Some((first, earlier)) => agree(&name, first, &value)
@@ -122,14 +126,17 @@ impl ProviderUrl {
             };
             spellings.insert(name.clone(), given.clone());
             options.insert(name, value);
-            before = Some(given);
+            previous = Some(given);
         }
+
+        // A `?` in place of a `&` hides an option inside the value before it.
         let is_known = |name: &str| {
             own_name(name).is_some() || self.separated.iter().any(|separated| separated == name)
         };
         for option in self.all_written() {
             mistakes::check_value(option, !self.wrapped_options.is_empty(), is_known)?;
         }
+
         self.warn();
         Ok(UrlOptions { options, spellings })
     }
@@ -263,6 +270,7 @@ mod tests {
             "unknown option `prefx`; available: prefix, checks"
         );
         assert!(options("redis://h?prefix=a&prefix=b").unwrap_err().to_string().contains("twice"));
+
         for piece_of_a_password in ["hunter2", "Hunter", "Hunter=2"] {
             let url =
                 ProviderUrl::parse(&format!("redis://h?password=a&{piece_of_a_password}")).unwrap();
@@ -274,6 +282,7 @@ mod tests {
                 "{error}"
             );
         }
+
         let parsed = options("redis://h?prefix=a%26b&checks=off").unwrap();
         assert_eq!(parsed.get("prefix"), Some("a&b"));
         assert_eq!(parsed.switch("checks").unwrap(), Some(false));
