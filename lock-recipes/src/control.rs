@@ -130,6 +130,7 @@ impl Control {
     /// of them after the loss.
     pub(crate) fn restore(&mut self, seen: &Self, now: Millis) -> bool {
         let before = self.clone();
+
         // Anything older has expired in the store, and anything later comes from a wrong clock.
         let plausible =
             now.saturating_sub(millis(RECORD_TTL)) + 1..now.saturating_add(CLOCK_TOLERANCE);
@@ -141,6 +142,7 @@ impl Control {
             self.pauses_changed = seen.pauses_changed;
             self.token = seen.token;
         }
+
         if seen.request_version() > self.request_version()
             && plausible.contains(&seen.last_request_id())
         {
@@ -148,6 +150,7 @@ impl Control {
             self.taken = seen.taken;
             self.withdrawn = seen.withdrawn;
         }
+
         *self != before
     }
 
@@ -285,11 +288,14 @@ impl Job {
         let write = async |lease: lock_core::Lease| {
             let snapshot = lease.value().await?;
             let mut control = match Control::decode(&key, &snapshot) {
+                // A corrupt value counts as empty, so that a change can replace it.
                 Err(error) if error.kind() == ErrorKind::Corrupt => Control::default(),
                 control => control?,
             };
+
             let before = control.clone();
             let output = change(&mut control, unix_millis(self.time_of(&snapshot)))?;
+
             if control != before {
                 control.other.extend(stored::header(KIND));
                 let snapshot = stored::make_writable(&lease, snapshot).await?;
@@ -297,6 +303,7 @@ impl Job {
             }
             Ok(output)
         };
+
         // Boxed, because a replica can get here from many places, and would reserve room in each.
         Box::pin(self.locks.lock(&*key).wait_at_most(wait).run(write)).await?
     }

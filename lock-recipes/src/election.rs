@@ -278,12 +278,14 @@ impl Candidate {
     {
         let mut denials = Denials::default();
         let role = Reported::standby(self);
+
         loop {
             let turn = self.lock.clone().run(|lease| {
                 role.set(Role::Leader);
                 self.view.change(Leadership::Leading(lease.clone()));
                 work(Term { lease, stop: self.stop.clone() })
             });
+
             // A guard, in case this future is dropped or the work panics.
             let end = Ended(&self.view);
             let ended = tokio::select! {
@@ -292,6 +294,7 @@ impl Candidate {
                 never = self.view.follow(&self.locks, self.interval) => match never {},
             };
             drop(end);
+
             match ended {
                 Ok(output) => return Ok(Some(output)),
                 Err(_) if self.stop.is_cancelled() => return Ok(None),
@@ -304,6 +307,8 @@ impl Candidate {
                     return Err(error);
                 }
             }
+
+            // Campaign again after a random pause, so that the candidates do not retry in step.
             role.set(Role::Standby);
             let pause = MAX_PAUSE.mul_f64(fastrand::f64());
             let until = self.locks.clock().now().after(pause);

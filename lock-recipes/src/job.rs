@@ -191,17 +191,22 @@ impl Job {
             );
             return Err(Error::new(ErrorKind::Invalid, message).into());
         }
+
         let clock = self.locks.clock();
         let mut call = Call::new(work);
         let end = clock.now().after(self.wait);
         let mut denials = Denials::default();
         call.unfinished_at = (self.wait > self.remember).then(|| clock.now());
+
         loop {
-            // Such a call looks for the marker often enough to see it before it expires.
+            // A call that may wait for longer than a marker lasts looks for the marker often enough
+            // to see it before it expires.
             let look_again = call.unfinished_at.map_or(Duration::MAX, |_| self.remember / 3);
             let wait = end.since(clock.now()).min(look_again);
             let lock = self.cancellable_lock().standby().wait_at_most(wait);
             let run = lock.run(|lease| self.work(lease, Some(&occurrence), end, &mut call)).await;
+
+            // The wait ended only because it is time to look for the marker.
             if wait == look_again && run.as_ref().is_err_and(Error::is_held_by_another) {
                 let asked = clock.now();
                 match self.marker(&occurrence, Duration::ZERO).look().await {
@@ -210,12 +215,14 @@ impl Job {
                     }
                     Err(error) if !error.is_unsupported() => {}
                     _ => {
-                        call.unfinished_at =
-                            call.unfinished_at.filter(|at| self.is_forgotten(*at)).or(Some(asked));
+                        // Once a marker may have expired unseen, a later look proves nothing.
+                        let forgotten = call.unfinished_at.filter(|at| self.is_forgotten(*at));
+                        call.unfinished_at = forgotten.or(Some(asked));
                     }
                 }
                 continue;
             }
+
             // Keep waiting, so that this replica can take over if the active one dies.
             let is_transient = run.as_ref().is_err_and(|error| {
                 denials.tolerates(error, clock.now()) || error.is_unavailable() || error.is_lost()
@@ -224,6 +231,7 @@ impl Job {
                 return self.conclude(call, run).await;
             }
             drop(run);
+
             // After a shutdown, the next acquisition reports the cancellation.
             let pause = clock.sleep(Duration::from_secs(1).mul_f64(fastrand::f64()));
             self.shutdown.clone().unwrap_or_default().run_until_cancelled(pause).await;
@@ -290,24 +298,30 @@ impl Job {
         {
             return Ok(Some(Skipped::DoneAlready));
         }
+
+        // A missing marker proves nothing if it may already have expired.
         if occurrence.is_some_and(|one| one.is_older_than(self.policy.window))
             || call.unfinished_at.is_some_and(|at| self.is_forgotten(at))
         {
             return Ok(Some(Skipped::TooOld));
         }
+
         let clock = self.locks.clock();
         let pause = match self.wait_for_pause(end).await {
             Ok(pause) => pause,
             Err(error) if error.is_held_by_another() => return Ok(Some(Skipped::TooSoon)),
             Err(error) => return Err(error.into()),
         };
-        // After a pause of this process, another may have done the work since the marker was read.
+
+        // If this process was paused after reading the marker, another may have done the work.
         lease.check(Duration::ZERO)?;
         let Some(work) = call.work.take() else { return Ok(Some(Skipped::DoneAlready)) };
+
         let began = *call.began.insert(clock.now());
         let spacing = Spacing::begin(self, pause);
         let output = self.supervise(&lease, || work(lease.clone())).await;
         let took = *call.took.insert(clock.now().since(began));
+
         let (ended, outcome) = match output {
             Ok(Ok(output)) => {
                 call.success.record(output, lease.clone(), marker()).await;
@@ -318,6 +332,7 @@ impl Job {
             // The caller may exit after a panic, so the end of the run is completed first.
             Err(Interruption::Panic(panic)) => (Err(panic), RunOutcome::Failed),
         };
+
         spacing.finish().await;
         if self.records_runs {
             self.log_run(&lease, occurrence.map(ToString::to_string), took, outcome).await;

@@ -73,6 +73,7 @@ impl Marker {
     pub(crate) async fn write(self) -> Result<()> {
         let lock = as_marker(&self.locks, self.locks.lock(&*self.key));
         let lock = lock.ttl(self.ttl).wait_at_most(WRITE_WAIT);
+
         // The login worked before the work started, so a password is probably being rotated.
         let is_transient = |error: &Error| error.is_unavailable() || error.is_denied();
         let acquire = async || match lock.clone().acquire().await {
@@ -84,6 +85,7 @@ impl Marker {
             }
             result => result,
         };
+
         match self.retry(is_transient, acquire).await {
             Ok(guard) => guard.forget(),
             Err(error) if error.is_held_by_another() => {}

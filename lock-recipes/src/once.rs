@@ -180,17 +180,21 @@ impl Once {
     {
         let marker = self.marker(key);
         let mut success = Success::none();
+
         let running = lock.no_wait().run(async |lease| {
             let is_done = marker.exists().await?;
-            // After a pause of this process, another may have done the work since that response.
+            // If this process was paused after that response, another may have done the work.
             lease.check(Duration::ZERO)?;
             let Some(work) = work.take_if(|_| !is_done) else {
                 return Ok(Some(Skipped::DoneAlready));
             };
+
             let mut report = Report::start(self);
             let result = work(lease.clone()).await;
             report.end(if result.is_ok() { RunOutcome::Unrecorded } else { RunOutcome::Failed });
             let output = result?;
+
+            // The run is reported as unrecorded unless the marker is written.
             let after = after(&output, lease.clone());
             let write = async move {
                 marker.write().await?;
@@ -201,6 +205,7 @@ impl Once {
             success.record_with(output, lease, Some(write)).await;
             Ok(None)
         });
+
         let run = running.await;
         success.conclude(run).await
     }

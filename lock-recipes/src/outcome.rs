@@ -118,6 +118,7 @@ impl<T> Success<T> {
                 Err(error) => Err(error.into()),
             };
         };
+
         match run.err() {
             // Do not delay a shutdown. The task keeps trying for as long as the runtime lives.
             Some(error) if error.is_cancelled() && recording.task.is_some() => {
@@ -136,6 +137,7 @@ impl<T> Success<T> {
             }
             _ => {}
         }
+
         recording.wait().await;
         Ok(Run::Done(recording.finished))
     }

@@ -192,11 +192,14 @@ impl Record {
         let mut seen = seen.clone();
         let end = clock.now().after(WRITE_TIME);
         let mut is_reported = false;
+
         loop {
             let error = match lease.set_value(&seen, bytes.as_slice(), RECORD_TTL).await {
                 Err(error) if error.is_unavailable() || error.is_conflict() => error,
                 result => return result,
             };
+
+            // Find out whether the write took effect after all.
             if let Ok(found) = lease.value().await {
                 let is_own = found.version().map(|version| version.token) == lease.fencing_token();
                 if is_own && found.bytes() == Some(&bytes) {
@@ -208,6 +211,7 @@ impl Record {
                     return Err(error);
                 }
             }
+
             if clock.now() >= end {
                 return Err(error);
             }

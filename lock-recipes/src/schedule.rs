@@ -233,7 +233,9 @@ impl Schedule {
         let just_before = |time: Option<Duration>| {
             time.unwrap_or_default().saturating_sub(Duration::from_millis(1))
         };
+
         loop {
+            // Skip the times that are too old to return.
             let now = self.clock.now();
             let oldest = if self.skips_missed { now } else { now.saturating_sub(Self::OLDEST) };
             self.last = self.last.max(just_before(self.time_at_or_before(oldest)));
@@ -241,12 +243,14 @@ impl Schedule {
                 // Recover from a clock that was ahead.
                 self.last = self.last.min(self.time_after(now).unwrap_or(END));
             }
+
             let due = self.time_after(self.last).unwrap_or(Duration::MAX);
             if due <= now {
                 self.last = due;
                 let length = self.time_after(due).unwrap_or(END).saturating_sub(due);
                 return self.occurrence(due).in_period(due, length, self.clock);
             }
+
             // The clock may be set in the meantime.
             tokio::time::sleep((due - now).min(Duration::from_secs(1))).await;
         }

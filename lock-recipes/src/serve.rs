@@ -105,6 +105,7 @@ impl Job {
         E: Display,
     {
         self.locks.require([Capability::Fencing, Capability::Values])?;
+
         let mut server = Server::new(self, schedule);
         let mut is_serving = false;
         while !server.shutdown.is_cancelled() {
@@ -124,6 +125,7 @@ impl Job {
                     return Err(error);
                 }
             };
+
             server.shutdown.clone().run_until_cancelled(server.idle(wait)).await;
         }
         Ok(())
@@ -240,25 +242,31 @@ impl<'a> Server<'a> {
         E: Display,
     {
         let view = self.read().await?;
-        self.refresh_control(matches!(self.step(&view), Step::Wait(_))).await?;
+        let is_idle = matches!(self.step(&view), Step::Wait(_));
+        self.refresh_control(is_idle).await?;
         let now = self.now();
         self.report_state();
         self.check_clock(&view.record, now);
+
+        // Take the lock only if there is something to write or to run.
         if !self.must_write(&view)
             && let Step::Wait(wait) | Step::Hold(wait) = self.step(&view)
         {
             return Ok(wait);
         }
+
         // Shutdown is handled inside, so that the attempt is recorded before the lock is released.
         let lock = self.job.lock.clone().no_wait();
         // Boxed, because unoptimized callers copy this future on their stack several times.
         let turn = Box::pin(lock.run(|lease| Box::pin(self.turn(lease, work)))).await;
         self.finish_recording().await;
+
         match turn {
             Err(error) if error.is_held_by_another() => {
                 self.keep_request_waiting().await;
                 let next = self.plan.after(now.due).unwrap_or(Millis::MAX);
-                Ok(self.poll_interval().min(Duration::from_millis(next.saturating_sub(now.due))))
+                let until_next = Duration::from_millis(next.saturating_sub(now.due));
+                Ok(self.poll_interval().min(until_next))
             }
             turn => turn?,
         }

@@ -239,9 +239,12 @@ impl LockSet {
         for (locks, key) in &self.parts {
             parts.push((locks.clone(), key.clone()?));
         }
+
         parts.sort_by(|(one, first), (other, second)| {
             (name(one), first.as_str()).cmp(&(name(other), second.as_str()))
         });
+
+        // The order relies on each name standing for one store.
         for pair in parts.windows(2) {
             let one = &pair[0].0;
             let other = &pair[1].0;
@@ -254,6 +257,7 @@ impl LockSet {
                 return Err(Error::new(ErrorKind::Misconfigured, message));
             }
         }
+
         parts.dedup_by(|(one, first), (other, second)| name(one) == name(other) && first == second);
         Ok(parts)
     }

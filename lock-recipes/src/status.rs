@@ -128,6 +128,7 @@ impl Job {
             Err(error) if !error.is_unavailable() => Control::default(),
             control => control?,
         };
+
         let pause = control.pause(now).map(|pause| JobPause {
             reason: pause.reason.clone(),
             since: system_time(pause.since),
@@ -137,6 +138,7 @@ impl Job {
             occurrence: request.occurrence.clone(),
             since: system_time(request.made()),
         });
+
         Ok(Some(JobStatus {
             now: system_time(now),
             running: record.running().map(|(_, run)| RunRecord::new(run.clone())),

@@ -252,25 +252,32 @@ impl JobBuilder {
     /// settings need or cannot keep a lease for the [`remember`](Self::remember) time.
     pub fn build(self) -> Result<Job> {
         let name = LockKey::new(&self.name)?;
-        let longest = format!("{name}/done/1970-01-01T00:00:00.000000000Z");
-        Marker { locks: self.locks.clone(), key: longest, ttl: self.remember, job: None }
+
+        // Check the marker's key and TTL now, with the longest name that a scheduled time can have.
+        let longest_key = format!("{name}/done/1970-01-01T00:00:00.000000000Z");
+        Marker { locks: self.locks.clone(), key: longest_key, ttl: self.remember, job: None }
             .check()?;
+
         let policy = self.policy()?;
         let Self { locks, mut lock, remember, at_least, at_most, grace, .. } = self;
         if at_most.is_some_and(|limit| limit.is_zero()) {
             return Err(invalid("`at_most` is zero, so no run could finish; choose a longer time"));
         }
+
+        // `at_least` spaces out the runs with a second lock, which stays held after a run.
         let mut pause = None;
         if !at_least.is_zero() {
             check_ttl(&locks, with_clock_margin(at_least))?;
             pause = Some(as_marker(&locks, locks.lock(format!("{name}/pause"))).auto_renew());
         }
+
         if let Some(ttl) = self.ttl {
             check_ttl(&locks, ttl)?;
             // A replica that takes over has to wait for both.
             lock = lock.ttl(ttl);
             pause = pause.map(|pause| pause.ttl(ttl));
         }
+
         Ok(Job {
             locks,
             lock: lock.grace(grace),
@@ -291,16 +298,17 @@ impl JobBuilder {
     /// Checks the settings that need the job's record.
     fn policy(&self) -> Result<Policy> {
         let Self { attempts, backoff, catch_up, start_within, starting_at, .. } = *self;
-        if self.records_runs
-            || self.accepts_requests
-            || (attempts, backoff, catch_up, start_within, starting_at) != Default::default()
-        {
+        let has_policy =
+            (attempts, backoff, catch_up, start_within, starting_at) != Default::default();
+        if self.records_runs || self.accepts_requests || has_policy {
             self.locks.require([Capability::Fencing, Capability::Values])?;
         }
+
         let (min_backoff, max_backoff) =
             backoff.unwrap_or((Duration::from_secs(10), Duration::from_secs(6 * 60)));
         // The missing tenth allows for differences between the replicas' clocks.
         let window = self.remember - self.remember / 10;
+
         if attempts == Some(0) {
             return Err(invalid("`attempts` is zero, so the job could never run; use 1 or more"));
         }
@@ -316,6 +324,7 @@ impl JobBuilder {
                  {window:?}, which is nine tenths of `remember`"
             )));
         }
+
         Ok(Policy {
             attempts: attempts.unwrap_or(3),
             min_backoff,

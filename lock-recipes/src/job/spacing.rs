@@ -84,6 +84,7 @@ async fn keep(pause: LockGuard, lock: Acquire, clock: Arc<dyn Clock>, until: Mom
             let _ = pause.release().await; // at worst, it expires
             return;
         }
+
         match pause.renew_to(with_clock_margin(rest)).await {
             Ok(()) if is_fully_renewed(&pause) => return pause.forget(),
             // An earlier renewal may still arrive, and reset the marker to its old TTL.
@@ -92,6 +93,7 @@ async fn keep(pause: LockGuard, lock: Acquire, clock: Arc<dyn Clock>, until: Mom
             Err(_) => clock.sleep(RETRY_DELAY).await,
         }
     }
+
     // The marker can be lost on its own, while the job's lock still keeps the next run away.
     let _ = pause.release().await;
     let rest = until.since(clock.now()).max(MIN_STORED_PAUSE);

@@ -59,10 +59,13 @@ pub(super) fn check_len(response: Vec<u8>) -> Result<Vec<u8>> {
 /// Writes an encoded record with the same TTL and retries as its marker.
 pub(super) async fn write(marker: &Marker, lease: &Lease, record: &[u8]) -> Result<()> {
     let write = || async {
+        // There is usually no value yet, so try without reading first.
         match lease.set_value(&ValueSnapshot::default(), record, marker.ttl).await {
             Err(error) if error.is_conflict() => {}
             result => return result.map(drop),
         }
+
+        // There is a value. It is replaced only if it is not a valid record.
         let seen = lease.value().await?;
         if seen.bytes() == Some(record) {
             return Ok(()); // an earlier try, whose response was lost
@@ -74,6 +77,7 @@ pub(super) async fn write(marker: &Marker, lease: &Lease, record: &[u8]) -> Resu
         }
         lease.set_value(&seen, record, marker.ttl).await.map(drop)
     };
+
     let is_transient =
         |error: &Error| error.is_unavailable() || error.is_denied() || error.is_conflict();
     marker.retry(is_transient, write).await

@@ -171,9 +171,12 @@ impl OnceRequest {
         if self.key.is_empty() || once.marker(&self.key).check().is_err() {
             return Ok(Reply::Rejected(Rejection::InvalidKey));
         }
+
         let lock_key = LockKey::new(once.lock_key(&self.key))?;
         let fingerprint = self.payload?.finalize().into();
         let call = Call { once, key: self.key, lock_key, fingerprint, wait, codec };
+
+        // Dropping this future drops `_alive`, which tells the task that nobody is waiting.
         let running = running.subscribe();
         let (caller, _alive) = oneshot::channel();
         let task = async move {
@@ -189,6 +192,7 @@ impl OnceRequest {
             }
             Ok(reply)
         };
+
         match tokio::spawn(task.in_current_span()).await.map_err(|error| error.try_into_panic()) {
             Ok(result) => result,
             Err(Ok(panic)) => std::panic::resume_unwind(panic),
@@ -253,6 +257,7 @@ impl<T> Call<T> {
         let mut work = Some(work);
         let end = clock.now().after(self.wait);
         let mut pause = MIN_PAUSE;
+
         loop {
             // This also keeps the work from starting on a store that cannot hold values.
             if let Some(reply) = self.stored().await? {
@@ -261,15 +266,20 @@ impl<T> Call<T> {
             if let Some(reply) = self.attempt(&mut work).await? {
                 return Ok(reply);
             }
+
             // The holder may be another repeat, so it counts only if there is still no marker
             // afterwards.
             let holder = self.holder().await;
             if self.once.marker(&self.key).is_visible().await {
                 return Ok(self.await_response().await?);
             }
-            if holder.is_some_and(|it| it.starts_with(METADATA_PREFIX) && it != self.metadata()) {
+            let is_mismatch = holder.is_some_and(|theirs| {
+                theirs.starts_with(METADATA_PREFIX) && theirs != self.metadata()
+            });
+            if is_mismatch {
                 return Ok(Reply::Rejected(Rejection::Mismatch));
             }
+
             if clock.now() >= end {
                 return Ok(Reply::Rejected(Rejection::InProgress));
             }
@@ -308,8 +318,9 @@ impl<T> Call<T> {
         if self.once.locks.capabilities().has(Capability::Metadata) {
             lock = lock.metadata(self.metadata());
         }
+
         let (sender, mut receiver) = oneshot::channel();
-        let store = |output: &T, lease: Lease| {
+        let store_response = |output: &T, lease: Lease| {
             let response = (self.codec.encode)(output).and_then(record::check_len);
             let fingerprint = &self.fingerprint;
             let marker = self.once.marker(&self.key);
@@ -322,15 +333,18 @@ impl<T> Call<T> {
                 let _ = sender.send(stored);
             }
         };
-        let finished = match self.once.attempt(&self.key, lock, work, store).await? {
+
+        let finished = match self.once.attempt(&self.key, lock, work, store_response).await? {
             Run::Done(finished) => finished,
             Run::Skipped(Skipped::RunningElsewhere) => return Ok(None),
             Run::Skipped(_) => return Ok(Some(self.stored_or_unavailable().await?)),
         };
+
         // Callers can easily ignore these, since they get their response anyway.
         if let Err(cause) = finished.recorded.as_ref().and(finished.held.as_ref()) {
             tracing::warn!(key = %self.lock_key, %cause, "a request's work may run twice");
         }
+
         let stored = receiver.try_recv().unwrap_or_else(|_| Err(shutting_down()));
         Ok(Some(Reply::Fresh { stored: finished.recorded.clone().and(stored), finished }))
     }

@@ -138,16 +138,21 @@ impl Record {
         let mut has_changed = false;
         for run in other.history.iter().filter(|run| run.is_success()) {
             let Some(name) = run.occurrence.as_deref() else { continue };
-            let last = self.history.iter().rposition(|one| one.is_for(name));
-            let Some(last) = last.filter(|_| !self.has_succeeded(name)) else { continue };
+            let last_attempt = self.history.iter().rposition(|one| one.is_for(name));
+            let Some(last_attempt) = last_attempt else { continue };
+            if self.has_succeeded(name) {
+                continue;
+            }
+
             self.count_success(run);
             match self.history.iter_mut().find(|one| one.is_same_attempt(run)) {
                 Some(same) => same.clone_from(run),
-                None => self.history.insert(last + 1, run.clone()),
+                None => self.history.insert(last_attempt + 1, run.clone()),
             }
             if let Some(same) = self.last.as_mut().filter(|one| one.is_same_attempt(run)) {
                 same.clone_from(run);
             }
+
             if !self.has_succeeded_since(run) {
                 self.last_success = Some(run.clone());
                 let last_miss = (self.missed > other.missed).then_some(self.closed);
@@ -155,6 +160,7 @@ impl Record {
             }
             has_changed = true;
         }
+
         keep_last(&mut self.history, MAX_HISTORY);
         has_changed
     }

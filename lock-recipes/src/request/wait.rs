@@ -146,10 +146,12 @@ impl JobRequest {
     /// busy job, and withdraws one that nobody has heard.
     async fn poll(&self, progress: &mut Progress) -> Result<Option<RunRecord>> {
         let Self { job, request } = self;
+
         // This is read first, because a request that has been answered may then be replaced.
         let control =
             if progress.has_started { Control::default() } else { job.read_control().await? };
         let (record, now) = job.observe().await?.unwrap_or_default();
+
         progress.has_started = record.answered >= request.id;
         if progress.has_started {
             return self.answer(record).map(Some);
@@ -157,12 +159,15 @@ impl JobRequest {
         if control.has_dropped(request.id) {
             return Err(job.refusal(GONE));
         }
+
+        // Only polls that find the job idle suggest that no replica is listening.
         let stored = control.request.filter(|stored| stored.id == request.id);
         if record.running().is_none() && job.is_free().await?.unwrap_or(true) {
             progress.free_polls += 1;
         } else if stored.as_ref().is_some_and(|stored| stored.needs_renewal(now)) {
             job.renew_request(request.id).await;
         }
+
         let has_expired = stored.is_some_and(|stored| stored.has_expired(now));
         if (has_expired || progress.free_polls > UNHEARD_POLLS) && self.withdraw().await? {
             let message = format!(

@@ -25,12 +25,14 @@ impl Cron {
                 "a cron expression or time zone must be at most {MAX_LEN} bytes long"
             )));
         }
+
         let pattern = parse(expression).map_err(|cause| {
             invalid(format!(
                 "the cron expression {expression:?} is invalid: {cause}; it takes a minute, hour, \
                  day, month and weekday, as in \"30 2 * * *\""
             ))
         })?;
+
         // `Etc/Unknown` is accepted by the lookup, but has no name.
         let found = TimeZone::get(zone).ok().filter(|found| found.iana_name().is_some());
         let zone = found.ok_or_else(|| {
@@ -39,6 +41,7 @@ impl Cron {
                  \"UTC\""
             ))
         })?;
+
         let fields = expression.split_whitespace().collect::<Vec<_>>().join(" ");
         let text = format!("{fields} {}", zone.iana_name().unwrap_or_default());
         let cron = Self { pattern, zone, text };
@@ -51,11 +54,13 @@ impl Cron {
     }
 
     pub(super) fn after(&self, time: Duration) -> Option<Duration> {
-        unix(&self.pattern.find_next_occurrence(&self.local(time)?, false).ok()?)
+        let is_inclusive = false;
+        unix(&self.pattern.find_next_occurrence(&self.local(time)?, is_inclusive).ok()?)
     }
 
     pub(super) fn at_or_before(&self, time: Duration) -> Option<Duration> {
-        unix(&self.pattern.find_previous_occurrence(&self.local(time)?, true).ok()?)
+        let is_inclusive = true;
+        unix(&self.pattern.find_previous_occurrence(&self.local(time)?, is_inclusive).ok()?)
     }
 
     /// Converts a Unix time to local time, rounded down to the second.
@@ -87,26 +92,28 @@ fn parse(expression: &str) -> Result<croner::Cron, String> {
 pub(super) fn differences(expression: &str) -> Vec<&'static str> {
     let fields: Vec<_> = expression.split_whitespace().collect();
     let [.., day, _, weekday] = fields[..] else { return Vec::new() };
+
     let is_numeric = |part: &str| {
         part.split(['#', '/'])
             .next()
             .is_some_and(|days| days.contains(|c: char| c.is_ascii_digit()))
     };
-    let is_either =
-        ![day, weekday].iter().any(|field| ["*", "?"].contains(field)) && !weekday.starts_with('+');
+    let has_wildcard = [day, weekday].iter().any(|field| ["*", "?"].contains(field));
+    let matches_either = !has_wildcard && !weekday.starts_with('+');
     let has_star = day.starts_with('*') || weekday.starts_with('*');
+
     let differences = [
         (
             day == "?" && weekday.split(',').any(is_numeric),
             "counts weekdays from 0 for Sunday, not from 1 as Quartz does; use names such as `MON-FRI`",
         ),
         (
-            is_either && has_star,
+            matches_either && has_star,
             "is due when either day field matches, whereas Vixie cron needs both if one starts with \
              `*`; put `+` before the weekday to need both, or write the step as in `1-31/2`",
         ),
         (
-            is_either && !has_star && fields.len() == 6,
+            matches_either && !has_star && fields.len() == 6,
             "is due when either day field matches, whereas Spring needs both; put `+` before the \
              weekday to need both, or use one expression for each",
         ),
@@ -221,6 +228,7 @@ mod tests {
         let expressions =
             ["30 2 * * *", "@daily", "45 1,23 * * *", "*/20 2 * * *", "0 */2 * * *", "15 * * * *"];
         let hours = |count: u64| Duration::from_secs(count * 3600);
+
         for (zone, change) in changes {
             for expression in expressions {
                 let cron = Cron::new(expression, zone).unwrap();
@@ -229,6 +237,7 @@ mod tests {
                     std::iter::successors(cron.after(change - hours(30)), |last| cron.after(*last))
                         .take_while(|one| *one < change + hours(30))
                         .collect();
+
                 for step in 0..=72 {
                     let now = change - hours(3) + Duration::from_secs(step * 300);
                     let next = forwards.partition_point(|one| *one <= now);

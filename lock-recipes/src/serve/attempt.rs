@@ -119,10 +119,12 @@ impl Server<'_> {
             is_requested: view.record.requested.as_ref().is_some_and(|one| one.run == *entry),
             shutdown: self.shutdown.clone(),
         };
+
         let name = &self.job.name;
         let occurrence = &run.occurrence;
         let attempt = run.attempt;
         let span = tracing::info_span!("job", %name, %occurrence, attempt);
+
         let clock = self.job.locks.clock();
         let began = clock.now();
         let ending = tokio::select! {
@@ -131,6 +133,7 @@ impl Server<'_> {
             never = self.follow_control() => match never {},
         };
         let took = clock.now().since(began);
+
         self.recording = Some(span.in_scope(|| self.start_recording(lease, view, &ending, took)));
         self.finish_recording().await;
     }
@@ -145,18 +148,21 @@ impl Server<'_> {
         took: Duration,
     ) -> Recording {
         let outcome = ending.outcome();
+        let has_succeeded = outcome == RunOutcome::Succeeded;
         let occurrence = view.record.running().and_then(|(_, run)| run.occurrence.clone());
-        let mut marker = self.current_marker(&view).filter(|_| outcome == RunOutcome::Succeeded);
+        let mut marker = self.current_marker(&view).filter(|_| has_succeeded);
+
         let now = self.now().shared;
         let gives_up = self.plan.end(&mut view.record, ending, now);
         self.memory.keep_unwritten(view.record.clone());
-        self.attempted.take_if(|_| outcome == RunOutcome::Succeeded);
+        self.attempted.take_if(|_| has_succeeded);
 
         let locks = self.job.locks.clone();
         let name = self.job.name.clone();
         let shutdown = self.shutdown.clone();
-        let end = locks.clock().now().after(self.plan.policy.window);
+        let retry_until = locks.clock().now().after(self.plan.policy.window);
         let holder = lease.clone();
+
         let task = async move {
             let report = |event| locks.report(&name, event);
             let mut is_recorded = false;
@@ -172,10 +178,11 @@ impl Server<'_> {
                     let is_outage = error.is_unavailable() || error.is_denied();
                     report(RecipeEvent::Retrying(error));
                     marker.job = None; // one report per round is enough
-                    if !is_outage || locks.clock().now() >= end {
+                    if !is_outage || locks.clock().now() >= retry_until {
                         break;
                     }
                 }
+
                 match view.record.write(&locks, &lease, &view.snapshot, now).await {
                     Ok(_) => is_recorded = true,
                     // The next holder brings the record up to date.
@@ -186,6 +193,8 @@ impl Server<'_> {
                     report(RecipeEvent::JobRun { outcome: RunOutcome::GaveUp, took: None });
                 }
             };
+
+            // A shutdown leaves the writes only a little more time.
             tokio::select! {
                 biased;
                 () = writes => {}
@@ -193,10 +202,11 @@ impl Server<'_> {
             }
             is_recorded
         };
-        if outcome != RunOutcome::Succeeded {
+
+        if !has_succeeded {
             self.report(RecipeEvent::JobRun { outcome, took: Some(took) });
         }
-        let success_took = (outcome == RunOutcome::Succeeded).then_some(took);
+        let success_took = has_succeeded.then_some(took);
         let task = holder.spawn(task.in_current_span());
         Recording { task, success_took, lease: holder, occurrence: occurrence.unwrap_or_default() }
     }

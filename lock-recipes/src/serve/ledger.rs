@@ -55,11 +55,17 @@ impl Plan {
         counts
     }
 
+    /// Closes the owed occurrences up to and including `last` as missed.
+    pub(super) fn miss(&self, record: &mut Record, last: Millis) -> Unattempted {
+        let is_paused = false;
+        self.skip(record, last, is_paused)
+    }
+
     /// Makes an occurrence the current one, and counts the owed ones before it as missed.
     pub(super) fn open(&self, record: &mut Record, scheduled: Millis) -> Unattempted {
         // This occurrence makes up for them, unless it fails too.
         let failing_since = record.failing_since;
-        let counts = self.skip(record, scheduled.saturating_sub(1), false);
+        let counts = self.miss(record, scheduled.saturating_sub(1));
         record.failing_since = failing_since;
         let run = Entry { occurrence: Some(self.occurrence_name(scheduled)), ..Entry::default() };
         record.current =
@@ -100,8 +106,11 @@ impl Plan {
             Self::end_request(record, ending, now);
             return false;
         }
+
         let Some(current) = &mut record.current else { return false };
         ending.apply(&mut current.run, now);
+
+        // Decide when a retry may start, and whether this attempt counts towards the limit.
         current.retry_at = Some(now);
         match ending {
             Ending::Failed(_) => {
@@ -115,9 +124,11 @@ impl Plan {
             Ending::NotStarted => current.attempts = current.attempts.saturating_sub(1),
             Ending::Succeeded | Ending::Stopped(_) => {}
         }
+
         let run = current.run.clone();
         let is_final = current.attempts >= self.policy.attempts;
         record.log(run);
+
         if matches!(ending, Ending::Succeeded) {
             self.update_next(record);
             return false;

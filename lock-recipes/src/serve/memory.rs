@@ -54,11 +54,14 @@ impl Memory {
         if version.is_some() && version == self.version {
             return Ok(Stored::Unchanged);
         }
+
         let token = version.map(|version| version.token);
         let mut stored = Record::decode(name, seen)?;
         // No request is carried out twice, whichever of the two records is used.
-        let answered =
-            stored.as_ref().map_or(0, |stored| stored.answered).max(self.record.answered);
+        let answered_in_store = stored.as_ref().map_or(0, |stored| stored.answered);
+        let answered = answered_in_store.max(self.record.answered);
+
+        // `stored` keeps its value only if this replica's copy is further along.
         let comparison = match stored.take_if(|stored| !self.is_ahead_of(stored, token, now)) {
             Some(mut stored) => {
                 let is_incomplete = stored.restore_successes(&self.record);
@@ -69,6 +72,7 @@ impl Memory {
             None if self.version.is_some() || token < self.token => Stored::Lost,
             None => Stored::Incomplete,
         };
+
         if let Some(stored) = stored.filter(|_| comparison == Stored::Incomplete) {
             // Replicas that find their schedule gone take that for a reset, and owe nothing more.
             self.record.add_schedules(stored.schedules);

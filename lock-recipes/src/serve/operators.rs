@@ -48,7 +48,8 @@ impl Server<'_> {
         let now = self.job.locks.clock().now();
         let mut control = match result {
             Err(error) if error.is_unavailable() => return Err(error),
-            // The job may have been paused just now.
+            // The job may have been paused just now, so do not go on with the old state until the
+            // key has been unreadable for a minute.
             Err(error)
                 if self.inbox.was_readable
                     && now < *self.inbox.patient_until.get_or_insert(now.after(MINUTE)) =>
@@ -70,9 +71,11 @@ impl Server<'_> {
             }
             Ok(control) => control,
         };
+
         let was_lost = control.restore(&self.inbox.control, self.now().shared);
         let has_changed = control != self.inbox.control;
         self.inbox = Inbox { control, read_at: Some(now), was_readable: true, ..Inbox::default() };
+
         // The job follows this replica's copy even if that cannot be written.
         if was_lost && let Err(error) = self.change_control(Duration::ZERO, |_| ()).await {
             self.inbox.invalidate();
@@ -97,6 +100,7 @@ impl Server<'_> {
         });
         let (control, was_lost, output) = write.await?;
         self.inbox.control = control;
+
         if was_lost {
             // Not under this module's target, whose other warnings are events too.
             tracing::warn!(

@@ -174,6 +174,7 @@ impl Plan {
         if self.passed_over(record, control) != Unattempted::default() {
             return Step::Correct;
         }
+
         let next = self.after(self.floor(record)).unwrap_or(Millis::MAX);
         let until_next = Duration::from_millis(next.saturating_sub(now.due));
         let age = Duration::from_millis(now.shared.saturating_sub(record.written));
@@ -186,12 +187,14 @@ impl Plan {
                 wait => Step::Wait(wait.min(until_next)),
             },
         };
+
+        // A pause holds back attempts, and the decision is made again when it ends.
         let Some(pause) = control.pause(now.shared) else { return step };
-        let left = Duration::from_millis(pause.end().saturating_sub(now.shared));
+        let pause_left = Duration::from_millis(pause.end().saturating_sub(now.shared));
         match step {
-            Step::Retry if !until_next.is_zero() => Step::Hold(left.min(until_next)),
-            Step::Retry | Step::Start(_) => Step::Hold(left),
-            Step::Wait(wait) => Step::Wait(wait.min(left)),
+            Step::Retry if !until_next.is_zero() => Step::Hold(pause_left.min(until_next)),
+            Step::Retry | Step::Start(_) => Step::Hold(pause_left),
+            Step::Wait(wait) => Step::Wait(wait.min(pause_left)),
             step => step,
         }
     }
@@ -208,15 +211,18 @@ impl Plan {
             CatchUp::Latest => until_next.max(self.time_for_late_marker(&current.run, now)),
             CatchUp::All => Duration::MAX,
         };
+
         // The cap limits the damage from a `retry_at` that was computed with a wrong clock.
         let latest = now.shared.saturating_add(millis(2 * self.policy.max_backoff));
         let retry_at = current.retry_at.filter(|at| *at <= latest).unwrap_or(0);
         let until = |time: Millis| Duration::from_millis(time.saturating_sub(now.shared));
+
         // Any marker was written after this, and outlasts the window and the backoff.
         let unfinished_at =
             if current.run.has_crashed() { current.run.started } else { current.run.ended };
-        let too_late = unfinished_at.unwrap_or(current.scheduled);
-        let too_late = too_late.saturating_add(millis(self.retry_window(current.attempts)));
+        let unfinished_at = unfinished_at.unwrap_or(current.scheduled);
+        let too_late = unfinished_at.saturating_add(millis(self.retry_window(current.attempts)));
+
         if until_superseded.is_zero() {
             return Step::GiveUp;
         } else if retry_at > now.shared {
@@ -224,10 +230,12 @@ impl Plan {
         } else if current.attempts >= self.policy.attempts || now.shared > too_late {
             return Step::GiveUp;
         }
+
         // A replica that is alone must not lose the retry by waiting for others.
         let time_left = until_superseded.min(until(too_late));
-        let time_left = millis(time_left).saturating_add(now.shared - retry_at);
-        match until(retry_at.saturating_add(millis(deference).min(time_left / 2))) {
+        let retry_span = millis(time_left).saturating_add(now.shared - retry_at);
+        let deferred_by = millis(deference).min(retry_span / 2);
+        match until(retry_at.saturating_add(deferred_by)) {
             Duration::ZERO => Step::Retry,
             wait => Step::Wait(wait),
         }
@@ -254,21 +262,25 @@ impl Plan {
     /// Chooses among the occurrences that are due, of which `first` is the earliest.
     fn choose(&self, first: Millis, control: &Control, now: Now) -> Step {
         let mut latest = self.at_or_before(now.due).unwrap_or(first).max(first);
+
+        // If a pause covers one of them, deal with those before the pause first.
         let pause = control.pauses_from(first).find(|pause| {
             let paused = self.after(pause.since.max(first).saturating_sub(1));
             paused.is_some_and(|paused| paused < pause.end() && paused <= latest)
         });
         if let Some(pause) = pause {
-            let before =
+            let owed_before =
                 |time: Millis| self.at_or_before(time.checked_sub(1)?).filter(|at| *at >= first);
             let skip = Step::Skip(latest.min(pause.end() - 1));
-            match (before(pause.since), self.policy.catch_up) {
+            match (owed_before(pause.since), self.policy.catch_up) {
                 (None, _) => return skip,
                 (Some(owed), CatchUp::All) => latest = owed,
                 // The pause has held back the last one before it too.
-                (Some(owed), CatchUp::Latest) => return before(owed).map_or(skip, Step::Miss),
+                (Some(owed), CatchUp::Latest) => return owed_before(owed).map_or(skip, Step::Miss),
             }
         }
+
+        // An occurrence is missed once it is older than `start_within` or the window.
         let too_late = now.due.saturating_sub(millis(self.policy.start_within));
         let too_late = too_late.max(now.shared.saturating_sub(millis(self.policy.window)));
         let chosen = match self.policy.catch_up {

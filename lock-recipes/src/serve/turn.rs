@@ -41,6 +41,7 @@ impl Server<'_> {
             Some(Prepared::Wait(wait)) => return Ok(wait),
             Some(Prepared::Due { view, counts, pause }) => (*view, counts, pause),
         };
+
         // The attempt is counted before the work starts, so that it counts even after a crash.
         let now = self.now().shared;
         Plan::begin(&mut view.record, |occurrence| Entry::start(&lease, occurrence, now));
@@ -50,6 +51,7 @@ impl Server<'_> {
             written = self.write(&lease, &mut view, counts) => written?,
             () = after(&shutdown, clock, LAST_WRITES) => return Ok(Duration::ZERO),
         }
+
         self.report_state();
         lease.check(Duration::ZERO)?;
 
@@ -63,6 +65,7 @@ impl Server<'_> {
         Ok(Duration::ZERO)
     }
 
+    /// Takes and writes the plan's steps, until an attempt is due or there is nothing left to do.
     async fn prepare(&mut self, lease: &Lease) -> Result<Prepared> {
         let mut view = self.read().await?;
         if view.snapshot.version().map(|version| version.token) > lease.fencing_token() {
@@ -72,19 +75,23 @@ impl Server<'_> {
             self.report_error(Error::new(ErrorKind::Corrupt, message));
             return Ok(Prepared::Wait(self.poll_interval()));
         }
+
         self.read_control().await?;
         let now = self.now().shared;
-        let wait =
+        let until_join =
             self.unregistered_since().map(|began| self.plan.until_join(&view.record, began, now));
-        if let Some(wait) = wait.filter(|wait| !wait.is_zero()) {
+        if let Some(wait) = until_join.filter(|wait| !wait.is_zero()) {
             return Ok(Prepared::Wait(wait));
         }
+
         Plan::note_if_behind(&mut view.record, now);
         let mut control_read_at = now;
         if self.must_write(&view) {
             self.restore_and_register(lease, &mut view).await?;
         }
+
         loop {
+            // Choose a step, and check it against what the record cannot show.
             let step = match self.step(&view) {
                 // `Job::run` may have held the lock until it was too late, and done the work.
                 Step::Miss(last) if self.has_marker(last).await? => Step::Start(last),
@@ -98,14 +105,19 @@ impl Server<'_> {
                 Step::Request if !self.take_request().await? => continue,
                 step => step,
             };
+
+            // Move the record on to the occurrence or request that the step is about.
             let now = self.now();
             let counts = match step {
                 Step::Wait(wait) | Step::Hold(wait) => {
                     self.report_state();
                     return Ok(Prepared::Wait(wait));
                 }
-                Step::Miss(last) => self.plan.skip(&mut view.record, last, false),
-                Step::Skip(last) => self.plan.skip(&mut view.record, last, true),
+                Step::Miss(last) => self.plan.miss(&mut view.record, last),
+                Step::Skip(last) => {
+                    let is_paused = true;
+                    self.plan.skip(&mut view.record, last, is_paused)
+                }
                 Step::Start(time) => self.plan.open(&mut view.record, time),
                 Step::Correct => self.plan.correct(&mut view.record, &self.inbox.control, now),
                 Step::Request => {
@@ -116,16 +128,19 @@ impl Server<'_> {
                     Unattempted::default()
                 }
             };
+
+            // Decide what becomes of it. An earlier success takes precedence over the step.
             let is_declined = step == Step::Request && view.record.running().is_none();
             let is_done = !is_declined && self.is_done(&view).await?;
             let now = self.now().shared;
             let outcome = match step {
                 _ if is_declined => None,
                 _ if is_done => {
-                    if let Some(new) =
-                        view.record.running_request().filter(|_| step == Step::Request)
+                    // A request for work that is already done makes no attempt.
+                    if step == Step::Request
+                        && let Some(request) = view.record.running_request()
                     {
-                        new.run.attempt = 0;
+                        request.run.attempt = 0;
                     }
                     self.plan.end(&mut view.record, &Ending::Succeeded, now);
                     Some(RunOutcome::Skipped)
@@ -156,6 +171,7 @@ impl Server<'_> {
                 }
                 _ => None,
             };
+
             self.write(lease, &mut view, counts).await?;
             if let Some(outcome) = outcome {
                 self.report(RecipeEvent::JobRun { outcome, took: None });
@@ -179,9 +195,11 @@ impl Server<'_> {
             }
             None => {}
         }
+
         let was_lost = view.stored == Stored::Lost;
         self.write(lease, view, counts).await?;
         self.is_registered = true;
+
         if was_lost {
             // Not under this module's target, whose other warnings are events too.
             tracing::warn!(

@@ -132,6 +132,7 @@ async fn try_prefix(locks: Vec<Acquire>, clock: &dyn Clock, end: Option<Moment>)
     let attempt =
         |(index, lock): (usize, Acquire)| async move { (index, lock.try_acquire().await) };
     let mut attempts: FuturesUnordered<_> = locks.into_iter().enumerate().map(attempt).collect();
+
     while !attempts.is_empty() {
         let stalled = async {
             match end {
@@ -145,6 +146,8 @@ async fn try_prefix(locks: Vec<Acquire>, clock: &dyn Clock, end: Option<Moment>)
             () = stalled => attempts.clear(),
         }
     }
+
+    // `map_while` stops at the first failure, which leaves the later guards in the iterator.
     let mut guards = guards.into_iter();
     let prefix = guards.by_ref().map_while(|guard| guard).collect();
     join_all(guards.flatten().map(LockGuard::release)).await;

@@ -183,6 +183,7 @@ impl Semaphore<'_> {
         let limit = self.permits.limit as usize;
         let mut last_seen = None;
         let mut pause = self.look_interval;
+
         loop {
             clock.sleep(pause).await;
             let began = clock.now();
