@@ -105,6 +105,8 @@ impl<C> RegisterFactory<C> {
     }
 
     /// Like [`with_listing`](Self::with_listing), if that depends on the configuration.
+    ///
+    /// DynamoDB needs this: listing scans the whole table, so its `list` option can turn it off.
     #[doc(hidden)]
     #[must_use]
     pub fn with_listing_if(mut self, can_list: fn(&C) -> bool) -> Self {

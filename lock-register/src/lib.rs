@@ -17,9 +17,12 @@ pub use contract::limits::Limits;
 pub use contract::name::{Names, VALUE_SUFFIX};
 pub use contract::records::{Listed, Records};
 pub use contract::register::{Batches, Change, Found, NewRecord, Register, Replacement, Write};
+/// Kubernetes, DynamoDB and the object stores need this to repeat a failed HTTP request within its
+/// timeout.
 #[doc(hidden)]
 pub use contract::repeats::Repeats;
 pub use contract::sweep::{Scanned, Sweep};
+/// Kubernetes, DynamoDB and the object stores need this to back off when the server throttles them.
 #[doc(hidden)]
 pub use contract::throttle::Throttle;
 pub use contract::time::Time;

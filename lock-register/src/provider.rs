@@ -179,7 +179,10 @@ impl<R: Register> RegisterProvider<R> {
     }
 
     /// Makes the first release after a new record wait up to a second for the sweep that the record
-    /// has started. This replaces [`sweep`](Self::sweep) where connecting must not scan the store.
+    /// has started.
+    ///
+    /// Kubernetes uses this in place of [`sweep`](Self::sweep), because finding idle Leases reads
+    /// the whole namespace, which is too expensive to do on every connect.
     #[doc(hidden)]
     #[must_use]
     pub fn with_awaited_first_sweep(self) -> Self {
@@ -257,8 +260,10 @@ impl<R: Register> List for RegisterProvider<R> {
         let unsupported =
             || Error::new(ErrorKind::Unsupported, "the store cannot list its records");
         let records = self.register.as_records().ok_or_else(unsupported)?;
+
         let names = name::of_prefix(&self.register, prefix);
         let (listed, next) = records.page(&names, page.unwrap_or_default()).await?;
+
         let mut held = Vec::new();
         for (name, bytes) in &listed.records {
             let read = || {
@@ -271,10 +276,14 @@ impl<R: Register> List for RegisterProvider<R> {
                 })?;
                 Ok((LockKey::new(record.key())?, record.inspect(self.has_queue, &listed.time)))
             };
+
             let found = unless_unreadable(name, read())?;
-            held.extend(
-                found.filter(|(key, it)| key.as_str().starts_with(prefix) && !it.is_free()),
-            );
+            if let Some((key, occupancy)) = found
+                && key.as_str().starts_with(prefix)
+                && !occupancy.is_free()
+            {
+                held.push((key, occupancy));
+            }
         }
         Ok(Page { held, next })
     }

@@ -55,8 +55,10 @@ pub struct HolderSummary {
     pub as_of: Duration,
     /// The time from `as_of` until the last holder's lease expires.
     pub remaining: Duration,
-    /// Whether anyone other than the writer holds the key. A bucket that limits the writes of an
-    /// object needs this, to leave room for their renewals.
+    /// Whether anyone other than the writer holds the key.
+    ///
+    /// Google Cloud Storage and R2 limit how often an object can be written, so `lock-object-store`
+    /// needs this to leave room for the other holders' renewals.
     #[doc(hidden)]
     pub has_others: bool,
 }

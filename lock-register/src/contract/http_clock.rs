@@ -126,6 +126,7 @@ impl HttpClock {
                  store directly, or make the proxy pass that header on",
             ));
         };
+
         let [date, now] =
             [date, now].map(|time| time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default());
         let seconds = date.as_secs().abs_diff(now.as_secs());
@@ -143,7 +144,10 @@ impl HttpClock {
                 "this machine's clock differs from the store's, which delays the expiry of locks"
             );
         }
+
+        // A lease expires only when both clocks say so, so leases follow the earlier one.
         let lease = if now < date { date.saturating_sub(distance) } else { date };
+        // `Date` has whole seconds, so the client's clock supplies the fraction.
         let phase = Duration::from_micros(now.subsec_micros().into());
         let day = now.clamp(date, date + SECOND - Duration::from_micros(1));
         let error = (SECOND + distance).saturating_add(self.skew);

@@ -38,7 +38,9 @@ impl Throttle {
     pub fn record(&self, status: u16, retry_after: Option<&str>, date: Option<&str>) {
         let is_paused = !self.remaining().is_zero();
         let mut state = locked(&self.state);
-        let pause = match (status, retry_after.and_then(|text| parse(text.trim(), date))) {
+
+        let asked_pause = retry_after.and_then(|text| parse(text.trim(), date));
+        let pause = match (status, asked_pause) {
             (429 | 500.., Some(pause)) => {
                 state.asked_until = Some(Instant::now() + pause.min(MAX_ASKED));
                 pause.min(MAX_PAUSE)
@@ -56,6 +58,7 @@ impl Throttle {
                 return;
             }
         };
+
         state.until = state.until.max(Some(Instant::now() + pause));
     }
 

@@ -226,6 +226,7 @@ impl Model for World {
             timeouts,
             is_late: false,
         };
+
         vec![State {
             record: (self.redeemers > 0).then(|| (0, self.with_ticket())),
             clients: self.clients.iter().map(client).collect(),
@@ -245,6 +246,7 @@ impl Model for World {
         if state.violation.is_some() {
             return;
         }
+
         for (number, client) in state.clients.iter().enumerate() {
             let is_unsure = client.pending.has_sent();
             match client.stage {
@@ -258,6 +260,8 @@ impl Model for World {
                 _ => {}
             }
         }
+
+        // Any write in flight can arrive, but only one that its client awaits can be acknowledged.
         for (flight, sent) in state.flights.iter().enumerate() {
             let client = &state.clients[sent.client];
             let waits = client.awaits.as_ref() == Some(sent) && !client.pending.has_sent();
@@ -269,17 +273,19 @@ impl Model for World {
                 }
             }
         }
+
         if state.windows > 0 {
             events.push(Event::Wait);
         }
+
         // The store keeps a record for longer than an abandoned write can be in flight.
         let is_idle = |record: &Record| record.holders.is_empty();
-        let strays = state
+        let has_strays = state
             .flights
             .iter()
             .any(|sent| state.clients[sent.client].awaits.as_ref() != Some(sent));
         if state.deletions > 0
-            && !strays
+            && !has_strays
             && state.record.as_ref().is_some_and(|(_, record)| is_idle(record))
         {
             events.push(Event::Delete);

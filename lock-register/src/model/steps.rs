@@ -18,8 +18,9 @@ impl World {
         let found = state.record.clone();
         let client = &mut state.clients[number];
         let version = found.as_ref().map(|(version, _)| *version);
-        let nonce = |record: &Record| record.nonce;
-        let mut seen = found.as_ref().map(|(_, record)| nonce(record));
+
+        // The read first settles the client's previous write, if its outcome is unknown.
+        let mut seen = found.as_ref().map(|(_, record)| record.nonce);
         if let Some(last) = client.awaits.take() {
             if self.has(Mutant::NewVersionProves) && version != last.expected {
                 seen = Some(last.record.nonce);
@@ -33,6 +34,7 @@ impl World {
             Next::Unknown(()) => return self.fail_unknown(state, number),
             Next::Step => {}
         }
+
         let time = self.time(state);
         let claim = claim(number).with_mode(self.clients[number].0);
         let mut record =
@@ -42,6 +44,8 @@ impl World {
         let was_waiting = *stage == Stage::Waiting;
         let redeems = number < self.redeemers
             && !(self.has(Mutant::FreeKeyRedeems) && record.holders.is_empty());
+
+        // Apply the client's operation: redeeming a ticket, acquiring or releasing.
         let Step { result, writes } = if redeems && *stage == Stage::Acquiring {
             let step = record.hand_over(&self.ticket(), &claim, Limit::MAX, &time).unwrap();
             let result = match step.result {
@@ -55,14 +59,14 @@ impl World {
             *stage = Stage::Acquiring;
             let owner = claim.owner_token().expose();
             let is_offered = record.holders.iter().any(|lease| lease.owner == owner);
-            let jumps = self.has(Mutant::QueueIsIgnored) && record.fits(claim.mode(), &time);
-            if jumps {
+            let jumps_queue = self.has(Mutant::QueueIsIgnored) && record.fits(claim.mode(), &time);
+            if jumps_queue {
                 record.queue = Default::default();
             }
             let request = Request { floor: 0, queues_as: self.queues.then(|| joiner(number)) };
             let Step { result, writes } =
                 record.attempt(&claim, request, Limit::MAX, &time).unwrap();
-            if jumps {
+            if jumps_queue {
                 record.queue = queue;
             }
             let result = match result {
@@ -70,14 +74,16 @@ impl World {
                 Attempt::Held(_) if self.queues => Outcome::Queued,
                 Attempt::Held(_) | Attempt::Undone => Outcome::Rejected,
             };
-            let trusts = was_waiting && is_offered && self.has(Mutant::GrantIsNotConfirmed);
-            Step { result, writes: writes && !trusts }
+            let skips_confirmation =
+                was_waiting && is_offered && self.has(Mutant::GrantIsNotConfirmed);
+            Step { result, writes: writes && !skips_confirmation }
         } else {
             let Step { result, writes } = record.release(&claim, Limit::MAX, &time);
             let is_held = result == Release::Released;
             let result = if is_held { Outcome::Released } else { Outcome::NotHeld };
             Step { result, writes: writes && (is_held || !self.has(Mutant::UndoWritesOnlyToFree)) }
         };
+
         if !writes {
             return self.complete(state, number, result);
         }
@@ -111,6 +117,7 @@ impl World {
         } else {
             state.flights.remove(flight)
         };
+
         let is_unchanged = state.record.as_ref().map(|(version, _)| *version) == flight.expected;
         if is_unchanged {
             state.last_version += 1;
@@ -120,6 +127,8 @@ impl World {
             if keeps_order && before.is_some_and(|(_, old)| overtakes(&old, &flight.record)) {
                 state.violation = Some(OVERTAKEN);
             }
+
+            // The new record must agree with what each client believes.
             for (number, client) in state.clients.iter().enumerate() {
                 let claim = claim(number);
                 let owner = claim.owner_token().expose();
@@ -132,9 +141,10 @@ impl World {
                 }
             }
         }
+
         if acknowledged {
-            let trusts = flight.is_unread && self.has(Mutant::FailedSwapReleases);
-            let swap = if is_unchanged || trusts { Swap::Written } else { Swap::Changed };
+            let ignores_failure = flight.is_unread && self.has(Mutant::FailedSwapReleases);
+            let swap = if is_unchanged || ignores_failure { Swap::Written } else { Swap::Changed };
             let client = &mut state.clients[flight.client];
             client.awaits = None;
             let nonce = flight.record.nonce;
@@ -163,6 +173,7 @@ impl World {
         let holding = holding.filter(|(other, _)| other.stage == Stage::Holding);
         let mode = self.clients[number].0;
         let fits = mode.fits(holding.map(|(_, (mode, _))| *mode));
+
         let client = &mut state.clients[number];
         client.pending = PendingWrite::new();
         client.awaits = None;

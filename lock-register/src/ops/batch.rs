@@ -35,6 +35,7 @@ pub(crate) async fn renew<R: Register>(
     let since = shared.clock.now();
     let limits = register.limits();
     let mut grants = vec![None; claims.len()];
+
     // Readers and permits of one key share a record, and therefore a write.
     let mut indexes = BTreeMap::<_, Vec<_>>::new();
     for (index, claim) in claims.iter().enumerate() {
@@ -45,6 +46,7 @@ pub(crate) async fn renew<R: Register>(
     let Some(batches) = register.as_batches().filter(|_| !indexes.is_empty()) else {
         return Ok(grants);
     };
+
     let names: Vec<_> = indexes.keys().map(String::as_str).collect();
     let renewing: Vec<_> =
         names.iter().map(|name| keys.get(name).as_ref().map(Renewing::begin)).collect();
@@ -61,6 +63,7 @@ pub(crate) async fn renew<R: Register>(
         let first = &claims[indexes[0]];
         let decoded = Record::found(register, first.key(), found.record.as_ref(), &found.time);
         let (Some((version, _)), Ok(mut record)) = (found.record, decoded) else { continue };
+
         let renew = |index: usize| {
             let claim = &claims[index];
             match record.renew(claim, claim.ttl(), &found.time).result {
@@ -69,6 +72,7 @@ pub(crate) async fn renew<R: Register>(
             }
         };
         let renewed: Vec<_> = indexes.into_iter().filter_map(renew).collect();
+
         let old_nonce = record.nonce;
         if !renewed.is_empty()
             && let Ok(new) = record.seal(Some(first.owner_token()), room, &found.time)
@@ -81,14 +85,17 @@ pub(crate) async fn renew<R: Register>(
             sent.push(Sent { name, old_nonce, new_nonce, renewing, renewed, written });
         }
     }
+
     if !replacements.is_empty() {
         match batches.swap_all(replacements).await {
             Ok(true) => {}
+            // Only some of the records were written, so find out which.
             Ok(false) => sent = confirm(batches, keys, sent).await,
             Err(error) if is_skipped(&error) => return Ok(grants),
             Err(error) => return Err(error.with_effect(Effect::Unknown)),
         }
     }
+
     for one in sent {
         keys.set_last_write(&one.name, one.written);
         for (index, grant) in one.renewed {

@@ -78,6 +78,8 @@ pub(crate) async fn apply<R: Register>(
     let started = Instant::now();
     let since = shared.clock.now();
     let mut responses = vec![None; operations.len()];
+
+    // Only the first operation on each key takes part.
     let mut indexes = BTreeMap::new();
     for (index, operation) in operations.iter().enumerate() {
         indexes.entry(name::of_lock(register, operation.claim().key().as_str())).or_insert(index);
@@ -87,6 +89,7 @@ pub(crate) async fn apply<R: Register>(
     let Some((batches, coalesce)) = store(&**register).filter(|_| !indexes.is_empty()) else {
         return Ok(responses);
     };
+
     let names: Vec<_> = indexes.keys().map(String::as_str).collect();
     let found = coalesce.read_unlocked(&names).await;
     let found = found.map_err(|error| error.with_effect(Effect::NotApplied))?;
@@ -99,20 +102,23 @@ pub(crate) async fn apply<R: Register>(
     let mut sent = Vec::new();
     for ((name, &index), found) in indexes.iter().zip(found) {
         let operation = &operations[index];
-        let claim = operations[index].claim();
+        let claim = operation.claim();
         let Some(Found { record: found, time }) = found else { continue };
         let Ok(mut record) = Record::found(&**register, claim.key(), found.as_ref(), &time) else {
             continue;
         };
+
         let old_nonce = found.as_ref().map(|_| record.nonce);
         let held_until = record.expiry_of(claim);
         let Some(response) = transition(&**register, operation, &mut record, &time) else {
             continue;
         };
+        // A rejection needs no write.
         if matches!(response, BatchResponse::Held(_)) {
             responses[index] = Some(response);
             continue;
         }
+
         let ends = record.expiry_of(claim).or(held_until).unwrap_or_default();
         let Ok(new) = record.seal(Some(claim.owner_token()), room, &time) else { continue };
         room -= new.as_write().record.len();
@@ -135,6 +141,8 @@ pub(crate) async fn apply<R: Register>(
         if !creations.is_empty() && has_time_for(round_trip) {
             created = Wrote::from(coalesce.create_all(creations).await)?;
         }
+
+        // Keep the operations that took effect. After a partial write, only a read can tell.
         let wrote = |one: &Sent<'_>| if one.old_nonce.is_some() { replaced } else { created };
         sent.retain(|one| wrote(one) != Wrote::Nothing);
         let (mut written, doubtful): (Vec<_>, Vec<_>) =
@@ -147,7 +155,9 @@ pub(crate) async fn apply<R: Register>(
         }
         Ok(written)
     };
-    for one in writing.await.map_err(|error: Error| error.with_effect(Effect::Unknown))? {
+
+    let applied = writing.await.map_err(|error: Error| error.with_effect(Effect::Unknown))?;
+    for one in applied {
         responses[one.index] = Some(one.response);
         if let Some(key) = shared.keys.get(one.name) {
             key.last_write.set(one.written);
@@ -196,6 +206,7 @@ async fn read_back<'a, R: Register>(
     let names: Vec<_> = sent.iter().map(|one| one.name).collect();
     let mut found = coalesce.read_unlocked(&names).await?.into_iter();
     let mut written = Vec::new();
+
     for one in sent {
         let Found { record, time } = match found.next().flatten() {
             Some(found) => found,
@@ -204,6 +215,7 @@ async fn read_back<'a, R: Register>(
         let decode = |found| Record::found(register, one.claim.key(), Some(found), &time);
         let record = record.as_ref().map(decode).transpose()?;
         let has_changed = record.as_ref().map(|record| record.nonce) != one.old_nonce;
+
         match one.was_written(record, &time) {
             Some(true) => written.push(one),
             Some(false) if has_changed && one.response != BatchResponse::Released => {
@@ -228,14 +240,16 @@ impl Sent<'_> {
         if record.nonce == self.new_nonce {
             return Some(true);
         }
-        // Another writer came either first or afterwards. Only its owner adds or removes a lease,
-        // unless it expires or is revoked, so the lease shows which.
+
+        // Another writer came either before or after this write. The lease shows which, because
+        // only its owner adds or removes it, unless it expires or is revoked.
         let may_have_ended = time.era() != self.time.era()
             || self.ends <= time.expiry(0)
             || record.undone.contains_key(self.claim.owner_token().expose());
         let is_as_granted = |grant| {
             record.holders.iter().any(|lease| lease.grant() == grant && lease.ends == self.ends)
         };
+
         match (self.response, record.expiry_of(self.claim)) {
             (BatchResponse::Granted(grant), Some(_)) => is_as_granted(grant).then_some(true),
             (_, Some(_)) => Some(false),

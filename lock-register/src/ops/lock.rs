@@ -72,7 +72,9 @@ pub(crate) struct Shared {
 
 impl Shared {
     pub(crate) fn new(info: &ProviderInfo) -> Self {
-        let (keys, sweeper, has_coalesced) = Default::default();
+        let keys = QueueMap::default();
+        let sweeper = Sweeper::default();
+        let has_coalesced = AtomicBool::new(false);
         let client = getrandom::u32().unwrap_or_else(|_| fastrand::u32(..));
         let clock = info.clock().cloned().unwrap_or_else(|| Arc::new(SystemClock));
         Self { keys, sweeper, following: Following::new(info), has_coalesced, client, clock }
@@ -165,10 +167,14 @@ impl<R: Register> RegisterLock<R> {
         };
         let mut pending = PendingWrite::new();
         let mut races = 0;
+
         loop {
             let started = Instant::now();
             let since = self.shared.clock.now();
             let renewing = (priority == Priority::Renewal).then(|| Renewing::begin(&self.queues));
+
+            // The store calls `change` with the record that it has read. What the transition
+            // decided comes back through the channel.
             let (sender, receiver) = oneshot::channel();
             let mut planned = Planned { receiver, traces: &self.traces };
             let claim = self.claim.clone();
@@ -182,14 +188,15 @@ impl<R: Register> RegisterLock<R> {
                 if sender.is_closed() {
                     return None;
                 }
-                let planned = plan(&*register, earlier, &claim, priority, found, since, step);
-                let (plan, new) = planned.unwrap_or_else(|error| (Plan::Return(Err(error)), None));
+                let decided = plan(&*register, earlier, &claim, priority, found, since, step);
+                let (plan, new) = decided.unwrap_or_else(|error| (Plan::Return(Err(error)), None));
                 if new.is_some() {
                     queues.last_write.set(None);
                 }
                 sender.send(plan).ok().and(new)
             });
             let updated = self.update(exclusive, remembered.take(), change).await;
+
             match (planned.take(), updated) {
                 (Some(Plan::Return(result)), _) => return result,
                 (Some(Plan::Write { nonce, result, creates, written }), updated) => {
@@ -210,6 +217,8 @@ impl<R: Register> RegisterLock<R> {
                         }
                         return Ok(result);
                     }
+
+                    // The next read may show whether the write took effect.
                     if is_unknown {
                         continue;
                     }
@@ -220,15 +229,12 @@ impl<R: Register> RegisterLock<R> {
                 (None, updated) => {
                     let effect =
                         if pending.has_sent() { Effect::Unknown } else { Effect::NotApplied };
-                    let error = updated.err().unwrap_or_else(|| {
-                        Error::new(
-                            ErrorKind::Unavailable,
-                            "the store returned without reading the record",
-                        )
-                    });
+                    let error = updated.err().unwrap_or_else(record_not_read);
                     return Err(error.with_effect(effect));
                 }
             }
+
+            // Another writer won the race.
             if priority == Priority::Acquire {
                 self.queues.races_lost.fetch_add(1, Ordering::Relaxed);
             }
@@ -276,6 +282,7 @@ impl<R: Register> RegisterLock<R> {
     }
 
     pub(crate) async fn attempt(&self, request: Request) -> Result<Attempt> {
+        // While the store is throttling this client, only a claim's first attempt is sent.
         let pause = self.register.throttled_for();
         if self.has_attempted.swap(true, Ordering::Relaxed) && !pause.is_zero() {
             // A subscriber has found the key held, and an error would end its wait.
@@ -284,7 +291,8 @@ impl<R: Register> RegisterLock<R> {
             }
             throttled(pause)?;
         }
-        let max_holders = self.register.limits().holders();
+
+        // Start counting this attempt's lost races, for `has_met_rival`.
         self.was_outraced.store(self.has_met_rival(), Ordering::Relaxed);
         let races = self.queues.races_lost.load(Ordering::Relaxed);
         self.races_before.store(races, Ordering::Relaxed);
@@ -292,12 +300,15 @@ impl<R: Register> RegisterLock<R> {
         if self.queues.lost_in_batch.swap(false, Ordering::Relaxed) {
             self.queues.races_lost.fetch_add(1, Ordering::Relaxed);
         }
+
+        let max_holders = self.register.limits().holders();
         let _attempting = self.traces.begin_attempt();
         let attempt = self.step(Priority::Acquire, move |claim, record, time| {
             record.attempt(claim, request, max_holders, time)
         });
         let attempt =
             attempt.await.map_err(|error| error.with_store_pause(self.register.throttled_for()))?;
+
         self.races_before.store(u64::MAX, Ordering::Relaxed);
         if matches!(attempt, Attempt::Granted(_)) {
             self.traces.record_grant();
@@ -317,6 +328,10 @@ fn throttled(pause: Duration) -> Result<()> {
     Err(error.with_store_pause(pause))
 }
 
+fn record_not_read() -> Error {
+    Error::new(ErrorKind::Unavailable, "the store returned without reading the record")
+}
+
 #[async_trait]
 impl<R: Register> Lock for RegisterLock<R> {
     async fn try_acquire(&self) -> Result<Attempt> {
@@ -327,6 +342,7 @@ impl<R: Register> Lock for RegisterLock<R> {
         let mut is_retry = false;
         loop {
             let stall_timeout = self.queues.renewal_stall_timeout();
+            // Concurrent renewals of one key share a write, which their leader makes.
             let member = self.queues.combiner.join(self.claim.clone(), ttl);
             if member.is_leader() {
                 let _turn = self.queues.renewals.wait(stall_timeout).await;
@@ -334,6 +350,7 @@ impl<R: Register> Lock for RegisterLock<R> {
                 let renew = move |_: &_, record: &mut _, time: &_| Ok(group.renew(record, time));
                 member.deliver(&as_renewal(self.apply(Priority::Renewal, None, renew)).await);
             }
+
             // The leader needs time both to get its turn and to write.
             match member.result(2 * stall_timeout).await {
                 // An earlier leader's write may have included this renewal.
@@ -346,23 +363,28 @@ impl<R: Register> Lock for RegisterLock<R> {
 
     async fn release(&self) -> Result<Release> {
         self.stop_waiting();
-        // The client makes all attempts of an owner that it has generated through one object,
-        // except that the first of an exclusive claim may be part of a batch.
+
+        // There is nothing to release if no attempt has written. This object has seen all attempts
+        // of a generated owner, except that the first of an exclusive claim may have been in a
+        // batch.
         let may_be_batched = self.claim.mode() == Mode::Exclusive
             && self.shared.has_coalesced.load(Ordering::SeqCst);
         if self.claim.has_new_owner() && self.traces.has_only_read() && !may_be_batched {
             return Ok(Release::NotHeld);
         }
+
         // The retries of a waiter's undo count as waiting.
         if self.traces.repeats_undo() && self.claim.has_new_owner() {
             throttled(self.register.throttled_for())?;
         }
+
         let max_holders = self.register.limits().holders();
         let turn = self.queues.releases.wait(STALL_TIMEOUT).await;
         let now = self.shared.clock.now();
         let remembered = self.queues.last_write.take(&*self.register, &self.claim, now);
         // A waiter that has joined the queue would make the swap fail, and delay its own turn.
         let remembered = remembered.filter(|_| !self.has_queue);
+
         let found_held = Arc::new(AtomicBool::new(false));
         let has_seen = Arc::clone(&found_held);
         let release = self.apply(Priority::Holder, remembered, move |claim, record, time| {
@@ -375,6 +397,7 @@ impl<R: Register> Lock for RegisterLock<R> {
             // At most a tombstone was written, which must not excuse the loss (guarantee G4).
             false => error.with_effect(Effect::NotApplied),
         })?;
+
         drop(turn);
         self.shared.sweeper.after_release().await;
         Ok(released)

@@ -65,16 +65,19 @@ pub(crate) fn plan<R: Register, T: Clone>(
         Err(error) if pending.has_sent() => return Err(error.with_effect(Effect::Unknown)),
         decoded => decoded?,
     };
+
     match pending.read(found.as_ref().map(|_| record.nonce)) {
         Next::Done(result) => return Ok((Plan::Return(Ok(result)), None)),
         Next::Unknown(error) => return Err(error),
         Next::Step => {}
     }
+
     let before = record.entries();
     let Step { result, writes } = step(claim, &mut record, &time)?;
     if !writes {
         return Ok((Plan::Return(Ok(result)), None));
     }
+
     // New holders leave room for tombstones, and both leave room for renewals and releases.
     let reserved = match priority {
         Priority::Acquire => max_size / 8,
@@ -82,10 +85,9 @@ pub(crate) fn plan<R: Register, T: Clone>(
         _ => 0,
     };
     let new = record.seal(Some(claim.owner_token()), max_size - reserved, &time)?;
+
     let nonce = new.as_write().nonce;
-    let written = Written::new(register, claim, &new, &time, since);
-    Ok((
-        Plan::Write { nonce, result, creates: found.is_none(), written: written.map(Box::new) },
-        Some(new),
-    ))
+    let written = Written::new(register, claim, &new, &time, since).map(Box::new);
+    let write = Plan::Write { nonce, result, creates: found.is_none(), written };
+    Ok((write, Some(new)))
 }

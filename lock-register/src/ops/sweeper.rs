@@ -107,6 +107,8 @@ fn random_start(name: &str) -> String {
 /// A failure clears the cursor, so that the next sweep can get past whatever caused it.
 async fn sweep<R: Register>(register: &R, progress: &mut Progress, near: &str) -> Result<()> {
     let Some(store) = register.as_sweep() else { return Ok(()) };
+
+    // Resume at the cursor. Without one, start at a sampled name, or else at a guessed one.
     let start = match progress.cursor.take() {
         None => store.sample().await?,
         resumed => resumed,
@@ -114,15 +116,19 @@ async fn sweep<R: Register>(register: &R, progress: &mut Progress, near: &str) -
     let is_guess = start.is_none();
     let limit = if is_guess { GUESSED_SCAN_LIMIT } else { SCAN_LIMIT };
     let start = start.unwrap_or_else(|| random_start(near));
+
     let mut pass = Pass { register, store, limit, has_warned: &mut progress.has_warned };
     let mut next = pass.sweep_after(&start).await?;
     if next.is_none() && !start.is_empty() {
         next = pass.sweep_after("").await?;
     }
-    // Going on by chance leaves no record out of reach, for one more scan on average.
+
+    // After a guess, toss a coin for each further scan. Every record can then be reached, at the
+    // cost of one more scan on average.
     while let Some(after) = next.as_deref().filter(|_| is_guess && fastrand::bool()) {
         next = pass.sweep_after(after).await?;
     }
+
     progress.cursor = Some(next.unwrap_or_default());
     Ok(())
 }
@@ -160,6 +166,7 @@ impl<R: Register> Pass<'_, R> {
         let mut is_stuck = false;
         let mut obsolete = Vec::new();
         let mut undated = Vec::new();
+
         for (name, version, bytes) in idle {
             let others = register.as_foreign_locks();
             if others.is_some_and(|others| others.foreign_holder(&version).is_some()) {
@@ -181,6 +188,7 @@ impl<R: Register> Pass<'_, R> {
                 },
             }
         }
+
         for records in obsolete.chunks(SCAN_LIMIT) {
             match self.store.delete(records.to_vec()).await {
                 // The store has reported which records it could not delete.
@@ -188,6 +196,7 @@ impl<R: Register> Pass<'_, R> {
                 deleted => deleted?,
             }
         }
+
         // These never age until a write moves them into the current era.
         for (name, version, mut record) in undated {
             record.advance(time);

@@ -42,17 +42,20 @@ pub(crate) async fn swap<R: Register>(
     let limits = register.limits();
     let name = name::of_value(register, key.as_str());
     let mut races = 0;
+
     loop {
         let started = Instant::now();
         // A driver that sends a write twice can report a lost race although the first copy won.
         let effect = if races == 0 { Effect::NotApplied } else { Effect::Unknown };
         let loaded = load(&**register, &name, key).await;
         let (version, value, time) = loaded.map_err(|error| error.with_effect(effect))?;
+
         match value.map(|value| value.version) {
             stored if stored == Some(new.version) => return Ok(ValueWrite::Written),
             stored if stored != expected => return Ok(ValueWrite::Conflict),
             _ => {}
         }
+
         let record = ValueRecord::encode(key, new, ttl, &time, limits.record())?;
         if register.swap(&name, version.as_ref(), record.as_write()).await? {
             if version.is_none() {
@@ -60,6 +63,7 @@ pub(crate) async fn swap<R: Register>(
             }
             return Ok(ValueWrite::Written);
         }
+
         // This need not be a conflict: a sweep may have deleted the record of an expired value, or
         // a copy of this request may have won.
         sleep(Priority::Holder.backoff(races, started.elapsed())).await;

@@ -65,8 +65,17 @@ impl From<Kind> for Mode {
 impl Lease {
     /// Creates a lease that has no fencing token, seat or metadata yet.
     pub(crate) fn new(owner: String, mode: Kind, ttl: u64, ends: u64) -> Self {
-        let (seat, fencing, note, offered, unknown_fields) = Default::default();
-        Self { owner, mode, seat, fencing, ttl, ends, note, offered, unknown_fields }
+        Self {
+            owner,
+            mode,
+            seat: None,
+            fencing: 0,
+            ttl,
+            ends,
+            note: String::new(),
+            offered: None,
+            unknown_fields: Map::new(),
+        }
     }
 
     pub(crate) fn mode(&self) -> Mode {

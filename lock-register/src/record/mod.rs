@@ -71,6 +71,7 @@ fn unreadable(bytes: &[u8], source: Option<serde_json::Error>) -> Error {
     struct Format {
         format: u32,
     }
+
     match (serde_json::from_slice(bytes), source) {
         (Err(_), _) => {
             let message = "not a lock record; another application wrote this key";

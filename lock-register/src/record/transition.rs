@@ -43,12 +43,14 @@ impl Record {
         let mut moved = false;
         if self.era != time.era() {
             moved = !(self.holders.is_empty() && self.undone.is_empty());
+            // Carry over the time that is left. If the old clock is unknown, the TTL starts again.
             let old_clock = self.clock(time);
             let convert = |ends: u64, ttl: u64| match old_clock {
                 Some(now) if ends.saturating_add(micros(time.error())) <= now => 0,
                 Some(now) => time.expiry(ends.saturating_sub(now)),
                 None => time.expiry(ttl),
             };
+
             for lease in &mut self.holders {
                 lease.ends = convert(lease.ends, lease.ttl);
             }
@@ -57,6 +59,7 @@ impl Record {
             }
             self.era = time.era().to_owned();
         }
+
         let now = micros(time.lease());
         let expired = self.holders.extract_if(.., |lease| lease.ends <= now);
         let lapsed: Vec<_> = expired.filter_map(|lease| lease.offered).collect();
@@ -152,6 +155,7 @@ impl Record {
         if self.undone.contains_key(owner) {
             return Ok(Step { result: Attempt::Undone, writes });
         }
+
         writes |= self.forfeit(claim);
         // No waiter joins the queue, because each write would make the foreign holder's next
         // renewal fail.
@@ -159,30 +163,37 @@ impl Record {
             let busy = Busy::new(ends.map(|ends| time.until(ends))).contested(true);
             return Ok(Step { result: Attempt::Held(busy), writes });
         }
+
         writes |= self.serve(Some(owner), max_holders, time);
         let ttl = micros(claim.ttl().as_duration());
         let ends = time.expiry(ttl);
+
+        // The owner may hold the key already, through an earlier attempt or a grant by the queue.
         if let Some(lease) = self.confirm(claim) {
             lease.ttl = ttl;
             lease.ends = lease.ends.max(ends);
             return Ok(Step { result: Attempt::Granted(lease.grant()), writes: true });
         }
+
+        // The claim has to wait if another waiter is ahead of it, or if the holders leave no room.
         let is_next = self.queue.places().first().is_none_or(|head| head.owner == owner);
         if !(is_next && self.fits(claim.mode(), time)) {
-            if let Some(joiner) =
-                request.queues_as
-                // Other owners write a tombstone when they leave, whether they have joined or not.
+            // An owner that the application supplied may join even a closed queue, because it
+            // writes a tombstone when it leaves, whether it has joined or not.
+            if let Some(joiner) = request.queues_as
                 && (!claim.has_new_owner() || self.takes_waiters(joiner.limits, time))
             {
                 writes |= self.queue.join(claim, joiner, time)?;
             }
             return Ok(Step { result: Attempt::held(self.remaining(claim.mode(), time)), writes });
         }
+
         if self.holders.len() >= max_holders.get() as usize {
             let message =
                 format!("the key already has {max_holders} readers, which is this store's limit");
             return Err(too_many_readers(Error::new(ErrorKind::Unsupported, message)));
         }
+
         let mut lease = Lease::new(owner.to_owned(), claim.mode().try_into()?, ttl, ends);
         lease.set_metadata(claim.metadata());
         let grant = self.add(lease, request.floor, time);
@@ -248,14 +259,17 @@ impl Record {
         self.advance(time);
         self.forfeit(claim);
         self.forfeit(next);
+
         let owner = next.owner_token().expose();
         let was_held = self.position(claim).is_some();
         if claim.owner_token() != next.owner_token() {
             self.remove(claim);
         }
+
         let ttl = micros(next.ttl().as_duration());
         let ends = time.expiry(ttl);
         let grant = if let Some(lease) = self.confirm(next) {
+            // The next owner holds the key already, for example because this request is a repeat.
             lease.ttl = ttl;
             lease.ends = lease.ends.max(ends);
             Some(lease.grant().with_repeated(!was_held))
@@ -270,6 +284,7 @@ impl Record {
             self.queue.leave(owner);
             Some(self.add(lease, 0, time))
         };
+
         self.serve(None, max_holders, time);
         let others = !self.queue.places().is_empty();
         let result = grant.map_or(Transfer::Refused, |grant| Transfer::Granted { grant, others });

@@ -74,6 +74,7 @@ impl ValueRecord {
             written: Written { era: time.era().to_owned(), lease, day },
             bytes: STANDARD_NO_PAD.encode(&value.bytes),
         };
+
         let bytes = serde_json::to_vec(&record).map_err(|_| corrupt())?;
         if bytes.len() > max_size {
             let message = format!(
@@ -93,9 +94,12 @@ impl ValueRecord {
         struct Format {
             value_format: u32,
         }
+
         if let Ok(record @ Self { value_format: FORMAT, .. }) = serde_json::from_slice(bytes) {
             return Ok(record);
         }
+
+        // The format number alone shows why the record cannot be read.
         Err(match serde_json::from_slice(bytes) {
             Ok(Format { value_format: FORMAT }) => corrupt(),
             Ok(Format { value_format }) => Error::new(

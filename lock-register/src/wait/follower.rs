@@ -152,7 +152,9 @@ impl<R: Register> Follower<R> {
         let mut must_read = true;
         let mut failure_pause = MAX_POLL;
         // The holders at the last read, and since when the key has had them.
-        let mut tenure = (None, Instant::now());
+        let mut last_holders = None;
+        let mut held_since = Instant::now();
+
         loop {
             let changed = waiters.changed.notified();
             let Some(attempts) = waiters.follow(self.runtime) else { return };
@@ -160,24 +162,31 @@ impl<R: Register> Follower<R> {
             if must_read || !is_watched {
                 seen = self.read(attempts).await;
             }
-            let mut now = seen.as_ref().map(|seen| self.signal(seen));
-            if let Some((.., outlook)) = &mut now
+
+            // Signal the waiters, and extend their places in the queue before those expire.
+            let mut current = seen.as_ref().map(|seen| self.signal(seen));
+            if let Some((.., outlook)) = &mut current
                 && outlook.place_left.is_some_and(|left| left <= PLACE_TTL / 2)
             {
                 outlook.is_stale = true;
                 if !self.keep_places().await {
-                    now = None;
+                    current = None;
                 }
             }
-            let pause = match now {
+
+            // Sleep until the next thing is due, or back off after a failure.
+            let pause = match current {
                 Some((record, time, outlook)) => {
                     let holders = Some((record.fencing, record.holders.len()));
-                    if tenure.0 != holders {
-                        tenure = (holders, Instant::now());
+                    if last_holders != holders {
+                        last_holders = holders;
+                        held_since = Instant::now();
                     }
                     must_read = outlook.is_stale;
                     failure_pause = MAX_POLL;
-                    let poll = (!is_watched).then(|| self.poll_pause(&outlook, tenure.1.elapsed()));
+
+                    let poll =
+                        (!is_watched).then(|| self.poll_pause(&outlook, held_since.elapsed()));
                     let read = must_read.then_some(Duration::ZERO);
                     let extend = outlook.place_left.map(|left| left.saturating_sub(PLACE_TTL / 2));
                     let expiry = record.next_expiry(&time).map(|ends| time.until(ends));
@@ -190,11 +199,14 @@ impl<R: Register> Follower<R> {
                     failure_pause
                 }
             };
+
             tokio::select! {
                 biased;
                 Ok(()) = events.changed() => {
                     let event = events.borrow_and_update().clone();
                     let Some(attempts) = waiters.follow(self.runtime) else { return };
+                    // An event carries the record but not the store's time, so reuse that of the
+                    // last read.
                     if let Some(state) = event {
                         seen = seen.and_then(|Seen { time, .. }| {
                             let record = lock.decode(state, &time.0).ok()?;

@@ -141,29 +141,39 @@ impl Waiters {
         let positions: HashMap<_, _> = places.iter().map(|place| &*place.owner).zip(0..).collect();
         let holders: HashMap<_, _> = record.holders.iter().map(|one| (&*one.owner, one)).collect();
         let waiters = &mut self.state().waiters;
-        let placed = || waiters.iter().filter_map(|one| positions.get(one.owner.expose()).copied());
+
+        let own_positions =
+            || waiters.iter().filter_map(|one| positions.get(one.owner.expose()).copied());
+        let place_left = own_positions().map(|at| time.until(places[at].ends)).min();
         let is_ours = record.foreign_expiry(time).is_none();
         let mut outlook = Outlook {
             is_stale: false,
-            position: placed().min(),
-            place_left: placed().map(|at| time.until(places[at].ends)).min().filter(|_| is_ours),
+            position: own_positions().min(),
+            place_left: place_left.filter(|_| is_ours),
         };
+
         // After an expiry, or a release by an older version, any attempt serves the queue.
         let is_unserved = record.next_waiter(limits.holders(), time).is_some();
         let is_open = record.takes_waiters(limits, time);
         let mut room = if is_ours { max_places(limits).saturating_sub(places.len()) } else { 0 };
+
         for waiter in waiters {
-            let (owner, Some(attempt)) = (waiter.owner.expose(), waiter.attempt) else { continue };
+            let Some(attempt) = waiter.attempt else { continue };
+            let owner = waiter.owner.expose();
             let held = holders.get(owner).filter(|lease| lease.mode().is_kind_of(waiter.mode));
             let is_due = match (held, positions.get(owner)) {
                 (Some(lease), _) => lease.offered.is_some(),
                 (None, Some(at)) => is_unserved && outlook.position == Some(*at),
                 (None, None) if waiter.holds_back && !is_open => false,
                 (None, None) if attempt.queues => {
-                    room.checked_sub(1).map(|left| room = left).is_some()
+                    // Wake only as many waiters as the queue has room for.
+                    let has_room = room > 0;
+                    room = room.saturating_sub(1);
+                    has_room
                 }
                 (None, None) => places.is_empty() && record.fits(waiter.mode, time),
             };
+
             // A grant is identified by its token, since other writes may precede the confirmation.
             let cause = held.map_or(record.nonce, |lease| lease.fencing);
             // Another library can take and release the key without changing the record's nonce.
@@ -171,10 +181,12 @@ impl Waiters {
             if !is_due || waiter.signalled == Some(cause) {
                 continue;
             }
+            // The record predates this waiter's latest attempt, so it has to be read again.
             if held.is_none() && attempt.number > attempts {
                 outlook.is_stale = true;
                 continue;
             }
+
             waiter.signalled = Some(cause);
             waiter.sender.send(if held.is_some() { Signal::Granted } else { Signal::Hint });
         }

@@ -15,11 +15,11 @@ impl<R: Register> RegisterLock<R> {
     /// Has the record followed for this claim, unless its attempt has ended the wait.
     ///
     /// A follower looks at the whole record, so it cannot miss a release by starting late.
-    fn keep_waiting(&self, attempt: &Result<Attempt>, queues: bool) {
+    fn keep_waiting(&self, attempt: &Result<Attempt>, joins_queue: bool) {
         let (Ok(Attempt::Held(_)) | Err(_), Ok(runtime)) = (attempt, Handle::try_current()) else {
             return;
         };
-        if self.queues.waiters.wait(self.claim.owner_token(), queues, runtime.id()) {
+        if self.queues.waiters.wait(self.claim.owner_token(), joins_queue, runtime.id()) {
             let lock = Self::new(&self.register, &self.shared, self.claim.clone(), self.has_queue);
             Follower::spawn(lock, &runtime);
         }
@@ -41,7 +41,8 @@ impl<R: Register> Hints for RegisterLock<R> {
 
     async fn try_acquire_or_listen(&self) -> Result<Attempt> {
         let attempt = self.attempt(Request::default()).await;
-        self.keep_waiting(&attempt, false);
+        let joins_queue = false;
+        self.keep_waiting(&attempt, joins_queue);
         attempt
     }
 }
@@ -57,7 +58,9 @@ impl<R: Register> Queue for RegisterLock<R> {
             Err(error) if error.is_unsupported() => self.attempt(Request::default()).await,
             attempt => attempt,
         };
-        self.keep_waiting(&attempt, true);
+
+        let joins_queue = true;
+        self.keep_waiting(&attempt, joins_queue);
         attempt
     }
 }
