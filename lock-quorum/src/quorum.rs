@@ -96,8 +96,10 @@ impl Quorum {
         Self::of(nodes.into_iter().map(|node| Node::new(Arc::new(node), None)).collect())
     }
 
-    /// Like [`new`](Self::new), for a quorum that coalesces acquisitions and releases. This is not
-    /// public API.
+    /// Like [`new`](Self::new), for a quorum that coalesces acquisitions and releases.
+    ///
+    /// Redlock needs this to batch its requests, because `new` cannot tell that its Redis nodes
+    /// implement `NodeBatch`. This is not public API.
     #[doc(hidden)]
     pub fn coalescing<P: LockProvider + NodeBatch>(
         nodes: impl IntoIterator<Item = P>,

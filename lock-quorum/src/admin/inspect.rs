@@ -86,24 +86,26 @@ async fn query(
     let (healthy, mut others): (Vec<_>, Vec<_>) =
         (0..nodes.len()).partition(|number| nodes[*number].is_healthy());
     let mut requests: Requests<_> = healthy.into_iter().map(ask).collect();
-    let mut responses = Vec::new();
+
+    let mut holders = Vec::new();
     let mut errors = Vec::new();
-    let mut counts = Vec::new();
+    let mut live_counts = Vec::new();
     let mut all_listed = true;
     loop {
         let Some((number, response)) = requests.next().await else {
-            if others.is_empty() || !elected(&responses, majority, members.fences()).is_empty() {
+            if others.is_empty() || !elected(&holders, majority, members.fences()).is_empty() {
                 break;
             }
             requests.extend(others.drain(..).map(ask));
             continue;
         };
+
         match response {
             Ok(occupancy) => {
                 nodes[number].record_response();
-                counts.push(occupancy.live());
+                live_counts.push(occupancy.live());
                 all_listed &= occupancy.live() == occupancy.holders().len();
-                responses.extend(occupancy.holders().iter().cloned());
+                holders.extend(occupancy.holders().iter().cloned());
             }
             Err(error) => {
                 if error.is_unavailable() {
@@ -112,23 +114,28 @@ async fn query(
                 errors.push((number, error));
             }
         }
-        let seen = elected(&responses, majority, members.fences());
+
+        let seen = elected(&holders, majority, members.fences());
         // Readers do not end the loop early, because the remaining nodes may report more of them.
         if seen.iter().any(|seen| seen.agreed && seen.holder.mode() != Mode::Shared) {
             return Ok((seen, None));
         }
+
         // No owner can have a majority, whatever the remaining nodes report.
-        if nodes.len() - counts.len() + max_votes(&responses) < majority {
+        let unanswered = nodes.len() - live_counts.len();
+        if unanswered + max_votes(&holders) < majority {
             return Ok((Vec::new(), None));
         }
     }
-    match elected(&responses, majority, members.fences()) {
-        none if none.is_empty() => Err(members.failure(errors)),
-        seen => {
-            counts.sort_unstable_by(|a, b| b.cmp(a));
-            Ok((seen, counts.get(majority - 1).copied().filter(|_| !all_listed)))
-        }
+
+    let seen = elected(&holders, majority, members.fences());
+    if seen.is_empty() {
+        return Err(members.failure(errors));
     }
+
+    live_counts.sort_unstable_by(|a, b| b.cmp(a));
+    let confirmed_count = live_counts.get(majority - 1).copied();
+    Ok((seen, confirmed_count.filter(|_| !all_listed)))
 }
 
 fn query_node(

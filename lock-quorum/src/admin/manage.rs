@@ -56,19 +56,24 @@ pub(crate) async fn list(members: &Members, prefix: &str, page: Option<&str>) ->
     let needed = size - Campaign::<Error>::majority_of(size) + 1;
     let invalid = || Error::new(ErrorKind::Invalid, "invalid page token");
     let mut cursor = Cursor::read(page).ok_or_else(invalid)?;
+
+    // Take a page from the first node that responds, starting at the cursor.
     let mut errors = Vec::new();
     let found = loop {
         let Some(node) = members.nodes.get(cursor.node) else {
             return Err(members.failure(errors));
         };
+
         // Skip a node that failed recently, unless too few healthy ones remain.
-        let rest = members.nodes[cursor.node + 1..].iter().filter(|node| node.is_healthy()).count();
-        if !node.is_healthy() && rest >= needed - cursor.listed {
+        let healthy_left =
+            members.nodes[cursor.node + 1..].iter().filter(|node| node.is_healthy()).count();
+        if !node.is_healthy() && healthy_left >= needed - cursor.listed {
             cursor = Cursor { node: cursor.node + 1, page: None, ..cursor };
             continue;
         }
-        let lacks = || Error::new(ErrorKind::Unsupported, "a node cannot list its keys");
-        let list = node.provider.as_list().ok_or_else(lacks)?;
+
+        let unsupported = || Error::new(ErrorKind::Unsupported, "a node cannot list its keys");
+        let list = node.provider.as_list().ok_or_else(unsupported)?;
         let limit = members.node_timeout * TIMEOUT_FACTOR;
         match limited(&*members.clock, limit, list.list(prefix, cursor.page)).await {
             Ok(found) => break found,
@@ -81,11 +86,14 @@ pub(crate) async fn list(members: &Members, prefix: &str, page: Option<&str>) ->
         }
         cursor = Cursor { node: cursor.node + 1, page: None, ..cursor };
     };
+
     let next = match found.next {
         Some(page) => Some(format!("{} {} {page}", cursor.node, cursor.listed)),
         None if cursor.listed + 1 == needed => None,
         None => Some(format!("{} {}", cursor.node + 1, cursor.listed + 1)),
     };
+
+    // One node's listing only suggests keys. A majority decides who holds each of them.
     let inspections = found.held.into_iter().map(async |(key, _)| {
         let occupancy = unless_unreadable(key.as_str(), inspect(members, &key).await);
         occupancy.map(|occupancy| Some((key, occupancy?)))
@@ -106,13 +114,14 @@ pub(crate) async fn examine(members: &Members) -> Vec<Finding> {
         let Some(examine) = node.provider.as_examine() else { return Ok(Vec::new()) };
         limited(&*members.clock, limit, examine.examine()).await
     });
+
     let mut all = Vec::new();
     for (number, examined) in join_all(examinations).await.into_iter().enumerate() {
         let name = format!("node {}", number + 1);
         match examined {
-            Ok(findings) => all.extend(findings.into_iter().map(|mut one| {
-                one.what = format!("{name}: {}", one.what);
-                one
+            Ok(findings) => all.extend(findings.into_iter().map(|mut finding| {
+                finding.what = format!("{name}: {}", finding.what);
+                finding
             })),
             Err(error) => {
                 let advice = "Restore this node. The quorum works only while a majority is up.";
@@ -140,6 +149,7 @@ pub(crate) async fn revoke(
             was revoked; wait for their leases to expire";
         return Err(Error::new(ErrorKind::Unsupported, message).with_effect(Effect::NotApplied));
     }
+
     let ask = |number: usize| -> Pending<(usize, Result<()>)> {
         let provider = Arc::clone(&members.nodes[number].provider);
         let key = key.clone();

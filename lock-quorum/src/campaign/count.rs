@@ -14,21 +14,25 @@ impl<E: Clone> Campaign<E> {
         if votes_for >= self.majority() {
             return self.agreed().map(Outcome::Accepted);
         }
+
         let pending = self.pending();
         if votes_for + pending >= self.majority() {
             return None;
         }
+
         // Outstanding votes may yet show that this owner's tombstones rule out a majority. That
         // outcome takes precedence over contention.
         let undone = self.peers.iter().filter(|peer| matches!(peer.vote, Vote::Undone)).count();
         if undone > 0 && pending > 0 && undone + pending > self.peers.len() - self.majority() {
             return None;
         }
+
         let losing_outcome = self.losing_outcome();
         // Prefer waiting to reporting a failure, since outstanding votes may give a more useful
         // outcome.
         let may_improve = pending > 0 || self.may_be_only_slow();
-        (!may_improve || !matches!(losing_outcome, Outcome::Failed(_))).then_some(losing_outcome)
+        let is_failure = matches!(losing_outcome, Outcome::Failed(_));
+        if is_failure && may_improve { None } else { Some(losing_outcome) }
     }
 
     /// Whether a majority will have voted if the nodes that are no longer awaited respond after all
@@ -46,6 +50,7 @@ impl<E: Clone> Campaign<E> {
         if !self.fences {
             return Some(None);
         }
+
         let votes = self.peers.iter().enumerate();
         let votes = votes.filter_map(|(node, peer)| Some((node, peer.vote_token()?)));
         if matches!(self.operation, Operation::Renew(_))
@@ -53,11 +58,14 @@ impl<E: Clone> Campaign<E> {
         {
             return Some(Some(token));
         }
+
+        // Take the largest token that has a majority.
         let mut tokens: Vec<_> = self.peers.iter().filter_map(Peer::vote_token).collect();
         tokens.sort_unstable_by(|a, b| b.cmp(a));
         if let Some(token) = tokens.iter().find(|token| self.has_majority(**token)) {
             return Some(*token);
         }
+
         let undecided = self.tokens_may_agree() || self.is_raising();
         if matches!(self.operation, Operation::Acquire { .. })
             || undecided
@@ -65,6 +73,7 @@ impl<E: Clone> Campaign<E> {
         {
             return None;
         }
+
         // These grants are new, so the original ones were lost. The token differs from the
         // holder's, which `lock-core` treats as a lost lock.
         Some(tokens[self.majority() - 1])
@@ -105,25 +114,29 @@ impl<E: Clone> Campaign<E> {
         if count(|vote| matches!(vote, Vote::Undone)) > minority {
             return Outcome::Undone;
         }
-        let against = |vote: &Vote<E>| matches!(vote, Vote::Against(_) | Vote::Undone);
-        let acquires = matches!(self.operation, Operation::Acquire { .. });
-        let released = count(|vote| matches!(vote, Vote::For(_)));
+
+        let against = count(|vote| matches!(vote, Vote::Against(_) | Vote::Undone));
+        let in_favour = count(|vote| matches!(vote, Vote::For(_)));
         if self.operation == Operation::Release
-            && released > 0
-            && count(against) <= minority
-            && released + count(against) >= self.majority()
+            && in_favour > 0
+            && against <= minority
+            && in_favour + against >= self.majority()
         {
             // The remaining nodes are too few to hold a majority.
             return Outcome::Accepted(None);
         }
+
         // One rejection is enough to report contention, since the caller can wait for the holder.
         // Waiting is pointless, though, if too many nodes have failed to form a majority.
         let failed = count(|vote| matches!(vote, Vote::Failed(_) | Vote::None));
-        if count(against) > minority || acquires && count(against) > 0 && failed <= minority {
-            let split = acquires && !self.holds && count(|vote| matches!(vote, Vote::For(_))) > 0;
-            let rejected = if split { Outcome::Split } else { Outcome::Rejected };
-            return rejected(self.free_in());
+        let acquires = matches!(self.operation, Operation::Acquire { .. });
+        let is_contended = acquires && against > 0 && failed <= minority;
+        if against > minority || is_contended {
+            let is_split = acquires && !self.holds && in_favour > 0;
+            let free_in = self.free_in();
+            return if is_split { Outcome::Split(free_in) } else { Outcome::Rejected(free_in) };
         }
+
         let errors = self.peers.iter().enumerate().filter_map(|(node, peer)| match &peer.vote {
             Vote::Failed(Some(error)) => Some((node, error.clone())),
             _ => None,

@@ -16,9 +16,13 @@ impl<E: Clone> Campaign<E> {
                     self.holds = false;
                     self.fencing = None;
                 }
-                (Some(Outcome::Accepted(token)), _) => (self.holds, self.fencing) = (true, *token),
+                (Some(Outcome::Accepted(token)), _) => {
+                    self.holds = true;
+                    self.fencing = *token;
+                }
             }
         }
+
         match self.operation {
             Operation::Acquire { .. } => self.advance_acquisition(requests),
             Operation::Renew(_) if matches!(self.outcome, Some(Outcome::Rejected(_))) => {

@@ -112,7 +112,7 @@ impl<E: Clone> Campaign<E> {
         if operation == Operation::Release {
             self.holds = false;
         }
-        let mut requests = Vec::with_capacity(self.peers.len());
+
         // A node without the grant is of no use to a renewal, however healthy it is.
         let needs_grant = matches!(operation, Operation::Renew(_)) && self.acquired_here;
         let healthy = participation
@@ -121,14 +121,18 @@ impl<E: Clone> Campaign<E> {
             .filter(|(participation, _)| **participation == Participation::Awaited)
             .filter(|(_, peer)| !needs_grant || peer.granted)
             .count();
-        let enough = healthy >= self.majority();
+        let has_healthy_majority = healthy >= self.majority();
+
+        let mut requests = Vec::with_capacity(self.peers.len());
         for (node, participation) in participation.iter().enumerate() {
+            // Forget the previous operation. A node that gets no request counts as failed.
             let peer = &mut self.peers[node];
             peer.vote = Vote::Failed(None);
             peer.is_late = false;
             peer.is_blocked = false;
             peer.resends = 0;
             peer.rolled_back &= matches!(operation, Operation::Acquire { .. });
+
             let (command, barred) = match operation {
                 Operation::Acquire { floor } => {
                     let floor = floor.max(self.fencing);
@@ -141,19 +145,27 @@ impl<E: Clone> Campaign<E> {
             if barred {
                 continue;
             }
+
             peer.wait = match participation {
                 Participation::Awaited => Wait::Always,
-                Participation::Probed | Participation::Skipped if enough => Wait::Never,
+                Participation::Probed | Participation::Skipped if has_healthy_majority => {
+                    Wait::Never
+                }
                 Participation::Probed | Participation::Skipped => Wait::UntilMajority,
             };
+
+            // Even a skipped node is asked if the majority needs it, or if it may have a grant to
+            // release.
             let may_hold = !self.acquired_here || peer.may_hold();
-            let must_send = !enough || operation == Operation::Release && may_hold;
+            let must_send = !has_healthy_majority || (operation == Operation::Release && may_hold);
             if *participation == Participation::Skipped && !must_send {
                 continue;
             }
+
             peer.vote = Vote::None;
             requests.push(self.request(node, command));
         }
+
         self.advance(&mut requests);
         requests
     }
@@ -165,6 +177,7 @@ impl<E: Clone> Campaign<E> {
         let Some(new_grant) = peer.record_response(request, &response, self.may_resend) else {
             return requests;
         };
+
         if request.number == self.number
             && request.command.is_for(self.operation)
             && peer.counts_as_vote(request)
@@ -183,6 +196,7 @@ impl<E: Clone> Campaign<E> {
             };
             self.advance(&mut requests);
         }
+
         // Release a grant that arrived late, or that the last release may have missed.
         if new_grant && !self.keeps_grants() && !self.peers[request.node].is_releasing() {
             requests.push(self.request(request.node, Command::Release));

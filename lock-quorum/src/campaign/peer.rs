@@ -120,23 +120,24 @@ impl<E> Peer<E> {
 
     /// Records that a request is being sent.
     pub(super) fn record_request(&mut self, request: Request) {
-        let pending = self.acquisitions.may_land;
+        let pending_acquisitions = self.acquisitions.may_land;
         match request.command {
             Command::Release => {
-                self.may_miss = pending > 1 || self.granted && pending > 0;
+                self.may_miss =
+                    pending_acquisitions > 1 || self.granted && pending_acquisitions > 0;
                 self.releases.send();
                 self.releasing = Some(request.number);
             }
             Command::Acquire { .. } => {
-                self.overlaps = pending > 0;
+                self.overlaps = pending_acquisitions > 0;
                 self.acquisitions.send();
                 self.token = None;
             }
             Command::Raise(_) => {
-                self.overlaps = pending > 0;
+                self.overlaps = pending_acquisitions > 0;
                 self.token = None;
             }
-            Command::Renew(_) => self.overlaps = pending > 0,
+            Command::Renew(_) => self.overlaps = pending_acquisitions > 0,
         }
     }
 
@@ -149,10 +150,10 @@ impl<E> Peer<E> {
         may_resend: bool,
     ) -> Option<bool> {
         let in_doubt = matches!(response, Response::Failed { applied: true, .. });
-        let mut missed = false;
+        let mut release_missed = false;
         match request.command {
             Command::Release => {
-                missed = self.record_release(request.number, response);
+                release_missed = self.record_release(request.number, response);
                 self.releases.on_response(in_doubt);
             }
             Command::Acquire { .. } => {
@@ -166,19 +167,22 @@ impl<E> Peer<E> {
             }
             Command::Raise(_) | Command::Renew(_) => {}
         }
+
         // A renewal that returns a different token refers to a grant this campaign has not seen.
         if let Response::Yes(token) = response
             && (!matches!(request.command, Command::Renew(_)) || self.token.is_none())
         {
             self.token = *token;
         }
+
+        // A refusal proves that the grant is gone only if no acquisition can arrive after it.
         let gone = matches!(response, Response::No(_))
             && !self.overlaps
             && self.acquisitions.may_land == 0;
         let granted =
             matches!((request.command, response), (Command::Acquire { .. }, Response::Yes(_)));
-        self.granted = granted || self.granted && !gone;
-        Some(granted || missed)
+        self.granted = granted || (self.granted && !gone);
+        Some(granted || release_missed)
     }
 
     /// Records the response to a release, and returns whether the release may have missed a grant.

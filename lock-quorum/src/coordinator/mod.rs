@@ -68,6 +68,7 @@ impl<'a> Outstanding<'a> {
             // one, for example if it sent the release that this operation is waiting for.
             let mut listener_progress = pin!(coordinator.listener_progress());
             listener_progress.as_mut().enable();
+
             let awaits_responses = !self.responses.is_empty() || coordinator.has_listeners();
             if let Some(outcome) = coordinator.campaign().take_outcome() {
                 self.is_renewal &= matches!(outcome, Outcome::Failed(_));
@@ -77,6 +78,7 @@ impl<'a> Outstanding<'a> {
                 let message = "the quorum reached no decision and has no requests in flight";
                 return Err(Error::new(ErrorKind::Unavailable, message));
             }
+
             tokio::select! {
                 biased;
                 _ = coordinator.process_next(&mut self.responses),
@@ -145,17 +147,16 @@ impl Drop for OrphanGuard {
 impl Coordinator {
     pub(crate) fn new(members: Arc<Members>, claim: Claim) -> Arc<Self> {
         let campaign = Mutex::new(members.campaign(&claim));
-        let (holders, longest_renewal, releases, listeners, progress, user) = Default::default();
         Arc::new(Self {
             members,
             claim,
             campaign,
-            holders,
-            longest_renewal,
-            releases,
-            listeners,
-            progress,
-            user,
+            holders: Mutex::default(),
+            longest_renewal: AtomicU64::new(0),
+            releases: AtomicUsize::new(0),
+            listeners: AtomicUsize::new(0),
+            progress: Notify::new(),
+            user: Arc::new(()),
         })
     }
 
@@ -274,14 +275,17 @@ impl Coordinator {
         if !self.must_wait() {
             return;
         }
+
         let mut time_is_up = pin!(clock.sleep(*node_timeout));
         let mut is_late = false;
         loop {
+            // Register before checking, so that no progress in between is missed.
             let mut progress = pin!(self.progress.notified());
             progress.as_mut().enable();
             if !self.must_wait() || is_late && !self.campaign().is_barred_for_now() {
                 return;
             }
+
             tokio::select! {
                 biased;
                 () = progress => {}

@@ -70,6 +70,7 @@ impl Coordinator {
             Command::Renew(ttl) => Some(strays.send(&self.claim, ttl, request.node, clock)),
             _ => None,
         };
+
         Box::pin(async move {
             let Members { clock, node_timeout, .. } = &*this.members;
             let asking = Arc::clone(&this);
@@ -82,16 +83,19 @@ impl Coordinator {
                     }
                 }
             });
-            let mut is_over = false;
+
+            // The node timeout only borrows the call, so that a late response can still be awaited.
+            let mut has_finished = false;
             let in_time = async {
                 let response = call.as_mut().await;
-                is_over = true;
+                has_finished = true;
                 response
             };
             let response = limited(&**clock, *node_timeout, in_time).await;
             let response = this.record(request, response);
+
             match response {
-                Response::Failed { error, .. } if !is_over => {
+                Response::Failed { error, .. } if !has_finished => {
                     let rest = Box::pin(async move {
                         (request, Reply::Response(this.record(request, call.await)))
                     });
@@ -128,6 +132,7 @@ impl Coordinator {
             }
             (Command::Release, Some(BatchResponse::Released)) => Response::Yes(None),
             _ => {
+                // The batch skipped this request, so send it alone.
                 let alone = limited(&*self.members.clock, limit, self.execute(request, None));
                 match Box::pin(alone).await {
                     // The batch's first copy may have applied what its second one skipped.
@@ -154,12 +159,13 @@ impl Coordinator {
             _ => drop(holders.remove(&request.node)),
         }
         drop(holders);
+
         match attempt {
             Attempt::Granted(grant) => {
-                let in_time = sent.after(self.members.node_timeout);
+                let deadline = sent.after(self.members.node_timeout);
                 if let Some(token) = grant.fencing
                     && Campaign::<Error>::is_first(request)
-                    && self.members.clock.now() <= in_time
+                    && self.members.clock.now() <= deadline
                 {
                     self.members.learn(sent, floor, token);
                 }
@@ -173,6 +179,7 @@ impl Coordinator {
     async fn execute(&self, request: Request, sent: Option<Sent>) -> Result<Response<Error>> {
         let node = &self.members.nodes[request.node];
         let lock = || node.provider.lock(self.claim.clone());
+
         Ok(match request.command {
             Command::Acquire { floor } => {
                 let sent = self.members.clock.now();
@@ -184,15 +191,14 @@ impl Coordinator {
                 self.record_attempt(request, floor, sent, attempt)
             }
             Command::Raise(to) => match lock().as_fencing_floor() {
-                // The operation's earlier request has taken effect on this node.
-                Some(node) => match node
-                    .raise(to)
-                    .await
-                    .map_err(|error| error.with_effect(Effect::Unknown))?
-                {
-                    Some(token) => Response::Yes(Some(token)),
-                    None => Response::No(None),
-                },
+                Some(node) => {
+                    // The operation's earlier request has taken effect on this node.
+                    let raised = node.raise(to).await;
+                    match raised.map_err(|error| error.with_effect(Effect::Unknown))? {
+                        Some(token) => Response::Yes(Some(token)),
+                        None => Response::No(None),
+                    }
+                }
                 None => {
                     let message = "a node cannot raise its fencing tokens";
                     return Err(Error::new(ErrorKind::Unsupported, message));

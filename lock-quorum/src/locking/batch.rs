@@ -36,6 +36,7 @@ pub(crate) async fn renew(members: &Arc<Members>, claims: &[Claim]) -> Result<Gr
     release_orphans(members);
     let began = members.clock.now();
     let majority = Campaign::<Error>::majority_of(members.nodes.len());
+
     let (replies, mut responses) = unbounded_channel();
     let confirmed = watch::Sender::new(None);
     let batch = Arc::new(Batch { members: Arc::clone(members), claims: claims.into(), replies });
@@ -51,6 +52,7 @@ pub(crate) async fn renew(members: &Arc<Members>, claims: &[Claim]) -> Result<Gr
     };
     let (first, mut reserve) = choose_nodes(members, majority);
     let mut pending = ask(first);
+
     let mut votes = Vec::new();
     let mut errors = Vec::new();
     let mut grants = vec![None; claims.len()];
@@ -70,6 +72,8 @@ pub(crate) async fn renew(members: &Arc<Members>, claims: &[Claim]) -> Result<Gr
         if votes.len() < majority {
             continue;
         }
+
+        // Go on only while some claim lacks a majority and could still get one.
         let mut is_undecided = false;
         for (index, grant) in grants.iter_mut().enumerate().filter(|(_, grant)| grant.is_none()) {
             *grant = batch.tally(index, &votes);
@@ -79,6 +83,7 @@ pub(crate) async fn renew(members: &Arc<Members>, claims: &[Claim]) -> Result<Gr
         if !is_undecided {
             break;
         }
+
         pending += ask(std::mem::take(&mut reserve));
         // A node that hangs must not hold up the claims that do not need it.
         if give_up == Moment::NEVER && grants.iter().any(Option::is_some) {
@@ -86,9 +91,11 @@ pub(crate) async fn renew(members: &Arc<Members>, claims: &[Claim]) -> Result<Gr
             give_up = now.after(members.node_timeout.max(2 * now.since(began)));
         }
     }
+
     if votes.len() < majority {
         return Err(members.failure(errors));
     }
+
     for (claim, _) in claims.iter().zip(&grants).filter(|(_, grant)| grant.is_some()) {
         members.strays.confirm(claim, claim.ttl());
     }
@@ -143,24 +150,29 @@ impl Batch {
         mut confirmed: watch::Receiver<Option<Grants>>,
     ) {
         let members = &*self.members;
+
+        // The node timeout only borrows the request, so that a late response can still be awaited.
         let mut request = pin!(self.request(node, sent));
-        let mut is_over = false;
+        let mut has_finished = false;
         let in_time = async {
             let response = request.as_mut().await;
-            is_over = true;
+            has_finished = true;
             response
         };
         let mut response = limited(&*members.clock, members.node_timeout, in_time).await;
         members.record_health(node, &response);
-        if !is_over {
+        if !has_finished {
             response = request.await;
             members.record_health(node, &response);
         }
+
         let (response, mut missing) = match response {
             Ok((grants, missing)) => (Ok(grants), missing),
             Err(error) => (Err(error), Vec::new()),
         };
         let _ = self.replies.send((node, response));
+
+        // Repair only the claims that a majority has confirmed.
         if !missing.is_empty() {
             let grants = confirmed.wait_for(Option::is_some).await.ok().and_then(|all| all.clone());
             missing.retain(|index| grants.as_ref().is_some_and(|all| all[*index].is_some()));
@@ -181,11 +193,14 @@ impl Batch {
         let limit = claims.iter().map(|claim| members.renewal_limit(claim.ttl())).min();
         let response = limited(&*members.clock, limit.unwrap_or_default(), response).await;
         sent.iter_mut().for_each(|sent| sent.record(&response));
+
         let mut grants = match response {
             Ok(grants) if grants.len() == claims.len() => grants,
             Err(error) if error.is_unavailable() => return Err(error),
             _ => vec![None; claims.len()], // the node may still accept individual requests
         };
+
+        // A renewal that cannot vouch for the whole TTL does not count, but needs no repair either.
         let missing = (0..claims.len()).filter(|index| grants[*index].is_none()).collect();
         for ((grant, sent), claim) in grants.iter_mut().zip(sent).zip(claims) {
             grant.take_if(|_| sent.vouches_for < claim.ttl());

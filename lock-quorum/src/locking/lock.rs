@@ -104,6 +104,7 @@ impl QuorumLock {
                 enforce a limit: with 3 nodes and 2 permits, 3 owners could each win 2 nodes";
             return Err(Error::new(ErrorKind::Unsupported, message));
         }
+
         let Members { clock, node_timeout, .. } = &*self.coordinator.members;
         // On a slow link, more rounds would only turn contention into the caller's timeout.
         let mut patience = node_timeout.saturating_mul(SPLIT_TIMEOUTS);
@@ -113,19 +114,22 @@ impl QuorumLock {
             patience = patience.min(ttl / 3);
         }
         let last_round = clock.now().after(patience);
+
+        // Repeat a split vote after a random pause, so that one of the rivals gets ahead.
         self.has_split.store(false, Ordering::Relaxed);
-        for longest in SPLIT_BACKOFF {
+        for max_pause in SPLIT_BACKOFF {
             let floor = min_token.max(self.coordinator.members.proposal());
             let outcome = self.start(Operation::Acquire { floor }).await?;
-            let is_last = longest.is_zero() || clock.now() > last_round;
+            let is_last = max_pause.is_zero() || clock.now() > last_round;
             if !matches!(outcome, Outcome::Split(_))
                 || is_last
                 || self.coordinator.campaign().is_exhausted()
             {
                 return self.conclude_attempt(outcome);
             }
+
             self.has_split.store(true, Ordering::Relaxed);
-            clock.sleep(longest.mul_f64(fastrand::f64())).await;
+            clock.sleep(max_pause.mul_f64(fastrand::f64())).await;
         }
         Ok(Attempt::Held(self.coordinator.busy(None)))
     }
@@ -164,7 +168,10 @@ impl QuorumLock {
             Outcome::Rejected(_) | Outcome::Split(_) | Outcome::Undone => Ok(Release::NotHeld),
             // The release is retried in the background, so it may apply even if no node has
             // received it yet.
-            Outcome::Failed(errors) => Err(self.failure(errors, true)),
+            Outcome::Failed(errors) => {
+                let has_traces = true;
+                Err(self.failure(errors, has_traces))
+            }
         }
     }
 }
@@ -195,6 +202,7 @@ impl Lock for QuorumLock {
     async fn renew(&self, ttl: Ttl) -> Result<Renewal> {
         let Coordinator { members, claim, .. } = &*self.coordinator;
         self.coordinator.record_renewal(ttl);
+
         // A lingering renewal may be waiting on dead connections, so its retry must not wait for
         // it.
         let serial = self.serial.try_lock().ok();
@@ -206,6 +214,7 @@ impl Lock for QuorumLock {
             Some(serial) => serial,
             None => self.serial.lock().await,
         };
+
         match self.run(Operation::Renew(ttl)).await? {
             Outcome::Accepted(fencing) => {
                 members.strays.confirm(claim, ttl);

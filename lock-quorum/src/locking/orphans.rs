@@ -50,11 +50,12 @@ pub(crate) fn release_orphans(members: &Arc<Members>) {
 async fn release(members: &Members, claim: &Claim) {
     let Members { clock, node_timeout, nodes, .. } = members;
     let give_up = clock.now().after(claim.ttl().as_duration());
-    let mut waiting = nodes.iter().collect::<Vec<_>>();
+    let mut unreleased = nodes.iter().collect::<Vec<_>>();
     let mut pause = members.first_release_pause();
+
     loop {
         let mut failed = Vec::new();
-        for node in waiting {
+        for node in unreleased {
             let lock = node.provider.lock(claim.clone());
             if limited(&**clock, *node_timeout, (*lock).release()).await.is_err() {
                 failed.push(node);
@@ -63,7 +64,8 @@ async fn release(members: &Members, claim: &Claim) {
         if failed.is_empty() || clock.now() >= give_up {
             return;
         }
-        waiting = failed;
+
+        unreleased = failed;
         clock.sleep_until(clock.now().after(pause).min(give_up)).await;
         pause = pause.saturating_mul(2);
     }

@@ -50,6 +50,7 @@ pub(crate) async fn beside(coordinator: &Arc<Coordinator>, ttl: Ttl) -> Option<R
     };
     let nodes = (0..members.nodes.len()).filter(|node| !coordinator.campaign().is_barred(*node));
     let mut responses: FuturesUnordered<_> = nodes.map(renew).collect();
+
     let mut votes = Vec::new();
     let mut shortest = ttl;
     let mut give_up = Moment::NEVER;
@@ -63,6 +64,7 @@ pub(crate) async fn beside(coordinator: &Arc<Coordinator>, ttl: Ttl) -> Option<R
         let Ok((Renewal::Renewed(grant), vouched)) = response else { continue };
         votes.push((node, grant.fencing, vouched));
         shortest = shortest.min(vouched);
+
         if let Some(grant) = kept_by(coordinator, &votes, ttl) {
             members.strays.confirm(claim, ttl);
             return Some(Ok(Renewal::Renewed(grant)));
@@ -72,6 +74,8 @@ pub(crate) async fn beside(coordinator: &Arc<Coordinator>, ttl: Ttl) -> Option<R
             give_up = give_up.min(members.clock.now().after(patience));
         }
     }
+
+    // No majority vouches for the whole TTL, but there may be one for the shortest.
     kept_by(coordinator, &votes, shortest)?;
     members.strays.confirm(claim, ttl);
     Some(Err(renewed_only_for(shortest.as_duration())))

@@ -119,7 +119,9 @@ impl World {
     /// Creates a campaign. Tokens are checked in untimed models, and timing in models without
     /// tokens. Without `proposals`, a new owner behaves like any other, so both kinds are covered.
     fn campaign(&self) -> Campaign<()> {
-        Campaign::new(self.nodes, self.horizon.is_none(), true)
+        let fences = self.horizon.is_none();
+        let has_new_owner = true;
+        Campaign::new(self.nodes, fences, has_new_owner)
     }
 
     fn has(&self, mutant: Mutant) -> bool {
@@ -171,14 +173,16 @@ impl World {
         let node = request.node;
         let ends = state.now + LEASE;
         state.nodes[node].holders.retain(|holder, _| !ended.contains(holder));
-        let mine = state.nodes[node].holders.contains_key(&owner);
+
+        let is_holder = state.nodes[node].holders.contains_key(&owner);
         let fits = self.fits(&state.nodes[node], owner);
         let yes = |node: &Node| Response::Yes(FencingToken::new(node.holders[&owner].token));
+
         match request.command {
             Command::Acquire { .. } if state.nodes[node].tombstones.contains(&owner) => {
                 Response::Undone
             }
-            Command::Acquire { .. } | Command::Renew(_) if mine => {
+            Command::Acquire { .. } | Command::Renew(_) if is_holder => {
                 let node = &mut state.nodes[node];
                 node.holders.entry(owner).and_modify(|held| held.ends = ends);
                 yes(node)
@@ -195,7 +199,7 @@ impl World {
                 node.holders.values_mut().for_each(|held| held.token = to.as_u64());
                 Response::Yes(Some(to))
             }
-            Command::Raise(to) if mine => {
+            Command::Raise(to) if is_holder => {
                 let node = &mut state.nodes[node];
                 node.holders
                     .entry(owner)
@@ -205,7 +209,7 @@ impl World {
                 }
                 yes(node)
             }
-            Command::Release if mine => {
+            Command::Release if is_holder => {
                 state.nodes[node].holders.remove(&owner);
                 Response::Yes(None)
             }
@@ -332,6 +336,7 @@ impl World {
             None => state.clients[client].campaign.take_outcome(),
         };
         let Some(outcome) = outcome else { return };
+
         match (state.clients[client].stage, outcome) {
             (Stage::Acquiring, Outcome::Accepted(token)) => self.acquired(state, client, token),
             (Stage::Renewing, Outcome::Accepted(token)) => {
@@ -348,12 +353,14 @@ impl World {
             }
             (_, _) => state.clients[client].stage = Stage::Done,
         }
+
+        // Forget what can no longer affect a finished client, which keeps the state space small.
         if state.clients[client].stage == Stage::Done && !self.has_full_lifecycle() {
             state.clients[client].campaign = self.campaign();
-            let answered = |key: &(usize, Request), flight: &mut Flight| {
+            let still_matters = |key: &(usize, Request), flight: &mut Flight| {
                 key.0 != client || matches!(flight, Flight::Sent | Flight::Late | Flight::Stray)
             };
-            state.network.retain(answered);
+            state.network.retain(still_matters);
         }
     }
 
@@ -370,6 +377,7 @@ impl World {
             state.clients[client].stage = Stage::Done; // the grant arrived too late
             return;
         }
+
         if self.horizon.is_some() {
             // Tokens are checked in the untimed models.
         } else if (0..state.clients.len())
@@ -379,6 +387,7 @@ impl World {
         } else if token <= state.clients[client].before {
             state.violation = Some("a later acquisition has a smaller token");
         }
+
         let client = &mut state.clients[client];
         client.stage = Stage::Holding;
         client.token = token;

@@ -129,6 +129,7 @@ impl State {
             let to = self.network.iter().filter(move |((_, request), _)| request.node == node);
             to.map(|((client, request), flight)| (client, request.command, request.number, flight))
         };
+
         let mut order: Vec<_> = (0..self.nodes.len()).collect();
         order.sort_by(|one, other| {
             let by_clients = || {
@@ -141,6 +142,8 @@ impl State {
         if order.is_sorted() {
             return;
         }
+
+        // Renumber the nodes wherever the state refers to them.
         self.nodes = order.iter().map(|node| self.nodes[*node].clone()).collect();
         self.clients.iter_mut().for_each(|client| client.campaign.reorder(&order));
         let network = std::mem::take(&mut self.network);

@@ -30,6 +30,7 @@ impl Model for World {
             other.attempts = 0;
             other.timeouts_left = 0;
         }
+
         let counters = (0..).map(|index| if self.skewed { index } else { 0 }).take(self.nodes);
         vec![State {
             nodes: counters.map(|counter| Node { counter, ..Node::default() }).collect(),
@@ -46,68 +47,10 @@ impl Model for World {
         if state.violation.is_some() {
             return;
         }
-        let timed = self.horizon.is_some();
-        for (number, client) in state.clients.iter().enumerate() {
-            let first = number == 0
-                || number == self.readers
-                || state.clients[number - 1].stage != Stage::Idle;
-            match client.stage {
-                // Readers are interchangeable, as are writers, so each kind starts in index order.
-                Stage::Idle if first => steps.push(Step::Begin(number)),
-                Stage::Holding if timed && self.renews => steps.push(Step::Renew(number)),
-                Stage::Renewing if self.overlaps && number == 0 && client.retry.is_none() => {
-                    steps.push(Step::RenewBeside(number));
-                }
-                Stage::Acquiring | Stage::Holding | Stage::Renewed if self.has_full_lifecycle() => {
-                    steps.push(Step::Release(number));
-                    if client.stage == Stage::Holding {
-                        steps.push(Step::Renew(number));
-                    }
-                }
-                Stage::Waiting
-                    if !client.campaign.must_wait(|_| true) || !state.is_busy(number) =>
-                {
-                    steps.push(Step::Again(number));
-                }
-                _ => {}
-            }
-            let idle = self.has_full_lifecycle() && !state.is_listening(number);
-            if idle && client.campaign.has_unreleased_grants() {
-                steps.push(Step::ReleaseAgain(number));
-            }
-        }
-        for ((client, request), flight) in &state.network {
-            let node = &state.nodes[request.node];
-            let arrive = |ended| match flight {
-                Flight::Sent | Flight::Late => Step::Arrive(*client, *request, ended),
-                Flight::Stray | Flight::Responded(_) | Flight::Over => {
-                    Step::Repeat(*client, *request, ended)
-                }
-            };
-            if !matches!(flight, Flight::Responded(_)) {
-                steps.push(arrive(Vec::new()));
-                // A node's clock can be one tick ahead.
-                let may_end = |held: &Held| {
-                    !self.has_full_lifecycle() && (!timed || state.now + 1 >= held.ends)
-                };
-                let ending = node.holders.iter().filter(|(_, held)| may_end(held));
-                let ending: Vec<_> = ending.map(|(owner, _)| *owner).collect();
-                for which in 1..1_u32 << ending.len() {
-                    let ended = ending.iter().enumerate().filter(|(bit, _)| which >> bit & 1 == 1);
-                    steps.push(arrive(ended.map(|(_, owner)| *owner).collect()));
-                }
-            }
-            if matches!(flight, Flight::Responded(_)) {
-                steps.push(Step::Response(*client, *request));
-            }
-            if *flight == Flight::Sent && state.clients[*client].timeouts_left > 0 {
-                steps.push(Step::TimeOut(*client, *request));
-                steps.push(Step::GiveUp(*client, *request));
-                if self.has_full_lifecycle() {
-                    steps.push(Step::FailToSend(*client, *request));
-                }
-            }
-        }
+
+        self.client_steps(state, steps);
+        self.network_steps(state, steps);
+
         if state.forgotten < self.forget {
             steps.extend((0..self.nodes).map(Step::Forget));
         }
@@ -164,22 +107,14 @@ impl Model for World {
             Step::GiveUp(client, request) => {
                 state.clients[client].timeouts_left -= 1;
                 state.network.insert((client, request), Flight::Stray);
-                self.on_response(
-                    state,
-                    client,
-                    request,
-                    Response::Failed { error: (), applied: true },
-                );
+                let failure = Response::Failed { error: (), applied: true };
+                self.on_response(state, client, request, failure);
             }
             Step::FailToSend(client, request) => {
                 state.clients[client].timeouts_left -= 1;
                 state.network.remove(&(client, request));
-                self.on_response(
-                    state,
-                    client,
-                    request,
-                    Response::Failed { error: (), applied: false },
-                );
+                let failure = Response::Failed { error: (), applied: false };
+                self.on_response(state, client, request, failure);
             }
             Step::ReleaseAgain(client) => {
                 let requests = state.clients[client].campaign.release_again();
@@ -195,31 +130,9 @@ impl Model for World {
             }
             Step::Tick => state.now += 1,
         }
-        let holds = |client: &&Client| match self.horizon {
-            Some(_) => {
-                !matches!(client.stage, Stage::Idle | Stage::Done) && state.now < client.until
-            }
-            None => {
-                self.has_full_lifecycle()
-                    && matches!(client.stage, Stage::Holding | Stage::Renewing | Stage::Renewed)
-            }
-        };
-        let holding = state.clients.iter().enumerate().filter(|(_, client)| holds(client));
-        let holding: Vec<_> = holding.map(|(number, _)| number).collect();
-        let conflict =
-            |one: &usize| holding.iter().any(|other| one < other && self.exclude(*one, *other));
-        if holding.iter().any(conflict) {
-            state.violation = Some("two clients rely on the lock concurrently");
-        }
-        let all_is_over = state.network.values().all(|flight| *flight == Flight::Over)
-            && state
-                .clients
-                .iter()
-                .all(|one| one.stage == Stage::Done && !one.campaign.has_unreleased_grants());
-        let kept = state.nodes.iter().any(|node| !node.holders.is_empty());
-        if self.has_full_lifecycle() && all_is_over && kept {
-            state.violation = Some("a node keeps a grant that no client holds");
-        }
+
+        self.check_exclusion(state);
+        self.check_clean_up(state);
         next.normalise();
         Some(next)
     }
@@ -231,5 +144,116 @@ impl Model for World {
                 state.clients.iter().any(|client| client.stage == Stage::Holding)
             }),
         ]
+    }
+}
+
+impl World {
+    /// Appends what each client can do next.
+    fn client_steps(&self, state: &State, steps: &mut Vec<Step>) {
+        let timed = self.horizon.is_some();
+        for (number, client) in state.clients.iter().enumerate() {
+            let is_next = number == 0
+                || number == self.readers
+                || state.clients[number - 1].stage != Stage::Idle;
+            match client.stage {
+                // Readers are interchangeable, as are writers, so each kind starts in index order.
+                Stage::Idle if is_next => steps.push(Step::Begin(number)),
+                Stage::Holding if timed && self.renews => steps.push(Step::Renew(number)),
+                Stage::Renewing if self.overlaps && number == 0 && client.retry.is_none() => {
+                    steps.push(Step::RenewBeside(number));
+                }
+                Stage::Acquiring | Stage::Holding | Stage::Renewed if self.has_full_lifecycle() => {
+                    steps.push(Step::Release(number));
+                    if client.stage == Stage::Holding {
+                        steps.push(Step::Renew(number));
+                    }
+                }
+                Stage::Waiting
+                    if !client.campaign.must_wait(|_| true) || !state.is_busy(number) =>
+                {
+                    steps.push(Step::Again(number));
+                }
+                _ => {}
+            }
+
+            let idle = self.has_full_lifecycle() && !state.is_listening(number);
+            if idle && client.campaign.has_unreleased_grants() {
+                steps.push(Step::ReleaseAgain(number));
+            }
+        }
+    }
+
+    /// Appends what can happen to each request in the network.
+    fn network_steps(&self, state: &State, steps: &mut Vec<Step>) {
+        let timed = self.horizon.is_some();
+        for ((client, request), flight) in &state.network {
+            let node = &state.nodes[request.node];
+            let arrive = |ended| match flight {
+                Flight::Sent | Flight::Late => Step::Arrive(*client, *request, ended),
+                Flight::Stray | Flight::Responded(_) | Flight::Over => {
+                    Step::Repeat(*client, *request, ended)
+                }
+            };
+
+            if !matches!(flight, Flight::Responded(_)) {
+                steps.push(arrive(Vec::new()));
+                // A node's clock can be one tick ahead.
+                let may_end = |held: &Held| {
+                    !self.has_full_lifecycle() && (!timed || state.now + 1 >= held.ends)
+                };
+                let ending = node.holders.iter().filter(|(_, held)| may_end(held));
+                let ending: Vec<_> = ending.map(|(owner, _)| *owner).collect();
+                // Any subset of these leases may have expired when the request arrives.
+                for subset in 1..1_u32 << ending.len() {
+                    let ended = ending.iter().enumerate().filter(|(bit, _)| subset >> bit & 1 == 1);
+                    steps.push(arrive(ended.map(|(_, owner)| *owner).collect()));
+                }
+            }
+
+            if matches!(flight, Flight::Responded(_)) {
+                steps.push(Step::Response(*client, *request));
+            }
+            if *flight == Flight::Sent && state.clients[*client].timeouts_left > 0 {
+                steps.push(Step::TimeOut(*client, *request));
+                steps.push(Step::GiveUp(*client, *request));
+                if self.has_full_lifecycle() {
+                    steps.push(Step::FailToSend(*client, *request));
+                }
+            }
+        }
+    }
+
+    /// Records a violation if two clients that exclude each other both rely on the lock.
+    fn check_exclusion(&self, state: &mut State) {
+        let holds = |client: &&Client| match self.horizon {
+            Some(_) => {
+                !matches!(client.stage, Stage::Idle | Stage::Done) && state.now < client.until
+            }
+            None => {
+                self.has_full_lifecycle()
+                    && matches!(client.stage, Stage::Holding | Stage::Renewing | Stage::Renewed)
+            }
+        };
+        let holding = state.clients.iter().enumerate().filter(|(_, client)| holds(client));
+        let holding: Vec<_> = holding.map(|(number, _)| number).collect();
+
+        let conflict =
+            |one: &usize| holding.iter().any(|other| one < other && self.exclude(*one, *other));
+        if holding.iter().any(conflict) {
+            state.violation = Some("two clients rely on the lock concurrently");
+        }
+    }
+
+    /// Records a violation if a node still has a grant after every client has finished.
+    fn check_clean_up(&self, state: &mut State) {
+        let all_is_over = state.network.values().all(|flight| *flight == Flight::Over)
+            && state
+                .clients
+                .iter()
+                .all(|one| one.stage == Stage::Done && !one.campaign.has_unreleased_grants());
+        let kept = state.nodes.iter().any(|node| !node.holders.is_empty());
+        if self.has_full_lifecycle() && all_is_over && kept {
+            state.violation = Some("a node keeps a grant that no client holds");
+        }
     }
 }

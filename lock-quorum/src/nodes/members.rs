@@ -62,23 +62,71 @@ pub(crate) struct Orphan {
     pub(crate) user: Weak<()>,
 }
 
+/// Checks that the number of nodes is valid, and that no store would vote twice.
+fn check_nodes(nodes: &[Node]) -> Result<()> {
+    let reject = |why: String| Err(Error::new(ErrorKind::Misconfigured, why));
+    if nodes.is_empty() || nodes.len() > 255 {
+        return reject(format!("a quorum needs 1 to 255 nodes, got {}", nodes.len()));
+    }
+
+    for (number, node) in nodes.iter().enumerate() {
+        let info = node.provider.info();
+        let same = |other: &Node| other.provider.info().shares_store_with(info);
+        if let Some(other) = nodes[..number].iter().position(same) {
+            return reject(format!(
+                "nodes {} and {} of the quorum use the same store; give each node its own",
+                other + 1,
+                number + 1
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Adds limits and timings to `info` that suit every node.
+fn with_strictest_limits(mut info: ProviderInfo, nodes: &[Node]) -> Result<ProviderInfo> {
+    let infos = || nodes.iter().map(|node| node.provider.info());
+
+    if let Some(max) = infos().filter_map(ProviderInfo::max_requests).min() {
+        info = info.with_max_requests(max.min(MAX_REQUESTS));
+    }
+    if let Some(interval) = infos().map(ProviderInfo::poll_interval).max() {
+        info = info.with_poll_interval(interval);
+    }
+    if let Some(step) = infos().map(ProviderInfo::ttl_granularity).max() {
+        info = info.with_ttl_granularity(step);
+    }
+    if let Some(delay) = infos().map(ProviderInfo::expiry_delay).max() {
+        info = info.with_expiry_delay(delay);
+    }
+    if let Some(timeout) = infos().filter_map(ProviderInfo::request_timeout).max() {
+        info = info.with_request_timeout(timeout);
+    }
+
+    if let Some(max) = infos().map(ProviderInfo::max_key_len).min() {
+        info = info.with_max_key_len(max);
+    }
+    if let Some(max) = infos().filter_map(ProviderInfo::max_holders).min() {
+        info = info.with_max_holders(max);
+    }
+
+    let shortest = infos().map(|info| *info.ttls().start()).max();
+    let longest = infos().map(|info| *info.ttls().end()).min();
+    if let (Some(shortest), Some(longest)) = (shortest, longest) {
+        if shortest > longest {
+            let message = "no TTL is supported by every node; use nodes whose TTL ranges overlap";
+            return Err(Error::new(ErrorKind::Misconfigured, message));
+        }
+        info = info.with_ttls(shortest..=longest);
+    }
+    Ok(info)
+}
+
 impl Members {
     pub(crate) fn new(nodes: Box<[Node]>, node_timeout: Duration) -> Result<Self> {
-        let reject = |why: String| Err(Error::new(ErrorKind::Misconfigured, why));
-        if nodes.is_empty() || nodes.len() > 255 {
-            return reject(format!("a quorum needs 1 to 255 nodes, got {}", nodes.len()));
-        }
-        for (number, node) in nodes.iter().enumerate() {
-            let info = node.provider.info();
-            let same = |other: &Node| other.provider.info().shares_store_with(info);
-            if let Some(other) = nodes[..number].iter().position(same) {
-                return reject(format!(
-                    "nodes {} and {} of the quorum use the same store; give each node its own",
-                    other + 1,
-                    number + 1
-                ));
-            }
-        }
+        check_nodes(&nodes)?;
+
+        // The quorum has a capability only if every node has it.
         let infos = || nodes.iter().map(|node| node.provider.info());
         let capabilities = || nodes.iter().map(|node| Capabilities::of(&*node.provider));
         let everywhere = |one| capabilities().all(|capabilities| capabilities.has(one));
@@ -86,6 +134,7 @@ impl Members {
         let inspects = everywhere(Capability::Inspect);
         let lists = inspects && everywhere(Capability::List);
         let revokes = fences && inspects && everywhere(Capability::Revoke);
+
         let mut info = ProviderInfo::new("quorum")
             .with_fencing(fences)
             .with_metadata(everywhere(Capability::Metadata))
@@ -93,48 +142,20 @@ impl Members {
             .with_process_local(infos().any(ProviderInfo::is_process_local))
             .with_resending(infos().any(ProviderInfo::may_resend));
         info = infos().fold(info, ProviderInfo::with_stores_of);
-        if let Some(max) = infos().filter_map(ProviderInfo::max_requests).min() {
-            info = info.with_max_requests(max.min(MAX_REQUESTS));
-        }
-        if let Some(interval) = infos().map(ProviderInfo::poll_interval).max() {
-            info = info.with_poll_interval(interval);
-        }
-        if let Some(step) = infos().map(ProviderInfo::ttl_granularity).max() {
-            info = info.with_ttl_granularity(step);
-        }
-        if let Some(delay) = infos().map(ProviderInfo::expiry_delay).max() {
-            info = info.with_expiry_delay(delay);
-        }
-        if let Some(timeout) = infos().filter_map(ProviderInfo::request_timeout).max() {
-            info = info.with_request_timeout(timeout);
-        }
-        if let Some(max) = infos().map(ProviderInfo::max_key_len).min() {
-            info = info.with_max_key_len(max);
-        }
-        if let Some(max) = infos().filter_map(ProviderInfo::max_holders).min() {
-            info = info.with_max_holders(max);
-        }
-        let shortest = infos().map(|info| *info.ttls().start()).max();
-        let longest = infos().map(|info| *info.ttls().end()).min();
-        if let (Some(shortest), Some(longest)) = (shortest, longest) {
-            if shortest > longest {
-                return reject(
-                    "no TTL is supported by every node; use nodes whose TTL ranges overlap".into(),
-                );
-            }
-            info = info.with_ttls(shortest..=longest);
-        }
-        let brought = infos().find_map(|info| info.clock().cloned());
-        if let Some(clock) = &brought {
+        info = with_strictest_limits(info, &nodes)?;
+
+        let node_clock = infos().find_map(|info| info.clock().cloned());
+        if let Some(clock) = &node_clock {
             info = info.with_clock(Arc::clone(clock));
         }
-        let clock = brought.unwrap_or_else(|| Arc::new(SystemClock));
+        let clock = node_clock.unwrap_or_else(|| Arc::new(SystemClock));
+
         // Start by assuming that the nodes' clocks match ours.
         let ours = clock.wall_time().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let ours = i64::try_from(ours.as_micros()).unwrap_or_default();
         let lead = ours.saturating_sub(micros(clock.now()));
         let lead = AtomicI64::new(lead);
-        let (orphans, strays, locks) = Default::default();
+
         Ok(Self {
             info,
             clock,
@@ -145,10 +166,10 @@ impl Members {
             lists,
             revokes,
             lead,
-            orphans,
+            orphans: Mutex::default(),
             repairs: Semaphore::new(MAX_REQUESTS / 4),
-            strays,
-            locks,
+            strays: Strays::default(),
+            locks: Locks::default(),
         })
     }
 
@@ -249,9 +270,11 @@ impl Members {
         // If a majority failed with the same kind, report that kind. Otherwise the quorum is
         // unavailable.
         let needed = Campaign::<Error>::majority_of(size);
-        let same = |kind| errors.iter().filter(|(_, error)| error.kind() == kind).count();
-        let kind = errors.iter().map(|(_, error)| error.kind()).find(|kind| same(*kind) >= needed);
+        let count_of = |kind| errors.iter().filter(|(_, error)| error.kind() == kind).count();
+        let kind =
+            errors.iter().map(|(_, error)| error.kind()).find(|kind| count_of(*kind) >= needed);
         let kind = kind.unwrap_or(ErrorKind::Unavailable);
+
         let reported: Vec<_> =
             errors.iter().map(|(node, error)| format!("node {}: {error:#}", node + 1)).collect();
         let why = match reported.join("; ") {
@@ -261,6 +284,7 @@ impl Members {
             some => some,
         };
         let message = format!("cannot reach a majority: need {needed} of {size} nodes; {why}");
+
         let untouched = errors.len() == size
             && errors.iter().all(|(_, error)| error.effect() == Effect::NotApplied);
         let effect = if untouched { Effect::NotApplied } else { Effect::Unknown };
@@ -271,6 +295,7 @@ impl Members {
         let error = error.with_login_pending(pending && kind == ErrorKind::Unavailable);
         let full_nodes = errors.iter().filter(|(_, error)| has_too_many_readers(error)).count();
         let error = if full_nodes >= needed { too_many_readers(error) } else { error };
+
         match errors.into_iter().next() {
             Some((_, source)) => error.with_source(source),
             None => error,

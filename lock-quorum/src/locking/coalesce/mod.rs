@@ -34,7 +34,9 @@ pub(crate) async fn apply(
     operations: &[BatchOperation],
 ) -> Result<Vec<Option<BatchResponse>>> {
     release_orphans(members);
-    let find = |(index, operation): (usize, &BatchOperation)| {
+
+    // Only exclusive claims take part, and only the first operation on each key.
+    let lock_for = |(index, operation): (usize, &BatchOperation)| {
         let claim = operation.claim();
         let repeats = operations[..index].iter().any(|one| one.claim().key() == claim.key());
         if repeats || claim.mode() != Mode::Exclusive {
@@ -43,28 +45,29 @@ pub(crate) async fn apply(
         let create = || QuorumLock::new(Arc::clone(members), claim.clone());
         members.locks.find_or(claim, create)
     };
-    let locks: Vec<_> = operations.iter().enumerate().map(find).collect();
+    let locks: Vec<_> = operations.iter().enumerate().map(lock_for).collect();
 
     let floor = members.proposal();
     let participation = members.decide_participation();
     let mut batches = Batches::new(members.nodes.len());
     let mut started = Vec::with_capacity(operations.len());
     for (lock, operation) in locks.iter().zip(operations) {
-        let own = match operation {
+        let quorum_operation = match operation {
             BatchOperation::Acquire(_) => Operation::Acquire { floor },
             BatchOperation::Release(_) => Operation::Release,
         };
         started.push(lock.as_deref().and_then(|lock| {
-            let serial = lock.try_begin(own)?;
+            let serial = lock.try_begin(quorum_operation)?;
             let coordinator = &lock.coordinator;
-            let requests = coordinator.campaign().start(own, &participation);
+            let requests = coordinator.campaign().start(quorum_operation, &participation);
             let responses = requests.into_iter().map(|request| {
                 coordinator.send_in_batch(request, batches.add(request.node, operation))
             });
             let outstanding = Outstanding::new(coordinator, responses.collect());
-            Some(Member { lock, operation: own, outstanding, _serial: serial })
+            Some(Member { lock, operation: quorum_operation, outstanding, _serial: serial })
         }));
     }
+
     batches.send(members, floor);
     combine(finish(members, started).await)
 }
@@ -102,12 +105,14 @@ impl Member<'_> {
         let lock = self.lock;
         let _serial = self._serial;
         let outcome = self.outstanding.outcome().await?;
+
         if self.operation == Operation::Release {
             // The client learns of a lost lock from the release that it then sends alone. An error
             // would make it assume that this batch had freed the key (guarantee G4).
             let is_released = lock.conclude_release(outcome)? == Release::Released;
             return Ok(is_released.then_some(BatchResponse::Released));
         }
+
         // Another round after a split vote would hold up the other members.
         let attempt = match outcome {
             Outcome::Split(_) => None,
@@ -117,6 +122,7 @@ impl Member<'_> {
             Some(Ok(Attempt::Granted(grant))) => Ok(Some(BatchResponse::Granted(grant))),
             Some(Ok(Attempt::Held(busy))) => Ok(Some(BatchResponse::Held(busy))),
             Some(Err(error)) if error.is_unavailable() => Err(error),
+            // A member can be left to a request of its own only once no node may hold its key.
             _ if lock.coordinator.wait_until_clear().await => Ok(None),
             _ => Err(incomplete_batch("a node may still hold a key that the quorum did not grant")),
         }

@@ -14,8 +14,8 @@ use crate::nodes::members::Members;
 
 /// A node whose batches accept a proposed fencing token. This is not public API.
 ///
-/// Without the proposal, the nodes would disagree on every token, and raising them one by one would
-/// cost more than the batch saves.
+/// Redis implements this for Redlock. Without the proposal, the nodes would disagree on every
+/// token, and raising them one by one would cost more than the batch saves.
 #[doc(hidden)]
 #[async_trait]
 pub trait NodeBatch: Debug + Send + Sync + 'static {
