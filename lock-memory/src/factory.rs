@@ -54,6 +54,7 @@ impl ProviderFactory for MemoryFactory {
 
     async fn connect(&self, url: &ProviderUrl) -> Result<Arc<dyn LockProvider>> {
         url.options(&[])?;
+
         let misconfigured = |message| Err(Error::new(ErrorKind::Misconfigured, message));
         if url.username().is_some() || url.password().is_some() {
             return misconfigured(
@@ -65,6 +66,7 @@ impl ProviderFactory for MemoryFactory {
                 "a memory store has no path; write `memory://` or `memory://name`",
             );
         }
+
         Ok(match url.hosts() {
             [] => Arc::new(MemoryProvider::new()),
             [(name, None)] => {

@@ -87,16 +87,20 @@ impl Store {
         if self.is_undone(claim, now) {
             return Attempt::Undone;
         }
+
         let key = claim.key();
         let owner = claim.owner_token();
         self.serve(key, Some(owner), now);
         let ttl = claim.ttl().as_duration();
         let holders = self.holders.entry(key.clone()).or_default();
         holders.expire(now);
+
+        // An owner that already holds the key keeps its grant.
         if let Some(lease) = holders.find(claim) {
             lease.expires_at = lease.expires_at.max(now.after(ttl));
             return Attempt::Granted(lease.grant());
         }
+
         // Do not overtake an earlier waiter that is still at the head because it does not fit yet
         // (guarantee M3).
         let head = self.waiters.get_mut(key).and_then(Waiters::head);
@@ -108,6 +112,7 @@ impl Store {
             self.sweep_if_due(now);
             return Attempt::Granted(grant);
         }
+
         if let Some(waiters) = self.waiters.get_mut(key) {
             waiters.enter(owner, waiting);
         }
@@ -228,8 +233,8 @@ impl Store {
 
     pub(crate) fn hand_over(&mut self, claim: &Claim, next: &Claim, now: Moment) -> Transfer {
         let key = claim.key();
-        let repeated = self.live_lease(next, now).is_some();
-        if self.live_lease(claim, now).is_none() && !repeated {
+        let next_holds = self.live_lease(next, now).is_some();
+        if self.live_lease(claim, now).is_none() && !next_holds {
             let _ = self.release(claim, now);
             return Transfer::NotHeld;
         }
@@ -237,6 +242,8 @@ impl Store {
             self.free(claim, now);
             return Transfer::Refused;
         }
+
+        // The next owner may hold the key already, for example if this request is a repeat.
         let ttl = next.ttl().as_duration();
         if let Some(lease) = self.live_lease(next, now) {
             lease.expires_at = lease.expires_at.max(now.after(ttl));
@@ -248,11 +255,15 @@ impl Store {
             let grant = grant.with_repeated(!is_held);
             return Transfer::Granted { grant, others: self.others_wait(key) };
         }
-        self.holders.get_mut(key).into_iter().for_each(|holders| holders.remove(claim));
+
+        if let Some(holders) = self.holders.get_mut(key) {
+            holders.remove(claim);
+        }
         if !self.fits(key, next.mode(), now) {
             self.fill(key, now);
             return Transfer::Refused; // the limit of `next` is too low
         }
+
         let grant = self.grant(next, ttl, now);
         self.serve(key, None, now); // the head of the queue may have a higher limit
         Transfer::Granted { grant, others: self.others_wait(key) }

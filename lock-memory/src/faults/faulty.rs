@@ -206,6 +206,7 @@ impl Calls {
                 response
             }
             Some(Fault::Late(delay)) => {
+                // The request runs in a task, so that it arrives even if the caller gives up.
                 let timer = self.clock.sleep(delay);
                 let (sender, late) = oneshot::channel();
                 spawn(async move {
