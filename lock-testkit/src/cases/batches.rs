@@ -61,6 +61,7 @@ async fn send(subject: &Subject, all: &[Expected]) -> Vec<Option<Grant>> {
     for (index, Expected { claim, .. }) in all.iter().enumerate() {
         groups.entry(batches.group(claim.key())).or_default().push(index);
     }
+
     let mut responses = vec![None; all.len()];
     for indices in groups.into_values() {
         let claims: Vec<_> = indices.iter().map(|index| all[*index].claim.clone()).collect();
@@ -70,7 +71,9 @@ async fn send(subject: &Subject, all: &[Expected]) -> Vec<Option<Grant>> {
             claims.len(),
             "guarantee T3: a batch should return one result per claim"
         );
-        indices.into_iter().zip(grants).for_each(|(index, grant)| responses[index] = grant);
+        for (index, grant) in indices.into_iter().zip(grants) {
+            responses[index] = grant;
+        }
     }
     responses
 }
@@ -90,6 +93,7 @@ async fn expect_responses(subject: &Subject, all: &[Expected]) {
                  {expected:?}, but got {response:?}",
                 all.len()
             );
+
             if response != *expected {
                 is_complete = false;
                 // Use the original TTL, so that only a batch can set the new one.
@@ -99,6 +103,7 @@ async fn expect_responses(subject: &Subject, all: &[Expected]) {
                 }
             }
         }
+
         if is_complete {
             return;
         }
@@ -111,6 +116,7 @@ pub async fn t3_each_claim_of_a_batch_has_its_own_answer(subject: &Subject) {
     if lacks_batches(subject) {
         return;
     }
+
     let modes = subject.modes();
     let ttl = subject.long();
     let mut all = Vec::new();
@@ -128,6 +134,7 @@ pub async fn t3_each_claim_of_a_batch_has_its_own_answer(subject: &Subject) {
             _ => held(&lock, ttl).await,
         });
     }
+
     expect_responses(subject, &all).await;
     expect_responses(subject, &all[..1]).await;
 }
@@ -137,6 +144,7 @@ pub async fn t3_t2_each_lease_of_a_batch_gets_its_own_ttl(subject: &Subject) {
     if lacks_batches(subject) {
         return;
     }
+
     let short = subject.units(4);
     let long = subject.long();
     let mut all = Vec::new();
@@ -146,17 +154,22 @@ pub async fn t3_t2_each_lease_of_a_batch_gets_its_own_ttl(subject: &Subject) {
             all.push(held(&lock(subject, mode, &key, from), to).await);
         }
     }
+
     let before = subject.clock().now();
     expect_responses(subject, &all).await;
+
+    // The claims alternate between shortened and extended leases.
     for Expected { claim: shorter, .. } in all.iter().step_by(2) {
-        let free = subject.until_free(shorter.key(), subject.units(20)).await.since(before);
+        let free_after = subject.until_free(shorter.key(), subject.units(20)).await.since(before);
         let min = short - short / 100;
         assert!(
-            free >= min,
+            free_after >= min,
             "guarantee T3: {shorter:?} should last for its renewed TTL, but the key was free \
-             after {free:?}"
+             after {free_after:?}"
         );
     }
+
+    // The extended leases outlive their original TTL.
     subject.outlast(subject.short()).await;
     for Expected { claim: longer, .. } in all.iter().skip(1).step_by(2) {
         expect_held(&subject.lock(longer.key(), long)).await;
@@ -169,18 +182,21 @@ pub async fn t3_e3_m4_a_batch_renews_only_for_the_holder(subject: &Subject) {
     if lacks_batches(subject) {
         return;
     }
+
     let ours = key(subject, "ours");
     let theirs = key(subject, "theirs");
     let long = subject.long();
     let holder = lock(subject, Mode::Exclusive, &theirs, subject.units(4));
     let elsewhere = held(&lock(subject, Mode::Exclusive, &ours, long), long).await;
     let holder_claim = held(&holder, long).await.claim;
+
     let rejected = |claim| not_held(&bind(subject, claim), long);
     let stranger = subject.claim(&theirs, long);
     let other_key_claim = elsewhere.claim.clone().with_key(theirs.clone());
     let mut all = vec![rejected(other_key_claim), elsewhere, rejected(stranger)];
     let other_modes = subject.modes().into_iter().filter(|mode| *mode != Mode::Exclusive);
     all.extend(other_modes.map(|mode| rejected(holder_claim.clone().with_mode(mode))));
+
     expect_responses(subject, &all).await;
     subject.until_free(&theirs, subject.units(20)).await;
 }
@@ -211,6 +227,7 @@ pub async fn t3_t2_a_repeated_batch_adds_nothing_and_brings_nothing_back(subject
     if lacks_batches(subject) {
         return;
     }
+
     let ttl = subject.units(4);
     let [kept, released] =
         ["kept", "released"].map(|name| lock(subject, Mode::Exclusive, &key(subject, name), ttl));
@@ -218,9 +235,13 @@ pub async fn t3_t2_a_repeated_batch_adds_nothing_and_brings_nothing_back(subject
     for _ in 0..5 {
         expect_responses(subject, &all).await;
     }
+
+    // A duplicate does not revive the released lease.
     release(&released).await;
     all[1].response = None;
     expect_responses(subject, &all).await;
+
+    // The other lease ends after one TTL, however many duplicates have renewed it.
     subject.outlast(ttl).await;
     all[0].response = None;
     expect_responses(subject, &all).await;
@@ -250,17 +271,21 @@ pub async fn t3_g2_one_loss_among_many_renewed_locks_is_reported(subject: &Subje
     if lacks_batches(subject) {
         return;
     }
+
     let locks = subject.client();
     let ttl = subject.units(6);
     let mut guards = Vec::new();
     for number in 0..24 {
-        guards
-            .push(locks.lock(key(subject, number)).ttl(ttl).auto_renew().acquire().await.unwrap());
+        let request = locks.lock(key(subject, number)).ttl(ttl).auto_renew();
+        guards.push(request.acquire().await.unwrap());
     }
+
+    // Release one of the locks without its guard's knowledge.
     let evicted = guards.swap_remove(11);
     let began = subject.clock().now();
     let claim = Claim::new(evicted.key().clone(), *evicted.owner_token(), Ttl::new(ttl).unwrap());
     release(&subject.bind(claim)).await;
+
     subject.until("the holder detects the loss", || !evicted.is_held()).await;
     subject.outlast(ttl.saturating_sub(elapsed(subject.clock(), began))).await;
     for guard in guards {

@@ -51,6 +51,7 @@ pub(super) async fn send<const N: usize>(
     for (index, operation) in all.iter().enumerate() {
         groups.entry(batches.group(operation.claim().key())).or_default().push(index);
     }
+
     let mut responses = [None; N];
     for indices in groups.into_values() {
         let batch: Vec<_> = indices.iter().map(|index| all[*index].clone()).collect();
@@ -60,7 +61,9 @@ pub(super) async fn send<const N: usize>(
             batch.len(),
             "guarantee T4: a batch should return one result per operation"
         );
-        indices.into_iter().zip(results).for_each(|(index, result)| responses[index] = result);
+        for (index, result) in indices.into_iter().zip(results) {
+            responses[index] = result;
+        }
     }
     responses
 }
@@ -108,6 +111,7 @@ pub async fn t4_e1_e3_f1_each_operation_of_a_batch_has_its_own_result(subject: &
     if lacks_coalescing(subject) {
         return;
     }
+
     let modes = subject.modes();
     let mut members = Vec::new();
     for number in (0..MAX_BATCH).rev() {
@@ -127,10 +131,12 @@ pub async fn t4_e1_e3_f1_each_operation_of_a_batch_has_its_own_result(subject: &
         };
         members.push((own, member));
     }
+
     let batch: [_; MAX_BATCH] = std::array::from_fn(|index| match &members[index] {
         (own, Member::AcquiresFree(_) | Member::AcquiresHeld(..)) => acquiring(own),
         (own, _) => releasing(own),
     });
+
     for ((own, member), response) in members.into_iter().zip(send(subject, &batch).await) {
         match member {
             Member::AcquiresFree(before) => {
@@ -165,6 +171,7 @@ pub async fn t4_t1_each_grant_of_a_batch_gets_its_own_lease(subject: &Subject) {
     if lacks_coalescing(subject) {
         return;
     }
+
     let short = subject.units(4);
     let long = subject.long();
     let locks = [("renewed", short), ("long", long), ("short", short)].map(|(name, ttl)| {
@@ -172,6 +179,7 @@ pub async fn t4_t1_each_grant_of_a_batch_gets_its_own_lease(subject: &Subject) {
         let claim = subject.claim(&key(subject, name), ttl);
         bind(subject, claim.with_metadata(Metadata::try_from(text).unwrap()))
     });
+
     let batch = locks.each_ref().map(acquiring);
     let before = subject.clock().now();
     for (lock, response) in locks.iter().zip(send(subject, &batch).await) {
@@ -184,13 +192,17 @@ pub async fn t4_t1_each_grant_of_a_batch_gets_its_own_lease(subject: &Subject) {
             );
         }
     }
+
+    // Extend one lease, and then repeat the batch that granted it with the short TTL.
     let [renewed, lasting, ending] = &locks;
     renew_for(renewed, Ttl::new(long).unwrap()).await;
     send(subject, &batch).await;
-    let free = subject.until_free(ending.claim().key(), subject.units(20)).await.since(before);
+
+    let free_after =
+        subject.until_free(ending.claim().key(), subject.units(20)).await.since(before);
     assert!(
-        free >= short - short / 100,
-        "guarantee T1: a lease granted for {short:?} in a batch was free after {free:?}"
+        free_after >= short - short / 100,
+        "guarantee T1: a lease granted for {short:?} in a batch was free after {free_after:?}"
     );
     subject.outlast(subject.short()).await;
     expect_held(&rival(subject, renewed)).await;
@@ -225,11 +237,13 @@ pub async fn t4_u1_a_late_batch_does_not_grant_an_undone_member(subject: &Subjec
     if lacks_coalescing(subject) || subject.is_too_slow_for_tombstones() {
         return;
     }
+
     let [before, new, used, after] = ["a", "new", "used", "z"].map(|name| owner(subject, name));
     grant(&used).await;
     release(&used).await;
     let _ = used.release().await.unwrap();
     expect_not_held(&new).await;
+
     let [first, second, third, last] =
         send(subject, &[&before, &new, &used, &after].map(acquiring)).await;
     expect_granted(&before, first);
@@ -245,6 +259,7 @@ pub async fn t4_e1_a_key_can_appear_twice_in_a_batch(subject: &Subject) {
     if lacks_coalescing(subject) {
         return;
     }
+
     let [winner, twice, brief, leaving, slow] =
         ["a", "b", "c", "d", "e"].map(|name| owner(subject, name));
     let loser = rival(subject, &winner);
@@ -253,6 +268,7 @@ pub async fn t4_e1_a_key_can_appear_twice_in_a_batch(subject: &Subject) {
     grant(&twice).await;
     grant(&slow).await;
     let before = grant(&leaving).await;
+
     let batch = [
         acquiring(&winner),
         releasing(&twice),
@@ -265,6 +281,8 @@ pub async fn t4_e1_a_key_can_appear_twice_in_a_batch(subject: &Subject) {
         acquiring(&next),
         releasing(&slow),
     ];
+
+    // Each response is named after its key and its position among that key's operations.
     let [a1, b1, c1, d1, e1, a2, b2, c2, d2, _] = send(subject, &batch).await;
 
     expect_not_granted(&early, e1);

@@ -140,6 +140,7 @@ impl Batch for Unreliable {
         let apply = || batches(&*self.store).apply_batch(batch);
         let Some((trouble, sent)) = self.script().next.take() else { return apply().await };
         sent.cancel();
+
         match trouble {
             Trouble::None => apply().await,
             Trouble::Fails(kind) => {
@@ -199,6 +200,7 @@ pub async fn t4_g5_u1_faults_and_cancellations_leave_no_coalesced_key_locked(sub
     }
     let provider = Arc::new(Unreliable::new(subject));
     let locks = subject.configured(LockClient::builder(Arc::clone(&provider))).build().unwrap();
+
     let troubles = [
         Trouble::None,
         Trouble::Fails(ErrorKind::Unavailable),
@@ -207,6 +209,7 @@ pub async fn t4_g5_u1_faults_and_cancellations_leave_no_coalesced_key_locked(sub
         Trouble::IsRepeated,
         Trouble::ArrivesLate,
     ];
+
     for (round, trouble) in troubles.into_iter().enumerate() {
         let keys: Vec<_> =
             (0..MEMBERS).map(|n| key(subject, format_args!("{round}/{n}"))).collect();
@@ -221,6 +224,7 @@ pub async fn t4_g5_u1_faults_and_cancellations_leave_no_coalesced_key_locked(sub
         let more: Vec<_> =
             keys.iter().map(|key| LockKey::new(format!("{key}+")).unwrap()).collect();
         guards.extend(acquire_most(&locks, &more, &CancellationToken::new()).await);
+
         let sent = provider.schedule(trouble);
         let may_fail =
             matches!(trouble, Trouble::Fails(ErrorKind::Unavailable) | Trouble::LosesItsResponse);
@@ -231,6 +235,7 @@ pub async fn t4_g5_u1_faults_and_cancellations_leave_no_coalesced_key_locked(sub
             _ => {}
         }))
         .await;
+
         provider.settle(&locks, &sent).await;
         for key in keys.iter().chain(&more) {
             grant(&subject.lock(key, subject.long())).await;

@@ -23,6 +23,7 @@ where
 {
     let clock = subject.clock();
     let deadline = clock.now().after(subject.units(20));
+
     loop {
         match request().await {
             Ok(response) => return response,
@@ -71,22 +72,24 @@ async fn cut_during<T: Send + 'static>(
 ) -> Result<T> {
     let cut = subject.cut().expect("the case should have checked for the hook");
     let running: JoinHandle<_> = tokio::spawn(request);
+
     let clock = subject.clock();
     let sent = subject.clock().now();
-    let parts = u32::try_from(round / 2 % 10).unwrap_or_default() + 1;
-    let after = subject.latency() * parts / 8;
-    if round.is_multiple_of(2) || after.is_zero() {
+    let eighths = u32::try_from(round / 2 % 10).unwrap_or_default() + 1;
+    let delay = subject.latency() * eighths / 8;
+    if round.is_multiple_of(2) || delay.is_zero() {
         for _ in 0..round / 2 % 6 {
             tokio::task::yield_now().await;
         }
     } else if subject.is_virtual() {
-        subject.pass(after).await;
+        subject.pass(delay).await;
     } else {
         // Timers are too coarse for a store that responds within a millisecond.
-        while elapsed(clock, sent) < after {
+        while elapsed(clock, sent) < delay {
             tokio::task::yield_now().await;
         }
     }
+
     cut.call(()).await;
     let timeout = subject.clock().sleep(subject.units(20));
     tokio::select! {
@@ -111,13 +114,16 @@ pub async fn w3_r14_a_cut_attempt_reports_truly_what_it_did(subject: &Subject) {
     if subject.cut().is_none() {
         return;
     }
+
     let began = subject.clock().now();
     let modes = subject.modes();
     for round in (0..).take_while(|round| needs_another_round(subject, *round, began)) {
         let key = subject.key(&format!("k{round}"));
         let lock = subject.lock_in(modes[round % modes.len()], &key, subject.long());
+
         let asking = lock.without_resends();
         let response = cut_during(subject, round, async move { asking.try_acquire().await }).await;
+
         match response {
             Ok(Attempt::Granted(_)) => {}
             Ok(other) => {
@@ -127,10 +133,10 @@ pub async fn w3_r14_a_cut_attempt_reports_truly_what_it_did(subject: &Subject) {
                 assert_unavailable(&error, "`try_acquire`");
                 if error.effect() == Effect::NotApplied {
                     let ttl = lock.claim().ttl();
-                    let now =
+                    let renewal =
                         retry_while_unavailable(subject, "a renewal", || lock.renew(ttl)).await;
                     assert_eq!(
-                        now,
+                        renewal,
                         Renewal::Lost,
                         "guarantee W3: the attempt by {lock} reported `NotApplied`, but took \
                          effect"
@@ -138,6 +144,7 @@ pub async fn w3_r14_a_cut_attempt_reports_truly_what_it_did(subject: &Subject) {
                 }
             }
         }
+
         let _ = retry_while_unavailable(subject, "a release", || lock.release()).await;
     }
 }
@@ -148,6 +155,7 @@ pub async fn w3_r14_other_cut_requests_report_truly_what_they_did(subject: &Subj
     if subject.cut().is_none() {
         return;
     }
+
     let began = subject.clock().now();
     let modes = subject.modes();
     for round in (0..).take_while(|round| needs_another_round(subject, *round, began)) {
@@ -172,6 +180,7 @@ pub async fn w3_r14_other_cut_requests_report_truly_what_they_did(subject: &Subj
                 );
             }
         }
+
         let releasing = lock.without_resends();
         let release = async move { releasing.release().await };
         match cut_during(subject, round + 1, release).await {
@@ -187,16 +196,17 @@ pub async fn w3_r14_other_cut_requests_report_truly_what_they_did(subject: &Subj
             Err(error) => {
                 assert_unavailable(&error, "`release`");
                 if error.effect() == Effect::NotApplied {
-                    let now =
+                    let renewal =
                         retry_while_unavailable(subject, "a renewal", || lock.renew(ttl)).await;
                     assert!(
-                        matches!(now, Renewal::Renewed(_)),
+                        matches!(renewal, Renewal::Renewed(_)),
                         "guarantee W3: the release by {lock} reported `NotApplied`, but took \
                          effect"
                     );
                 }
             }
         }
+
         let _ = retry_while_unavailable(subject, "a release", || lock.release()).await;
         if subject.has(Capability::HandOver) {
             cut_hand_over(subject, round).await;
@@ -209,6 +219,7 @@ async fn cut_hand_over(subject: &Subject, round: usize) {
     let lock = subject.lock(&key, subject.long());
     let next = subject.lock(&key, subject.long());
     grant_eventually(subject, &lock).await;
+
     let giving = lock.without_resends();
     let to = next.claim().clone();
     let transfer = async move { giving.hand_to(&to).await };
@@ -219,6 +230,8 @@ async fn cut_hand_over(subject: &Subject, round: usize) {
         }
         Err(error) => {
             assert_unavailable(&error, "`hand_over`");
+
+            // Find out who holds the key by renewing for both owners.
             let ttl = lock.claim().ttl();
             let mut first = retry_while_unavailable(subject, "a renewal", || lock.renew(ttl)).await;
             let second = retry_while_unavailable(subject, "a renewal", || next.renew(ttl)).await;
@@ -227,16 +240,20 @@ async fn cut_hand_over(subject: &Subject, round: usize) {
             if matches!(second, Renewal::Renewed(_)) {
                 first = retry_while_unavailable(subject, "a renewal", || lock.renew(ttl)).await;
             }
-            let holds = [first, second].map(|now| matches!(now, Renewal::Renewed(_)));
-            let untouched = error.effect() != Effect::NotApplied || holds == [true, false];
+
+            let holds = [first, second].map(|renewal| matches!(renewal, Renewal::Renewed(_)));
+            let [first_holds, second_holds] = holds;
+            let matches_effect =
+                error.effect() != Effect::NotApplied || (first_holds && !second_holds);
             assert!(
-                untouched && holds[0] != holds[1],
+                matches_effect && first_holds != second_holds,
                 "guarantee E1: after an interrupted hand-over, exactly one owner should hold \
                  `{key}`, and it should be the first if the error is `NotApplied`; got {holds:?} \
                  after {error:?}"
             );
         }
     }
+
     let _ = retry_while_unavailable(subject, "a release", || next.release()).await;
     let _ = retry_while_unavailable(subject, "a release", || lock.release()).await;
 }
@@ -250,22 +267,25 @@ pub async fn t1_w3_r14_a_provider_works_again_after_a_cut(subject: &Subject) {
         let token = grant(&lock).await;
         held.push((lock, token));
     }
+
     for round in 0..5 {
         cut.call(()).await;
         let lock = subject.lock(&subject.key(&format!("k{round}")), subject.long());
         grant_eventually(subject, &lock).await;
         let _ = retry_while_unavailable(subject, "a release", || lock.release()).await;
+
         for (lock, token) in &held {
             let ttl = lock.claim().ttl();
             let renewed = retry_while_unavailable(subject, "a renewal", || lock.renew(ttl)).await;
-            let keeps = matches!(renewed, Renewal::Renewed(grant) if grant.fencing == *token);
+            let keeps_token = matches!(renewed, Renewal::Renewed(grant) if grant.fencing == *token);
             assert!(
-                keeps,
+                keeps_token,
                 "fault R-14: {lock} should still hold its key with {token:?}, but renewing \
                  returned {renewed:?}"
             );
         }
     }
+
     for (lock, _) in &held {
         release(lock).await;
     }
@@ -278,10 +298,12 @@ pub async fn n1_r41_a_waiter_hears_again_after_a_cut(subject: &Subject) {
         return;
     }
     let Some(cut) = subject.cut() else { return };
+
     let key = subject.key("k");
-    for cuts in [true, false] {
+    for is_cut in [true, false] {
         let holder = subject.lock(&key, subject.long());
         grant_eventually(subject, &holder).await;
+
         let waiter = subject.lock(&key, subject.long());
         let mut subscription =
             retry_while_unavailable(subject, "a subscription", || waiter.subscribe()).await;
@@ -292,22 +314,25 @@ pub async fn n1_r41_a_waiter_hears_again_after_a_cut(subject: &Subject) {
             "guarantee E1: the attempt should be rejected because {holder} holds the key, but got \
              {response:?}"
         );
-        if cuts {
+
+        if is_cut {
             cut.call(()).await;
         }
         let _ = retry_while_unavailable(subject, "a release", || holder.release()).await;
+
         let timeout = subject.signal_timeout();
         tokio::select! {
             signal = subscription.next() => assert!(
-                cuts || signal.is_some(),
+                is_cut || signal.is_some(),
                 "guarantee N1: the subscription of {waiter} closed although no connection was cut"
             ),
             () = timeout => panic!(
                 "guarantee N1: the subscription of {waiter} should close or report the release, \
                  but it did neither after {} was cut",
-                if cuts { "its connection" } else { "an earlier connection" }
+                if is_cut { "its connection" } else { "an earlier connection" }
             ),
         }
+
         let _ = retry_while_unavailable(subject, "a release", || waiter.release()).await;
     }
 }
@@ -318,15 +343,18 @@ pub async fn m3_r14_a_waiter_that_queues_again_after_a_cut_is_served(subject: &S
         return;
     }
     let Some(cut) = subject.cut() else { return };
+
     let key = subject.key("k");
     for is_cut in [true, false] {
         let [holder, waiter] = [(); 2].map(|()| subject.lock(&key, subject.long()));
         grant_eventually(subject, &holder).await;
         let mut subscription = queue(subject, &waiter).await;
+
         if is_cut {
             cut.call(()).await;
             subscription = queue(subject, &waiter).await;
         }
+
         let _ = retry_while_unavailable(subject, "a release", || holder.release()).await;
         if !is_cut {
             expect_served(subject.signal_timeout(), &waiter, &mut subscription).await;
@@ -359,6 +387,7 @@ pub async fn e1_f1_r14_holds_never_overlap_while_connections_are_cut(subject: &S
     let Some(cut) = subject.cut() else { return };
     let key = subject.key("k");
     let history = Arc::new(History::new());
+
     let workers: Vec<_> = (0..4)
         .map(|_| {
             let builder = subject.client_builder().unavailable_after(subject.units(40));
@@ -377,18 +406,22 @@ pub async fn e1_f1_r14_holds_never_overlap_while_connections_are_cut(subject: &S
             })
         })
         .collect();
-    let mut before = None;
+
+    let mut served_at_last_cut = None;
     while !workers.iter().all(JoinHandle::is_finished) {
         // Reconnecting may take longer than the pause, so wait for progress before cutting again.
         let served = Some(history.len());
-        if std::mem::replace(&mut before, served) != served {
+        if served != served_at_last_cut {
+            served_at_last_cut = served;
             cut.call(()).await;
         }
         subject.pass(subject.units(1) / 4).await;
     }
+
     for worker in workers {
         worker.await.unwrap();
     }
+
     subject.assert_consistent(&history);
     assert_eq!(
         history.len(),
@@ -403,6 +436,7 @@ pub async fn u1_r14_a_cut_request_does_not_outlive_its_tombstone(subject: &Subje
     if subject.cut().is_none() || subject.takes_minutes() {
         return;
     }
+
     let locks: Vec<_> = (0..12)
         .map(|round| subject.lock(&subject.key(&format!("k{round}")), subject.long()))
         .collect();
@@ -411,6 +445,7 @@ pub async fn u1_r14_a_cut_request_does_not_outlive_its_tombstone(subject: &Subje
         let _ = cut_during(subject, round, async move { asking.try_acquire().await }).await;
         let _ = retry_while_unavailable(subject, "a release", || lock.release()).await;
     }
+
     // A lease that began after its tombstone expired would still be held at this point.
     subject.pass(Release::TOMBSTONE + subject.long() / 2).await;
     for lock in &locks {

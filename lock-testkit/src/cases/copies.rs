@@ -33,6 +33,7 @@ pub async fn e2_t2_copies_of_a_request_of_the_holder_have_one_effect(subject: &S
         let key = subject.key(&format!("k{round}"));
         let lock = subject.lock(&key, subject.units(30));
         let mut token = grant(&lock).await;
+
         let ttl = Ttl::new(subject.units(40)).unwrap();
         let responses = copies(&lock, |lock| async move { lock.renew(ttl).await }).await;
         let same = Renewal::renewed(token);
@@ -40,16 +41,19 @@ pub async fn e2_t2_copies_of_a_request_of_the_holder_have_one_effect(subject: &S
             responses.iter().all(|one| *one == same),
             "guarantee T2: every copy of the renewal should return {same:?}, but got {responses:?}"
         );
+
         if subject.has(Capability::FencingFloor) {
-            let to = FencingToken::new(token.unwrap().as_u64() + 10).unwrap();
-            let responses = copies(&lock, |lock| async move { lock.raise(to).await }).await;
+            let raised = FencingToken::new(token.unwrap().as_u64() + 10).unwrap();
+            let responses = copies(&lock, |lock| async move { lock.raise(raised).await }).await;
             assert!(
-                responses.iter().all(|one| *one == Some(to)),
-                "guarantee Q1: every copy of the raise should return {to:?}, but got {responses:?}"
+                responses.iter().all(|one| *one == Some(raised)),
+                "guarantee Q1: every copy of the raise should return {raised:?}, but got \
+                 {responses:?}"
             );
-            token = Some(to);
+            token = Some(raised);
+
             let responses =
-                copies(&lock, |lock| async move { lock.try_acquire_above(to).await }).await;
+                copies(&lock, |lock| async move { lock.try_acquire_above(raised).await }).await;
             let same = Attempt::granted(token);
             assert!(
                 responses.iter().all(|one| *one == same),
@@ -57,6 +61,8 @@ pub async fn e2_t2_copies_of_a_request_of_the_holder_have_one_effect(subject: &S
                  {responses:?}"
             );
         }
+
+        // The copies of the renewal have not added up.
         let left = expect_held(&subject.lock(&key, subject.long())).await;
         let max = subject.max_remaining(subject.units(40));
         assert!(
@@ -73,24 +79,31 @@ pub async fn e2_copies_of_a_hand_over_are_one_grant(subject: &Subject) {
     if subject.lacks(Capability::HandOver) {
         return;
     }
+
     for round in 0..5 {
         let key = subject.key(&format!("k{round}"));
         let lock = subject.lock(&key, subject.long());
         let next = subject.lock(&key, subject.long());
         grant(&lock).await;
+
         let to = next.claim().clone();
         let responses = copies(&lock, move |lock| {
             let to = to.clone();
             async move { lock.hand_to(&to).await }
         })
         .await;
+
         let token = grant(&next).await;
-        let same = |one: &Transfer| matches!(one, Transfer::Granted { grant, .. } if grant.fencing == token);
+        let is_same_grant = |transfer: &Transfer| match transfer {
+            Transfer::Granted { grant, .. } => grant.fencing == token,
+            _ => false,
+        };
         assert!(
-            responses.iter().all(same),
+            responses.iter().all(is_same_grant),
             "guarantee E2: every copy should hand the key to {next} with {token:?}, but got \
              {responses:?}"
         );
+
         release(&next).await;
         expect_not_held(&lock).await;
     }
@@ -101,10 +114,12 @@ pub async fn e2_m3_copies_of_an_attempt_that_queues_take_one_place(subject: &Sub
     if subject.lacks(Capability::Queue) {
         return;
     }
+
     for round in 0..5 {
         let key = subject.key(&format!("k{round}"));
         let holder = subject.lock(&key, subject.long());
         grant(&holder).await;
+
         let waiter = subject.lock(&key, subject.long());
         let mut subscription = waiter.subscribe().await.unwrap();
         let responses = copies(&waiter, |lock| async move { lock.enqueue().await }).await;
@@ -114,12 +129,15 @@ pub async fn e2_m3_copies_of_an_attempt_that_queues_take_one_place(subject: &Sub
             "guarantee E1: every copy should be rejected because {holder} holds the key, but got \
              {responses:?}"
         );
+
         // Nor does the holder get a queue entry if it tries to enqueue.
         let _own = holder.subscribe().await.unwrap();
         assert!(
             matches!(holder.enqueue().await.unwrap(), Attempt::Granted(_)),
             "guarantee E2: {holder} holds the key, so enqueueing should return its grant"
         );
+
+        // A leftover queue entry would be granted the key ahead of the fresh owner.
         release(&holder).await;
         let timeout = subject.signal_timeout();
         super::expect_served(timeout, &waiter, &mut subscription).await;
@@ -133,15 +151,18 @@ pub async fn e1_u1_a_dropped_hand_over_leaves_one_holder(subject: &Subject) {
     if subject.lacks(Capability::HandOver) {
         return;
     }
+
     for polls in 1..8 {
         let key = subject.key(&format!("k{polls}"));
         let lock = subject.lock(&key, subject.long());
         let next = subject.lock(&key, subject.long());
         let first = grant(&lock).await;
+
         poll_and_drop(polls, lock.hand_to(next.claim())).await;
         for _ in 0..3 {
             expect_held(&subject.lock(&key, subject.long())).await;
         }
+
         // The dropped request may still arrive. Repeating the hand-over settles the outcome.
         let (token, _) = hand_over(&lock, &next).await;
         let grows = !subject.has(Capability::Fencing) || token > first;
@@ -151,6 +172,7 @@ pub async fn e1_u1_a_dropped_hand_over_leaves_one_holder(subject: &Subject) {
         );
         super::expect_lost(&lock).await;
         expect_same(&next, token).await;
+
         release(&next).await;
         let _ = lock.release().await.unwrap();
         subject.until_free(&key, subject.units(20)).await;
@@ -163,18 +185,21 @@ pub async fn e3_t2_dropped_requests_of_a_holder_take_effect_as_a_whole(subject: 
         let key = subject.key(&format!("k{polls}"));
         let lock = subject.lock(&key, subject.long());
         let mut token = grant(&lock).await;
+
         poll_and_drop(polls, lock.renew(lock.claim().ttl())).await;
         if subject.has(Capability::Inspect) {
             poll_and_drop(polls, lock.occupancy()).await;
         }
         expect_held(&subject.lock(&key, subject.long())).await;
         renew_with(&lock, token).await;
+
         if subject.has(Capability::FencingFloor) {
-            let to = FencingToken::new(token.unwrap().as_u64() + 10).unwrap();
-            poll_and_drop(polls, lock.raise(to)).await;
-            super::raise(&lock, to).await;
-            token = Some(to);
+            let raised = FencingToken::new(token.unwrap().as_u64() + 10).unwrap();
+            poll_and_drop(polls, lock.raise(raised)).await;
+            super::raise(&lock, raised).await;
+            token = Some(raised);
         }
+
         poll_and_drop(polls, lock.release()).await;
         let freed = !try_renew(&lock).await;
         let response = lock.release().await.unwrap();
@@ -183,8 +208,8 @@ pub async fn e3_t2_dropped_requests_of_a_holder_take_effect_as_a_whole(subject: 
             "guarantee E3: {lock} failed to renew, so its release should return `NotHeld`, but \
              got {response:?}"
         );
-        let next = subject.until_free(&key, subject.units(20));
-        next.await;
+
+        subject.until_free(&key, subject.units(20)).await;
         let after = grant(&subject.lock(&key, subject.long())).await;
         let grows = !subject.has(Capability::Fencing) || after > token;
         assert!(
@@ -201,16 +226,21 @@ pub async fn m3_u1_a_dropped_attempt_that_queues_is_undone_as_a_whole(subject: &
     if subject.lacks(Capability::Queue) {
         return;
     }
+
     for polls in 1..8 {
         let key = subject.key(&format!("k{polls}"));
         let holder = subject.lock(&key, subject.long());
         grant(&holder).await;
+
         let dropped = subject.lock(&key, subject.long());
         let open = dropped.subscribe().await.unwrap();
         poll_and_drop(polls, dropped.enqueue()).await;
+
         let next = subject.lock(&key, subject.long());
         let mut subscription = next.subscribe().await.unwrap();
         enqueue(&next).await;
+
+        // Undo the dropped request, so that the key goes to the waiter behind it.
         expect_not_held(&dropped).await;
         release(&holder).await;
         let timeout = subject.signal_timeout();

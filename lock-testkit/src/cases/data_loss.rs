@@ -13,6 +13,7 @@ pub async fn f1_r5_tokens_grow_after_the_store_has_lost_its_data(subject: &Subje
         return;
     }
     let Some(lose_data) = subject.lose_data() else { return };
+
     for mode in subject.modes() {
         let key = subject.key(&format!("{mode}"));
         let mut last = None;
@@ -28,6 +29,7 @@ pub async fn f1_r5_tokens_grow_after_the_store_has_lost_its_data(subject: &Subje
                 last = token;
                 release(&lock).await;
             }
+
             lose_data.call(()).await;
             // Tokens may be seeded from the store's clock, which may be coarse.
             subject.pass(subject.lateness()).await;
@@ -43,6 +45,7 @@ pub async fn t2_r5_a_lease_that_the_store_has_lost_is_not_brought_back(subject: 
         let lock = subject.lock_in(mode, &key, subject.long());
         grant(&lock).await;
         renew(&lock).await;
+
         lose_data.call(()).await;
         let response = lock.renew(lock.claim().ttl()).await.unwrap();
         assert!(
@@ -50,6 +53,7 @@ pub async fn t2_r5_a_lease_that_the_store_has_lost_is_not_brought_back(subject: 
             "guarantee T2: renewing {lock} ({mode}) after data loss should return `Lost`, but got \
              {response:?}"
         );
+
         let next = subject.lock(&key, subject.long());
         grant(&next).await;
         expect_not_held(&lock).await;
@@ -64,10 +68,12 @@ pub async fn g2_r5_a_guard_learns_that_the_store_has_lost_its_data(subject: &Sub
     let key = subject.key("k");
     let acquire = client.lock(&key).ttl(subject.units(12)).auto_renew();
     let guard = acquire.acquire().await.unwrap();
+
     lose_data.call(()).await;
     let began = subject.clock().now();
     let loss = guard.lost().await;
     let waited = elapsed(subject.clock(), began);
+
     assert!(
         loss.is_some(),
         "guarantee G2: the lock on `{key}` should be reported as lost, but was not"

@@ -137,14 +137,20 @@ async fn all_held(subject: &Subject) -> [Vec<Handle>; 2] {
     sides
 }
 
+/// How an owner waits for a key.
+#[derive(Clone, Copy, PartialEq)]
+enum Wait {
+    InQueue,
+    ForHint,
+}
+
 /// Subscribes for each lock, then either joins the queue or registers for hints.
-async fn all_wait(locks: Vec<Handle>, queues: bool) -> Vec<(Handle, Subscription)> {
+async fn all_wait(locks: Vec<Handle>, wait: Wait) -> Vec<(Handle, Subscription)> {
     each(locks, move |lock| async move {
         let subscription = lock.subscribe().await.unwrap();
-        if queues {
-            enqueue(&lock).await;
-        } else {
-            listen(&lock).await;
+        match wait {
+            Wait::InQueue => enqueue(&lock).await,
+            Wait::ForHint => listen(&lock).await,
         }
         (lock, subscription)
     })
@@ -175,9 +181,12 @@ pub async fn k1_f1_a_grant_of_one_key_changes_the_token_of_no_other(subject: &Su
     if subject.lacks(Capability::Fencing) {
         return;
     }
+
     let pairs = pairs(subject);
     let [left, right] = locks(subject, &pairs);
     let tokens = each(left.clone(), |lock| async move { grant(&lock).await }).await;
+
+    // Grant each of the similar keys twice, to different owners.
     each(right, |lock| async move {
         grant(&lock).await;
         release(&lock).await;
@@ -185,10 +194,11 @@ pub async fn k1_f1_a_grant_of_one_key_changes_the_token_of_no_other(subject: &Su
     .await;
     let [_, right] = locks(subject, &pairs);
     each(right, |lock| async move { grant(&lock).await }).await;
+
     each(left.into_iter().zip(tokens), |(lock, token)| async move {
-        let now = renew(&lock).await;
+        let current = renew(&lock).await;
         assert_eq!(
-            now, token,
+            current, token,
             "guarantee F1: {lock} should keep its token when other keys are granted"
         );
     })
@@ -201,6 +211,7 @@ pub async fn k1_i1_inspecting_one_key_reports_its_own_holder_and_note(subject: &
     if subject.lacks(Capability::Inspect) {
         return;
     }
+
     let [left, right] = all_held(subject).await;
     each(left.iter().chain(&right).cloned(), |lock| async move {
         let token = renew(&lock).await;
@@ -218,6 +229,7 @@ pub async fn k1_i1_inspecting_one_key_reports_its_own_holder_and_note(subject: &
         );
     })
     .await;
+
     each(right, |lock| async move {
         release(&lock).await;
         let found = lock.inspect().await.unwrap();
@@ -232,9 +244,12 @@ pub async fn k1_u1_an_undo_is_remembered_for_every_key(subject: &Subject) {
     if subject.is_too_slow_for_tombstones() {
         return;
     }
+
     let pairs = pairs(subject);
     let [left, right] = locks(subject, &pairs);
     each(left.clone(), |lock| async move { grant(&lock).await }).await;
+
+    // A release by an owner that holds nothing is an undo.
     each(right.clone(), |lock| async move { expect_not_held(&lock).await }).await;
     each(left.clone(), |lock| async move { renew(&lock).await }).await;
     each(left, |lock| async move {
@@ -243,6 +258,7 @@ pub async fn k1_u1_an_undo_is_remembered_for_every_key(subject: &Subject) {
         expect_undone(&lock).await;
     })
     .await;
+
     each(right, |lock| async move { expect_undone(&lock).await }).await;
     for others in locks(subject, &pairs) {
         each(others, |lock| async move { grant(&lock).await }).await;
@@ -254,14 +270,16 @@ pub async fn k1_n1_a_release_is_reported_to_those_who_listen_for_that_key(subjec
     if subject.lacks(Capability::Hints) {
         return;
     }
+
     let holders = all_held(subject).await;
     let pairs = pairs(subject);
     let [left, right] = locks(subject, &pairs);
-    let left = all_wait(left, false).await;
-    let right = all_wait(right, false).await;
+    let left = all_wait(left, Wait::ForHint).await;
+    let right = all_wait(right, Wait::ForHint).await;
+
     for (holders, waiters) in holders.into_iter().zip([left, right]).rev() {
-        let limits: Vec<_> = waiters.iter().map(|_| subject.signal_timeout()).collect();
-        let all = holders.into_iter().zip(waiters).zip(limits);
+        let timeouts: Vec<_> = waiters.iter().map(|_| subject.signal_timeout()).collect();
+        let all = holders.into_iter().zip(waiters).zip(timeouts);
         each(all, |((holder, (waiter, mut subscription)), timeout)| async move {
             release(&holder).await;
             expect_hint(timeout, &waiter, &mut subscription).await;
@@ -277,14 +295,16 @@ pub async fn k1_m3_every_key_has_its_own_queue_whatever_it_looks_like(subject: &
     if subject.lacks(Capability::Queue) {
         return;
     }
+
     let holders = all_held(subject).await;
     let [left, right] = locks(subject, &pairs(subject));
-    let left = all_wait(left, true).await;
-    let right = all_wait(right, true).await;
+    let left = all_wait(left, Wait::InQueue).await;
+    let right = all_wait(right, Wait::InQueue).await;
+
     // Serve the later arrivals first, which would fail if both keys shared a queue.
     for (holders, waiters) in holders.into_iter().zip([left, right]).rev() {
-        let limits: Vec<_> = waiters.iter().map(|_| subject.signal_timeout()).collect();
-        let all = holders.into_iter().zip(waiters).zip(limits);
+        let timeouts: Vec<_> = waiters.iter().map(|_| subject.signal_timeout()).collect();
+        let all = holders.into_iter().zip(waiters).zip(timeouts);
         each(all, |((holder, (waiter, mut subscription)), timeout)| async move {
             expect_held(&waiter).await;
             release(&holder).await;
@@ -300,10 +320,11 @@ pub async fn k1_e3_handing_one_key_over_leaves_all_others_alone(subject: &Subjec
     if subject.lacks(Capability::HandOver) {
         return;
     }
+
     let [left, right] = all_held(subject).await;
-    let nexts = locks(subject, &pairs(subject));
-    for (holders, nexts) in [left, right].into_iter().zip(nexts).rev() {
-        each(holders.into_iter().zip(nexts), |(holder, next)| async move {
+    let successors = locks(subject, &pairs(subject));
+    for (holders, successors) in [left, right].into_iter().zip(successors).rev() {
+        each(holders.into_iter().zip(successors), |(holder, next)| async move {
             renew(&holder).await;
             let (token, others) = hand_over(&holder, &next).await;
             assert!(
@@ -322,31 +343,35 @@ pub async fn k1_q1_every_key_has_its_own_floor_and_is_raised_alone(subject: &Sub
     if subject.lacks(Capability::FencingFloor) {
         return;
     }
+
     let first = subject.lock(&subject.key("first"), subject.long());
     let floor = above(grant(&first).await, 100_000); // a tenth of a second ahead
     let pairs = pairs(subject);
     let [left, right] = locks(subject, &pairs);
     let tokens = each(left.clone(), |lock| async move { grant(&lock).await }).await;
+
     each(right, move |lock| async move {
         let token = grant_above(&lock, floor).await;
         assert!(
             token >= Some(floor),
             "guarantee Q1: {lock} should get a token of at least {floor:?}, but got {token:?}"
         );
+
         let higher = above(token, 5_000);
         raise(&lock, higher).await;
-        let now = renew(&lock).await;
+        let current = renew(&lock).await;
         assert_eq!(
-            now,
+            current,
             Some(higher),
             "guarantee Q1: renewing {lock} should report the raised token"
         );
     })
     .await;
+
     each(left.into_iter().zip(tokens), |(lock, token)| async move {
-        let now = renew(&lock).await;
+        let current = renew(&lock).await;
         assert_eq!(
-            now, token,
+            current, token,
             "guarantee F1: {lock} should keep its token when other keys' tokens are raised"
         );
         raise(&lock, above(token, 5_000)).await;
@@ -358,15 +383,17 @@ pub async fn k1_q1_every_key_has_its_own_floor_and_is_raised_alone(subject: &Sub
 pub async fn k1_the_longest_keys_work_with_every_verb(subject: &Subject) {
     let max = subject.provider().info().max_key_len() - subject.key("").as_str().len();
     let keys = ["x", "y"].map(|last| subject.key(&format!("{}{last}", "k".repeat(max - 1))));
-    let [kept, key] = keys.each_ref().map(|key| subject.lock(key, subject.long()));
-    let token = grant(&kept).await;
-    grant(&key).await;
-    renew(&key).await;
-    if subject.has(Capability::Inspect) {
-        expect_holder(&key).await;
-    }
+    let [kept, mut holder] = keys.each_ref().map(|key| subject.lock(key, subject.long()));
     let fresh = || subject.lock(&keys[1], subject.long());
-    let mut holder = key;
+
+    // The first key stays held, while the second passes from owner to owner.
+    let token = grant(&kept).await;
+    grant(&holder).await;
+    renew(&holder).await;
+    if subject.has(Capability::Inspect) {
+        expect_holder(&holder).await;
+    }
+
     if subject.has(Capability::Hints) {
         let waiter = fresh();
         let mut subscription = waiter.subscribe().await.unwrap();
@@ -376,6 +403,7 @@ pub async fn k1_the_longest_keys_work_with_every_verb(subject: &Subject) {
         grant(&waiter).await;
         holder = waiter;
     }
+
     if subject.has(Capability::Queue) {
         let [waiter, other_key_waiter] = [fresh(), subject.lock(&keys[0], subject.long())];
         let _other = other_key_waiter.subscribe().await.unwrap();
@@ -387,25 +415,29 @@ pub async fn k1_the_longest_keys_work_with_every_verb(subject: &Subject) {
         expect_not_held(&other_key_waiter).await;
         holder = waiter;
     }
+
     if subject.has(Capability::HandOver) {
         let next = fresh();
         hand_over(&holder, &next).await;
         holder = next;
     }
     release(&holder).await;
+
     if subject.has(Capability::FencingFloor) {
-        let node = fresh();
-        let first = above(token, 1);
-        let higher = above(grant_above(&node, first).await, 5_000);
-        raise(&node, higher).await;
-        release(&node).await;
+        let raiser = fresh();
+        let floor = above(token, 1);
+        let higher = above(grant_above(&raiser, floor).await, 5_000);
+        raise(&raiser, higher).await;
+        release(&raiser).await;
     }
+
     let undone = fresh();
     expect_not_held(&undone).await;
     expect_undone(&undone).await;
     expect_lost(&undone).await;
-    let now = renew(&kept).await;
-    assert_eq!(now, token, "guarantee K1: requests for the other key should not affect {kept}");
+
+    let current = renew(&kept).await;
+    assert_eq!(current, token, "guarantee K1: requests for the other key should not affect {kept}");
     release(&kept).await;
     grant(&fresh()).await;
 }
@@ -416,34 +448,41 @@ pub async fn k1_bl30_keys_that_look_like_rows_of_the_store_are_free(subject: &Su
     if subject.is_too_slow_for_tombstones() {
         return;
     }
+
+    // Give the store a holder, a tombstone and, if it supports one, a waiter to record.
     let key = subject.key("k");
     let [holder, undone] = [(); 2].map(|()| subject.lock(&key, subject.long()));
     let token = grant(&holder).await;
     expect_not_held(&undone).await;
     let waiter = subject.lock(&key, subject.long());
-    let waits = waiter.subscribe_if_supported().await;
+    let subscription = waiter.subscribe_if_supported().await;
     if subject.has(Capability::Queue) {
         enqueue(&waiter).await;
     } else if subject.has(Capability::Hints) {
         listen(&waiter).await;
     }
+
+    // Build the names under which it might keep those records.
     let mut names: Vec<_> = INTERNAL_SUFFIXES.iter().map(|name| (*name).to_owned()).collect();
     names.extend(token.map(|token| token.to_string()));
     let owners = [&holder, &undone, &waiter].map(|lock| lock.claim().owner_token().expose());
     names.extend(owners.map(str::to_owned));
-    let joined = |name: &String| [":", "/", "_", ".", ""].map(|by| format!("{key}{by}{name}"));
+    let joined =
+        |name: &String| [":", "/", "_", ".", ""].map(|separator| format!("{key}{separator}{name}"));
     let mut keys: Vec<_> = names.iter().flat_map(joined).collect();
     keys.extend(owners.map(str::to_owned)); // owner tokens are random, so no salt is needed
     let keys = keys.into_iter().map(|name| LockKey::new(name).unwrap());
+
     let fresh: Vec<_> = keys.map(|key| subject.lock(&key, subject.long())).collect();
     each(fresh, |lock| async move {
         grant(&lock).await;
         release(&lock).await;
     })
     .await;
-    let now = renew(&holder).await;
-    assert_eq!(now, token, "guarantee K1: requests for other keys should not affect {holder}");
+
+    let current = renew(&holder).await;
+    assert_eq!(current, token, "guarantee K1: requests for other keys should not affect {holder}");
     expect_undone(&undone).await;
     expect_held(&waiter).await;
-    drop(waits);
+    drop(subscription);
 }

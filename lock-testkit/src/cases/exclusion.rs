@@ -85,10 +85,12 @@ pub async fn e1_a_refused_attempt_changes_nothing(subject: &Subject) {
     };
     let holder = subject.bind(labelled(subject.claim(&key, subject.units(20)), "holder"));
     let token = grant(&holder).await;
+
     for ttl in [subject.short(), subject.long()] {
         expect_held(&subject.bind(labelled(subject.claim(&key, ttl), "stranger"))).await;
     }
     subject.pass(subject.units(1) / 5).await;
+
     let left = expect_held(&subject.lock(&key, subject.long())).await;
     subject.assert_remaining(left, subject.units(20));
     if subject.has(Capability::Inspect) {
@@ -106,6 +108,7 @@ pub async fn e1_a_refused_attempt_changes_nothing(subject: &Subject) {
 pub async fn e1_f1_holds_of_16_workers_never_overlap_and_tokens_grow(subject: &Subject) {
     let key = subject.key("k");
     let history = Arc::new(History::new());
+
     let workers: Vec<_> = (0..16)
         .map(|_| {
             // Use one client each, because waiters that share a client queue locally.
@@ -126,6 +129,7 @@ pub async fn e1_f1_holds_of_16_workers_never_overlap_and_tokens_grow(subject: &S
     for worker in workers {
         worker.await.unwrap();
     }
+
     subject.assert_consistent(&history);
     assert_eq!(
         history.len(),
@@ -160,6 +164,7 @@ pub async fn e2_bl17_copies_of_an_attempt_are_one_grant(subject: &Subject) {
         for copy in copies {
             responses.push(copy.await.unwrap());
         }
+
         let fencing = grant(&lock).await;
         let same = Attempt::granted(fencing);
         assert!(
@@ -200,6 +205,7 @@ pub async fn e3_bl4_metadata_cannot_pass_for_an_owner(subject: &Subject) {
     if subject.lacks(Capability::Metadata) {
         return;
     }
+
     for (use_holder_token, has_metadata) in
         [(true, false), (true, true), (false, false), (false, true)]
     {
@@ -210,10 +216,12 @@ pub async fn e3_bl4_metadata_cannot_pass_for_an_owner(subject: &Subject) {
         let metadata = Metadata::new(owner.expose()).unwrap();
         let lock = subject.bind(holder.clone().with_metadata(metadata.clone()));
         grant(&lock).await;
+
         let impostor = if has_metadata { impostor.with_metadata(metadata) } else { impostor };
         let impostor_lock = subject.bind(impostor);
         expect_held(&impostor_lock).await;
         expect_lost(&impostor_lock).await;
+
         // The owner token identifies the holder, with or without metadata.
         grant(&subject.bind(holder)).await;
         release(&lock).await;

@@ -18,6 +18,7 @@ use crate::Subject;
 pub async fn t1_bl11_a_lease_never_ends_early(subject: &Subject) {
     // Avoid whole units and whole seconds, to expose stores that round to them.
     let ttl = subject.units(3) / 2 + Duration::from_millis(400);
+
     let mut leases = Vec::new();
     for phase in 0..4 {
         let key = subject.key(&format!("k{phase}"));
@@ -26,20 +27,22 @@ pub async fn t1_bl11_a_lease_never_ends_early(subject: &Subject) {
         leases.push((key, before));
         subject.pass(Duration::from_millis(230)).await;
     }
+
     for (key, before) in leases {
-        let free = subject.until_free(&key, subject.units(20)).await.since(before);
+        let free_after = subject.until_free(&key, subject.units(20)).await.since(before);
         // A store's clock may run up to one percent fast.
         let min = ttl - ttl / 100;
         assert!(
-            free >= min,
+            free_after >= min,
             "guarantee T1: `{key}` should stay held for its TTL of {ttl:?}, but was free after \
-             {free:?}"
+             {free_after:?}"
         );
+
         let max = ttl + subject.lateness() + Duration::from_millis(10);
         assert!(
-            !subject.is_exact() || free <= max,
+            !subject.is_exact() || free_after <= max,
             "guarantee T1: `{key}` should be free after its TTL of {ttl:?}, but stayed held for \
-             {free:?}"
+             {free_after:?}"
         );
     }
 }
@@ -68,15 +71,18 @@ pub async fn t1_the_remaining_time_that_is_reported_is_what_is_left(subject: &Su
     let ttl = subject.units(20);
     let clock = subject.clock();
     let holder = subject.lock(&key, ttl);
+
     let sent = clock.now();
     grant(&holder).await;
     let granted = clock.now();
     subject.pass(subject.units(4)).await;
+
     let asked = clock.now();
     let mut reported = vec![expect_held(&subject.lock(&key, subject.long())).await];
     if subject.has(Capability::Inspect) {
         reported.push(expect_holder(&holder).await.remaining());
     }
+
     // The lease began between `sent` and `granted`; some stores report whole seconds.
     let slack = ttl / 50 + Duration::from_secs(1) + subject.max_remaining(Duration::ZERO);
     let min = ttl.saturating_sub(elapsed(clock, sent) + slack);
@@ -109,15 +115,19 @@ pub async fn t1_bl10_a_submillisecond_ttl_is_rounded_up(subject: &Subject) {
 pub async fn t1_the_longest_ttl_is_kept(subject: &Subject) {
     let key = subject.key("k");
     let info = subject.provider().info();
+
+    // Halve the largest possible TTL until the provider accepts it.
     let halves = std::iter::successors(Some(Ttl::MAX.as_duration()), |ttl| Some(*ttl / 2));
     let mut ttls = halves.map_while(|ttl| Ttl::new(ttl).ok());
     let longest = ttls
         .find(|ttl| info.check_ttl(*ttl).is_ok())
         .expect("the provider should support at least one TTL");
+
     let lock = subject.lock(&key, longest.as_duration());
     grant(&lock).await;
     let before = subject.clock().now();
     renew(&lock).await;
+
     let remaining = expect_held(&subject.lock(&key, subject.long())).await;
     let min = subject.min_remaining(longest.as_duration(), elapsed(subject.clock(), before));
     assert!(
@@ -162,14 +172,15 @@ pub async fn t2_bl6_renewing_sets_the_remaining_time_longer_or_shorter(subject: 
     renew_for(&lock, longer).await;
     subject.pass(subject.units(2)).await;
     expect_held(&subject.lock(&key, subject.long())).await;
+
     let shorter = Ttl::new(subject.units(2)).unwrap();
     let before = subject.clock().now();
     renew_for(&lock, shorter).await;
-    let free = subject.until_free(&key, subject.units(20)).await.since(before);
+    let free_after = subject.until_free(&key, subject.units(20)).await.since(before);
     let min = subject.units(2) - subject.units(2) / 100;
     assert!(
-        free >= min,
-        "guarantee T2: {lock} was renewed for {shorter}, but the key was free after {free:?}"
+        free_after >= min,
+        "guarantee T2: {lock} was renewed for {shorter}, but the key was free after {free_after:?}"
     );
 }
 
@@ -179,14 +190,17 @@ pub async fn t2_bl8_renewing_often_never_adds_up(subject: &Subject) {
     let ttl = subject.units(2);
     let lock = subject.lock(&key, ttl);
     grant(&lock).await;
+
     for _ in 0..20 {
         renew(&lock).await;
     }
     let renewed_at = subject.clock().now();
+
     let response = subject.lock(&key, subject.long()).try_acquire().await.unwrap();
     if let Attempt::Held(Busy { remaining, .. }) = response {
         subject.assert_remaining(remaining, ttl);
     }
+
     subject.until_free(&key, subject.units(20)).await;
     let max = ttl * 10 + subject.lateness();
     let took = elapsed(subject.clock(), renewed_at);
@@ -205,6 +219,7 @@ pub async fn t2_bl9_renewing_never_brings_back_an_ended_lease(subject: &Subject)
     // Let the lease expire naturally, so that the store may not have cleaned it up yet.
     subject.outlast(subject.units(1)).await;
     expect_lost(&expired).await;
+
     let free = subject.lock(&key, subject.long());
     grant(&free).await;
     release(&free).await;
@@ -227,6 +242,7 @@ pub async fn t2_bw5_a_renewal_that_races_the_release_changes_nothing(subject: &S
         let key = subject.key(&format!("k{round}"));
         let first = subject.lock(&key, subject.long());
         grant(&first).await;
+
         let renewals: Vec<_> = (0..4)
             .map(|_| {
                 let first = first.clone();
@@ -238,6 +254,7 @@ pub async fn t2_bw5_a_renewal_that_races_the_release_changes_nothing(subject: &S
         for renewal in renewals {
             renewal.await.unwrap();
         }
+
         let left = expect_held(&subject.lock(&key, subject.long())).await;
         subject.assert_remaining(left, next.claim().ttl().as_duration());
         release(&next).await;
@@ -249,6 +266,8 @@ pub async fn t2_a_key_is_never_free_while_its_lease_is_renewed(subject: &Subject
     let key = subject.key("k");
     let holder = subject.lock(&key, subject.long());
     let token = grant(&holder).await;
+
+    // Compete for the key while the holder renews it and repeats its attempt.
     let renewing = holder.clone();
     let renewals = tokio::spawn(async move {
         for _ in 0..50 {
@@ -261,6 +280,8 @@ pub async fn t2_a_key_is_never_free_while_its_lease_is_renewed(subject: &Subject
         tokio::task::yield_now().await;
     }
     renewals.await.unwrap();
+
+    // Compete again after cancelling those requests at different points.
     for polls in 1..8 {
         poll_and_drop(polls, holder.renew(holder.claim().ttl())).await;
         expect_held(&subject.lock(&key, subject.long())).await;

@@ -15,6 +15,7 @@ pub async fn f1_bf1_tokens_grow_over_grants_releases_and_expiries(subject: &Subj
     if subject.lacks(Capability::Fencing) {
         return;
     }
+
     let key = subject.key("k");
     let rounds = if subject.is_virtual() || subject.can_expire() { 500 } else { 20 };
     let mut last = None;
@@ -27,6 +28,8 @@ pub async fn f1_bf1_tokens_grow_over_grants_releases_and_expiries(subject: &Subj
              but got {token:?}"
         );
         last = token;
+
+        // In every four rounds, the last lease expires, and the last two are followed by undos.
         if round % 4 == 3 {
             subject.expire(&key, subject.short()).await;
         } else {
@@ -38,6 +41,7 @@ pub async fn f1_bf1_tokens_grow_over_grants_releases_and_expiries(subject: &Subj
             let _ = subject.lock(&key, subject.long()).release().await.unwrap();
         }
     }
+
     // An owner whose lease has expired gets a new grant.
     let late = subject.lock(&key, subject.short());
     for _ in 0..3 {
@@ -59,6 +63,7 @@ pub async fn f1_bf3_tokens_grow_over_idle_months(subject: &Subject) {
     if !subject.is_virtual() {
         return subject.unsupported("it takes months of real time");
     }
+
     let key = subject.key("k");
     let mut last = None;
     for _ in 0..3 {
@@ -79,6 +84,7 @@ pub async fn f1_tokens_of_racing_owners_grow_in_the_order_of_their_holds(subject
     if subject.lacks(Capability::Fencing) {
         return;
     }
+
     let key = subject.key("k");
     let tokens = Arc::new(Mutex::new(Vec::new()));
     let racers: Vec<_> = (0..16)
@@ -99,6 +105,7 @@ pub async fn f1_tokens_of_racing_owners_grow_in_the_order_of_their_holds(subject
     for racer in racers {
         racer.await.unwrap();
     }
+
     let tokens = tokens.lock().unwrap();
     assert!(
         !tokens.is_empty(),

@@ -18,10 +18,12 @@ pub async fn f1_q1_a_grant_heeds_the_floor_of_its_claim(subject: &Subject) {
     if subject.lacks(Capability::FencingFloor) {
         return;
     }
+
     let key = subject.key("k");
     let first = subject.lock(&key, subject.long());
     let floor = above(grant(&first).await, 100_000); // a tenth of a second ahead
     release(&first).await;
+
     let claim = subject.claim(&key, subject.long());
     let lock = subject.bind(claim.clone());
     let token = grant_above(&lock, floor).await;
@@ -29,14 +31,16 @@ pub async fn f1_q1_a_grant_heeds_the_floor_of_its_claim(subject: &Subject) {
         token >= Some(floor),
         "guarantee Q1: {lock} should get a token of at least {floor:?}, but got {token:?}"
     );
+
     let higher = above(token, 100_000);
     let again = lock.another();
-    let now = grant_above(&again, higher).await;
+    let repeated = grant_above(&again, higher).await;
     assert!(
-        now == token,
+        repeated == token,
         "guarantee Q1: a floor should apply only to new grants, but it changed {token:?} to \
-         {now:?}"
+         {repeated:?}"
     );
+
     release(&lock).await;
     let next = grant(&subject.lock(&key, subject.long())).await;
     assert_grows(token, next);
@@ -48,6 +52,7 @@ pub async fn f1_q1_a_holder_raises_its_token(subject: &Subject) {
     if subject.lacks(Capability::FencingFloor) {
         return;
     }
+
     let key = subject.key("k");
     let lock = subject.lock(&key, subject.long());
     // Far enough ahead that a clock-based token cannot catch up during the case.
@@ -55,6 +60,7 @@ pub async fn f1_q1_a_holder_raises_its_token(subject: &Subject) {
     for _ in 0..2 {
         raise(&lock, higher).await;
     }
+
     renew_with(&lock, Some(higher)).await;
     expect_same(&lock, Some(higher)).await;
     if subject.has(Capability::Inspect) {
@@ -65,6 +71,7 @@ pub async fn f1_q1_a_holder_raises_its_token(subject: &Subject) {
              {shown:?}"
         );
     }
+
     release(&lock).await;
     let next = grant(&subject.lock(&key, subject.long())).await;
     assert_grows(Some(higher), next);
@@ -75,19 +82,24 @@ pub async fn f1_t2_q1_raising_changes_nothing_else(subject: &Subject) {
     if subject.lacks(Capability::FencingFloor) {
         return;
     }
+
+    // Use the key once, so that the next token is greater than 1.
     let key = subject.key("k");
     let first = subject.lock(&key, subject.long());
     grant(&first).await;
     release(&first).await;
     let lock = subject.lock(&key, subject.units(2));
     let token = grant(&lock).await;
+
     let smaller = FencingToken::new(1).unwrap();
-    let now = lock.raise(smaller).await.unwrap();
+    let current = lock.raise(smaller).await.unwrap();
     assert!(
-        now == token,
-        "guarantee Q1: raising to {smaller:?} should keep {token:?}, but got {now:?}"
+        current == token,
+        "guarantee Q1: raising to {smaller:?} should keep {token:?}, but got {current:?}"
     );
     expect_same(&lock, token).await;
+
+    // A raise halfway through the lease does not extend it.
     subject.pass(subject.units(1)).await;
     lock.raise(above(token, 7)).await.unwrap();
     // The lease may have expired even earlier if the machine stalled.
@@ -100,10 +112,12 @@ pub async fn f1_q1_no_token_is_raised_beyond_the_largest(subject: &Subject) {
     if subject.lacks(Capability::FencingFloor) {
         return;
     }
+
     let key = subject.key("k");
     let other = subject.key("other");
     let lock = subject.lock(&key, subject.long());
     let token = grant(&lock).await;
+
     for beyond in [i64::MAX.unsigned_abs(), FencingToken::MAX_RAISE.as_u64() + 1] {
         let rejected = lock.raise(FencingToken::new(beyond).unwrap()).await;
         assert!(
@@ -112,6 +126,7 @@ pub async fn f1_q1_no_token_is_raised_beyond_the_largest(subject: &Subject) {
              rejected as invalid, but got {rejected:?}"
         );
     }
+
     expect_same(&lock, token).await;
     release(&lock).await;
     let next = grant(&subject.lock(&key, subject.long())).await;

@@ -58,21 +58,25 @@ impl<'a> Planted<'a> {
     /// Sends every acquiring operation, each with a fresh owner, and returns the responses.
     async fn attempts(&self) -> Vec<(&'static str, Result<Attempt>)> {
         let mut responses = vec![("try_acquire", self.lock().try_acquire().await)];
+
         if self.subject.has(Capability::Hints) {
             let waiter = self.lock();
             let _subscription = waiter.subscribe().await.unwrap();
             responses.push(("try_acquire_or_listen", waiter.listen().await));
         }
+
         if self.subject.has(Capability::Queue) {
             let waiter = self.lock();
             let _subscription = waiter.subscribe().await.unwrap();
             responses.push(("try_acquire_or_enqueue", waiter.enqueue().await));
             let _ = waiter.release().await;
         }
+
         if self.subject.has(Capability::FencingFloor) {
             let floor = FencingToken::new(1).unwrap();
             responses.push(("try_acquire_above", self.lock().try_acquire_above(floor).await));
         }
+
         if let Some(batches) = self.subject.provider().as_batch() {
             let batch = [BatchOperation::Acquire(self.lock().claim().clone())];
             let applying = self.subject.resends().send(|| batches.apply_batch(&batch));
@@ -88,6 +92,7 @@ impl<'a> Planted<'a> {
                 ),
             }
         }
+
         responses
     }
 }
@@ -108,17 +113,19 @@ pub async fn x1_e1_a_lock_of_another_library_counts_as_held(subject: &Subject) {
                 "guarantee X1: `{operation}` should mark the {what:?} as foreign and contested, \
                  but got {busy:?}"
             );
+
             let max = subject.max_remaining(subject.long());
-            let fits = match what {
+            let is_plausible = match what {
                 Foreign::Lock => busy.remaining.is_none(),
                 _ => busy.remaining.is_none_or(|left| left <= max),
             };
             assert!(
-                fits,
+                is_plausible,
                 "guarantee X1: `{operation}` reported the wrong remaining time, {:?}, for a \
                  foreign {what:?}",
                 busy.remaining
             );
+
             planted.assert_intact(operation).await;
         }
     }
@@ -137,6 +144,7 @@ pub async fn x1_w3_data_that_is_no_lock_is_an_error(subject: &Subject) {
         );
         planted.assert_intact(operation).await;
     }
+
     let error = subject.client().lock(&planted.key).wait_forever().acquire().await.unwrap_err();
     assert!(
         error.is_foreign(),
@@ -153,9 +161,11 @@ pub async fn x1_e3_no_verb_changes_foreign_data(subject: &Subject) {
         ("timed", Foreign::LockFor(subject.long())),
         ("data", Foreign::Data),
     ];
+
     for (name, what) in kinds {
         let Some(planted) = Planted::at(subject, subject.key(name), what).await else { continue };
         let lock = planted.lock();
+
         let renewed = lock.renew(lock.claim().ttl()).await;
         assert!(
             !matches!(renewed, Ok(Renewal::Renewed(_))),
@@ -163,6 +173,7 @@ pub async fn x1_e3_no_verb_changes_foreign_data(subject: &Subject) {
              {renewed:?}"
         );
         planted.assert_intact("`renew`").await;
+
         if subject.has(Capability::FencingFloor) {
             let raised = lock.raise(FencingToken::new(1_000_000).unwrap()).await;
             assert!(
@@ -172,6 +183,7 @@ pub async fn x1_e3_no_verb_changes_foreign_data(subject: &Subject) {
             );
             planted.assert_intact("`raise`").await;
         }
+
         if subject.has(Capability::HandOver) {
             let next = planted.lock();
             let given = planted.lock().hand_to(next.claim()).await;
@@ -181,6 +193,7 @@ pub async fn x1_e3_no_verb_changes_foreign_data(subject: &Subject) {
             );
             planted.assert_intact("`hand_over`").await;
         }
+
         let response = lock.release().await;
         assert!(
             !matches!(response, Ok(Release::Released | Release::Contested)),
@@ -199,10 +212,12 @@ pub async fn x1_i1_a_foreign_holder_is_marked_as_foreign(subject: &Subject) {
     if subject.lacks(Capability::Inspect) {
         return;
     }
+
     let key = subject.key("k");
     let before = subject.lock(&key, subject.long());
     grant(&before).await; // give the key a fencing token from this library
     release(&before).await;
+
     for what in [Foreign::Lock, Foreign::LockFor(subject.long())] {
         let Some(planted) = Planted::at(subject, key.clone(), what).await else { return };
         let holder = planted.lock().inspect().await.unwrap();
@@ -212,6 +227,7 @@ pub async fn x1_i1_a_foreign_holder_is_marked_as_foreign(subject: &Subject) {
                  {what:?}, but found none"
             );
         };
+
         assert!(
             holder.is_foreign(),
             "guarantee I1: the {what:?} should be marked as foreign, but got {holder:?}"
@@ -231,19 +247,22 @@ pub async fn x1_t1_f1_a_foreign_lock_that_expires_leaves_the_key_free(subject: &
     let first = subject.lock(&key, subject.long());
     let last = grant(&first).await;
     release(&first).await;
+
     let ttl = subject.units(2);
     let before = subject.clock().now();
     let planted = Planted::at(subject, key.clone(), Foreign::LockFor(ttl)).await;
     if planted.is_none() {
         return;
     }
-    let free = subject.until_free(&key, subject.units(20)).await;
-    let after = free.since(before);
+
+    let freed_at = subject.until_free(&key, subject.units(20)).await;
+    let free_after = freed_at.since(before);
     assert!(
-        after >= ttl - ttl / 50,
+        free_after >= ttl - ttl / 50,
         "guarantee X1: a foreign lock should last for its TTL of {ttl:?}, but the key was free \
-         after {after:?}"
+         after {free_after:?}"
     );
+
     let next = grant(&subject.lock(&key, subject.long())).await;
     let grows = !subject.has(Capability::Fencing) || next > last;
     assert!(
@@ -277,12 +296,15 @@ pub async fn x1_m3_the_queue_grants_nothing_while_a_foreign_lock_is_there(subjec
     if subject.lacks(Capability::Queue) {
         return;
     }
+
     let key = subject.key("k");
     let holder = subject.lock(&key, subject.long());
     grant(&holder).await;
     let waiter = subject.lock(&key, subject.long());
     let _subscription = waiter.subscribe().await.unwrap();
     enqueue(&waiter).await;
+
+    // Replace the holder's lock with a foreign one.
     let ttl = subject.units(3);
     let what = Foreign::LockFor(ttl);
     let Some(planted) = Planted::at(subject, key.clone(), what).await else { return };
@@ -295,11 +317,14 @@ pub async fn x1_m3_the_queue_grants_nothing_while_a_foreign_lock_is_there(subjec
             "guarantee E3: {lock} should not hold a key that has a foreign {what:?}"
         );
     }
+
     let _ = subject.lock(&key, subject.long()).try_acquire().await.unwrap();
     let _ = waiter.try_acquire().await.unwrap();
     if elapsed(subject.clock(), began) < ttl / 2 {
         planted.assert_intact("an attempt on a key with a queue").await;
     }
+
+    // The waiter retries until the foreign lock expires.
     let deadline = subject.clock().now().after(subject.units(20) + subject.lateness());
     loop {
         match waiter.enqueue().await.unwrap() {

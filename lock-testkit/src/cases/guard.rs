@@ -19,31 +19,33 @@ pub async fn bl5_a_guard_reports_what_it_was_asked_for(subject: &Subject) {
     let client = subject.client();
     let key = subject.key("k");
     let token = OwnerToken::mint().unwrap();
-    let mut wanted = client.lock(&key).owner_token(token).ttl(subject.units(20));
+    let mut request = client.lock(&key).owner_token(token).ttl(subject.units(20));
     if subject.has(Capability::Metadata) {
-        wanted = wanted.metadata("worker-7");
+        request = request.metadata("worker-7");
     }
-    let guard: LockGuard = wanted.acquire().await.unwrap();
+    let guard: LockGuard = request.acquire().await.unwrap();
+
     assert_usable_everywhere(&guard);
     let has_own_identity = (guard.key(), guard.owner_token()) == (&key, &token);
     assert!(
         has_own_identity,
         "bug B-L5: a guard should report its own key and owner, but got {guard:?}"
     );
-    let has_token = guard.fencing_token().is_some() == subject.has(Capability::Fencing);
+    let matches_capability = guard.fencing_token().is_some() == subject.has(Capability::Fencing);
     assert!(
-        has_token,
+        matches_capability,
         "guarantee F1: a guard should have a token if and only if the provider supports fencing, \
          but got {guard:?}"
     );
     if subject.has(Capability::Metadata) {
         let metadata = guard.metadata().map(Metadata::as_bytes);
-        let fits = metadata == Some(&b"worker-7"[..]);
+        let has_own_metadata = metadata == Some(&b"worker-7"[..]);
         assert!(
-            fits,
+            has_own_metadata,
             "bug B-L5: a guard should report its metadata `worker-7`, but got {metadata:?}"
         );
     }
+
     assert!(
         guard.is_held(),
         "guarantee G1: a newly acquired guard should hold its lock, but got {guard:?}"
@@ -63,23 +65,25 @@ pub async fn g1_a_held_lock_is_let_go_before_another_can_have_it(subject: &Subje
     let client = subject.client();
     let key = subject.key("k");
     let guard = client.lock(&key).ttl(subject.units(2)).acquire().await.unwrap();
+
     let probe = subject.lock(&key, subject.long());
     let deadline = subject.clock().now().after(subject.units(40) + subject.lateness());
     loop {
-        let held = guard.is_held();
+        let was_held = guard.is_held();
         // Probe after calling `is_held`, so that a grant while it was true is provably too early.
         let granted =
             matches!(probe.try_acquire().await.unwrap(), lock_core::backend::Attempt::Granted(_));
         if granted {
-            let still = guard.is_held() || held && subject.is_exact();
+            let overlaps = guard.is_held() || was_held && subject.is_exact();
             assert!(
-                !still,
+                !overlaps,
                 "guarantee G1: {probe} was granted the key while a guard still reported it as held"
             );
             let error = guard.check(Duration::ZERO).unwrap_err();
             assert_kind(&error, ErrorKind::Lost, "the lease has expired");
             break;
         }
+
         assert!(
             subject.clock().now() < deadline,
             "guarantee T1: the lease on `{key}` never expired"
@@ -95,8 +99,9 @@ pub async fn g1_a_slow_answer_does_not_lengthen_a_lease(subject: &Subject) {
     let client = builder.request_timeout(subject.units(8)).build().unwrap();
     let slow = || Fault::DelayAnswer(subject.units(4));
     // By this time the request has been sent, but the response has not arrived.
-    let between = || client.clock().now().after(subject.units(3));
-    let latest = between();
+    let sent_by = || client.clock().now().after(subject.units(3));
+
+    let latest = sent_by();
     let ttl = subject.long();
     faults.next(Verb::TryAcquire, 1, slow());
     let guard = client.lock(subject.key("k")).ttl(ttl).acquire().await.unwrap();
@@ -106,7 +111,8 @@ pub async fn g1_a_slow_answer_does_not_lengthen_a_lease(subject: &Subject) {
         "guarantee G1: a lease of {ttl:?} should count from its request, sent by {latest:?}, but \
          the guard relies on it until {until:?}"
     );
-    let latest = between();
+
+    let latest = sent_by();
     let ttl = subject.units(12);
     faults.next(Verb::Renew, 1, slow());
     guard.renew_to(ttl).await.unwrap();
@@ -144,6 +150,7 @@ pub async fn t2_bl6_a_guard_renews_by_hand(subject: &Subject) {
     let guard = client.lock(&key).ttl(subject.units(20)).acquire().await.unwrap();
     let token = guard.fencing_token();
     let first = guard.held_until().unwrap();
+
     guard.renew_to(subject.units(50)).await.unwrap();
     let longer = guard.held_until().unwrap();
     assert!(
@@ -151,11 +158,12 @@ pub async fn t2_bl6_a_guard_renews_by_hand(subject: &Subject) {
         "guarantee T2: a longer renewal should move the deadline past {first:?}, but it is \
          {longer:?}"
     );
-    let now = guard.fencing_token();
+    let renewed_token = guard.fencing_token();
     assert!(
-        now == token,
-        "guarantee F1: a renewal should keep the token {token:?}, but got {now:?}"
+        renewed_token == token,
+        "guarantee F1: a renewal should keep the token {token:?}, but got {renewed_token:?}"
     );
+
     guard.renew_to(subject.units(20)).await.unwrap();
     let shorter = guard.held_until().unwrap();
     let is_shorter = shorter < first.after(subject.units(25));
@@ -164,6 +172,7 @@ pub async fn t2_bl6_a_guard_renews_by_hand(subject: &Subject) {
         "guarantee T2: a shorter renewal should bring the deadline {longer:?} forward, but it is \
          {shorter:?}"
     );
+
     for bad in [Duration::ZERO, Duration::MAX, Duration::from_millis(1)] {
         let error = guard.renew_to(bad).await.unwrap_err();
         assert_kind(&error, ErrorKind::Invalid, format!("{bad:?} is not a usable TTL"));
@@ -172,12 +181,14 @@ pub async fn t2_bl6_a_guard_renews_by_hand(subject: &Subject) {
         guard.is_held(),
         "guarantee T2: a rejected renewal should leave the lock held, but got {guard:?}"
     );
+
     subject.expire(&key, subject.units(20)).await;
     let error = guard.renew_to(subject.units(20)).await.unwrap_err();
     assert_kind(&error, ErrorKind::Lost, "the lease has expired");
-    let knows = !guard.is_held() && guard.held_until().is_none() && guard.lost().await.is_some();
+    let reports_loss =
+        !guard.is_held() && guard.held_until().is_none() && guard.lost().await.is_some();
     assert!(
-        knows,
+        reports_loss,
         "guarantee G2: a guard should report the loss that its renewal discovered, but got \
          {guard:?}"
     );
@@ -190,15 +201,17 @@ pub async fn g1_a_shorter_renewal_that_is_lost_is_believed(subject: &Subject) {
     let key = subject.key("k");
     let guard = client.lock(&key).ttl(subject.long()).acquire().await.unwrap();
     let deadline = guard.held_until();
+
     faults.next(Verb::Renew, 1, Fault::unavailable());
     let error = guard.renew_to(subject.units(3)).await.unwrap_err();
     assert_kind(&error, ErrorKind::Unavailable, "the request was not sent");
-    let now = guard.held_until();
+    let new_deadline = guard.held_until();
     assert!(
-        now == deadline,
+        new_deadline == deadline,
         "guarantee G1: a request that was never sent should not move the deadline, but \
-         {deadline:?} became {now:?}"
+         {deadline:?} became {new_deadline:?}"
     );
+
     faults.next(Verb::Renew, 1, Fault::LoseAnswer);
     let error = guard.renew_to(subject.units(3)).await.unwrap_err();
     assert_kind(&error, ErrorKind::Unavailable, "the response was lost");
@@ -218,6 +231,7 @@ pub async fn a_detached_lock_is_resumed_elsewhere(subject: &Subject) {
     let guard = here.lock(&key).ttl(subject.long()).auto_renew().acquire().await.unwrap();
     let fencing = guard.fencing_token();
     let lease = guard.lease();
+
     let token = guard.detach().await;
     let is_gone = !lease.is_held() && lease.held_until().is_none() && lease.lost().await.is_none();
     assert!(
@@ -225,13 +239,14 @@ pub async fn a_detached_lock_is_resumed_elsewhere(subject: &Subject) {
         "guarantee G2: a detached lock should be reported as neither held nor lost, but got \
          {lease:?}"
     );
+
     let carried = token.expose().parse::<OwnerToken>().unwrap();
     let elsewhere = subject.client();
     let resumed = elsewhere.resume(&key, carried).await.unwrap();
-    let now = resumed.fencing_token();
+    let resumed_fencing = resumed.fencing_token();
     assert!(
-        now == fencing,
-        "guarantee F1: resuming should keep the token {fencing:?}, but got {now:?}"
+        resumed_fencing == fencing,
+        "guarantee F1: resuming should keep the token {fencing:?}, but got {resumed_fencing:?}"
     );
     assert!(
         resumed.is_held(),
@@ -242,6 +257,7 @@ pub async fn a_detached_lock_is_resumed_elsewhere(subject: &Subject) {
         metadata.is_none(),
         "bug B-L5: a resumed guard cannot know its metadata, but reported {metadata:?}"
     );
+
     let error = here.lock(&key).try_acquire().await.unwrap_err();
     assert_kind(&error, ErrorKind::Contended, "the lock was resumed elsewhere");
     resumed.release().await.unwrap();
@@ -284,12 +300,14 @@ pub async fn a_forgotten_lock_stays_until_its_ttl(subject: &Subject) {
 pub async fn w3_bw14_run_returns_the_result_and_frees_the_key(subject: &Subject) {
     let client = subject.client();
     let key = subject.key("k");
+
     let result: Result<u32, String> =
         client.lock(&key).run(|_| async { Ok::<_, String>(42) }).await.unwrap();
     assert_eq!(result, Ok(42), "guarantee W3: `run` should return the work's result");
     let result: Result<u32, String> =
         client.lock(&key).run(|_| async { Err("no".to_owned()) }).await.unwrap();
     assert_eq!(result, Err("no".to_owned()), "guarantee W3: `run` should return the work's error");
+
     let guard = client
         .lock(&key)
         .try_acquire()
@@ -298,6 +316,7 @@ pub async fn w3_bw14_run_returns_the_result_and_frees_the_key(subject: &Subject)
     let error = client.lock(&key).no_wait().run(|_| async {}).await.unwrap_err();
     assert_kind(&error, ErrorKind::Contended, "another guard holds the key");
     guard.release().await.unwrap();
+
     // A failed release does not hide the result.
     let (client, faults) = subject.faulty_client();
     faults.next(Verb::Release, 1, Fault::unavailable());
@@ -331,11 +350,13 @@ pub async fn g2_bw14_run_drops_the_work_when_the_lock_is_lost(subject: &Subject)
             self.0.store(true, Ordering::SeqCst);
         }
     }
+
     let (client, faults) = subject.faulty_client();
     let key = subject.key("k");
     faults.next(Verb::Renew, 100_000, Fault::unavailable());
     let dropped = Arc::new(AtomicBool::new(false));
     let witness = OnDrop(Arc::clone(&dropped));
+
     let started = subject.clock().now();
     let running = client.lock(&key).ttl(subject.units(4)).run(|_| async move {
         let _witness = witness;
@@ -343,6 +364,7 @@ pub async fn g2_bw14_run_drops_the_work_when_the_lock_is_lost(subject: &Subject)
     });
     let error = running.await.unwrap_err();
     assert_lost(&error, &key);
+
     let is_dropped = dropped.load(Ordering::SeqCst);
     let took = elapsed(subject.clock(), started);
     assert!(is_dropped, "guarantee G2: `run` should drop the work when the lock is lost");
@@ -385,11 +407,12 @@ pub async fn g2_bw12_max_hold_ends_a_hold_that_is_renewed(subject: &Subject) {
     let started = subject.clock().now();
     let acquire = client.lock(&key).ttl(subject.units(4)).auto_renew().max_hold(limit);
     let guard = acquire.acquire().await.unwrap();
+
     let loss = guard.lost().await;
     let held = elapsed(subject.clock(), started);
-    let is_match = matches!(loss, Some(Loss::MaxHold)) && held >= limit;
+    let ended_at_limit = matches!(loss, Some(Loss::MaxHold)) && held >= limit;
     assert!(
-        is_match,
+        ended_at_limit,
         "guarantee G2: the lock should be lost with `MaxHold` after {limit:?}, but got {loss:?} \
          after {held:?}"
     );
@@ -397,19 +420,22 @@ pub async fn g2_bw12_max_hold_ends_a_hold_that_is_renewed(subject: &Subject) {
         !guard.is_held(),
         "guarantee G2: the lock should not be held past `max_hold`, but got {guard:?}"
     );
+
     let renewals = faults.count(Verb::Renew);
     // One renewal every third of a TTL until the lease covers the limit, with no burst at the end.
     assert!(
         renewals <= 6,
         "guarantee W2: one and a half TTLs should take at most 6 renewals, but took {renewals}"
     );
+
     subject.pass(subject.units(4)).await;
-    let now = faults.count(Verb::Renew);
+    let renewals_later = faults.count(Verb::Renew);
     assert!(
-        now == renewals,
+        renewals_later == renewals,
         "guarantee G4: renewals should stop at `max_hold`, but the count rose from {renewals} to \
-         {now}"
+         {renewals_later}"
     );
+
     drop(guard);
     subject.until_free(&key, subject.units(10)).await;
 }
@@ -419,6 +445,7 @@ pub async fn g2_bw12_max_hold_ends_a_hold_that_is_renewed(subject: &Subject) {
 pub async fn g1_bw13_tiny_ttls_are_refused_or_work(subject: &Subject) {
     let client = subject.client();
     let key = subject.key("k");
+
     for millis in [1, 2] {
         let acquire = client.lock(&key).ttl(Duration::from_millis(millis)).auto_renew();
         let error = acquire.acquire().await.unwrap_err();
@@ -430,6 +457,7 @@ pub async fn g1_bw13_tiny_ttls_are_refused_or_work(subject: &Subject) {
              rejected with an error that states the minimum, but got {error:?}"
         );
     }
+
     let ttls = [3, 5, 10, 50, 1_000].map(Duration::from_millis);
     for ttl in ttls.into_iter().filter(|ttl| *ttl >= subject.ttls()[0]) {
         let acquire = client.lock(&key).ttl(ttl).auto_renew();
@@ -440,6 +468,7 @@ pub async fn g1_bw13_tiny_ttls_are_refused_or_work(subject: &Subject) {
         }
         subject.until_free(&key, subject.units(20)).await;
     }
+
     let late = client.lock(&key).ttl(subject.units(2)).renew_every(subject.units(2));
     let error = late.acquire().await.unwrap_err();
     assert!(

@@ -1,6 +1,7 @@
 //! Hand-over: releasing a key and granting it to the next owner in one atomic step.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use lock_core::backend::Ttl;
@@ -35,9 +36,11 @@ pub async fn e1_t1_f1_i1_a_handover_gives_the_next_owner_its_whole_claim(subject
     if subject.lacks(Capability::HandOver) {
         return;
     }
+
     let key = subject.key("k");
     let holder = subject.lock(&key, subject.long());
     let first = grant(&holder).await;
+
     let metadata = match subject.has(Capability::Metadata) {
         true => Metadata::new("handed over").unwrap(),
         false => Metadata::default(),
@@ -47,6 +50,7 @@ pub async fn e1_t1_f1_i1_a_handover_gives_the_next_owner_its_whole_claim(subject
     let (second, others) = hand_over(&holder, &next).await;
     assert!(!others, "guarantee M3: the hand-over reported other waiters, but there are none");
     assert_grows(first, second);
+
     expect_held(&subject.lock(&key, subject.long())).await;
     expect_lost(&holder).await;
     if subject.has(Capability::Inspect) {
@@ -65,6 +69,7 @@ pub async fn e1_t1_f1_i1_a_handover_gives_the_next_owner_its_whole_claim(subject
         );
         subject.assert_remaining(left, ttl);
     }
+
     expect_same(&next, second).await;
     release(&next).await;
     let third = grant(&subject.lock(&key, subject.long())).await;
@@ -141,10 +146,12 @@ pub async fn e2_f1_a_repeated_handover_is_one_grant(subject: &Subject) {
     if subject.lacks(Capability::HandOver) {
         return;
     }
+
     let key = subject.key("k");
     let holder = subject.lock(&key, subject.long());
     grant(&holder).await;
     let next = subject.lock(&key, subject.long());
+
     let first = hand_over(&holder, &next).await;
     let assert_same = |again| {
         assert!(
@@ -153,6 +160,7 @@ pub async fn e2_f1_a_repeated_handover_is_one_grant(subject: &Subject) {
         );
     };
     assert_same(hand_over(&holder, &next).await);
+
     let copies: Vec<_> = (0..16)
         .map(|_| {
             let holder = holder.clone();
@@ -171,11 +179,13 @@ pub async fn e2_a_late_handover_cuts_no_lease_short(subject: &Subject) {
     if subject.lacks(Capability::HandOver) {
         return;
     }
+
     let key = subject.key("k");
     let holder = subject.lock(&key, subject.long());
     grant(&holder).await;
     let next = subject.lock(&key, subject.units(2));
     let first = hand_over(&holder, &next).await;
+
     let longer = Ttl::new(subject.long()).unwrap();
     renew_for(&next, longer).await;
     let again = hand_over(&holder, &next).await;
@@ -183,6 +193,7 @@ pub async fn e2_a_late_handover_cuts_no_lease_short(subject: &Subject) {
         again == first,
         "guarantee E2: a repeated hand-over should return {first:?}, but got {again:?}"
     );
+
     subject.pass(subject.units(3)).await;
     expect_held(&subject.lock(&key, subject.long())).await;
 }
@@ -192,22 +203,26 @@ pub async fn e1_a_key_is_never_free_during_a_handover(subject: &Subject) {
     if subject.lacks(Capability::HandOver) {
         return;
     }
+
     let key = subject.key("k");
     let mut holder = subject.lock(&key, subject.long());
     let mut last = grant(&holder).await;
-    let done = Arc::new(std::sync::atomic::AtomicBool::new(false));
-    let others: Vec<_> = (0..4)
+
+    // Four rivals keep trying to acquire the key until the hand-overs are done.
+    let done = Arc::new(AtomicBool::new(false));
+    let rivals: Vec<_> = (0..4)
         .map(|_| {
             let done = Arc::clone(&done);
-            let other = subject.lock(&key, subject.long());
+            let rival = subject.lock(&key, subject.long());
             tokio::spawn(async move {
-                while !done.load(std::sync::atomic::Ordering::SeqCst) {
-                    expect_held(&other).await;
+                while !done.load(Ordering::SeqCst) {
+                    expect_held(&rival).await;
                     tokio::task::yield_now().await;
                 }
             })
         })
         .collect();
+
     for _ in subject.rounds(1_000) {
         let next = subject.lock(&key, subject.long());
         let (fencing, _) = hand_over(&holder, &next).await;
@@ -216,9 +231,10 @@ pub async fn e1_a_key_is_never_free_during_a_handover(subject: &Subject) {
         last = fencing;
         tokio::task::yield_now().await;
     }
-    done.store(true, std::sync::atomic::Ordering::SeqCst);
-    for other in others {
-        other.await.unwrap();
+
+    done.store(true, Ordering::SeqCst);
+    for rival in rivals {
+        rival.await.unwrap();
     }
 }
 
@@ -228,11 +244,13 @@ pub async fn m3_a_handover_passes_over_the_queue_and_reports_others(subject: &Su
     if subject.lacks(Capability::HandOver) || subject.lacks(Capability::Queue) {
         return;
     }
+
     let key = subject.key("k");
     let holder = subject.lock(&key, subject.long());
     grant(&holder).await;
     let other = subject.lock(&key, subject.long());
     let next = holder.on_same_provider(subject.claim(&key, subject.long()));
+
     let _next_waits = next.subscribe().await.unwrap();
     enqueue(&next).await;
     let (_, others) = hand_over(&holder, &next).await;
@@ -240,11 +258,13 @@ pub async fn m3_a_handover_passes_over_the_queue_and_reports_others(subject: &Su
         !others,
         "guarantee M3: only {next} was waiting, but the hand-over reported other waiters"
     );
+
     let _other_waits = other.subscribe().await.unwrap();
     enqueue(&other).await;
     let last = subject.lock(&key, subject.long());
     let (_, others) = hand_over(&next, &last).await;
     assert!(others, "guarantee M3: the hand-over should report that {other} is waiting");
+
     release(&last).await;
     renew(&other).await; // the queue has granted it the key
     release(&other).await;
@@ -289,14 +309,17 @@ pub async fn w2_a_release_serves_the_next_waiter_in_one_request(subject: &Subjec
     if !clients_hand_over(subject) {
         return;
     }
+
     let (builder, faults) = subject.faulty_builder();
     // Use a long backoff, so that the waiter cannot get the key by retrying at the same moment.
     let client = builder.retry(Backoff::fixed(subject.units(40))).build().unwrap();
+
     for round in 0..5 {
         let key = subject.key(&format!("k{round}"));
         let guard = client.lock(&key).acquire().await.unwrap();
         let acquired = subject.clock().now();
         let waiter = waiting(subject, &client, &faults, &key).await;
+
         faults.forget_calls();
         guard.release().await.unwrap();
         if elapsed(subject.clock(), acquired) > LONGEST_UNBROKEN {
@@ -305,6 +328,7 @@ pub async fn w2_a_release_serves_the_next_waiter_in_one_request(subject: &Subjec
                 "the store is too slow for a waiter to join the queue in time",
             );
         }
+
         let guard = waiter.await.unwrap().unwrap();
         let calls = faults.calls();
         let sent = |verb| calls.iter().filter(|call| call.verb == verb).count();
@@ -322,14 +346,17 @@ pub async fn u1_g4_a_handover_that_goes_wrong_serves_the_waiter(subject: &Subjec
     if !clients_hand_over(subject) {
         return;
     }
-    let wrong = [Fault::LoseAnswer, Fault::unavailable(), Fault::Panic];
-    for (number, fault) in wrong.into_iter().enumerate() {
+
+    let failures = [Fault::LoseAnswer, Fault::unavailable(), Fault::Panic];
+    for (number, fault) in failures.into_iter().enumerate() {
         let (client, faults) = subject.faulty_client();
         let key = subject.key(&format!("k{number}"));
         let guard = client.lock(&key).acquire().await.unwrap();
         let waiter = waiting(subject, &client, &faults, &key).await;
+
         faults.next(Verb::HandOver, 1, fault);
         drop(guard.release().await); // a failed release is retried in the background
+
         let guard = waiter.await.unwrap().unwrap();
         assert!(guard.is_held(), "guarantee U1: the waiter should hold the key, but got {guard:?}");
         guard.release().await.unwrap();
@@ -343,14 +370,17 @@ pub async fn w3_a_release_that_may_not_hand_over_is_a_plain_one(subject: &Subjec
     if !clients_hand_over(subject) {
         return;
     }
+
     let (client, faults) = subject.faulty_client();
     let key = subject.key("k");
     let guard = client.lock(&key).acquire().await.unwrap();
     let waiter = waiting(subject, &client, &faults, &key).await;
+
     let denied = Error::new(ErrorKind::Denied, "injected: no permission to hand over");
     faults.always(Verb::HandOver, Fault::Fail(denied));
     guard.release().await.unwrap();
     waiter.await.unwrap().unwrap().release().await.unwrap();
+
     let times = faults.count(Verb::HandOver);
     assert!(
         times == 1,
@@ -363,17 +393,20 @@ pub async fn u1_g5_a_waiter_cancelled_in_a_handover_frees_the_key(subject: &Subj
     if !clients_hand_over(subject) {
         return;
     }
-    let late = [Fault::DelayAnswer(subject.units(1)), Fault::Late(subject.units(1))];
-    for (number, fault) in late.into_iter().enumerate() {
+
+    let delays = [Fault::DelayAnswer(subject.units(1)), Fault::Late(subject.units(1))];
+    for (number, fault) in delays.into_iter().enumerate() {
         let (builder, faults) = subject.faulty_builder();
         let client = builder.request_timeout(subject.units(3)).build().unwrap();
         let key = subject.key(&format!("k{number}"));
         let guard = client.lock(&key).acquire().await.unwrap();
         let waiter = waiting(subject, &client, &faults, &key).await;
+
         faults.next(Verb::HandOver, 1, fault);
         let release = tokio::spawn(guard.release());
         subject.until("the hand-over is in flight", || faults.count(Verb::HandOver) == 1).await;
         waiter.abort();
+
         // The waiter may have acquired the key before it was aborted.
         drop(waiter.await.ok().map(Result::unwrap));
         drop(release.await.unwrap());

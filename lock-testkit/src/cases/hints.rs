@@ -31,10 +31,12 @@ pub async fn n1_bp2_a_waiter_that_tries_at_every_signal_is_served(subject: &Subj
     if subject.lacks(Capability::Hints) {
         return;
     }
+
     for round in subject.rounds(400) {
         let key = subject.key(&format!("k{round}"));
         let holder = subject.lock(&key, subject.long());
         grant(&holder).await;
+
         let waiter = subject.lock(&key, subject.long());
         let (rejected, is_waiting) = oneshot::channel();
         let served = tokio::spawn(async move {
@@ -50,6 +52,7 @@ pub async fn n1_bp2_a_waiter_that_tries_at_every_signal_is_served(subject: &Subj
             panic!("guarantee N1: the subscription of {waiter} closed while it was still waiting");
         });
         is_waiting.await.unwrap();
+
         let timeout = subject.signal_timeout();
         release(&holder).await;
         tokio::select! {
@@ -92,6 +95,7 @@ pub async fn n1_bp1_a_waiter_without_any_hint_is_served(subject: &Subject) {
     let (builder, faults) = subject.faulty_builder();
     faults.next(Verb::Subscribe, 1_000, Fault::MuteSubscription);
     let client = builder.retry(Backoff::fixed(subject.units(1) / 5)).build().unwrap();
+
     let key = subject.key("k");
     // Hold the key from another client, because a release in the same client wakes the waiter
     // directly.
@@ -102,10 +106,12 @@ pub async fn n1_bp1_a_waiter_without_any_hint_is_served(subject: &Subject) {
         tokio::spawn(async move { client.lock(&key).acquire().await })
     };
     subject.until("the waiter has retried", || faults.count(Verb::TryAcquire) >= 2).await;
+
     let freed = subject.clock().now();
     holder.release().await.unwrap();
     drop(waiter.await.unwrap().unwrap());
     let waited = elapsed(subject.clock(), freed);
+
     let max = subject.units(1) / 5;
     assert!(
         !subject.is_exact() || waited <= max,
@@ -124,6 +130,7 @@ pub async fn n1_bp2_a_release_before_the_subscription_is_not_missed(subject: &Su
     let delay = if subject.has(Capability::Hints) { subject.units(30) } else { subject.units(2) };
     let timeout = subject.units(8);
     let client = builder.retry(Backoff::fixed(delay)).request_timeout(timeout).build().unwrap();
+
     let key = subject.key("k");
     let holder = subject.client().lock(&key).acquire().await.unwrap();
     let waiter = {
@@ -133,6 +140,7 @@ pub async fn n1_bp2_a_release_before_the_subscription_is_not_missed(subject: &Su
         tokio::spawn(async move { client.lock(&key).wait_at_most(wait).acquire().await })
     };
     subject.until("the waiter has made an attempt", || faults.count(Verb::TryAcquire) >= 1).await;
+
     let freed = subject.clock().now();
     holder.release().await.unwrap();
     drop(waiter.await.unwrap().unwrap());
@@ -152,10 +160,12 @@ pub async fn n1_bp3_a_subscription_that_ends_at_once_does_not_spin(subject: &Sub
     let client = builder.retry(Backoff::fixed(subject.units(1) / 10)).build().unwrap();
     let key = subject.key("k");
     let _holder = subject.client().lock(&key).acquire().await.unwrap();
+
     let started = subject.clock().now();
     let wait = subject.units(2);
     let error = client.lock(&key).wait_at_most(wait).acquire().await.unwrap_err();
     assert_kind(&error, ErrorKind::TimedOut, "another client holds the key");
+
     let waited = elapsed(subject.clock(), started).as_secs_f64();
     let backoffs = (waited / (subject.units(1) / 10).as_secs_f64()).ceil();
     let tries = faults.count(Verb::TryAcquire);
@@ -171,12 +181,14 @@ pub async fn n1_u1_the_undo_of_a_waiter_ends_its_subscription(subject: &Subject)
     if subject.lacks(Capability::Hints) {
         return;
     }
+
     let key = subject.key("k");
     let holder = subject.lock(&key, subject.long());
     grant(&holder).await;
     let waiter = subject.lock(&key, subject.long());
     let mut subscription = waiter.subscribe().await.unwrap();
     listen(&waiter).await;
+
     expect_not_held(&waiter).await;
     let timeout = subject.signal_timeout();
     let ended = async { while subscription.next().await.is_some() {} };

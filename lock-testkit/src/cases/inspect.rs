@@ -33,9 +33,11 @@ pub async fn i1_inspecting_reports_the_holder_and_changes_nothing(subject: &Subj
     if subject.lacks(Capability::Inspect) {
         return;
     }
+
     let key = subject.key("k");
     let lock = subject.lock(&key, subject.long());
     let token = grant(&lock).await;
+
     for _ in 0..5 {
         let occupancy = subject.client().inspect(&key).await.unwrap();
         let holder = occupancy.holder().expect("guarantee I1: a held key should have a holder");
@@ -48,6 +50,7 @@ pub async fn i1_inspecting_reports_the_holder_and_changes_nothing(subject: &Subj
         );
         subject.assert_remaining(holder.remaining(), subject.long());
     }
+
     expect_same(&lock, token).await;
     release(&lock).await;
 }
@@ -57,10 +60,12 @@ pub async fn i1_every_provider_reports_the_current_holder(subject: &Subject) {
     if subject.lacks(Capability::Inspect) {
         return;
     }
+
     let key = subject.key("k");
     for _ in 0..4 {
         let lock = subject.lock(&key, subject.long());
         let providers = [lock.clone(), lock.another()];
+
         grant(&lock).await;
         for seen_from in &providers {
             let holder = seen_from.inspect().await.unwrap().map(|holder| holder.owner());
@@ -71,6 +76,7 @@ pub async fn i1_every_provider_reports_the_current_holder(subject: &Subject) {
                 "guarantee I1: {lock} should be reported as the holder"
             );
         }
+
         release(&lock).await;
         for seen_from in &providers {
             let holder = seen_from.inspect().await.unwrap();
@@ -87,8 +93,10 @@ pub async fn i1_inspecting_does_not_keep_a_lease_alive(subject: &Subject) {
     if subject.lacks(Capability::Inspect) {
         return;
     }
+
     let key = subject.key("k");
     grant(&subject.lock(&key, subject.units(1))).await;
+
     let observer = subject.lock(&key, subject.units(1));
     let deadline = subject.clock().now().after(subject.units(20) + subject.lateness());
     while let Some(holder) = observer.inspect().await.unwrap() {
@@ -99,6 +107,7 @@ pub async fn i1_inspecting_does_not_keep_a_lease_alive(subject: &Subject) {
         );
         subject.pass(subject.units(1) / 20).await;
     }
+
     grant(&subject.lock(&key, subject.long())).await;
 }
 
@@ -111,18 +120,21 @@ pub async fn i1_what_is_reported_together_is_of_one_holder(subject: &Subject) {
     if subject.lacks(Capability::Inspect) {
         return;
     }
+
     let key = subject.key("k");
     let claims: Vec<_> = (0..1_000).map(|_| claim_labelled_with_owner(subject, &key)).collect();
     let turns: Vec<_> = claims.iter().map(|claim| subject.bind(claim.clone())).collect();
+
+    // One task takes the key with each claim in turn, and counts the grants.
     let granted = Arc::new(AtomicUsize::new(0));
     let grants = Arc::clone(&granted);
     let clock = Arc::clone(subject.clock());
-    let time = subject.units(4);
+    let time_limit = subject.units(4);
     let holders = tokio::spawn(async move {
         let mut tokens = Vec::new();
         let began = clock.now();
         for lock in turns {
-            if tokens.len() >= 100 && elapsed(&*clock, began) > time {
+            if tokens.len() >= 100 && elapsed(&*clock, began) > time_limit {
                 break; // the store is slow
             }
             tokens.push(grant(&lock).await);
@@ -132,6 +144,8 @@ pub async fn i1_what_is_reported_together_is_of_one_holder(subject: &Subject) {
         }
         tokens
     });
+
+    // Meanwhile, inspect the key, and record how many grants had returned before each request.
     let observer = subject.lock(&key, subject.long());
     let mut reported = Vec::new();
     while !holders.is_finished() {
@@ -140,23 +154,25 @@ pub async fn i1_what_is_reported_together_is_of_one_holder(subject: &Subject) {
         tokio::task::yield_now().await;
     }
     let tokens = holders.await.unwrap();
+
     for (holder, granted) in reported {
         let is_owner = |claim: &Claim| claim.owner_token().fingerprint() == holder.owner();
-        let which = claims
+        let turn = claims
             .iter()
             .position(is_owner)
             .expect("guarantee I1: inspection reported an owner that never acquired the key");
         assert!(
-            holder.metadata() == claims[which].metadata(),
+            holder.metadata() == claims[turn].metadata(),
             "guarantee I1: inspection reported one holder with another's metadata: {holder:?}"
         );
+
         let fencing = holder.fencing();
-        let final_token = tokens[which];
-        let earlier = which.checked_sub(1).and_then(|before| tokens[before]);
-        let in_flight = which >= granted && earlier < fencing && fencing <= final_token;
+        let final_token = tokens[turn];
+        let earlier = turn.checked_sub(1).and_then(|before| tokens[before]);
+        let in_flight = turn >= granted && earlier < fencing && fencing <= final_token;
         assert!(
             in_flight || fencing == final_token,
-            "guarantee I1: holder {which} of `{key}` had the token {final_token:?}, but \
+            "guarantee I1: holder {turn} of `{key}` had the token {final_token:?}, but \
              inspection reported {fencing:?}"
         );
     }
@@ -167,6 +183,7 @@ pub async fn i1_inspecting_counts_the_claims_that_wait(subject: &Subject) {
     if subject.lacks(Capability::Inspect) || subject.lacks(Capability::Queue) {
         return;
     }
+
     let client = subject.client();
     let key = subject.key("k");
     let waiting = async || client.inspect(&key).await.unwrap().waiting();
@@ -175,7 +192,8 @@ pub async fn i1_inspecting_counts_the_claims_that_wait(subject: &Subject) {
     if waiting().await.is_none() {
         return subject.unsupported("the store does not report the number of waiters");
     }
-    let expect = async |count: usize| {
+
+    let expect_waiters = async |count: usize| {
         let reported = waiting().await;
         assert!(
             reported == Some(count),
@@ -183,16 +201,18 @@ pub async fn i1_inspecting_counts_the_claims_that_wait(subject: &Subject) {
              {reported:?}"
         );
     };
-    expect(0).await;
+    expect_waiters(0).await;
+
     let waiters: Vec<_> = (0..3).map(|_| subject.lock(&key, subject.long())).collect();
     let mut subscriptions = Vec::new();
     for lock in &waiters {
         subscriptions.push(lock.subscribe().await.unwrap());
         enqueue(lock).await;
     }
-    expect(3).await;
+    expect_waiters(3).await;
+
     expect_not_held(&waiters[1]).await;
-    expect(2).await;
+    expect_waiters(2).await;
 }
 
 fn claim_labelled_with_owner(subject: &Subject, key: &LockKey) -> Claim {
@@ -210,17 +230,20 @@ pub async fn i1_bl5_metadata_comes_back_byte_for_byte(subject: &Subject) {
     if subject.lacks(Capability::Metadata) || subject.lacks(Capability::Inspect) {
         return;
     }
+
     let every_byte: Vec<u8> = (0..=255).collect();
     let like_a_token = "AAAAAAAAAAAAAAAAAAAAAA";
     let longest = vec![b'x'; Metadata::MAX_LEN];
     let payloads =
         [b"", "wörker-7".as_bytes(), like_a_token.as_bytes(), &every_byte, &longest, b""];
+
     for payload in payloads {
         let key = subject.key("k");
         let metadata = Metadata::new(payload).unwrap();
         let claim = subject.claim(&key, subject.long()).with_metadata(metadata.clone());
         let lock = subject.bind(claim);
         grant(&lock).await;
+
         let holder = expect_holder(&lock).await;
         assert!(
             holder.metadata() == &metadata,
@@ -237,17 +260,21 @@ pub async fn i1_the_owner_token_is_never_shown(subject: &Subject) {
     let key = subject.key("k");
     let guard = client.lock(&key).acquire().await.unwrap();
     let secret = guard.owner_token().expose().to_owned();
+
     let mut shown = format!("{guard:?} {:?} {}", guard.lease(), guard.owner_token());
     if subject.has(Capability::Inspect) {
         shown += &format!("{:?}", client.inspect(&key).await.unwrap());
     }
+
     let ttl = Ttl::new(subject.long()).unwrap();
     let lock = subject.bind(Claim::new(key.clone(), *guard.owner_token(), ttl));
     grant(&lock).await;
     shown += &format!("{lock:?} {:?}", subject.provider());
+
     let again = client.lock(&key).owner_token(*guard.owner_token());
     shown += &format!("{again:?}");
     shown += &format!("{:?}", client.lock(&key).try_acquire().await.unwrap_err());
+
     assert!(
         !shown.contains(&secret),
         "guarantee I1: output must not contain an owner token, but got: {shown}"
@@ -270,10 +297,12 @@ pub async fn w3_bl38_inspect_is_refused_where_it_is_missing(subject: &Subject) {
 pub async fn w3_bl38_modes_are_refused_where_they_are_missing(subject: &Subject) {
     let permit = Mode::Permit { of: Limit::new(2).unwrap() };
     let missing = [(Capability::SharedLocks, Mode::Shared), (Capability::Semaphores, permit)];
-    let missing: Vec<_> = missing.into_iter().filter(|(one, _)| !subject.has(*one)).collect();
+    let missing: Vec<_> =
+        missing.into_iter().filter(|(capability, _)| !subject.has(*capability)).collect();
     if missing.is_empty() {
         return subject.unsupported("the provider has every mode");
     }
+
     let key = subject.key("k");
     let client = subject.client();
     for (capability, mode) in missing {
@@ -283,6 +312,7 @@ pub async fn w3_bl38_modes_are_refused_where_they_are_missing(subject: &Subject)
         };
         let rejected = acquire.acquire().await.unwrap_err();
         assert_unsupported(&rejected, &capability.to_string());
+
         let lock = subject.bind(subject.claim(&key, subject.long()).with_mode(mode));
         let response = lock.try_acquire().await;
         let rejected = response.as_ref().is_err_and(|error| error.is_unsupported());
@@ -292,6 +322,7 @@ pub async fn w3_bl38_modes_are_refused_where_they_are_missing(subject: &Subject)
              claim that is {mode} should fail with `Unsupported`, but got {response:?}"
         );
     }
+
     let exclusive = subject.lock(&key, subject.long());
     grant(&exclusive).await;
     release(&exclusive).await;
@@ -368,6 +399,7 @@ pub async fn bl38_capabilities_never_change(subject: &Subject) {
     let key = subject.key("k");
     let lock = subject.lock(&key, subject.long());
     grant(&lock).await;
+
     for lock in [lock.another(), subject.lock(&key, subject.units(1))] {
         for (capability, has) in [
             (Capability::Hints, lock.as_hints().is_some()),
@@ -382,14 +414,19 @@ pub async fn bl38_capabilities_never_change(subject: &Subject) {
             );
         }
     }
+
     release(&lock).await;
     let now = Capabilities::of(subject.provider());
     assert!(now == before, "bug B-L38: the capabilities changed from {before:?} to {now:?}");
-    for (one, needs) in
+
+    for (capability, prerequisite) in
         [(Capability::FencingFloor, Capability::Fencing), (Capability::Queue, Capability::Hints)]
     {
-        let fits = !before.has(one) || before.has(needs);
-        assert!(fits, "bug B-L38: a provider with {one} should also have {needs}");
+        let is_consistent = !before.has(capability) || before.has(prerequisite);
+        assert!(
+            is_consistent,
+            "bug B-L38: a provider with {capability} should also have {prerequisite}"
+        );
     }
 }
 
@@ -399,6 +436,8 @@ pub async fn i1_m3_inspecting_an_ended_lease_grants_nothing(subject: &Subject) {
     if subject.lacks(Capability::Inspect) || subject.lacks(Capability::Queue) {
         return;
     }
+
+    // The second key is a control, which shows whether the store signals a waiter by itself.
     let ttl = subject.units(1);
     let mut waiting = Vec::new();
     for name in ["inspected", "left alone"] {
@@ -411,18 +450,20 @@ pub async fn i1_m3_inspecting_an_ended_lease_grants_nothing(subject: &Subject) {
         }
         waiting.push((waiter, subscription));
     }
+
     subject.outlast(ttl).await;
+    let (inspected, _) = &waiting[0];
     for _ in 0..3 {
-        let holder = waiting[0].0.inspect().await.unwrap();
+        let holder = inspected.inspect().await.unwrap();
         assert!(
             holder.is_none_or(|holder| {
-                holder.owner() == waiting[0].0.claim().owner_token().fingerprint()
+                holder.owner() == inspected.claim().owner_token().fingerprint()
             }),
-            "guarantee I1: the lease that {} is waiting for should have expired, but is still \
-             reported",
-            waiting[0].0
+            "guarantee I1: the lease that {inspected} is waiting for should have expired, but is \
+             still reported"
         );
     }
+
     let mut signals = Vec::new();
     for (_, subscription) in &mut waiting {
         signals.push(tokio::select! {

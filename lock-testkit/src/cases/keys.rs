@@ -98,11 +98,13 @@ pub async fn k1_bl30_bad_keys_are_refused_before_any_request(subject: &Subject) 
         let error = client.lock(bad).try_acquire().await.unwrap_err();
         assert_invalid_key(&error);
     }
+
     let max = client.info().max_key_len();
     if max < LockKey::MAX_LEN {
         let error = client.lock("k".repeat(max + 1)).try_acquire().await.unwrap_err();
         assert_invalid_key(&error);
     }
+
     let sent = faults.count(Verb::TryAcquire);
     assert!(
         sent == 0,
@@ -126,6 +128,8 @@ pub async fn k1_bl31_two_prefixes_share_nothing(subject: &Subject) {
     let here = subject.lock(&key, subject.long());
     let there = subject.bind_at(neighbour, here.claim().clone());
     let token = grant(&here).await;
+
+    // The same claim holds nothing under the other prefix.
     expect_lost(&there).await;
     expect_not_held(&there).await;
     if subject.has(Capability::Inspect) {
@@ -136,9 +140,12 @@ pub async fn k1_bl31_two_prefixes_share_nothing(subject: &Subject) {
              found {found:?}"
         );
     }
+
     // Check by renewing, not by acquiring: the undo under the other prefix may have left a
     // tombstone that applies to the owner everywhere.
     renew_with(&here, token).await;
+
+    // Another owner can hold the key there at the same time.
     let other = subject.bind_at(neighbour, subject.claim(&key, subject.long()));
     let first = grant(&other).await;
     expect_held(&subject.bind_at(neighbour, subject.claim(&key, subject.long()))).await;
@@ -146,6 +153,7 @@ pub async fn k1_bl31_two_prefixes_share_nothing(subject: &Subject) {
     renew_with(&here, token).await;
     release(&other).await;
     expect_held(&subject.lock(&key, subject.long())).await;
+
     release(&here).await;
     grant(&subject.bind_at(neighbour, subject.claim(&key, subject.long()))).await;
     grant(&subject.lock(&key, subject.long())).await;
@@ -159,15 +167,18 @@ pub async fn k1_m3_two_prefixes_share_no_queue(subject: &Subject) {
         return;
     }
     let Some(neighbour) = subject.require_neighbour() else { return };
+
     let key = subject.key("k");
     let there = || subject.bind_at(neighbour, subject.claim(&key, subject.long()));
     let here = subject.lock(&key, subject.long());
     let holder = there();
     let waiter = there();
+
     grant(&here).await;
     grant(&holder).await;
     let mut subscription = waiter.subscribe().await.unwrap();
     enqueue(&waiter).await;
+
     release(&here).await;
     let next = subject.lock(&key, subject.long());
     grant(&next).await; // the queue under this prefix is empty
@@ -180,6 +191,7 @@ pub async fn k1_m3_two_prefixes_share_no_queue(subject: &Subject) {
         () = subject.pass(subject.units(1) / 4) => {}
     }
     release(&next).await;
+
     release(&holder).await;
     expect_served(subject.signal_timeout(), &waiter, &mut subscription).await;
 }

@@ -18,7 +18,7 @@ pub async fn u1_a_request_dropped_while_it_hangs_is_undone(subject: &Subject) {
     let before = idle_count(subject).await;
     for _ in 0..3 {
         let late = subject.lock(&key, subject.long());
-        stall.call((key.clone(), true)).await;
+        stall.turn_on_for(&key).await;
         tokio::select! {
             biased;
             response = late.try_acquire() => panic!(
@@ -26,14 +26,18 @@ pub async fn u1_a_request_dropped_while_it_hangs_is_undone(subject: &Subject) {
             ),
             () = subject.pass(subject.units(1) / 4) => {}
         }
+
         if let Some(before) = before {
             assert_count_returns_to(subject, before, "a request that was cancelled while blocked")
                 .await;
         }
+
+        // Start the undo while the key is still blocked.
         let undoing = late.clone();
         let undo = tokio::spawn(async move { undoing.release().await });
         subject.pass(subject.units(1) / 4).await;
-        stall.call((key.clone(), false)).await;
+        stall.turn_off_for(&key).await;
+
         // If the request took effect before its undo, only a second release leaves a tombstone.
         let mut undone = undo.await.unwrap();
         for _ in 0..3 {
@@ -41,6 +45,7 @@ pub async fn u1_a_request_dropped_while_it_hangs_is_undone(subject: &Subject) {
                 undone = Ok(retry_while_unavailable(subject, "a release", || late.release()).await);
             }
         }
+
         let next = subject.lock(&key, subject.long());
         grant(&next).await;
         subject.pass(subject.units(1)).await;
@@ -90,8 +95,10 @@ pub async fn n1_g5_bp4_nothing_stays_in_use_when_all_has_ended(subject: &Subject
     if subject.count().is_none() {
         return;
     }
+
     let before = idle_count(subject).await.expect("the case should have checked for the hook");
     let key = |name: &str, number: usize| subject.key(&format!("{name} {number}"));
+
     for number in 0..20 {
         let lock = subject.lock(&key("plain", number), subject.long());
         grant(&lock).await;
@@ -99,8 +106,10 @@ pub async fn n1_g5_bp4_nothing_stays_in_use_when_all_has_ended(subject: &Subject
         release(&lock).await;
     }
     assert_count_returns_to(subject, before, "a released lock").await;
+
     dropped_requests(subject, &key("dropped", 0)).await;
     assert_count_returns_to(subject, before, "a cancelled request").await;
+
     if subject.has(Capability::Hints) {
         let key = key("subscribed", 0);
         let mut open = Vec::new();
@@ -110,10 +119,12 @@ pub async fn n1_g5_bp4_nothing_stays_in_use_when_all_has_ended(subject: &Subject
         drop(open);
         assert_count_returns_to(subject, before, "a dropped subscription").await;
     }
+
     if subject.has(Capability::Queue) {
         waiters_that_leave(subject, &key("queue", 0)).await;
         assert_count_returns_to(subject, before, "a waiter that left the queue").await;
     }
+
     let Some(cut) = subject.cut().filter(|_| subject.has(Capability::Hints)) else { return };
     let key = key("cut", 0);
     let mut open = Vec::new();

@@ -17,20 +17,22 @@ pub async fn g2_a_lease_that_is_not_renewed_is_reported_lost_in_time(subject: &S
     let client = subject.client();
     let key = subject.key("k");
     let ttl = subject.units(2);
+
     let before = subject.clock().now();
     let guard = client.lock(&key).ttl(ttl).acquire().await.unwrap();
     let deadline = guard.held_until().unwrap();
     let granted = subject.clock().now();
-    let counts = deadline < granted.after(ttl);
+    let counts_from_request = deadline < granted.after(ttl);
     assert!(
-        counts,
+        counts_from_request,
         "guarantee G1: a lease should count from before its request, but the guard relies on it \
          until {deadline:?}"
     );
+
     let loss = guard.lost().await;
-    let is_match = matches!(loss, Some(Loss::Expired { cause: None, .. }));
+    let has_expired = matches!(loss, Some(Loss::Expired { cause: None, .. }));
     assert!(
-        is_match,
+        has_expired,
         "guarantee G2: a lease that is not renewed should be lost with `Expired`, but got {loss:?}"
     );
     if subject.is_exact() {
@@ -43,6 +45,7 @@ pub async fn g2_a_lease_that_is_not_renewed_is_reported_lost_in_time(subject: &S
              reported at {reported:?}"
         );
     }
+
     assert!(
         !guard.is_held(),
         "guarantee G2: a lost lock should not be reported as held, but got {guard:?}"
@@ -56,6 +59,7 @@ pub async fn g2_bw9_a_late_subscriber_learns_of_the_loss(subject: &Subject) {
     let client = subject.client();
     let guard = client.lock(subject.key("k")).ttl(subject.units(1)).acquire().await.unwrap();
     subject.pass(subject.units(3)).await;
+
     for _ in 0..3 {
         let now = subject.clock().now();
         let loss = guard.lost().await;
@@ -67,11 +71,13 @@ pub async fn g2_bw9_a_late_subscriber_learns_of_the_loss(subject: &Subject) {
              after {took:?}"
         );
     }
+
     let is_cancelled = guard.cancellation_token().is_cancelled();
     assert!(
         is_cancelled,
         "guarantee G2: the cancellation token of a lost lock should be cancelled"
     );
+
     let risk = guard.lease().at_risk().await;
     assert!(
         risk.is_none(),
@@ -86,11 +92,13 @@ pub async fn g2_bw7_a_release_is_no_loss(subject: &Subject) {
     let guard = client.lock(&key).auto_renew().acquire().await.unwrap();
     let lease = guard.lease();
     let token = guard.cancellation_token();
+
     let waiting = {
         let lease = guard.lease();
         tokio::spawn(async move { lease.lost().await })
     };
     tokio::task::yield_now().await;
+
     guard.release().await.unwrap();
     let reported = [waiting.await.unwrap(), lease.lost().await];
     assert!(
@@ -101,6 +109,7 @@ pub async fn g2_bw7_a_release_is_no_loss(subject: &Subject) {
         !lease.is_held(),
         "guarantee G4: a released lock should not be reported as held, but got {lease:?}"
     );
+
     subject.pass(subject.units(1)).await;
     assert!(
         !token.is_cancelled(),
@@ -114,20 +123,27 @@ pub async fn g2_bw8_a_stolen_lock_is_lost_at_the_next_renewal(subject: &Subject)
     let key = subject.key("k");
     let ttl = subject.units(6);
     let guard = client.lock(&key).ttl(ttl).auto_renew().acquire().await.unwrap();
-    let early = guard.fencing_token();
+    let guard_token = guard.fencing_token();
+
     // A process that knows the owner token can release without the guard.
     let claim = Claim::new(key.clone(), *guard.owner_token(), Ttl::new(ttl).unwrap());
     release(&subject.bind(claim)).await;
     let thief = subject.lock(&key, subject.long());
-    let late = grant(&thief).await;
-    assert_grows(early, late);
+    let thief_token = grant(&thief).await;
+    assert_grows(guard_token, thief_token);
+
     let loss = guard.lost().await;
-    let is_match = matches!(loss, Some(Loss::NotYours)) || loss.is_some() && !subject.is_exact();
-    assert!(is_match, "guarantee G2: the loss should be reported as `NotYours`, but got {loss:?}");
+    let is_expected_loss =
+        matches!(loss, Some(Loss::NotYours)) || loss.is_some() && !subject.is_exact();
+    assert!(
+        is_expected_loss,
+        "guarantee G2: the loss should be reported as `NotYours`, but got {loss:?}"
+    );
+
     let error = guard.renew_to(subject.long()).await.unwrap_err();
     assert_kind(&error, ErrorKind::Lost, "a lost lock stays lost");
     drop(guard);
-    expect_same(&thief, late).await;
+    expect_same(&thief, thief_token).await;
 }
 
 /// A lock that was released and reacquired is a different lock, even under the same owner token, so
@@ -136,10 +152,14 @@ pub async fn g2_bw6_a_lock_that_was_taken_again_in_between_is_lost(subject: &Sub
     if subject.lacks(Capability::Fencing) {
         return;
     }
+
     let client = subject.client();
     let key = subject.key("k");
     let ttl = subject.units(6);
     let guard = client.lock(&key).ttl(ttl).auto_renew().acquire().await.unwrap();
+
+    // Without the guard's knowledge, release the lock, let another owner hold it, and take it back
+    // with the same owner token.
     let ttl = Ttl::new(subject.long()).unwrap();
     let lock = subject.bind(Claim::new(key.clone(), *guard.owner_token(), ttl));
     release(&lock).await;
@@ -149,9 +169,14 @@ pub async fn g2_bw6_a_lock_that_was_taken_again_in_between_is_lost(subject: &Sub
     if lock.try_acquire().await.unwrap() == Attempt::Undone {
         return subject.unsupported("the store remembers every owner that has released");
     }
+
     let loss = guard.lost().await;
-    let is_match = matches!(loss, Some(Loss::NotYours)) || loss.is_some() && !subject.is_exact();
-    assert!(is_match, "guarantee G2: the loss should be reported as `NotYours`, but got {loss:?}");
+    let is_expected_loss =
+        matches!(loss, Some(Loss::NotYours)) || loss.is_some() && !subject.is_exact();
+    assert!(
+        is_expected_loss,
+        "guarantee G2: the loss should be reported as `NotYours`, but got {loss:?}"
+    );
 }
 
 /// A loss triggers the cancellation token, for both early and late subscribers.
@@ -178,18 +203,20 @@ async fn renewed_guard(subject: &Subject, client: &lock_core::LockClient) -> Loc
 pub async fn g3_bw1_renewals_that_fail_for_a_while_are_survived(subject: &Subject) {
     let (client, faults) = subject.faulty_client();
     let guard = renewed_guard(subject, &client).await;
+
     faults.next(Verb::Renew, 2, Fault::unavailable());
     let risk =
         guard.at_risk().await.expect("guarantee G3: failed renewals should be reported as a risk");
-    let is_mentioned = risk.failures >= 1 && risk.cause.is_unavailable();
+    let reports_failure = risk.failures >= 1 && risk.cause.is_unavailable();
     assert!(
-        is_mentioned,
+        reports_failure,
         "guarantee G3: the risk should report an `Unavailable` failure, but got {risk:?}"
     );
     assert!(
         guard.is_held(),
         "guarantee G3: a lock at risk should still be held, but got {guard:?}"
     );
+
     subject.until("renewals have resumed", || faults.count(Verb::Renew) >= 4).await;
     guard
         .check(subject.units(1))
@@ -202,17 +229,19 @@ pub async fn g3_bw1_renewals_that_fail_for_a_while_are_survived(subject: &Subjec
 pub async fn g2_bw2_an_unreachable_backend_is_a_loss_at_the_margin(subject: &Subject) {
     let (client, faults) = subject.faulty_client();
     let guard = renewed_guard(subject, &client).await;
+
     faults.next(Verb::Renew, 100_000, Fault::unavailable());
     let deadline = guard.held_until().unwrap();
     guard.at_risk().await.expect("guarantee G2: a risk should be reported before the loss");
     let loss = guard.lost().await;
-    let is_match =
+    let expired_with_cause =
         matches!(&loss, Some(Loss::Expired { cause: Some(cause), .. }) if cause.is_unavailable());
     assert!(
-        is_match,
+        expired_with_cause,
         "guarantee G2: the loss should be `Expired` with the renewal failure as its cause, but \
          got {loss:?}"
     );
+
     if subject.is_exact() {
         let reported = subject.clock().now();
         let in_time = reported < deadline && reported > deadline.before(subject.units(3));
@@ -222,11 +251,13 @@ pub async fn g2_bw2_an_unreachable_backend_is_a_loss_at_the_margin(subject: &Sub
              reported at {reported:?}"
         );
     }
+
     let tries = faults.count(Verb::Renew);
     assert!(
         tries >= 3,
         "guarantee G3: a failing renewal should be retried, but was tried only {tries} times"
     );
+
     let error = guard.check(Duration::ZERO).unwrap_err();
     assert_kind(&error, ErrorKind::Lost, "the loss was reported");
     let has_cause = std::error::Error::source(&error).is_some();
@@ -252,14 +283,16 @@ pub async fn g3_bw4_a_panicking_renewal_is_a_failure_not_the_end(subject: &Subje
     // The lease is long, because a panic that prints a backtrace can take many seconds.
     let acquire = client.lock(subject.key("k")).ttl(subject.long()).renew_every(subject.units(4));
     let guard = acquire.acquire().await.unwrap();
+
     faults.next(Verb::Renew, 1, Fault::Panic);
     let risk = guard.at_risk().await.expect("guarantee G3: a panic should be reported as a risk");
-    let is_mentioned = risk.cause.to_string().contains("panicked");
+    let mentions_panic = risk.cause.to_string().contains("panicked");
     assert!(
-        is_mentioned,
+        mentions_panic,
         "guarantee G3: the risk should mention the panic, but got: {}",
         risk.cause
     );
+
     subject.until("renewals have resumed", || faults.count(Verb::Renew) >= 3).await;
     assert!(
         guard.is_held(),
@@ -274,15 +307,18 @@ pub async fn bw16_a_lock_has_one_renewal_task(subject: &Subject) {
     let ttl = subject.units(12);
     let acquire = client.lock(subject.key("k")).ttl(ttl).renew_every(subject.units(2));
     let guard = acquire.acquire().await.unwrap();
+
     for _ in 0..5 {
         guard.renew_to(ttl).await.unwrap();
     }
     let by_hand = faults.count(Verb::Renew);
+
     let started = subject.clock().now();
     subject.pass(subject.units(9)).await;
     let intervals =
         elapsed(subject.clock(), started).as_secs_f64() / subject.units(2).as_secs_f64();
     let renewals = (faults.count(Verb::Renew) - by_hand) as f64;
+
     assert!(
         (1.0..=intervals / 0.9 + 1.0).contains(&renewals),
         "guarantee W2: a lock should be renewed about once per interval, but got {renewals} \

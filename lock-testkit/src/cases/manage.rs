@@ -34,6 +34,7 @@ pub async fn i2_a_listing_has_every_key_that_is_held(subject: &Subject) {
     if subject.lacks(Capability::List) {
         return;
     }
+
     let modes = subject.modes();
     let prefix = subject.key("listed/");
     let mut expected = BTreeMap::new();
@@ -46,18 +47,24 @@ pub async fn i2_a_listing_has_every_key_that_is_held(subject: &Subject) {
         for lock in &locks {
             grant(lock).await;
         }
+
+        // Every fourth key is released again, and must not be listed.
         if number % 4 == 3 {
             for lock in &locks {
                 release(lock).await;
             }
             continue;
         }
+
         let mut owners: Vec<_> =
             locks.iter().map(|lock| lock.claim().owner_token().fingerprint()).collect();
         owners.sort_unstable_by_key(|owner| owner.as_u64());
         expected.insert(key.to_string(), owners);
     }
+
+    // Nor must a held key outside the prefix.
     grant(&subject.lock(&subject.key("other"), subject.long())).await;
+
     let found = list(subject, prefix.as_str()).await;
     assert!(
         found == expected,
@@ -70,16 +77,19 @@ pub async fn i2_k1_a_listing_compares_beginnings_byte_by_byte(subject: &Subject)
     if subject.lacks(Capability::List) {
         return;
     }
+
     let names = ["a_b", "axb", "a%b", "a*b", "a[x]b", "A_b", "a\\b", "é/b", "a?b", "a=5fb", "a{b}"];
     let locks = names.map(|name| subject.lock(&subject.key(name), subject.long()));
     for lock in &locks {
         grant(lock).await;
     }
+
     for name in names {
         // A listing may scan the whole store, so together they can outlast a lease.
         for lock in &locks {
             renew(lock).await;
         }
+
         for end in name.char_indices().map(|(at, c)| at + c.len_utf8()) {
             let prefix = subject.key(&name[..end]);
             let found: Vec<_> = list(subject, prefix.as_str()).await.into_keys().collect();
@@ -123,6 +133,7 @@ pub async fn a1_a_revocation_ends_the_grant_with_its_token_alone(subject: &Subje
     if subject.lacks(Capability::Revoke) {
         return;
     }
+
     let key = subject.key("k");
     for mode in subject.modes() {
         let before = subject.lock_in(mode, &key, subject.long());
@@ -132,6 +143,8 @@ pub async fn a1_a_revocation_ends_the_grant_with_its_token_alone(subject: &Subje
         release(&before).await;
         let stuck = subject.lock_in(mode, &key, subject.long());
         let token = grant(&stuck).await.unwrap();
+
+        // Neither an earlier nor a later token ends the grant.
         let next = FencingToken::new(token.as_u64() + 1).unwrap();
         for wrong in [old, next] {
             let ended = revoke(subject, &stuck, wrong).await;
@@ -142,6 +155,7 @@ pub async fn a1_a_revocation_ends_the_grant_with_its_token_alone(subject: &Subje
             );
         }
         expect_same(&stuck, Some(token)).await;
+
         let ended = revoke(subject, &stuck, token).await;
         assert!(
             ended,
@@ -149,6 +163,8 @@ pub async fn a1_a_revocation_ends_the_grant_with_its_token_alone(subject: &Subje
              `false`"
         );
         expect_lost(&stuck).await;
+
+        // A late revocation does not affect the next holder.
         let successor = subject.lock(&key, subject.long());
         let successor_token = grant(&successor).await;
         for late in [old, token] {
@@ -187,10 +203,11 @@ pub async fn a1_m2_a_revocation_leaves_other_holders_alone(subject: &Subject) {
         return;
     }
     let shared_modes: Vec<_> =
-        subject.modes().into_iter().filter(|one| *one != Mode::Exclusive).collect();
+        subject.modes().into_iter().filter(|mode| *mode != Mode::Exclusive).collect();
     if shared_modes.is_empty() {
         return subject.unsupported("no two owners can hold a key of this provider");
     }
+
     for mode in shared_modes {
         let key = subject.key(&mode.to_string());
         let locks = [(); 2].map(|()| subject.lock_in(mode, &key, subject.long()));
@@ -199,6 +216,7 @@ pub async fn a1_m2_a_revocation_leaves_other_holders_alone(subject: &Subject) {
             return subject
                 .skip(SkipKind::Inconclusive, "readers on a quorum can have the same token");
         }
+
         assert!(
             revoke(subject, &locks[0], tokens[0].unwrap()).await,
             "guarantee A1: revoking a current holder should return `true`"
@@ -231,20 +249,23 @@ pub async fn a1_g2_a_revoked_holder_learns_of_its_loss(subject: &Subject) {
     if subject.lacks(Capability::Revoke) {
         return;
     }
+
     let client = subject.client();
     let key = subject.key("k");
     let guard = client.lock(&key).ttl(subject.units(6)).auto_renew().acquire().await.unwrap();
     let token = guard.fencing_token().unwrap();
+
     assert!(
         client.revoke(&key, token).await.unwrap(),
         "guarantee A1: revoking the guard's token should return `true`"
     );
     let loss = guard.lost().await;
-    let is_match = matches!(loss, Some(Loss::NotYours));
+    let is_not_yours = matches!(loss, Some(Loss::NotYours));
     assert!(
-        is_match,
+        is_not_yours,
         "guarantee A1: the next renewal should report the loss as `NotYours`, but got {loss:?}"
     );
+
     let error = guard.release().await.unwrap_err();
     assert!(
         error.is_lost(),
@@ -258,18 +279,21 @@ pub async fn a1_e3_a_late_revocation_never_hits_a_successor(subject: &Subject) {
     if subject.lacks(Capability::Revoke) {
         return;
     }
+
     let key = subject.key("k");
     let provider = subject.provider().as_revoke().expect("the provider should support revocation");
     for _ in 0..50 {
         let first = subject.lock(&key, subject.long());
         let second = subject.lock(&key, subject.long());
         let token = grant(&first).await.unwrap();
+
         let succeed = async {
             let _ = first.release().await.unwrap();
             grant(&second).await
         };
         let revoke = subject.resends().send(|| provider.revoke(&key, token));
         let (revoked, token) = tokio::join!(revoke, succeed);
+
         let _: Release = revoked.unwrap();
         expect_same(&second, token).await;
         release(&second).await;
@@ -283,6 +307,7 @@ pub async fn w3_bl38_listing_and_revoking_are_refused_where_they_are_missing(sub
     let token = FencingToken::new(1).unwrap();
     let listed = client.list(key.as_str()).next_page().await.map(drop);
     let revoked = client.revoke(&key, token).await;
+
     for (capability, response) in
         [(Capability::List, listed), (Capability::Revoke, revoked.map(drop))]
     {

@@ -112,6 +112,7 @@ pub async fn m3_100_waiters_are_served_in_the_order_of_arrival(subject: &Subject
     if subject.lacks(Capability::Queue) {
         return;
     }
+
     let count = many(subject, 100);
     let holder = subject.lock(&subject.key("k"), subject.long());
     grant(&holder).await;
@@ -120,14 +121,18 @@ pub async fn m3_100_waiters_are_served_in_the_order_of_arrival(subject: &Subject
         (lock, subscription)
     })
     .await;
+
     for (lock, _) in &waiters {
         enqueue(lock).await;
         subject.pass(Duration::from_millis(2)).await;
     }
+
+    // Retry in reverse order, which must not reorder the queue.
     each(waiters.iter().rev().map(|(lock, _)| lock.clone()), |lock| async move {
         enqueue(&lock).await;
     })
     .await;
+
     let order = Arc::new(Mutex::new(Vec::new()));
     let mut turns = Vec::new();
     for (number, (lock, mut subscription)) in waiters.into_iter().enumerate() {
@@ -144,10 +149,12 @@ pub async fn m3_100_waiters_are_served_in_the_order_of_arrival(subject: &Subject
             release(&lock).await;
         }));
     }
+
     release(&holder).await;
     for turn in turns {
         turn.await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
     }
+
     let order = Arc::into_inner(order).unwrap().into_inner().unwrap();
     assert!(
         order.is_sorted(),
@@ -180,9 +187,11 @@ pub async fn u1_bp5_100_waiters_that_leave_are_in_nobodys_way(subject: &Subject)
     if subject.lacks(Capability::Queue) {
         return;
     }
+
     let holder = subject.lock(&subject.key("k"), subject.long());
     grant(&holder).await;
     let waiters = all_queue(fresh(subject, 100)).await;
+
     let waiting = async || match subject.has(Capability::Inspect) {
         true => subject.client().inspect(&subject.key("k")).await.unwrap().waiting(),
         false => None,
@@ -192,6 +201,7 @@ pub async fn u1_bp5_100_waiters_that_leave_are_in_nobodys_way(subject: &Subject)
         reported.is_none_or(|reported| reported == 100),
         "guarantee I1: inspection should report 100 waiters behind {holder}, but got {reported:?}"
     );
+
     let locks = waiters.iter().map(|(lock, _)| lock.clone());
     each(locks.clone(), |lock| async move { expect_not_held(&lock).await }).await;
     let reported = waiting().await;
@@ -200,6 +210,7 @@ pub async fn u1_bp5_100_waiters_that_leave_are_in_nobodys_way(subject: &Subject)
         "guarantee I1: inspection should report no waiters left behind {holder}, but got \
          {reported:?}"
     );
+
     release(&holder).await;
     grant(&subject.lock(&subject.key("k"), subject.long())).await;
     each(locks, |lock| async move { expect_undone(&lock).await }).await;
@@ -211,6 +222,7 @@ pub async fn n1_bp4_100_that_listen_for_one_key_hear_of_its_release(subject: &Su
     if subject.lacks(Capability::Hints) {
         return;
     }
+
     let holder = subject.lock(&subject.key("k"), subject.long());
     grant(&holder).await;
     let waiters = each(fresh(subject, 100), |lock| async move {
@@ -219,6 +231,7 @@ pub async fn n1_bp4_100_that_listen_for_one_key_hear_of_its_release(subject: &Su
         (lock, subscription)
     })
     .await;
+
     let (sender, mut heard) = mpsc::unbounded_channel();
     let mut listeners = Vec::new();
     for (lock, mut subscription) in waiters {
@@ -230,6 +243,7 @@ pub async fn n1_bp4_100_that_listen_for_one_key_hear_of_its_release(subject: &Su
             std::future::pending::<()>().await; // keeps the subscription open
         }));
     }
+
     release(&holder).await;
     let first = tokio::select! {
         first = heard.recv() => first.expect("the channel should stay open"),
@@ -237,6 +251,7 @@ pub async fn n1_bp4_100_that_listen_for_one_key_hear_of_its_release(subject: &Su
     };
     grant(&first).await;
     release(&first).await;
+
     listeners.iter().for_each(tokio::task::JoinHandle::abort);
     let next = subject.lock(&subject.key("k"), subject.long());
     grant(&next).await;

@@ -15,11 +15,13 @@ pub async fn w3_r10_a_request_to_a_silent_store_ends_in_time(subject: &Subject) 
     let client = subject.client_builder().request_timeout(timeout).build().unwrap();
     let key = subject.key("k");
     client.lock(&key).acquire().await.unwrap().release().await.unwrap();
-    mute.call(true).await;
+
+    mute.turn_on().await;
     let began = subject.clock().now();
     let error = client.lock(&key).try_acquire().await.unwrap_err();
     let waited = elapsed(subject.clock(), began);
-    mute.call(false).await;
+    mute.turn_off().await;
+
     assert!(
         error.is_unavailable(),
         "guarantee W3: a request to an unresponsive store should fail with `Unavailable`, but got \
@@ -29,6 +31,7 @@ pub async fn w3_r10_a_request_to_a_silent_store_ends_in_time(subject: &Subject) 
         waited < timeout * 4,
         "guarantee W1: the attempt should time out after {timeout:?}, but took {waited:?}"
     );
+
     let guard = client
         .lock(&key)
         .acquire()
@@ -46,14 +49,16 @@ pub async fn g3_r10_a_lock_survives_a_short_silence(subject: &Subject) {
     let key = subject.key("k");
     let acquire = client.lock(&key).ttl(subject.units(24)).renew_every(subject.units(2));
     let guard = acquire.acquire().await.unwrap();
-    mute.call(true).await;
+
+    mute.turn_on().await;
     subject.pass(subject.units(6)).await;
-    mute.call(false).await;
+    mute.turn_off().await;
     subject.pass(subject.units(6)).await;
     assert!(
         guard.is_held(),
         "guarantee G3: the lock on `{key}` should survive a short outage, but was lost"
     );
+
     let waiting =
         tokio::spawn(subject.client().lock(&key).wait_at_most(subject.units(20)).acquire());
     subject.pass(subject.units(1)).await;
@@ -71,14 +76,16 @@ pub async fn w3_bl40_a_store_that_is_down_is_unavailable(subject: &Subject) {
     let held = subject.lock(&subject.key("held"), subject.long());
     grant(&held).await;
     let guard = client.lock(&key).acquire().await.unwrap();
-    refuse.call(true).await;
+
+    refuse.turn_on().await;
     let began = subject.clock().now();
     let other = subject.key("other");
     let error = client.lock(&other).wait_forever().acquire().await.unwrap_err();
     let renewal = guard.renew_to(subject.long()).await.unwrap_err();
     let failed = guard.release_or_keep().await.unwrap_err();
     let waited = elapsed(subject.clock(), began);
-    refuse.call(false).await;
+    refuse.turn_off().await;
+
     for error in [&error, &renewal, failed.error()] {
         assert!(
             error.is_unavailable(),
@@ -90,6 +97,7 @@ pub async fn w3_bl40_a_store_that_is_down_is_unavailable(subject: &Subject) {
         waited < subject.units(40),
         "guarantee W3: requests to a store that is down should fail promptly, but took {waited:?}"
     );
+
     let ttl = held.claim().ttl();
     let renewed = retry_while_unavailable(subject, "a renewal", || held.renew(ttl)).await;
     assert!(matches!(renewed, Renewal::Renewed(_)), "fault R-4: {held} should still hold its key");
@@ -105,11 +113,13 @@ pub async fn w3_bl19_r30_a_user_without_permissions_is_denied(subject: &Subject)
     let client = subject.client();
     let key = subject.key("k");
     client.lock(&key).acquire().await.unwrap().release().await.unwrap();
-    deny.call(true).await;
+
+    deny.turn_on().await;
     let began = subject.clock().now();
     let error = client.lock(&key).wait_forever().acquire().await.unwrap_err();
     let waited = elapsed(subject.clock(), began);
-    deny.call(false).await;
+    deny.turn_off().await;
+
     assert!(
         error.is_denied(),
         "guarantee W3: a missing permission should fail with `ErrorKind::Denied`, but got \
@@ -119,6 +129,7 @@ pub async fn w3_bl19_r30_a_user_without_permissions_is_denied(subject: &Subject)
         waited < subject.units(20),
         "guarantee W3: a denied request should fail promptly, but took {waited:?}"
     );
+
     let lock = subject.lock(&subject.key("again"), subject.long());
     grant_eventually(subject, &lock).await;
     release(&lock).await;
@@ -128,7 +139,7 @@ pub async fn w3_bl19_r30_a_user_without_permissions_is_denied(subject: &Subject)
 pub async fn w2_other_keys_are_served_while_one_hangs(subject: &Subject) {
     let Some(stall) = subject.stall() else { return };
     let stalled = subject.key("stalled");
-    stall.call((stalled.clone(), true)).await;
+    stall.turn_on_for(&stalled).await;
     let hanging: Vec<_> = (0..20)
         .map(|_| {
             let lock = subject.lock(&stalled, subject.long());
@@ -136,6 +147,7 @@ pub async fn w2_other_keys_are_served_while_one_hangs(subject: &Subject) {
         })
         .collect();
     subject.pass(subject.units(1) / 4).await;
+
     let lock = subject.lock(&subject.key("other"), subject.long());
     let timeout = subject.clock().sleep(subject.units(6));
     let served = async {
@@ -147,12 +159,14 @@ pub async fn w2_other_keys_are_served_while_one_hangs(subject: &Subject) {
         () = served => true,
         () = timeout => false,
     };
-    stall.call((stalled.clone(), false)).await;
+    stall.turn_off_for(&stalled).await;
+
     assert!(
         in_time,
         "guarantee W2: {lock} should not have to wait for requests that are blocked on another \
          key, but timed out"
     );
+
     let mut grants = 0;
     for request in hanging {
         // A store may abort requests that have been blocked for a long time.

@@ -42,6 +42,7 @@ pub async fn e3_bl4_owners_that_look_alike_are_strangers(subject: &Subject) {
     };
     let holder = lock("AbCdEfGhIjKlMnOpQrStUw");
     grant(&holder).await;
+
     for alike in [
         "BbCdEfGhIjKlMnOpQrStUw",
         "AbCdEfGhIjXlMnOpQrStUw",
@@ -76,12 +77,14 @@ pub async fn e3_bl4_owners_with_one_checksum_are_strangers(subject: &Subject) {
             let ttl = Ttl::new(subject.long()).unwrap();
             subject.bind(Claim::new(key.clone(), token.parse::<OwnerToken>().unwrap(), ttl))
         });
+
         if holder.try_acquire().await.unwrap() == Attempt::Undone {
             return subject.skip(
                 SkipKind::Inconclusive,
                 "the store remembers this owner from an earlier run",
             );
         }
+
         expect_lost(&stranger).await;
         expect_not_held(&stranger).await;
         renew(&holder).await;
@@ -110,6 +113,7 @@ pub async fn e3_bl14_copies_of_a_release_free_the_key_once(subject: &Subject) {
         let key = subject.key(&format!("k{round}"));
         let first = subject.lock(&key, subject.long());
         grant(&first).await;
+
         let strays = subject.resends().strays();
         let copies: Vec<_> = (0..8)
             .map(|_| {
@@ -118,6 +122,7 @@ pub async fn e3_bl14_copies_of_a_release_free_the_key_once(subject: &Subject) {
             })
             .collect();
         let next = succeed(subject, &key, &copies).await;
+
         let mut frees = 0;
         for copy in copies {
             frees += usize::from(copy.await.unwrap() == Release::Released);
@@ -199,6 +204,7 @@ pub async fn e2_locks_of_one_claim_are_interchangeable(subject: &Subject) {
     let key = subject.key("k");
     let lock = subject.lock(&key, subject.long());
     let token = grant(&lock).await;
+
     renew_with(&lock.another(), token).await;
     expect_same(&lock.another(), token).await;
     if subject.has(Capability::FencingFloor) {
@@ -206,8 +212,10 @@ pub async fn e2_locks_of_one_claim_are_interchangeable(subject: &Subject) {
         raise(&lock.another(), higher).await;
         renew_with(&lock, Some(higher)).await;
     }
+
     drop(lock.another());
     renew(&lock).await; // dropping a lock releases nothing
+
     if subject.has(Capability::HandOver) {
         let next = subject.lock(&key, subject.long());
         hand_over(&lock.another(), &next).await;
@@ -219,6 +227,7 @@ pub async fn e2_locks_of_one_claim_are_interchangeable(subject: &Subject) {
         release(&lock.another()).await;
         expect_lost(&lock).await;
     }
+
     let undone = subject.lock(&key, subject.long());
     expect_not_held(&undone).await;
     expect_undone(&undone.another()).await;

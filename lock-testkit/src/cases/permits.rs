@@ -48,6 +48,7 @@ pub async fn p1_p3_five_of_32_racing_owners_are_granted(subject: &Subject) {
     if subject.lacks(Capability::Semaphores) {
         return;
     }
+
     for round in 0..5 {
         let key = subject.key(&format!("k{round}"));
         let responses = each(0..32, |_| {
@@ -55,6 +56,7 @@ pub async fn p1_p3_five_of_32_racing_owners_are_granted(subject: &Subject) {
             async move { permit.try_acquire().await.unwrap() }
         })
         .await;
+
         let mut seats: Vec<_> = responses
             .iter()
             .filter_map(|response| match response {
@@ -94,6 +96,7 @@ pub async fn p1_bm6_bm7_bm9_a_permit_ends_with_its_ttl(subject: &Subject) {
     if subject.lacks(Capability::Semaphores) {
         return;
     }
+
     let key = subject.key("k");
     let ttl = subject.units(1);
     let stays = subject.permit(&key, 3, subject.long());
@@ -102,12 +105,14 @@ pub async fn p1_bm6_bm7_bm9_a_permit_ends_with_its_ttl(subject: &Subject) {
     for permit in &crashed {
         grant(permit).await;
     }
+
     subject.outlast(ttl).await;
     expect_not_held(&crashed[0]).await;
     let next = [(); 2].map(|()| subject.permit(&key, 3, subject.long()));
     for permit in &next {
         grant(permit).await;
     }
+
     for permit in &crashed {
         expect_lost(permit).await;
         expect_not_held(permit).await;
@@ -123,16 +128,19 @@ pub async fn m2_bm1_renewing_one_permit_keeps_no_other(subject: &Subject) {
     if subject.lacks(Capability::Semaphores) {
         return;
     }
+
     let key = subject.key("k");
     let dead = subject.permit(&key, 2, subject.units(2));
     let alive = subject.permit(&key, 2, subject.units(20));
     grant(&dead).await;
     grant(&alive).await;
+
     for _ in 0..4 {
         subject.pass(subject.units(1) / 2).await;
         renew(&alive).await;
     }
     subject.outlast(subject.units(1) / 10).await;
+
     expect_lost(&dead).await;
     expect_seat(&subject.permit(&key, 2, subject.long()), 0).await;
     expect_lost(&dead).await;
@@ -144,6 +152,7 @@ pub async fn p1_e2_an_owner_that_asks_again_has_the_same_permit(subject: &Subjec
     if subject.lacks(Capability::Semaphores) {
         return;
     }
+
     let key = subject.key("k");
     let first = subject.permit(&key, 3, subject.long());
     grant(&first).await;
@@ -153,6 +162,7 @@ pub async fn p1_e2_an_owner_that_asks_again_has_the_same_permit(subject: &Subjec
     let Ok(Attempt::Granted(grant)) = response else {
         failure.of("a grant, because two of three permits are free", response)
     };
+
     release(&first).await; // a lower seat is free now
     for _ in 0..5 {
         let again = [permit.try_acquire().await, permit.another().try_acquire().await];
@@ -164,6 +174,7 @@ pub async fn p1_e2_an_owner_that_asks_again_has_the_same_permit(subject: &Subjec
             "guarantee E2: {permit} should keep {grant:?}, but got {again:?} and {renewal:?}"
         );
     }
+
     expect_seat(&subject.permit(&key, 3, subject.long()), 0).await;
     expect_seat(&subject.permit(&key, 3, subject.long()), 2).await;
     expect_held(&subject.permit(&key, 3, subject.long())).await;
@@ -175,19 +186,23 @@ pub async fn p2_each_claim_is_judged_by_its_own_limit(subject: &Subject) {
     if subject.lacks(Capability::Semaphores) {
         return;
     }
+
     let key = subject.key("k");
     let permits = fill(subject, &key, 5, subject.long()).await;
     expect_held(&subject.permit(&key, 3, subject.long())).await;
     release(&permits[1]).await;
     release(&permits[3]).await;
     expect_held(&subject.permit(&key, 3, subject.long())).await; // three are live
+
     let fourth = subject.permit(&key, 5, subject.long());
     expect_seat(&fourth, 1).await;
     release(&fourth).await;
+
     release(&permits[4]).await;
     let third = subject.permit(&key, 3, subject.long());
     expect_seat(&third, 1).await;
     expect_held(&subject.permit(&key, 3, subject.long())).await;
+
     if subject.has(Capability::Inspect) {
         let limits = third.occupancy().await.unwrap().limits();
         let expected = BTreeSet::from([3, 5].map(|limit| Limit::new(limit).unwrap()));
@@ -206,6 +221,7 @@ pub async fn p3_the_lowest_free_seat_is_given(subject: &Subject) {
     if subject.lacks(Capability::Semaphores) {
         return;
     }
+
     let key = subject.key("k");
     let permits = fill(subject, &key, 4, subject.long()).await;
     for seats in [&[2][..], &[3, 0], &[1]] {
@@ -219,6 +235,7 @@ pub async fn p3_the_lowest_free_seat_is_given(subject: &Subject) {
         }
         expect_held(&subject.permit(&key, 4, subject.long())).await;
     }
+
     let brief = subject.permit(&subject.key("brief"), 2, subject.units(1));
     expect_seat(&brief, 0).await;
     let other = subject.permit(brief.claim().key(), 2, subject.long());
@@ -232,6 +249,7 @@ pub async fn p3_f1_the_tokens_of_a_seat_grow(subject: &Subject) {
     if subject.lacks(Capability::Semaphores) || subject.lacks(Capability::Fencing) {
         return;
     }
+
     let key = subject.key("k");
     let mut last = [None; 3];
     for _ in 0..4 {
@@ -244,11 +262,13 @@ pub async fn p3_f1_the_tokens_of_a_seat_grow(subject: &Subject) {
             else {
                 failure.of("a permit with a seat below 3, because one is free", response)
             };
+
             let before = &mut last[seat as usize];
             assert_grows(*before, fencing);
             *before = fencing;
             live.push(permit);
         }
+
         for permit in live {
             release(&permit).await;
         }
@@ -322,13 +342,17 @@ pub async fn p1_e2_a_permit_is_handed_over_as_one_permit(subject: &Subject) {
     if subject.lacks(Capability::Semaphores) || subject.lacks(Capability::HandOver) {
         return;
     }
+
     let key = subject.key("k");
     let permits = fill(subject, &key, 2, subject.long()).await;
+
     let next = permits[0].on_same_provider(subject.permit(&key, 2, subject.long()).claim().clone());
     hand_over(&permits[0], &next).await;
     expect_lost(&permits[0]).await;
     expect_seat(&next, 0).await;
     expect_held(&subject.permit(&key, 2, subject.long())).await;
+
+    // This recipient already holds seat 1, so seat 0 becomes free.
     let other = next.on_same_provider(permits[1].claim().clone());
     hand_over(&next, &other).await;
     expect_lost(&next).await;
@@ -342,12 +366,14 @@ pub async fn p2_a_permit_is_not_handed_over_beyond_the_next_limit(subject: &Subj
     if subject.lacks(Capability::Semaphores) || subject.lacks(Capability::HandOver) {
         return;
     }
+
     let key = subject.key("k");
     let permits = fill(subject, &key, 3, subject.long()).await;
     let next = subject.permit(&key, 2, subject.long());
     expect_refused(&permits[0], &next, "two permits are live and the recipient's limit is two")
         .await;
     expect_lost(&permits[0]).await;
+
     for mode in [Mode::Exclusive, Mode::Shared] {
         let claim = subject.claim(&key, subject.long()).with_mode(mode);
         let response = permits[1].hand_to(&claim).await;
@@ -359,9 +385,11 @@ pub async fn p2_a_permit_is_not_handed_over_beyond_the_next_limit(subject: &Subj
         renew(&permits[1]).await;
     }
     expect_seat(&subject.permit(&key, 3, subject.long()), 0).await;
+
     if !subject.can_queue() {
         return;
     }
+
     // The permit freed by a rejected hand-over goes to the queue.
     let key = subject.key("queue");
     let permits = fill(subject, &key, 2, subject.long()).await;
@@ -390,16 +418,19 @@ pub async fn p1_i1_the_largest_semaphore_works(subject: &Subject) {
     if subject.lacks(Capability::Semaphores) {
         return;
     }
+
     let max = subject.provider().info().max_holders();
     let key = subject.key("k");
     let of = max.unwrap_or(Limit::MAX).get();
     // A store may process requests for one key sequentially.
     let ttl = (subject.long() + subject.latency() * 2 * of).min(subject.ttls()[1]);
+
     let responses = each(0..of, |_| {
         let permit = subject.permit(&key, of, ttl);
         async move { permit.try_acquire().await.unwrap() }
     })
     .await;
+
     let seats: BTreeSet<_> = responses
         .iter()
         .map(|response| match response {
@@ -417,6 +448,7 @@ pub async fn p1_i1_the_largest_semaphore_works(subject: &Subject) {
         seats.len(),
         seats.last()
     );
+
     let another = subject.permit(&key, of, subject.long());
     expect_held(&another).await;
     if subject.has(Capability::Inspect) {

@@ -77,18 +77,23 @@ pub async fn f1_m3_the_queue_is_served_in_the_order_of_arrival(subject: &Subject
     if subject.lacks(Capability::Queue) {
         return;
     }
+
     let key = subject.key("k");
     let mut holder = subject.lock(&key, subject.long());
     let mut last = grant(&holder).await;
+
     let mut waiters = Vec::new();
     for _ in 0..10 {
         waiters.push(queue_up(subject, &key).await);
         subject.pass(Duration::from_millis(2)).await;
     }
+
+    // Retry in reverse order, which must not reorder the queue.
     for waiter in waiters.iter().rev() {
         enqueue(&waiter.lock).await;
         expect_held(&waiter.lock).await;
     }
+
     for mut waiter in waiters {
         release(&holder).await;
         waiter.await_grant(subject).await;
@@ -97,6 +102,7 @@ pub async fn f1_m3_the_queue_is_served_in_the_order_of_arrival(subject: &Subject
         holder = waiter.lock;
         last = fencing;
     }
+
     release(&holder).await;
     grant(&subject.lock(&key, subject.long())).await;
 }
@@ -130,13 +136,16 @@ pub async fn t1_m3_the_head_of_the_queue_can_take_an_expired_key(subject: &Subje
     if may_lapse(subject, ttl) {
         return;
     }
+
     grant(&subject.lock(&key, ttl)).await;
     let head = queue_up(subject, &key).await;
     let mut next = queue_up(subject, &key).await;
+
     subject.expire(&key, ttl).await;
     grant(&head.lock).await;
     subject.pass(2 * Signal::CONFIRM_WINDOW).await;
     expect_held(&next.lock).await;
+
     release(&head.lock).await;
     next.await_grant(subject).await;
 }
@@ -146,11 +155,13 @@ pub async fn m3_bp5_a_dead_waiter_costs_one_confirmation_window_at_most(subject:
     if subject.lacks(Capability::Queue) {
         return;
     }
+
     let key = subject.key("k");
     let holder = subject.lock(&key, subject.long());
     grant(&holder).await;
     let dead = queue_up(subject, &key).await;
     let next = queue_up(subject, &key).await;
+
     release(&holder).await;
     let freed = subject.clock().now(); // the window started before the response arrived
     let left = expect_held(&next.lock).await;
@@ -160,9 +171,11 @@ pub async fn m3_bp5_a_dead_waiter_costs_one_confirmation_window_at_most(subject:
         "guarantee M3: an unconfirmed grant by the queue should last at most {max:?}, but the \
          store reported {left:?} left"
     );
+
     let window = Signal::CONFIRM_WINDOW.saturating_sub(elapsed(subject.clock(), freed));
     subject.outlast(window + Duration::from_millis(20)).await;
     grant(&next.lock).await;
+
     // The dead waiter has left the queue, so its attempt is treated like any newcomer's.
     expect_held(&dead.lock).await;
     release(&next.lock).await;
@@ -173,6 +186,7 @@ pub async fn t1_a_queue_grants_a_short_claim_for_no_longer_than_its_ttl(subject:
     if subject.lacks(Capability::Queue) || subject.lacks(Capability::Inspect) {
         return;
     }
+
     let key = subject.key("k");
     let holder = subject.lock(&key, subject.long());
     grant(&holder).await;
@@ -180,10 +194,12 @@ pub async fn t1_a_queue_grants_a_short_claim_for_no_longer_than_its_ttl(subject:
     if subject.ttls()[0] > ttl {
         return subject.unsupported("the provider's minimum TTL is longer than the TTL under test");
     }
+
     let short = subject.lock(&key, ttl);
     let _subscription = short.subscribe().await.unwrap();
     enqueue(&short).await;
     release(&holder).await;
+
     let left = short.inspect().await.unwrap().and_then(|holder| holder.remaining());
     let max = subject.max_remaining(ttl);
     assert!(
@@ -198,9 +214,11 @@ pub async fn t1_e2_a_confirmed_grant_has_its_whole_ttl_and_its_metadata(subject:
     if subject.lacks(Capability::Queue) {
         return;
     }
+
     let key = subject.key("k");
     let holder = subject.lock(&key, subject.long());
     grant(&holder).await;
+
     let metadata = match subject.has(Capability::Metadata) {
         true => Metadata::new("queued").unwrap(),
         false => Metadata::default(),
@@ -210,8 +228,11 @@ pub async fn t1_e2_a_confirmed_grant_has_its_whole_ttl_and_its_metadata(subject:
     let subscription = lock.subscribe().await.unwrap();
     enqueue(&lock).await;
     let mut waiter = Queued { lock, subscription };
+
     release(&holder).await;
     waiter.await_grant(subject).await;
+
+    // The confirmed lease outlasts the confirmation window.
     subject.pass(2 * Signal::CONFIRM_WINDOW).await;
     expect_held(&subject.lock(&key, subject.long())).await;
     if subject.has(Capability::Inspect) {
@@ -262,19 +283,24 @@ pub async fn m3_bp5_only_an_attempt_that_queues_and_listens_takes_a_place(subjec
     if subject.lacks(Capability::Queue) {
         return;
     }
+
     let key = subject.key("k");
     let holder = subject.lock(&key, subject.long());
     grant(&holder).await;
+
     let passer_by = subject.lock(&key, subject.long());
     expect_held(&passer_by).await;
+
     // Nor does an owner that has dropped its subscription.
     let impatient = subject.lock(&key, subject.long());
     drop(impatient.subscribe().await.unwrap());
     enqueue(&impatient).await;
+
     // Nor does a plain attempt with an open subscription.
     let listener = subject.lock(&key, subject.long());
     let _subscription = listener.subscribe().await.unwrap();
     expect_held(&listener).await;
+
     release(&holder).await;
     grant(&subject.lock(&key, subject.long())).await;
 }
@@ -320,15 +346,18 @@ pub async fn e2_a_place_in_the_queue_belongs_to_the_owner(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
     }
+
     let key = subject.key("k");
     let mut holder = subject.lock(&key, subject.long());
     grant(&holder).await;
     let gone = queue_up(subject, &key).await;
     let mut next = queue_up(subject, &key).await;
+
     expect_not_held(&gone.lock.twin()).await;
     release(&holder).await;
     next.await_grant(subject).await;
     holder = next.lock.twin();
+
     let mut last = queue_up(subject, &key).await;
     release(&holder).await;
     last.lock = last.lock.twin();

@@ -57,6 +57,7 @@ pub async fn m3_bm3_readers_at_the_head_enter_together(subject: &Subject) {
     if lacks_readers_that_queue(subject) || is_too_slow(subject, 4) {
         return;
     }
+
     let key = subject.key("k");
     let first = subject.lock(&key, subject.long());
     grant(&first).await;
@@ -66,17 +67,20 @@ pub async fn m3_bm3_readers_at_the_head_enter_together(subject: &Subject) {
     }
     let mut writer = Queued::join(subject.lock(&key, subject.long())).await;
     let mut last = Queued::join(subject.reader(&key, subject.long())).await;
+
     release(&first).await;
     for reader in &mut readers {
         reader.await_grant(subject).await;
     }
     expect_held(&last.lock).await;
+
     for reader in &readers {
         expect_held(&writer.lock).await;
         release(&reader.lock).await;
     }
     writer.await_grant(subject).await;
     expect_held(&last.lock).await;
+
     release(&writer.lock).await;
     last.await_grant(subject).await;
 }
@@ -86,6 +90,7 @@ pub async fn m3_bp5_readers_enter_when_the_writer_before_them_gives_up(subject: 
     if lacks_readers_that_queue(subject) || is_too_slow(subject, 2) {
         return;
     }
+
     let key = subject.key("k");
     let early = subject.reader(&key, subject.long());
     grant(&early).await;
@@ -94,6 +99,7 @@ pub async fn m3_bp5_readers_enter_when_the_writer_before_them_gives_up(subject: 
     for reader in &mut late {
         *reader = Some(Queued::join(subject.reader(&key, subject.long())).await);
     }
+
     let _ = writer.lock.release().await.unwrap();
     for reader in late.iter_mut().flatten() {
         reader.await_grant(subject).await;
@@ -123,16 +129,19 @@ pub async fn m2_bp5_a_dead_reader_holds_a_writer_up_for_one_window(subject: &Sub
     if lacks_readers_that_queue(subject) || is_too_slow(subject, 2) {
         return;
     }
+
     let key = subject.key("k");
     let first = subject.lock(&key, subject.long());
     grant(&first).await;
     let _dead = Queued::join(subject.reader(&key, subject.long())).await;
     let mut alive = Queued::join(subject.reader(&key, subject.long())).await;
     let writer = Queued::join(subject.lock(&key, subject.long())).await;
+
     release(&first).await;
     alive.await_grant(subject).await;
     subject.outlast(Signal::CONFIRM_WINDOW).await;
     renew(&alive.lock).await;
+
     release(&alive.lock).await;
     subject.outlast(Signal::CONFIRM_WINDOW).await;
     grant(&writer.lock).await;
@@ -144,18 +153,21 @@ pub async fn m3_p1_permits_are_granted_in_the_order_of_arrival(subject: &Subject
     if lacks_permits_that_queue(subject) || is_too_slow(subject, 2) {
         return;
     }
+
     let key = subject.key("k");
-    let all = subject.lock(&key, subject.long());
-    grant(&all).await;
+    let exclusive = subject.lock(&key, subject.long());
+    grant(&exclusive).await;
     let mut waiters = Vec::new();
     for _ in 0..4 {
         waiters.push(Queued::join(subject.permit(&key, 2, subject.long())).await);
     }
-    release(&all).await;
+
+    release(&exclusive).await;
     waiters[0].await_grant(subject).await;
     waiters[1].await_grant(subject).await;
     expect_held(&waiters[3].lock).await;
     expect_held(&subject.permit(&key, 2, subject.long())).await;
+
     release(&waiters[0].lock).await;
     waiters[2].await_grant(subject).await;
     expect_held(&waiters[3].lock).await;
@@ -212,6 +224,8 @@ pub async fn m3_bm4_a_writer_gets_in_under_a_stream_of_readers(subject: &Subject
 async fn stream(subject: &Subject, key: &LockKey, fairness: Fairness) {
     let done = Arc::new(AtomicBool::new(false));
     let hold_time = subject.units(1) / 10;
+
+    // Stagger the readers, so that their holds overlap.
     let readers: Vec<_> = (0..6)
         .map(|number| {
             let client = subject.client();
@@ -229,6 +243,7 @@ async fn stream(subject: &Subject, key: &LockKey, fairness: Fairness) {
         })
         .collect();
     subject.pass(hold_time * 2).await;
+
     let writer = subject.client();
     for _ in 0..3 {
         let acquire = writer.lock(key).fairness(fairness).wait_at_most(subject.units(20));
@@ -236,6 +251,7 @@ async fn stream(subject: &Subject, key: &LockKey, fairness: Fairness) {
         subject.pass(Duration::from_millis(1)).await;
         guard.release().await.unwrap();
     }
+
     done.store(true, Ordering::Relaxed);
     for reader in readers {
         reader.await.unwrap();
@@ -247,9 +263,11 @@ pub async fn m3_bm3_the_readers_of_one_client_enter_together(subject: &Subject) 
     if subject.lacks(Capability::SharedLocks) {
         return;
     }
+
     let key = subject.key("k");
     let client = subject.client();
     let writer = client.lock(&key).acquire().await.unwrap();
+
     let reading = Arc::new(tokio::sync::Barrier::new(8));
     let readers: Vec<_> = (0..8)
         .map(|_| {
@@ -263,6 +281,7 @@ pub async fn m3_bm3_the_readers_of_one_client_enter_together(subject: &Subject) 
         })
         .collect();
     subject.pass(subject.units(1) / 10).await;
+
     writer.release().await.unwrap();
     for reader in readers {
         reader.await.unwrap();

@@ -51,6 +51,8 @@ async fn granted_by(path: GrantPath, subject: &Subject, claim: Claim) -> (Handle
     };
     let earlier = subject.bind(labelled(subject.claim(&key, subject.long())));
     grant(&earlier).await;
+
+    // Send the requests that this path needs before its final step.
     let lock = subject.bind(claim);
     let mut subscription = None;
     match path {
@@ -70,6 +72,7 @@ async fn granted_by(path: GrantPath, subject: &Subject, claim: Claim) -> (Handle
     if path == GrantPath::RepeatedAttempt {
         grant(&lock).await;
     }
+
     let before = subject.clock().now();
     match (path, &mut subscription) {
         (GrantPath::Attempt | GrantPath::RepeatedAttempt, _) => _ = grant(&lock).await,
@@ -100,6 +103,7 @@ pub async fn t1_bl10_the_shortest_ttl_ends_whatever_granted_it(subject: &Subject
     if subject.is_too_slow_for(shortest) {
         return;
     }
+
     // With a one-millisecond TTL, a lease may expire on some nodes of a quorum between two
     // attempts.
     let paths = paths(subject).into_iter().filter(|path| *path != GrantPath::RepeatedAttempt);
@@ -118,12 +122,14 @@ pub async fn t1_the_longest_ttl_is_kept_whatever_granted_it(subject: &Subject) {
     together(paths(subject).into_iter().map(async |path| {
         let key = key_for(path, subject);
         let (lock, before) = granted_by(path, subject, subject.claim(&key, longest)).await;
+
         let deadline = subject.clock().now().after(subject.units(2));
         loop {
             let mut reported = vec![expect_held(&subject.lock(&key, subject.long())).await];
             if subject.has(Capability::Inspect) {
                 reported.push(expect_holder(&lock).await.remaining());
             }
+
             let now = subject.clock().now();
             let min = subject.min_remaining(longest, now.since(before));
             let max = subject.max_remaining(longest);
@@ -149,19 +155,21 @@ pub async fn t1_bl11_no_part_of_a_ttl_is_lost_whatever_granted_it(subject: &Subj
     together(paths(subject).into_iter().map(async |path| {
         let key = key_for(path, subject);
         let (lock, before) = granted_by(path, subject, subject.claim(&key, ttl)).await;
-        let free = subject.until_free(&key, subject.units(20)).await.since(before);
+
+        let free_after = subject.until_free(&key, subject.units(20)).await.since(before);
         // A store's clock may run up to one percent fast.
         let min = ttl - ttl / 100;
         assert!(
-            free >= min,
+            free_after >= min,
             "guarantee T1: {lock} was granted {ttl:?} via {path:?}, but the key was free after \
-             {free:?}"
+             {free_after:?}"
         );
+
         let max = ttl + subject.lateness() + Duration::from_millis(10);
         assert!(
-            !subject.is_exact() || free <= max,
+            !subject.is_exact() || free_after <= max,
             "guarantee T1: {lock} was granted {ttl:?} via {path:?}, but the key stayed held for \
-             {free:?}"
+             {free_after:?}"
         );
     }))
     .await;
@@ -174,10 +182,15 @@ pub async fn t2_bl6_renewing_replaces_the_longest_ttl_by_a_short_one(subject: &S
     let key = subject.key("k");
     let lock = subject.lock(&key, subject.long());
     let token = grant(&lock).await;
+
     for ttl in [longest, short, longest, longest] {
-        let now = renew_for(&lock, ttl).await;
-        assert_eq!(now, token, "guarantee F1: {lock} should keep its token when renewed for {ttl}");
+        let current = renew_for(&lock, ttl).await;
+        assert_eq!(
+            current, token,
+            "guarantee F1: {lock} should keep its token when renewed for {ttl}"
+        );
     }
+
     let renewed_at = subject.clock().now();
     subject.pass(subject.units(3) / 2).await;
     let left = expect_held(&subject.lock(&key, subject.long())).await;
@@ -186,13 +199,14 @@ pub async fn t2_bl6_renewing_replaces_the_longest_ttl_by_a_short_one(subject: &S
         left.is_none_or(|left| left >= min),
         "guarantee T2: {lock} was renewed for {longest}, but the store reported only {left:?} left"
     );
+
     let before = subject.clock().now();
     renew_for(&lock, short).await;
-    let free = subject.until_free(&key, subject.units(20)).await.since(before);
+    let free_after = subject.until_free(&key, subject.units(20)).await.since(before);
     let min = short.as_duration() - short.as_duration() / 100;
     assert!(
-        free >= min,
-        "guarantee T1: {lock} was renewed for {short}, but the key was free after {free:?}"
+        free_after >= min,
+        "guarantee T1: {lock} was renewed for {short}, but the key was free after {free_after:?}"
     );
     expect_lost(&lock).await;
 }
@@ -203,6 +217,7 @@ pub async fn i1_bl5_a_note_of_any_length_comes_back_whatever_granted_it(subject:
     if subject.lacks(Capability::Metadata) || subject.lacks(Capability::Inspect) {
         return;
     }
+
     let lengths = [0, 1, Metadata::MAX_LEN - 1, Metadata::MAX_LEN];
     let paths = paths(subject).into_iter().flat_map(|path| lengths.map(|length| (path, length)));
     together(paths.map(async |(path, length)| {
@@ -210,6 +225,7 @@ pub async fn i1_bl5_a_note_of_any_length_comes_back_whatever_granted_it(subject:
         let metadata = Metadata::new("x".repeat(length)).unwrap();
         let claim = subject.claim(&key, subject.long()).with_metadata(metadata);
         let (lock, _) = granted_by(path, subject, claim).await;
+
         let holder = expect_holder(&lock).await;
         let metadata = lock.claim().metadata();
         let found = holder.metadata();
@@ -233,6 +249,7 @@ pub async fn e3_owners_of_equal_bits_are_owners_like_others(subject: &Subject) {
             let ttl = Ttl::new(subject.long()).unwrap();
             subject.bind(Claim::new(key.clone(), owner, ttl))
         });
+
         let failure = lock.failure();
         match lock.try_acquire().await.unwrap() {
             Attempt::Granted(_) => {}
@@ -246,11 +263,13 @@ pub async fn e3_owners_of_equal_bits_are_owners_like_others(subject: &Subject) {
             other => failure.of("a grant, because the key is free", other),
         }
         assert_only_holder(subject, &lock).await;
+
         if subject.has(Capability::HandOver) {
             let holder = subject.lock(&keys[1], subject.long());
             grant(&holder).await;
             hand_over(&holder, &next).await;
             assert_only_holder(subject, &next).await;
+
             let stranger = subject.lock(&keys[1], subject.long());
             let further = subject.claim(&keys[1], subject.long());
             let response = stranger.hand_to(&further).await;
@@ -259,6 +278,7 @@ pub async fn e3_owners_of_equal_bits_are_owners_like_others(subject: &Subject) {
                 failure.of("`NotHeld`, because another owner holds the key", response);
             }
         }
+
         if subject.has(Capability::Queue) {
             let holder = subject.lock(&keys[2], subject.long());
             grant(&holder).await;
@@ -268,6 +288,7 @@ pub async fn e3_owners_of_equal_bits_are_owners_like_others(subject: &Subject) {
             expect_served(subject.signal_timeout(), &waiter, &mut subscription).await;
             assert_only_holder(subject, &waiter).await;
         }
+
         let holders = [
             (true, &lock),
             (subject.has(Capability::HandOver), &next),
@@ -302,6 +323,7 @@ pub async fn f1_q1_a_floor_that_is_reached_already_changes_nothing(subject: &Sub
     if subject.lacks(Capability::FencingFloor) {
         return;
     }
+
     let key = subject.key("k");
     let mut last = None;
     for _ in 0..3 {
@@ -309,6 +331,7 @@ pub async fn f1_q1_a_floor_that_is_reached_already_changes_nothing(subject: &Sub
         last = grant(&lock).await;
         release(&lock).await;
     }
+
     for below in [0, 1, 2, u64::MAX] {
         let number = last.unwrap().as_u64().saturating_sub(below).max(1);
         let lock = subject.lock(&key, subject.long());
@@ -319,6 +342,7 @@ pub async fn f1_q1_a_floor_that_is_reached_already_changes_nothing(subject: &Sub
             "guarantee F1: with the floor {floor:?}, {lock} should have a greater token than \
              {last:?}, but got {token:?}"
         );
+
         let again = grant_above(&lock, floor).await;
         assert_eq!(
             again, token,
@@ -327,6 +351,7 @@ pub async fn f1_q1_a_floor_that_is_reached_already_changes_nothing(subject: &Sub
         release(&lock).await;
         last = token;
     }
+
     let next = subject.lock(&key, subject.long());
     let token = grant(&next).await;
     assert!(
@@ -340,10 +365,12 @@ pub async fn f1_q1_a_floor_far_ahead_uses_no_numbers_up(subject: &Subject) {
     if subject.lacks(Capability::FencingFloor) {
         return;
     }
+
     let key = subject.key("k");
     let first = subject.lock(&key, subject.long());
     let last = grant(&first).await;
     release(&first).await;
+
     let floor = above(last, 3_600_000_000); // an hour
     let lock = subject.lock(&key, subject.long());
     let token = grant_above(&lock, floor).await;
@@ -351,13 +378,15 @@ pub async fn f1_q1_a_floor_far_ahead_uses_no_numbers_up(subject: &Subject) {
         token > last,
         "guarantee F1: {lock} should have a greater token than {last:?}, but got {token:?}"
     );
-    let now = renew(&lock).await;
-    assert_eq!(now, token, "guarantee F1: {lock} should keep its token across renewals");
+
+    let current = renew(&lock).await;
+    assert_eq!(current, token, "guarantee F1: {lock} should keep its token across renewals");
     let again = grant_above(&lock, floor).await;
     assert_eq!(
         again, token,
         "guarantee E2: {lock} should keep its token when it repeats its attempt"
     );
+
     let higher = above(token, 5_000);
     raise(&lock, higher).await;
     release(&lock).await;
@@ -375,6 +404,7 @@ pub async fn f1_q1_a_raise_to_the_largest_leaves_a_number(subject: &Subject) {
     if subject.lacks(Capability::FencingFloor) {
         return;
     }
+
     // With a single counter for all keys, this case would exhaust the tokens for every other key.
     if !subject.is_virtual() {
         match has_global_counter(subject).await {
@@ -389,24 +419,32 @@ pub async fn f1_q1_a_raise_to_the_largest_leaves_a_number(subject: &Subject) {
             }
         }
     }
+
     let key = subject.key("k");
     let largest = FencingToken::MAX_RAISE;
     let lock = subject.lock(&key, subject.long());
     grant(&lock).await;
     raise(&lock, largest).await;
     raise(&lock, largest).await;
-    let now = renew(&lock).await;
-    assert_eq!(now, Some(largest), "guarantee Q1: renewing {lock} should report the raised token");
+    let current = renew(&lock).await;
+    assert_eq!(
+        current,
+        Some(largest),
+        "guarantee Q1: renewing {lock} should report the raised token"
+    );
     release(&lock).await;
+
     let next = subject.lock(&key, subject.long());
     let token = grant(&next).await;
     assert!(
         token > Some(largest),
         "guarantee F1: {next} should have a greater token than {largest:?}, but got {token:?}"
     );
-    let now = renew(&next).await;
-    assert_eq!(now, token, "guarantee F1: {next} should keep its token across renewals");
+    let current = renew(&next).await;
+    assert_eq!(current, token, "guarantee F1: {next} should keep its token across renewals");
     release(&next).await;
+
+    // From here on, the store may refuse a grant, but must not reuse a token.
     let mut before = token;
     for _ in 0..3 {
         let last = subject.lock(&key, subject.long());

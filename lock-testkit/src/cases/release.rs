@@ -15,11 +15,13 @@ pub async fn g4_bl15_a_failed_release_hands_the_guard_back(subject: &Subject) {
     let (client, faults) = subject.faulty_client();
     let key = subject.key("k");
     let guard = client.lock(&key).acquire().await.unwrap();
+
     faults.next(Verb::Release, 1, Fault::unavailable());
     let failed = guard.release_or_keep().await.unwrap_err();
     assert_kind(failed.error(), ErrorKind::Unavailable, "the request was not sent");
-    let is_mentioned = failed.to_string().contains(key.as_str());
-    assert!(is_mentioned, "guarantee W3: the error should name `{key}`, but got: {failed}");
+    let names_key = failed.to_string().contains(key.as_str());
+    assert!(names_key, "guarantee W3: the error should name `{key}`, but got: {failed}");
+
     let guard =
         failed.into_guard().expect("guarantee G4: a failed release should return its guard");
     let is_released = !guard.is_held() && guard.lost().await.is_none();
@@ -28,6 +30,7 @@ pub async fn g4_bl15_a_failed_release_hands_the_guard_back(subject: &Subject) {
         "guarantee G4: after a failed release, the lock should be reported as neither held nor \
          lost, but got {guard:?}"
     );
+
     guard.release().await.unwrap();
     grant(&subject.lock(&key, subject.long())).await;
 }
@@ -43,6 +46,7 @@ pub async fn g4_bl16_a_cancelled_release_goes_on(subject: &Subject) {
         faults.clear();
         subject.until_free(&key, subject.units(20)).await;
     }
+
     // Repeat while the release is still waiting for a renewal to stop.
     for polls in 1..4 {
         let key = subject.key(&format!("renewed {polls}"));
@@ -65,6 +69,7 @@ pub async fn g4_bw5_nothing_is_sent_after_a_release(subject: &Subject) {
         let key = subject.key(&format!("k{round}"));
         let acquire = client.lock(&key).ttl(subject.units(12));
         let guard = acquire.renew_every(subject.units(1) / 50).acquire().await.unwrap();
+
         if round % 2 == 0 {
             let renewals = faults.count(Verb::Renew);
             faults.next(Verb::Renew, 1, Fault::DelayAnswer(subject.units(1)));
@@ -73,6 +78,7 @@ pub async fn g4_bw5_nothing_is_sent_after_a_release(subject: &Subject) {
             // The release races the first renewal.
             subject.pass(subject.units(1) / 50).await;
         }
+
         let asked = subject.clock().now();
         guard.release().await.unwrap();
         let took = elapsed(subject.clock(), asked);
@@ -81,6 +87,7 @@ pub async fn g4_bw5_nothing_is_sent_after_a_release(subject: &Subject) {
             is_immediate,
             "guarantee G4: a release should not wait for a renewal, but took {took:?}"
         );
+
         faults.clear();
         subject.pass(subject.units(1) / 20).await;
         let calls = faults.calls();
@@ -120,14 +127,16 @@ pub async fn g4_releasing_a_lock_whose_lease_has_ended_says_lost(subject: &Subje
     let key = subject.key("k");
     let ttl = subject.units(2);
     let guard = client.lock(&key).ttl(ttl).acquire().await.unwrap();
+
     subject.pass(ttl).await;
     subject.until_free(&key, subject.units(20)).await;
     let next = subject.lock(&key, subject.long());
     let token = grant(&next).await;
+
     let failed = guard.release_or_keep().await.unwrap_err();
-    let is_mentioned = failed.is_lost() && failed.to_string().contains(key.as_str());
+    let reports_loss = failed.is_lost() && failed.to_string().contains(key.as_str());
     assert!(
-        is_mentioned,
+        reports_loss,
         "guarantee G4: the release should report that `{key}` was lost, but got: {failed}"
     );
     let guard = failed.into_guard();
@@ -135,6 +144,7 @@ pub async fn g4_releasing_a_lock_whose_lease_has_ended_says_lost(subject: &Subje
         guard.is_none(),
         "guarantee G4: releasing a lost lock should return no guard, but got {guard:?}"
     );
+
     expect_same(&next, token).await;
 }
 
@@ -147,7 +157,10 @@ pub async fn g4_releasing_a_lock_whose_loss_was_noticed_says_lost(subject: &Subj
         let acquire = client.lock(&key).ttl(subject.long()).max_hold(subject.units(1));
         let guard = acquire.acquire().await.unwrap();
         guard.lost().await.expect("guarantee G2: reaching `max_hold` should be reported as a loss");
-        fault.into_iter().for_each(|fault| faults.next(Verb::Release, 1, fault));
+
+        if let Some(fault) = fault {
+            faults.next(Verb::Release, 1, fault);
+        }
         let failed = guard.release_or_keep().await.unwrap_err();
         let is_lost = failed.is_lost();
         assert!(
@@ -159,6 +172,7 @@ pub async fn g4_releasing_a_lock_whose_loss_was_noticed_says_lost(subject: &Subj
             guard.is_none(),
             "guarantee G4: releasing a lost lock should return no guard, but got {guard:?}"
         );
+
         // Whatever the first request did, the key is freed in the background.
         subject.until_free(&key, subject.units(20)).await;
     }
@@ -173,11 +187,13 @@ pub async fn g4_a_lost_answer_excuses_no_release_after_the_deadline(subject: &Su
     let guard = client.lock(&key).ttl(ttl).acquire().await.unwrap();
     subject.pass(ttl).await;
     subject.until_free(&key, subject.units(20)).await;
+
     // `LoseAnswer` would be spent on the first copy if the connection has been closed meanwhile.
     let lost = lock_core::Error::new(ErrorKind::Unavailable, "injected: the response was lost");
     faults.next(Verb::Release, 1, Fault::Fail(lost));
     let failed = guard.release_or_keep().await.unwrap_err();
     assert_kind(failed.error(), ErrorKind::Unavailable, "the response was lost");
+
     let guard =
         failed.into_guard().expect("guarantee G4: a failed release should return its guard");
     let failed = guard.release().await.unwrap_err();
@@ -197,16 +213,17 @@ pub async fn g4_releasing_what_another_has_released_says_lost(subject: &Subject)
     let guard = client.lock(&key).acquire().await.unwrap();
     let claim = Claim::new(key, *guard.owner_token(), Ttl::new(subject.long()).unwrap());
     release(&subject.bind(claim)).await;
+
     let outcome = guard.release().await;
-    let resent = subject.provider().info().may_resend();
-    let is_right = match &outcome {
-        Ok(()) => resent,
-        Err(failed) => !resent && failed.is_lost(),
+    let may_resend = subject.provider().info().may_resend();
+    let is_expected = match &outcome {
+        Ok(()) => may_resend,
+        Err(failed) => !may_resend && failed.is_lost(),
     };
     assert!(
-        is_right,
+        is_expected,
         "guarantee G4: another process released the lock, so this release should report a loss \
-         unless the driver may resend requests (`may_resend`: {resent}), but got {outcome:?}"
+         unless the driver may resend requests (`may_resend`: {may_resend}), but got {outcome:?}"
     );
 }
 
@@ -216,6 +233,7 @@ pub async fn g4_run_has_no_result_when_the_release_finds_a_loss(subject: &Subjec
         return subject
             .unsupported("the driver may resend a release, so its response proves nothing");
     }
+
     let client = subject.client();
     let key = subject.key("k");
     let running = client.lock(&key).ttl(subject.long()).run(async |lease| {
@@ -238,17 +256,19 @@ pub async fn g5_bw10_a_dropped_guard_frees_the_key(subject: &Subject) {
     let key = subject.key("k");
     let acquire = client.lock(&key).renew_every(subject.units(1) / 10);
     let guard = acquire.acquire().await.unwrap();
+
     faults.next(Verb::Release, 1, Fault::unavailable());
     drop(guard);
     // The first release fails, so this also shows that it is retried.
     subject.until_free(&key, subject.units(20)).await;
+
     let renewals = faults.count(Verb::Renew);
     subject.pass(subject.units(1)).await;
-    let now = faults.count(Verb::Renew);
+    let renewals_later = faults.count(Verb::Renew);
     assert!(
-        now == renewals,
+        renewals_later == renewals,
         "guarantee G5: dropping a guard should stop its renewals, but the count rose from \
-         {renewals} to {now}"
+         {renewals} to {renewals_later}"
     );
 }
 
@@ -351,18 +371,20 @@ pub async fn g5_bl18_an_acquisition_dropped_at_any_point_frees_the_key(subject: 
             subject.until_free(&key, subject.units(20)).await;
         }
     }
+
     // Repeat when the request has taken effect and its response is in flight.
     let (slow, faults) = subject.faulty_client();
-    for polls in 1..4 {
-        let key = subject.key(&format!("slow {polls}"));
+    for eighths in 1..4 {
+        let key = subject.key(&format!("slow {eighths}"));
         faults.next(Verb::TryAcquire, 1, Fault::DelayAnswer(subject.units(1)));
         tokio::select! {
             biased;
             guard = slow.lock(&key).ttl(subject.long()).acquire() => drop(guard),
-            () = subject.pass(subject.units(polls) / 8) => {}
+            () = subject.pass(subject.units(eighths) / 8) => {}
         }
         subject.until_free(&key, subject.units(20)).await;
     }
+
     // Repeat while waiting for another holder.
     for polls in 0..10 {
         let key = subject.key(&format!("waiting {polls}"));

@@ -86,14 +86,16 @@ pub async fn k1_e3_a_release_frees_one_key_of_its_owner(subject: &Subject) {
     let [left, right] = [0, 1].map(|side| -> Vec<_> {
         pairs.iter().map(|pair| lock_of(subject, owner, &pair[side])).collect()
     });
+
     let tokens = each(left.clone(), |lock| async move { grant(&lock).await }).await;
     each(right.clone(), |lock| async move { grant(&lock).await }).await;
     each(right, |lock| async move { release(&lock).await }).await;
+
     let strangers: Vec<_> = left.iter().map(|lock| other_owner(subject, lock)).collect();
     each(strangers, |lock| async move { expect_held(&lock).await }).await;
     each(left.into_iter().zip(tokens), |(lock, token)| async move {
-        let now = renew(&lock).await;
-        assert_eq!(now, token, "guarantee F1: {lock} should keep its token");
+        let current = renew(&lock).await;
+        assert_eq!(current, token, "guarantee F1: {lock} should keep its token");
         release(&lock).await;
     })
     .await;
@@ -107,8 +109,10 @@ pub async fn k1_u1_an_undo_spares_the_other_keys_of_its_owner(subject: &Subject)
     let [left, right] = [0, 1].map(|side| -> Vec<_> {
         pairs.iter().map(|pair| lock_of(subject, owner, &pair[side])).collect()
     });
+
     each(left.clone(), |lock| async move { grant(&lock).await }).await;
     each(right.clone(), |lock| async move { expect_not_held(&lock).await }).await;
+
     let strangers: Vec<_> = left.iter().map(|lock| other_owner(subject, lock)).collect();
     each(strangers.clone(), |lock| async move { expect_held(&lock).await }).await;
     each(left.into_iter().zip(strangers), |(lock, stranger)| async move {
@@ -117,6 +121,7 @@ pub async fn k1_u1_an_undo_spares_the_other_keys_of_its_owner(subject: &Subject)
         grant(&stranger).await;
     })
     .await;
+
     let free: Vec<_> = right.iter().map(|lock| other_owner(subject, lock)).collect();
     each(free, |lock| async move { grant(&lock).await }).await;
 }
@@ -126,6 +131,7 @@ pub async fn k1_f1_every_key_of_an_owner_has_its_own_token(subject: &Subject) {
     if subject.lacks(Capability::Fencing) {
         return;
     }
+
     let [one, two] = two_of_one_owner(subject);
     // Grant one key several times first, so that the tokens differ even if the store has a counter
     // per key.
@@ -134,6 +140,7 @@ pub async fn k1_f1_every_key_of_an_owner_has_its_own_token(subject: &Subject) {
         grant(&earlier).await;
         release(&earlier).await;
     }
+
     let first = grant(&one).await;
     let mut second = grant(&two).await;
     if subject.has(Capability::FencingFloor) {
@@ -141,17 +148,21 @@ pub async fn k1_f1_every_key_of_an_owner_has_its_own_token(subject: &Subject) {
         raise(&two, higher).await;
         second = Some(higher);
     }
+
     for (lock, token) in [(&one, first), (&two, second)] {
-        let now = renew(lock).await;
-        assert_eq!(now, token, "guarantee F1: {lock} should keep its token across renewals");
-        let now = grant(lock).await;
+        let current = renew(lock).await;
+        assert_eq!(current, token, "guarantee F1: {lock} should keep its token across renewals");
+        let current = grant(lock).await;
         assert_eq!(
-            now, token,
+            current, token,
             "guarantee F1: {lock} should keep its token when it repeats its attempt"
         );
         if subject.has(Capability::Inspect) {
-            let now = expect_holder(lock).await.fencing();
-            assert_eq!(now, token, "guarantee I1: inspection should report the token of {lock}");
+            let current = expect_holder(lock).await.fencing();
+            assert_eq!(
+                current, token,
+                "guarantee I1: inspection should report the token of {lock}"
+            );
         }
     }
 }
@@ -161,12 +172,14 @@ pub async fn k1_i1_every_key_of_an_owner_has_its_own_note(subject: &Subject) {
     if subject.lacks(Capability::Metadata) || subject.lacks(Capability::Inspect) {
         return;
     }
+
     let owner = OwnerToken::mint().unwrap();
     let labelled = |name: &str, metadata: &str| {
         let claim = Claim::new(subject.key(name), owner, Ttl::new(subject.long()).unwrap());
         subject.bind(claim.with_metadata(Metadata::new(metadata).unwrap()))
     };
     let all = [labelled("one", "for one"), labelled("two", "for two"), labelled("three", "")];
+
     for lock in &all {
         grant(lock).await;
     }
@@ -178,6 +191,7 @@ pub async fn k1_i1_every_key_of_an_owner_has_its_own_note(subject: &Subject) {
             "guarantee I1: inspection should report the metadata of {lock}"
         );
     }
+
     let [one, rest @ ..] = all;
     release(&one).await;
     for lock in &rest {
@@ -195,6 +209,7 @@ pub async fn k1_n1_an_owner_can_listen_for_many_keys(subject: &Subject) {
     if subject.lacks(Capability::Hints) {
         return;
     }
+
     let owner = OwnerToken::mint().unwrap();
     let mut holders = Vec::new();
     let mut waiters = Vec::new();
@@ -206,6 +221,7 @@ pub async fn k1_n1_an_owner_can_listen_for_many_keys(subject: &Subject) {
         holders.push(holder);
         waiters.push((waiter, subscription));
     }
+
     for (holder, (waiter, subscription)) in holders.iter().zip(&mut waiters) {
         release(holder).await;
         expect_hint(subject.signal_timeout(), waiter, subscription).await;
@@ -218,6 +234,7 @@ pub async fn k1_m3_an_owner_has_a_place_in_each_queue(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
     }
+
     let owner = OwnerToken::mint().unwrap();
     let mut holders = Vec::new();
     let mut waiters = Vec::new();
@@ -229,6 +246,7 @@ pub async fn k1_m3_an_owner_has_a_place_in_each_queue(subject: &Subject) {
         holders.push(holder);
         waiters.push((waiter, subscription));
     }
+
     for (number, holder) in holders.iter().enumerate() {
         release(holder).await;
         let (waiter, subscription) = &mut waiters[number];
@@ -237,6 +255,7 @@ pub async fn k1_m3_an_owner_has_a_place_in_each_queue(subject: &Subject) {
             expect_held(waiter).await;
         }
     }
+
     for (waiter, _) in &waiters {
         renew(waiter).await;
         release(waiter).await;
@@ -249,20 +268,24 @@ pub async fn k1_m3_an_owner_keeps_its_place_while_it_uses_another_key(subject: &
     if subject.lacks(Capability::Queue) {
         return;
     }
+
     let [waiter, elsewhere] = two_of_one_owner(subject);
     let holder = other_owner(subject, &waiter);
     grant(&holder).await;
     let mut subscription = waiter.subscribe().await.unwrap();
     enqueue(&waiter).await;
+
     grant(&elsewhere).await;
     renew(&elsewhere).await;
+
     let later = other_owner(subject, &waiter);
-    let mut waits = later.subscribe().await.unwrap();
+    let mut later_subscription = later.subscribe().await.unwrap();
     enqueue(&later).await;
     release(&holder).await;
     expect_served(subject.signal_timeout(), &waiter, &mut subscription).await;
     release(&elsewhere).await;
     renew(&waiter).await;
+
     // The next waiter keeps its position while it releases another key.
     let owner = *later.claim().owner_token();
     let elsewhere = lock_of(subject, owner, &subject.key("three"));
@@ -271,8 +294,9 @@ pub async fn k1_m3_an_owner_keeps_its_place_while_it_uses_another_key(subject: &
     if is_rejected_everywhere(subject, owner).await {
         return;
     }
+
     release(&waiter).await;
-    expect_served(subject.signal_timeout(), &later, &mut waits).await;
+    expect_served(subject.signal_timeout(), &later, &mut later_subscription).await;
 }
 
 /// A hand-over transfers one key, and the holder keeps the rest.
@@ -280,18 +304,21 @@ pub async fn k1_e1_a_handover_is_of_one_key_of_its_owner(subject: &Subject) {
     if subject.lacks(Capability::HandOver) {
         return;
     }
+
     let [one, two] = two_of_one_owner(subject);
     let next = other_owner(subject, &one);
     let next_elsewhere = lock_of(subject, *next.claim().owner_token(), &subject.key("three"));
     grant(&one).await;
     let second = grant(&two).await;
     let third = grant(&next_elsewhere).await;
+
     let before = subject.clock().now();
     let (token, _) = hand_over(&one, &next).await;
     expect_lost(&one).await;
     let next_of_two = lock_of(subject, *next.claim().owner_token(), two.claim().key());
     expect_lost(&next_of_two).await;
     expect_held(&other_owner(subject, &two)).await;
+
     for (lock, token) in [(&next, token), (&two, second), (&next_elsewhere, third)] {
         let now = renew(lock).await;
         let waited = elapsed(subject.clock(), before);
@@ -300,6 +327,7 @@ pub async fn k1_e1_a_handover_is_of_one_key_of_its_owner(subject: &Subject) {
             "guarantee F1: {lock} should keep its token, {waited:?} after a hand-over"
         );
     }
+
     release(&next).await;
     release(&two).await;
     release(&next_elsewhere).await;
@@ -310,6 +338,7 @@ pub async fn k1_m3_a_handover_keeps_the_next_owners_place_elsewhere(subject: &Su
     if subject.lacks(Capability::HandOver) || subject.lacks(Capability::Queue) {
         return;
     }
+
     let [one, two] = two_of_one_owner(subject);
     grant(&one).await;
     grant(&two).await;
@@ -317,12 +346,14 @@ pub async fn k1_m3_a_handover_keeps_the_next_owners_place_elsewhere(subject: &Su
     let waiter = lock_of(subject, *next.claim().owner_token(), two.claim().key());
     let mut subscription = waiter.subscribe().await.unwrap();
     enqueue(&waiter).await;
+
     let (_, others) = hand_over(&one, &next).await;
     assert!(
         !others,
         "guarantee M3: {next} is waiting for a different key, but the hand-over reported other \
          waiters"
     );
+
     expect_held(&waiter).await;
     release(&two).await;
     expect_served(subject.signal_timeout(), &waiter, &mut subscription).await;

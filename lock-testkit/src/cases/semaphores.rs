@@ -15,10 +15,12 @@ pub async fn p1_p3_bm10_holds_of_a_semaphore_never_exceed_its_limit(subject: &Su
     if subject.lacks(Capability::Semaphores) {
         return;
     }
+
     let key = subject.key("k");
     let history = Arc::new(History::new());
     let seats = Arc::new(History::new());
     let clients: Vec<_> = (0..4).map(|_| subject.client()).collect();
+
     let workers: Vec<_> = (0..12)
         .map(|number| {
             let client = clients[number % 4].clone();
@@ -32,9 +34,12 @@ pub async fn p1_p3_bm10_holds_of_a_semaphore_never_exceed_its_limit(subject: &Su
                     let from = client.clock().now();
                     client.clock().sleep_until(from.after(Duration::from_millis(1))).await;
                     let until = client.clock().now();
+
                     let token = guard.fencing_token();
                     let mode = Mode::Permit { of: Limit::new(3).unwrap() };
                     history.held_as(mode, &key, from, until, token);
+
+                    // Each seat must behave like an exclusive lock.
                     let seat = LockKey::new(format!("seat {}", guard.seat().unwrap())).unwrap();
                     seats.held(&seat, from, until, token);
                     guard.release().await.unwrap();
@@ -45,6 +50,7 @@ pub async fn p1_p3_bm10_holds_of_a_semaphore_never_exceed_its_limit(subject: &Su
     for worker in workers {
         worker.await.unwrap();
     }
+
     subject.assert_consistent(&history);
     subject.assert_consistent(&seats);
     assert_eq!(
@@ -78,22 +84,27 @@ pub async fn p1_m3_a_permit_given_back_elsewhere_is_used_at_once(subject: &Subje
     if subject.lacks(Capability::Semaphores) || subject.lacks(Capability::Queue) {
         return;
     }
+
     let key = subject.key("k");
     let ours = subject.client();
     let theirs = subject.client();
     let acquire = |client: &LockClient| client.semaphore(&key, 2).wait_forever();
     let first = acquire(&ours).acquire().await.unwrap();
     let other = acquire(&theirs).acquire().await.unwrap();
+
+    // The first waiter gets this client's own permit, and the second needs the other client's.
     let waiters = [(); 2].map(|()| tokio::spawn(acquire(&ours).acquire()));
     subject.pass(Duration::from_millis(100) + subject.latency() * 10).await;
     first.release().await.unwrap();
     subject.pass(Duration::from_millis(100) + subject.latency() * 10).await;
+
     let freed = subject.clock().now();
     other.release().await.unwrap();
     let mut guards = Vec::new();
     for waiter in waiters {
         guards.push(waiter.await.unwrap().unwrap());
     }
+
     let took = subject.clock().now().since(freed);
     let max = Duration::from_secs(1) + subject.latency() * 20;
     assert!(

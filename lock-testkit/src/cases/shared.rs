@@ -18,16 +18,19 @@ pub async fn m1_readers_hold_a_key_together_and_a_writer_waits_for_all(subject: 
     if subject.lacks(Capability::SharedLocks) {
         return;
     }
+
     let key = subject.key("k");
     let readers = [(); 3].map(|()| subject.reader(&key, subject.long()));
     for reader in &readers {
         grant(reader).await;
     }
+
     let writer = subject.lock(&key, subject.long());
     for reader in &readers {
         expect_held(&writer).await;
         release(reader).await;
     }
+
     grant(&writer).await;
     expect_held(&subject.reader(&key, subject.long())).await;
     release(&writer).await;
@@ -42,6 +45,7 @@ pub async fn m1_bm3_racing_readers_and_writers_never_get_in_together(subject: &S
     if subject.lacks(Capability::SharedLocks) {
         return;
     }
+
     let min_readers = if subject.is_quorum() { 1 } else { 12 };
     for round in 0..10 {
         let key = subject.key(&format!("k{round}"));
@@ -52,9 +56,10 @@ pub async fn m1_bm3_racing_readers_and_writers_never_get_in_together(subject: &S
             async move { (reads, matches!(lock.try_acquire().await.unwrap(), Attempt::Granted(_))) }
         })
         .await;
-        let granted = |kind| responses.iter().filter(|response| **response == (kind, true)).count();
-        let readers = granted(true);
-        let writers = granted(false);
+
+        let winners = || responses.iter().filter(|(_, is_granted)| *is_granted);
+        let readers = winners().filter(|(reads, _)| *reads).count();
+        let writers = winners().count() - readers;
         assert!(
             (readers, writers) == (0, 1) || (readers >= min_readers && writers == 0),
             "guarantee M1: either one writer or all readers should be granted the key, but \
@@ -69,8 +74,10 @@ pub async fn m1_f1_holds_of_readers_and_writers_never_conflict(subject: &Subject
     if subject.lacks(Capability::SharedLocks) {
         return;
     }
+
     let key = subject.key("k");
     let history = Arc::new(History::new());
+
     let workers: Vec<_> = (0..12)
         .map(|number| {
             let client = subject.client();
@@ -94,6 +101,7 @@ pub async fn m1_f1_holds_of_readers_and_writers_never_conflict(subject: &Subject
     for worker in workers {
         worker.await.unwrap();
     }
+
     subject.assert_consistent(&history);
     assert_eq!(
         history.len(),
@@ -107,16 +115,19 @@ pub async fn m2_bm1_a_dead_reader_is_gone_although_another_renews(subject: &Subj
     if subject.lacks(Capability::SharedLocks) {
         return;
     }
+
     let key = subject.key("k");
     let dead = subject.reader(&key, subject.units(2));
     let alive = subject.reader(&key, subject.units(20));
     grant(&dead).await;
     grant(&alive).await;
+
     for _ in 0..4 {
         subject.pass(subject.units(1) / 2).await;
         renew(&alive).await;
     }
     subject.outlast(subject.units(1) / 10).await;
+
     expect_lost(&dead).await;
     expect_not_held(&dead).await;
     release(&alive).await;
@@ -128,6 +139,7 @@ pub async fn m2_bm2_a_short_reader_cuts_no_long_one_short(subject: &Subject) {
     if subject.lacks(Capability::SharedLocks) {
         return;
     }
+
     let key = subject.key("k");
     let brief = subject.units(1);
     for long_is_first in [true, false] {
@@ -136,9 +148,11 @@ pub async fn m2_bm2_a_short_reader_cuts_no_long_one_short(subject: &Subject) {
         let [first, second] = if long_is_first { [&long, &short] } else { [&short, &long] };
         grant(first).await;
         grant(second).await;
+
         subject.outlast(brief).await;
         expect_held(&subject.lock(&key, subject.long())).await;
         renew(&long).await;
+
         release(&long).await;
         grant(&subject.lock(&key, subject.short())).await;
         subject.outlast(subject.short()).await;
@@ -168,18 +182,21 @@ pub async fn m2_e3_bm5_releasing_often_ends_one_reader(subject: &Subject) {
     if subject.lacks(Capability::SharedLocks) {
         return;
     }
+
     let key = subject.key("k");
     let readers = [(); 3].map(|()| subject.reader(&key, subject.long()));
     for reader in &readers {
         grant(reader).await;
         grant(reader).await; // repeated requests are one grant
     }
+
     release(&readers[0]).await;
     for _ in 0..9 {
         expect_not_held(&readers[0]).await;
     }
     expect_lost(&readers[0]).await;
     expect_undone(&readers[0]).await;
+
     expect_held(&subject.lock(&key, subject.long())).await;
     release(&readers[1]).await;
     renew(&readers[2]).await;
@@ -210,25 +227,28 @@ pub async fn m2_t1_a_reader_holds_the_key_for_its_ttl(subject: &Subject) {
     if subject.lacks(Capability::SharedLocks) {
         return;
     }
+
     let key = subject.key("k");
     let ttl = subject.units(4);
     let before = subject.clock().now();
     let reader = subject.reader(&key, ttl);
     grant(&reader).await;
+
     loop {
         let writer = subject.lock(&key, subject.long());
         let response = writer.try_acquire().await.unwrap();
         let held_for = subject.clock().now().since(before);
         if matches!(response, Attempt::Granted(_)) {
             // A store's clock may run up to one percent fast.
-            let is_late = held_for + ttl / 100 >= ttl;
+            let has_lasted = held_for + ttl / 100 >= ttl;
             assert!(
-                is_late,
+                has_lasted,
                 "guarantee T1: a reader should hold the key for its TTL of {ttl:?}, but {writer} \
                  was granted it after {held_for:?}"
             );
             break;
         }
+
         let max = ttl * 3 + subject.lateness();
         assert!(
             held_for < max,
@@ -237,6 +257,7 @@ pub async fn m2_t1_a_reader_holds_the_key_for_its_ttl(subject: &Subject) {
         );
         subject.pass(subject.units(1) / 5).await;
     }
+
     expect_lost(&reader).await;
 }
 
@@ -246,15 +267,18 @@ pub async fn m4_an_owner_gets_a_key_in_one_mode_only(subject: &Subject) {
     if subject.lacks(Capability::SharedLocks) {
         return;
     }
+
     for (has, wants) in [(Mode::Shared, Mode::Exclusive), (Mode::Exclusive, Mode::Shared)] {
         let key = subject.key(&format!("{has}"));
         let claim = subject.claim(&key, subject.long());
-        let holds = subject.bind(claim.clone().with_mode(has));
-        let token = grant(&holds).await;
+        let holder = subject.bind(claim.clone().with_mode(has));
+        let token = grant(&holder).await;
+
         let other = subject.bind(claim.with_mode(wants));
         expect_held(&other).await;
         expect_lost(&other).await;
-        renew_with(&holds, token).await;
+        renew_with(&holder, token).await;
+
         let new_reader = subject.reader(&key, subject.long());
         match has {
             Mode::Shared => drop(grant(&new_reader).await),
@@ -268,17 +292,21 @@ pub async fn e2_f1_a_reader_that_asks_again_has_the_same_grant(subject: &Subject
     if subject.lacks(Capability::SharedLocks) {
         return;
     }
+
     let key = subject.key("k");
     let reader = subject.reader(&key, subject.long());
     let other = subject.reader(&key, subject.long());
     let token = grant(&reader).await;
     grant(&other).await;
+
     expect_same(&reader, token).await;
     expect_same(&reader.another(), token).await;
+
     let brief = subject.claim(&key, subject.units(1)).ttl();
     expect_same(&subject.bind(reader.claim().clone().with_ttl(brief)), token).await;
     subject.outlast(brief.as_duration()).await;
     renew_with(&reader, token).await;
+
     release(&reader).await;
     release(&other).await;
     grant(&subject.lock(&key, subject.long())).await;
@@ -290,6 +318,7 @@ pub async fn f1_tokens_grow_between_readers_and_writers(subject: &Subject) {
     if subject.lacks(Capability::SharedLocks) || subject.lacks(Capability::Fencing) {
         return;
     }
+
     let key = subject.key("k");
     let mut last: Option<FencingToken> = None;
     for _ in 0..3 {
@@ -307,6 +336,7 @@ pub async fn f1_tokens_grow_between_readers_and_writers(subject: &Subject) {
         for reader in &readers {
             release(reader).await;
         }
+
         let writer = subject.lock(&key, subject.long());
         last = grant(&writer).await;
         let grows = tokens.iter().all(|token| *token < last);
@@ -340,6 +370,7 @@ pub async fn i1_inspecting_lists_the_readers(subject: &Subject) {
     if subject.lacks(Capability::SharedLocks) || subject.lacks(Capability::Inspect) {
         return;
     }
+
     let key = subject.key("k");
     let readers = [(); 3].map(|()| subject.reader(&key, subject.long()));
     let mut expected = Vec::new();
@@ -347,15 +378,18 @@ pub async fn i1_inspecting_lists_the_readers(subject: &Subject) {
         let token = grant(reader).await;
         expected.push((reader.claim().owner_token().fingerprint().as_u64(), Mode::Shared, token));
     }
+
     let brief = subject.reader(&key, subject.units(1));
     grant(&brief).await;
     subject.outlast(subject.units(1)).await;
+
     let found = readers[0].occupancy().await.unwrap();
     assert!(
         found.live() == 3,
         "guarantee I1: inspection should count the 3 live readers and not the expired one, but \
          got {found:?}"
     );
+
     let mut listed: Vec<_> = found
         .holders()
         .iter()
@@ -368,6 +402,7 @@ pub async fn i1_inspecting_lists_the_readers(subject: &Subject) {
         "guarantee I1: inspection should list each reader's owner, mode and token as \
          {expected:?}, but got {listed:?}"
     );
+
     for reader in &readers {
         release(reader).await;
     }
@@ -383,16 +418,19 @@ pub async fn g2_m2_one_lost_reader_leaves_the_others_alone(subject: &Subject) {
     if subject.lacks(Capability::SharedLocks) {
         return;
     }
+
     let key = subject.key("k");
     let client = subject.client();
     let read = |ttl| client.lock(&key).shared().ttl(ttl);
     let brief = read(subject.units(2)).acquire().await.unwrap();
     let renewed = read(subject.units(4)).auto_renew().acquire().await.unwrap();
+
     brief
         .lost()
         .await
         .expect("guarantee G2: a reader that is not renewed should be reported as lost");
     drop(brief);
+
     subject.pass(subject.units(5)).await;
     assert!(renewed.is_held(), "guarantee M2: the loss of one reader should not affect another");
     renewed.release().await.unwrap();

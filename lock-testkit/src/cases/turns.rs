@@ -1,6 +1,7 @@
 //! Fairness between clients (M3): the order in which their waiters are served, and what happens to
 //! a client that is unresponsive or not allowed to queue.
 
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -18,6 +19,7 @@ async fn order_of_service(subject: &Subject, fairness: Fairness) -> Vec<usize> {
     let clients = [(); 3].map(|()| subject.faulty_client());
     let holder = clients[0].0.lock(&key).acquire().await.unwrap();
     clients.iter().for_each(|(_, faults)| faults.forget_calls());
+
     let served = Arc::new(Mutex::new(Vec::new()));
     let mut waiters = Vec::new();
     for number in 0..12 {
@@ -30,20 +32,22 @@ async fn order_of_service(subject: &Subject, fairness: Fairness) -> Vec<usize> {
             guard.release().await.unwrap();
         }));
         subject.pass(subject.units(1) / 4).await;
+
         // A waiter is in the store's queue once an attempt after its subscription has been
         // rejected.
         let listening = if fairness == Fairness::Fifo { number / clients.len() + 1 } else { 1 };
-        let queues = || {
+        let has_joined = || {
             let calls = faults.calls();
             let completed = calls.iter().filter(|call| call.answer.is_some());
             let subscriptions = completed.filter(|call| call.verb == Verb::Subscribe).count();
-            let last = calls
+            let ends_with_attempt = calls
                 .last()
                 .is_some_and(|call| call.verb == Verb::TryAcquire && call.answer.is_some());
-            subscriptions >= listening && last
+            subscriptions >= listening && ends_with_attempt
         };
-        subject.until("the waiter has joined the queue", queues).await;
+        subject.until("the waiter has joined the queue", has_joined).await;
     }
+
     holder.release().await.unwrap();
     for waiter in waiters {
         waiter.await.unwrap();
@@ -87,10 +91,12 @@ pub async fn m3_a_busy_client_lets_others_have_their_turn(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
     }
+
     let busy = subject.client();
     let (other, faults) = subject.faulty_client();
     let key = subject.key("k");
-    let served = Arc::new(std::sync::atomic::AtomicU32::new(0));
+
+    let served = Arc::new(AtomicU32::new(0));
     let workers: Vec<_> = (0..4)
         .map(|_| {
             let client = busy.clone();
@@ -100,46 +106,51 @@ pub async fn m3_a_busy_client_lets_others_have_their_turn(subject: &Subject) {
                 loop {
                     let guard = client.lock(&key).acquire().await.unwrap();
                     tokio::time::sleep(Duration::from_millis(2)).await;
-                    served.fetch_add(1, std::sync::atomic::Ordering::SeqCst);
+                    served.fetch_add(1, Ordering::SeqCst);
                     guard.release().await.unwrap();
                 }
             })
         })
         .collect();
-    let count = || served.load(std::sync::atomic::Ordering::SeqCst);
+    let count = || served.load(Ordering::SeqCst);
     subject.until("the busy client has made progress", || count() > 20).await;
+
     // A client's first wait may have to open the connection for release notifications.
     other.lock(&key).acquire().await.unwrap().release().await.unwrap();
     for _ in 0..5 {
         faults.forget_calls();
         let waiting = tokio::spawn(other.lock(&key).acquire());
+
         // The busy client may continue until the other has joined the queue, which can take many
         // holds on a slow machine. A subscription that was interrupted by a retry does not count.
-        let queues = || {
+        let has_joined = || {
             let calls = faults.calls();
             let mut completed = calls.iter().filter(|call| call.answer.is_some());
             let joined = completed.any(|call| call.verb == Verb::Subscribe)
                 && completed.any(|call| call.verb == Verb::TryAcquire);
             joined || waiting.is_finished()
         };
-        subject.until("the waiter has joined the queue", queues).await;
+        subject.until("the waiter has joined the queue", has_joined).await;
+
         let before = count();
         let began = subject.clock().now();
         let guard = waiting.await.unwrap().unwrap();
-        let between = count() - before;
+        let busy_holds = count() - before;
         let waited = elapsed(subject.clock(), began);
         guard.release().await.unwrap();
+
         // A turn may have just started, and one more hold may be in progress. On a slow machine,
         // the client may also confirm a grant too late and miss a turn.
-        let late = waited.as_millis() / Signal::CONFIRM_WINDOW.as_millis();
-        let turns = 2 + u32::try_from(late).unwrap_or(u32::MAX);
+        let missed_turns = waited.as_millis() / Signal::CONFIRM_WINDOW.as_millis();
+        let turns = 2 + u32::try_from(missed_turns).unwrap_or(u32::MAX);
         let max = turns.saturating_mul(u32::from(Fairness::TURN) + 1);
         assert!(
-            between <= max,
+            busy_holds <= max,
             "guarantee M3: a client queued for `{key}` should wait for at most {max} holds by a \
-             busy client, but waited for {between}, over {waited:?}"
+             busy client, but waited for {busy_holds}, over {waited:?}"
         );
     }
+
     for worker in workers {
         worker.abort();
     }
@@ -150,20 +161,23 @@ pub async fn g5_bp5_a_cancelled_waiter_at_the_head_is_passed_over(subject: &Subj
     if subject.lacks(Capability::Queue) {
         return;
     }
+
     let key = subject.key("k");
     let holder = subject.client().lock(&key).acquire().await.unwrap();
+
     let clients = [(); 2].map(|()| subject.faulty_client());
     let mut waiters = Vec::new();
     for (client, faults) in &clients {
         let acquire = client.lock(&key).retry(Backoff::fixed(subject.units(15)));
         waiters.push(tokio::spawn(acquire.acquire()));
         // The third request is the attempt that follows the subscription.
-        let queues = || {
+        let has_joined = || {
             let calls = faults.calls();
             calls.len() >= 3 && calls.iter().all(|call| call.answer.is_some())
         };
-        subject.until("the waiter has joined the queue", queues).await;
+        subject.until("the waiter has joined the queue", has_joined).await;
     }
+
     let next = waiters.pop().unwrap();
     let head = waiters.pop().unwrap();
     head.abort();
@@ -172,6 +186,7 @@ pub async fn g5_bp5_a_cancelled_waiter_at_the_head_is_passed_over(subject: &Subj
         .until("the cancelled waiter has left the queue", || clients[0].1.count(Verb::Release) >= 1)
         .await;
     subject.pass(subject.units(1) / 10).await;
+
     let freed = subject.clock().now();
     holder.release().await.unwrap();
     drop(next.await.unwrap().unwrap());
@@ -188,12 +203,14 @@ pub async fn n1_bp5_a_client_that_hears_nothing_is_served_later(subject: &Subjec
     if subject.lacks(Capability::Queue) {
         return;
     }
+
     let (builder, faults) = subject.faulty_builder();
     let deaf = builder.retry(Backoff::fixed(subject.units(4))).build().unwrap();
     faults.always(Verb::Subscribe, Fault::MuteSubscription);
     let other = subject.client();
     let key = subject.key("k");
     let holder = subject.client().lock(&key).acquire().await.unwrap();
+
     // It may retry just as the queue grants it the key, so it releases immediately to stay out of
     // the way.
     let acquire = deaf.lock(&key).acquire();
@@ -201,6 +218,7 @@ pub async fn n1_bp5_a_client_that_hears_nothing_is_served_later(subject: &Subjec
     subject.until("the waiter has retried", || faults.count(Verb::TryAcquire) >= 2).await;
     let second = tokio::spawn(other.lock(&key).acquire());
     subject.pass(subject.units(1) / 4).await;
+
     let freed = subject.clock().now();
     holder.release().await.unwrap();
     second.await.unwrap().unwrap().release().await.unwrap();
@@ -219,6 +237,7 @@ pub async fn w3_a_waiter_that_may_not_queue_polls(subject: &Subject) {
     if subject.lacks(Capability::Queue) {
         return;
     }
+
     let short = subject.units(1) / 5;
     // The subscription must open before the delay elapses, so that the next attempt tries to queue.
     let long = subject.units(2);
@@ -227,6 +246,7 @@ pub async fn w3_a_waiter_that_may_not_queue_polls(subject: &Subject) {
         let client = builder.retry(Backoff::fixed(delay)).build().unwrap();
         let key = subject.key(&format!("{verb:?}"));
         let holder = subject.client().lock(&key).acquire().await.unwrap();
+
         let denied = Fault::Fail(Error::new(ErrorKind::Denied, "injected: no permission to queue"));
         match verb {
             Verb::Subscribe => faults.always(verb, denied),
@@ -237,10 +257,12 @@ pub async fn w3_a_waiter_that_may_not_queue_polls(subject: &Subject) {
                 faults.next(verb, 1, denied);
             }
         }
+
         let waiter = tokio::spawn(client.lock(&key).acquire());
         subject.until("the waiter is polling", || faults.count(Verb::TryAcquire) >= 4).await;
         holder.release().await.unwrap();
         waiter.await.unwrap().unwrap().release().await.unwrap();
+
         let times = faults.count(Verb::Subscribe);
         assert!(
             times <= 2,

@@ -31,14 +31,17 @@ pub async fn u1_a_tombstone_lasts_for_a_minute(subject: &Subject) {
     for lock in &locks {
         expect_not_held(lock).await;
     }
+
     // Wait out the TTL, in case the store expires the tombstone along with it.
     subject.outlast(subject.units(1)).await;
     for lock in &locks {
         expect_undone(lock).await;
     }
+
     if subject.takes_minutes() {
         return;
     }
+
     let passed = elapsed(subject.clock(), before);
     subject.pass(Release::TOMBSTONE.saturating_sub(passed + Duration::from_secs(1))).await;
     for lock in &locks {
@@ -72,22 +75,25 @@ pub async fn u1_bl18_an_undo_that_races_its_acquisition_frees_the_key(subject: &
         let acquiring = lock.clone();
         let undoing = lock.clone();
         let strays = subject.resends().strays();
+
         // Vary the interleaving from round to round, which virtual time would not do by itself.
-        let later = |polls| async move {
+        let yield_times = |polls| async move {
             for _ in 0..polls {
                 tokio::task::yield_now().await;
             }
         };
-        let first = later(round % 4);
-        let second = later(round / 4 % 4);
+        let attempt_delay = yield_times(round % 4);
+        let undo_delay = yield_times(round / 4 % 4);
+
         let acquiring = tokio::spawn(async move {
-            first.await;
+            attempt_delay.await;
             acquiring.try_acquire().await.unwrap()
         });
         let undone = tokio::spawn(async move {
-            second.await;
+            undo_delay.await;
             undoing.release().await.unwrap()
         });
+
         match (acquiring.await.unwrap(), undone.await.unwrap()) {
             // With a resent request, either may have run twice. The client then undoes again.
             _ if subject.resends().strays() > strays => _ = lock.release().await.unwrap(),

@@ -58,6 +58,7 @@ impl Subject {
         let clock = self.clock();
         let timeout = timeout + self.lateness();
         let deadline = clock.now().after(timeout);
+
         loop {
             let probe = self.lock(key, self.long());
             let response = probe.try_acquire().await.unwrap();
@@ -66,6 +67,7 @@ impl Subject {
                 release(&probe).await;
                 return now;
             }
+
             assert!(
                 now < deadline,
                 "guarantee T1: `{key}` should be free within {timeout:?}, but an attempt still \

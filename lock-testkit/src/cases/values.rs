@@ -29,16 +29,20 @@ pub async fn v1_a_swap_needs_the_stored_version(subject: &Subject) {
     if subject.lacks(Capability::Values) {
         return;
     }
+
     let slot = subject.slot(&subject.key("k"));
     let first = value(5, 10);
     let second = value(6, 20);
+
     slot.expect_conflict(Some(first.version), &second, "the key has no value").await;
     slot.expect(None, "nothing has been written").await;
+
     slot.write(None, &first).await;
     for wrong in [None, Some(version(4, 10)), Some(version(6, 10)), Some(version(5, 11))] {
         slot.expect_conflict(wrong, &second, "the stored version is different").await;
         slot.expect(Some(&first), "a conflict changes nothing").await;
     }
+
     slot.write(Some(first.version), &second).await;
     slot.expect_conflict(Some(first.version), &value(7, 30), "that version was replaced").await;
     slot.write(Some(second.version), &value(2, 40)).await;
@@ -49,12 +53,15 @@ pub async fn v1_a_repeated_swap_is_recognized_by_its_version(subject: &Subject) 
     if subject.lacks(Capability::Values) {
         return;
     }
+
     let slot = subject.slot(&subject.key("k"));
     let first = value(5, 10);
     let second = value(5, 20);
+
     for (expected, new) in [(None, &first), (Some(first.version), &second)] {
         slot.write(expected, new).await;
         slot.expect_swap(expected, new, ValueWrite::Written, "it repeats the last write").await;
+
         let token = new.version.token.as_u64();
         let nonce = new.version.nonce;
         for similar in [version(token + 1, nonce), version(token, nonce + 1)] {
@@ -62,6 +69,7 @@ pub async fn v1_a_repeated_swap_is_recognized_by_its_version(subject: &Subject) 
             slot.expect_conflict(expected, &other, "it is a different write").await;
         }
     }
+
     slot.expect_conflict(None, &first, "the write that it repeats was replaced").await;
     slot.expect(Some(&second), "a late repeat changes nothing").await;
 }
@@ -71,12 +79,14 @@ pub async fn v1_versions_keep_every_bit(subject: &Subject) {
     if subject.lacks(Capability::Values) {
         return;
     }
+
     let slot = subject.slot(&subject.key("k"));
     let mut stored = None;
     let large = [((1 << 53) + 1, (1 << 53) + 1), (1 << 62, 1 << 63), (u64::MAX >> 1, u64::MAX)];
     for (token, nonce) in [(2, 0)].into_iter().chain(large) {
         let new = value(token, nonce);
         slot.write(stored, &new).await;
+
         for similar in
             [value(token ^ 1, nonce), value(token, nonce ^ 1), value(token, nonce ^ 1 << 63)]
         {
@@ -112,6 +122,7 @@ pub async fn v1_k1_every_key_has_its_own_value(subject: &Subject) {
     if subject.lacks(Capability::Values) {
         return;
     }
+
     let salt = subject.key("");
     let room = subject.provider().info().max_key_len() - salt.as_str().len();
     let long = ["", "k", "l"].map(|end| "k".repeat(room - 1) + end);
@@ -120,10 +131,12 @@ pub async fn v1_k1_every_key_has_its_own_value(subject: &Subject) {
     let leading =
         ["{", "}", "{}", "{a}"].map(|name| LockKey::new(format!("{name}{salt}")).unwrap());
     let keys = names.map(|name| subject.key(&name)).chain(leading);
+
     let neighbour = subject.neighbour_if_given().filter(|other| other.as_values().is_some());
     let elsewhere = neighbour.map(|other| subject.slot_at(other, &subject.key("a")));
     let slots = keys.map(|key| subject.slot(&key)).chain(elsewhere);
     let all: Vec<_> = slots.zip((0..).map(|nonce| value(5, nonce))).collect();
+
     each(all.clone(), |(slot, new)| async move {
         slot.expect_swap(None, &new, ValueWrite::Written, "only other keys have values").await;
     })
@@ -181,12 +194,14 @@ pub async fn v2_a_later_holders_write_shuts_out_earlier_leases(subject: &Subject
     if subject.lacks(Capability::Values) || subject.lacks(Capability::Fencing) {
         return;
     }
+
     let key = subject.key("k");
     let ttl = subject.ttl_until_expire();
     let first = subject.client();
     let second = subject.client();
     let stale = first.lock(&key).ttl(ttl).acquire().await.unwrap();
     let seen = stale.set_value(&stale.value().await.unwrap(), "in time", TTL).await.unwrap();
+
     subject.expire(&key, ttl).await;
     let holder = second.lock(&key).acquire().await.unwrap();
     let before_late_write = holder.value().await.unwrap();

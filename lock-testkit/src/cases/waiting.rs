@@ -35,24 +35,26 @@ pub async fn w1_bl21_a_last_attempt_is_made_at_the_deadline(subject: &Subject) {
     let client = builder.retry(Backoff::fixed(subject.units(1_000))).build().unwrap();
     let key = subject.key("k");
     let holder = subject.client().lock(&key).acquire().await.unwrap();
+
     let waiting = client.lock(&key).wait_at_most(subject.units(4)).acquire();
     // One attempt before subscribing, and another afterwards if the store has hints.
-    let early = if subject.has(Capability::Hints) { 2 } else { 1 };
-    let (waited, ()) = tokio::join!(waiting, async {
+    let initial_attempts = if subject.has(Capability::Hints) { 2 } else { 1 };
+    let (outcome, ()) = tokio::join!(waiting, async {
         subject
             .until("the waiter has made its initial attempts", || {
-                faults.count(Verb::TryAcquire) >= early
+                faults.count(Verb::TryAcquire) >= initial_attempts
             })
             .await;
         holder.release().await.unwrap();
     });
-    match waited {
+
+    match outcome {
         Ok(guard) => drop(guard),
         // The final attempt was made, but a momentarily slow store responded too late.
         Err(error) => {
             let is_late = !subject.is_exact() && error.to_string().contains("got no response");
             assert!(
-                is_late && faults.count(Verb::TryAcquire) > early,
+                is_late && faults.count(Verb::TryAcquire) > initial_attempts,
                 "guarantee W1: a final attempt at the deadline should find `{key}` free, but got: \
                  {error}"
             );
@@ -66,11 +68,13 @@ pub async fn w1_bl22_a_wait_does_not_overshoot(subject: &Subject) {
     let client = subject.client();
     let key = subject.key("k");
     let _holder = client.lock(&key).acquire().await.unwrap();
+
     let started = subject.clock().now();
     let wait = subject.units(2);
     let backoff = Backoff::fixed(subject.units(3) / 2);
     let error = client.lock(&key).wait_at_most(wait).retry(backoff).acquire().await.unwrap_err();
     let waited = elapsed(subject.clock(), started);
+
     assert_kind(&error, ErrorKind::TimedOut, "another owner holds the key");
     assert!(
         waited >= wait,
@@ -81,6 +85,7 @@ pub async fn w1_bl22_a_wait_does_not_overshoot(subject: &Subject) {
         waited <= timeout,
         "guarantee W1: the wait should end after {wait:?}, but took {waited:?}"
     );
+
     let effort = error.effort().unwrap();
     assert!(
         effort.attempts >= 2 && effort.waited >= wait,
@@ -102,7 +107,8 @@ pub async fn w1_a_wait_for_a_frozen_backend_ends_soon_after_its_deadline(subject
     let client = builder.request_timeout(subject.units(60)).build().unwrap();
     let wait = Duration::from_millis(300);
     let slack = Duration::from_millis(if subject.is_exact() { 1 } else { 5_000 });
-    let frozen = async || {
+
+    let wait_while_frozen = async || {
         faults.next(Verb::TryAcquire, 1, Fault::DelayAnswer(subject.units(60)));
         let started = subject.clock().now();
         let acquire = client.lock(subject.key("k")).ttl(subject.long());
@@ -117,9 +123,10 @@ pub async fn w1_a_wait_for_a_frozen_backend_ends_soon_after_its_deadline(subject
              but took {waited:?}"
         );
     };
-    assert_soon(frozen().await, 500);
+
+    assert_soon(wait_while_frozen().await, 500);
     client.lock(subject.key("other")).acquire().await.unwrap().release().await.unwrap();
-    assert_soon(frozen().await, 100);
+    assert_soon(wait_while_frozen().await, 100);
 }
 
 /// The final attempt gets as long as the backend needs, so a key that was free in time is granted.
@@ -129,15 +136,18 @@ pub async fn w1_a_slow_backend_answers_the_last_attempt(subject: &Subject) {
         return subject
             .skip(SkipKind::Slow, "a round trip takes longer than the grace period allows");
     }
+
     let (client, faults) = subject.faulty_client();
     let key = subject.key("k");
     let holder = subject.client().lock(&key).acquire().await.unwrap();
+
     // The grace period is twice the latency, so the delay is also the margin for the store. Where
     // possible, it exceeds the 250 ms below which the runner does not count a request as slow.
     let ms = Duration::from_millis;
     let delay = ms(750).saturating_sub(subject.latency()).min(subject.units(1));
     faults.next(Verb::TryAcquire, 1_000, Fault::DelayAnswer(delay.clamp(ms(120), ms(300))));
     faults.next(Verb::Subscribe, 1_000, Fault::unavailable()); // no release notifications
+
     let long_backoff = Backoff::fixed(subject.units(60));
     let waiting = client.lock(&key).wait_at_most(subject.units(2)).retry(long_backoff).acquire();
     let (guard, ()) = tokio::join!(waiting, async {
@@ -153,6 +163,7 @@ pub async fn w3_a_last_attempt_without_an_answer_is_reported_as_that(subject: &S
     let (client, faults) = subject.faulty_client();
     let key = subject.key("k");
     let _holder = subject.client().lock(&key).acquire().await.unwrap();
+
     faults.next(Verb::Subscribe, 1_000, Fault::unavailable());
     let long_backoff = Backoff::fixed(subject.units(60));
     let waiting = client.lock(&key).wait_at_most(subject.units(2)).retry(long_backoff).acquire();
@@ -162,6 +173,7 @@ pub async fn w3_a_last_attempt_without_an_answer_is_reported_as_that(subject: &S
             .await;
         faults.next(Verb::TryAcquire, 1, Fault::DelayAnswer(subject.units(60)));
     });
+
     assert_kind(&error, ErrorKind::TimedOut, "another owner held the key at first");
     let message = error.to_string();
     assert!(
@@ -200,6 +212,7 @@ pub async fn w1_an_expired_holder_is_succeeded_at_once(subject: &Subject) {
         // Without a remaining time, a waiter just follows its retry strategy.
         return subject.unsupported("the store does not report the remaining time");
     }
+
     let long_backoff = Backoff::fixed(subject.units(30));
     let late = subject.lateness();
     let waiting = client.lock(&key).wait_at_most(subject.units(30) + late).retry(long_backoff);
@@ -217,6 +230,7 @@ pub async fn w3_bl41_each_way_to_give_up_has_its_own_kind(subject: &Subject) {
     let client = subject.client();
     let key = subject.key("k");
     let _holder = client.lock(&key).acquire().await.unwrap();
+
     let expect = |error: &Error, kind, attempts, why| {
         assert_kind(error, kind, why);
         let effort = error.effort();
@@ -225,16 +239,21 @@ pub async fn w3_bl41_each_way_to_give_up_has_its_own_kind(subject: &Subject) {
             "guarantee W3: the error should report at least {attempts} attempts, but got {error:?}"
         );
     };
+
     let rejected = client.lock(&key).try_acquire().await.unwrap_err();
     expect(&rejected, ErrorKind::Contended, 1, "another owner holds the key");
+
     let contended = client.lock(&key).no_wait().acquire().await.unwrap_err();
     subject.assert_remaining(contended.remaining(), subject.long());
     expect(&contended, ErrorKind::Contended, 1, "`no_wait` was set");
-    let exhausted = Backoff::fixed(Duration::from_millis(1)).max_retries(2);
-    let exhausted = client.lock(&key).retry(exhausted).acquire().await.unwrap_err();
+
+    let two_retries = Backoff::fixed(Duration::from_millis(1)).max_retries(2);
+    let exhausted = client.lock(&key).retry(two_retries).acquire().await.unwrap_err();
     expect(&exhausted, ErrorKind::Contended, 3, "both retries were used up");
+
     let timed_out = client.lock(&key).wait_at_most(subject.units(1)).acquire().await.unwrap_err();
     expect(&timed_out, ErrorKind::TimedOut, 1, "the wait timed out");
+
     let token = CancellationToken::new();
     let waiting = client.lock(&key).wait_forever().cancelled_by(token.clone()).acquire();
     let (cancelled, ()) = tokio::join!(waiting, async {
@@ -256,6 +275,7 @@ pub async fn w3_bl40_a_dead_backend_is_unavailable_not_contended(subject: &Subje
     let dead = Error::new(ErrorKind::Unavailable, "gone").with_source(cause);
     faults.next(Verb::TryAcquire, 100_000, Fault::Fail(dead.with_effect(Effect::NotApplied)));
     let client = builder.unavailable_after(subject.units(2)).build().unwrap();
+
     let started = subject.clock().now();
     let error = client.lock(subject.key("k")).wait_forever().acquire().await.unwrap_err();
     assert_kind(&error, ErrorKind::Unavailable, "the store is down");
@@ -264,6 +284,7 @@ pub async fn w3_bl40_a_dead_backend_is_unavailable_not_contended(subject: &Subje
         has_cause,
         "guarantee W3: the error should have the I/O error as its source, but got {error:?}"
     );
+
     let attempts = |error: &Error| error.effort().map(|effort| effort.attempts);
     assert!(
         attempts(&error) > Some(1),
@@ -275,6 +296,7 @@ pub async fn w3_bl40_a_dead_backend_is_unavailable_not_contended(subject: &Subje
         waited < max,
         "guarantee W3: an unreachable store should be reported within {max:?}, but took {waited:?}"
     );
+
     let error = client.lock(subject.key("k")).try_acquire().await.unwrap_err();
     assert_kind(&error, ErrorKind::Unavailable, "the store is down");
     assert!(
@@ -321,6 +343,7 @@ pub async fn w2_bl42_200_waiters_do_not_flood_the_backend(subject: &Subject) {
     let key = subject.key("k");
     let holder = subject.client().lock(&key).ttl(subject.long()).auto_renew();
     let holder = holder.acquire().await.unwrap();
+
     // Wait longer on a slow machine, where some waiters would otherwise get no response at all and
     // correctly report the store as unavailable.
     let started = subject.clock().now();
@@ -330,6 +353,7 @@ pub async fn w2_bl42_200_waiters_do_not_flood_the_backend(subject: &Subject) {
     })
     .await;
     let wait = subject.units(4).max(elapsed(subject.clock(), started) * 4);
+
     let started = subject.clock().now();
     let waiters: Vec<_> = (0..200)
         .map(|_| {
@@ -341,6 +365,7 @@ pub async fn w2_bl42_200_waiters_do_not_flood_the_backend(subject: &Subject) {
         let error = waiter.await.unwrap().unwrap_err();
         assert_kind(&error, ErrorKind::TimedOut, "another client holds the key");
     }
+
     let waits = elapsed(subject.clock(), started).as_secs_f64() / wait.as_secs_f64();
     let tries = faults.count(Verb::TryAcquire) as f64;
     // If the deadlines differ, a waiter may briefly reach the head of the local queue before its
@@ -365,9 +390,11 @@ pub async fn w2_every_waiter_in_line_is_served_or_gives_up_as_it_wished(subject:
             tokio::spawn(async move { acquire.run(|_| async {}).await })
         })
         .collect();
+
     let short = Backoff::fixed(subject.units(1) / 10).max_retries(3);
     let exhausted = client.lock(&key).wait_forever().retry(short).acquire().await.unwrap_err();
     assert_kind(&exhausted, ErrorKind::Contended, "all three retries were used up");
+
     holder.release().await.unwrap();
     for waiter in waiters {
         waiter.await.unwrap().unwrap();
@@ -381,6 +408,7 @@ pub async fn w3_a_dead_backend_is_reported_to_everybody_in_line(subject: &Subjec
     let client = builder.unavailable_after(subject.units(2)).build().unwrap();
     let key = subject.key("k");
     let _holder = subject.client().lock(&key).acquire().await.unwrap();
+
     let waiters: Vec<_> = (0..50)
         .map(|_| {
             let acquire = client.lock(&key).wait_forever();
@@ -391,12 +419,14 @@ pub async fn w3_a_dead_backend_is_reported_to_everybody_in_line(subject: &Subjec
         .until("the first waiter has made an attempt", || faults.count(Verb::TryAcquire) >= 1)
         .await;
     subject.pass(subject.units(1)).await; // let the others queue behind it
+
     faults.next(Verb::TryAcquire, 100_000, Fault::unavailable());
     let died = subject.clock().now();
     for waiter in waiters {
         let error = waiter.await.unwrap().unwrap_err();
         assert_kind(&error, ErrorKind::Unavailable, "the store is down");
     }
+
     // The first waiter notices the outage at its next poll.
     let max = subject.units(12) + client.info().poll_interval();
     let took = elapsed(subject.clock(), died);

@@ -52,6 +52,28 @@ impl<A, R> Hook<A, R> {
     }
 }
 
+/// A fault that lasts until it is turned off.
+impl Hook<bool> {
+    pub(crate) async fn turn_on(&self) {
+        self.call(true).await;
+    }
+
+    pub(crate) async fn turn_off(&self) {
+        self.call(false).await;
+    }
+}
+
+/// A fault that affects one key until it is turned off.
+impl Hook<(LockKey, bool)> {
+    pub(crate) async fn turn_on_for(&self, key: &LockKey) {
+        self.call((key.clone(), true)).await;
+    }
+
+    pub(crate) async fn turn_off_for(&self, key: &LockKey) {
+        self.call((key.clone(), false)).await;
+    }
+}
+
 /// The hooks that have been set on a subject.
 #[derive(Default)]
 pub(crate) struct Hooks {

@@ -59,11 +59,13 @@ struct Granted {
 async fn granted(subject: &Subject, path: GrantPath, key: &LockKey, ttl: Duration) -> Granted {
     let former = subject.lock(key, subject.long());
     let token_before = grant(&former).await;
+
     let claim = subject.claim(key, ttl);
     let lock = subject.bind(match subject.has(Capability::Metadata) {
         true => claim.with_metadata(Metadata::new(format!("by {path:?}")).unwrap()),
         false => claim,
     });
+
     let mut subscription = None;
     let token = match path {
         GrantPath::Attempt => {
@@ -85,6 +87,7 @@ async fn granted(subject: &Subject, path: GrantPath, key: &LockKey, ttl: Duratio
         }
         GrantPath::HandOver => hand_over(&former, &lock).await.0,
     };
+
     Granted { lock, token, former, token_before, _subscription: subscription }
 }
 
@@ -95,10 +98,13 @@ pub async fn e1_e3_every_kind_of_grant_belongs_to_its_owner_alone(subject: &Subj
         let key = subject.key(&format!("{path:?}"));
         let Granted { lock, token, former, .. } =
             granted(subject, path, &key, subject.long()).await;
+
+        // Neither a stranger nor the previous owner can do anything with the key.
         let stranger = subject.lock(&key, subject.long());
         expect_held(&stranger).await;
         for other in [&stranger, &former] {
             expect_lost(other).await;
+
             if subject.has(Capability::FencingFloor) {
                 let raised = other.raise(FencingToken::MAX_RAISE).await.unwrap();
                 assert_eq!(
@@ -107,6 +113,7 @@ pub async fn e1_e3_every_kind_of_grant_belongs_to_its_owner_alone(subject: &Subj
                      raise the token ({path:?})"
                 );
             }
+
             if subject.has(Capability::HandOver) {
                 let recipient = subject.lock(&key, subject.long());
                 let response = other.hand_to(recipient.claim()).await.unwrap();
@@ -117,6 +124,7 @@ pub async fn e1_e3_every_kind_of_grant_belongs_to_its_owner_alone(subject: &Subj
                      hand it over ({path:?})"
                 );
             }
+
             expect_not_held(other).await;
             let again = other.try_acquire().await.unwrap();
             assert_eq!(
@@ -126,6 +134,8 @@ pub async fn e1_e3_every_kind_of_grant_belongs_to_its_owner_alone(subject: &Subj
                  ({path:?})"
             );
         }
+
+        // The owner's grant is unchanged.
         assert_eq!(
             grant(&lock).await,
             token,
@@ -136,6 +146,7 @@ pub async fn e1_e3_every_kind_of_grant_belongs_to_its_owner_alone(subject: &Subj
             token,
             "guarantee F1: {lock} should keep its token across renewals ({path:?})"
         );
+
         if subject.has(Capability::Inspect) {
             let holder = expect_holder(&lock).await;
             assert_eq!(
@@ -143,13 +154,14 @@ pub async fn e1_e3_every_kind_of_grant_belongs_to_its_owner_alone(subject: &Subj
                 lock.claim().metadata(),
                 "guarantee I1: inspection should report the metadata of {lock} ({path:?})"
             );
-            let fits = holder.fencing().is_none_or(|reported| Some(reported) == token);
+            let token_matches = holder.fencing().is_none_or(|reported| Some(reported) == token);
             assert!(
-                fits,
+                token_matches,
                 "guarantee I1: inspection should report the granted token {token:?}, but got {:?}",
                 holder.fencing()
             );
         }
+
         release(&lock).await;
         expect_not_held(&lock).await;
         grant(&subject.lock(&key, subject.long())).await;
@@ -166,14 +178,16 @@ pub async fn t1_t2_every_kind_of_grant_ends_by_its_own_ttl(subject: &Subject) {
         let before = subject.clock().now();
         all.push((path, key.clone(), before, granted(subject, path, &key, ttl).await));
     }
+
     for (path, key, before, granted) in all {
-        let free = subject.until_free(&key, subject.units(20)).await.since(before);
+        let free_after = subject.until_free(&key, subject.units(20)).await.since(before);
         let min = ttl - ttl / 100;
         assert!(
-            free >= min,
-            "guarantee T1: a lease should last for its TTL of {ttl:?}, but expired after {free:?} \
-             ({path:?})"
+            free_after >= min,
+            "guarantee T1: a lease should last for its TTL of {ttl:?}, but expired after \
+             {free_after:?} ({path:?})"
         );
+
         expect_lost(&granted.lock).await;
         expect_not_held(&granted.lock).await;
     }
@@ -186,6 +200,7 @@ pub async fn t2_every_kind_of_grant_can_be_renewed_longer_and_shorter(subject: &
         let key = subject.key(&format!("{path:?}"));
         all.push((path, key.clone(), granted(subject, path, &key, subject.units(4)).await));
     }
+
     let longer = Ttl::new(subject.units(40)).unwrap();
     for (path, _, granted) in &all {
         // If the machine stalls, the lease may have expired.
@@ -197,13 +212,17 @@ pub async fn t2_every_kind_of_grant_can_be_renewed_longer_and_shorter(subject: &
             granted.lock
         );
     }
+
+    // Outlast both the original TTL and the confirmation window.
     subject.pass(subject.units(5).max(2 * Signal::CONFIRM_WINDOW)).await;
+
     let shorter = Ttl::new(subject.units(1)).unwrap();
     let before = subject.clock().now();
     for (_, key, granted) in &all {
         expect_held(&subject.lock(key, subject.long())).await;
         renew_for(&granted.lock, shorter).await;
     }
+
     for (path, key, _) in &all {
         subject.until_free(key, subject.units(20)).await;
         let waited = elapsed(subject.clock(), before);
@@ -221,6 +240,7 @@ pub async fn f1_every_kind_of_grant_has_a_larger_token(subject: &Subject) {
     if subject.lacks(Capability::Fencing) {
         return;
     }
+
     let key = subject.key("k");
     let mut last = None;
     for round in 0..3 {
@@ -233,6 +253,7 @@ pub async fn f1_every_kind_of_grant_has_a_larger_token(subject: &Subject) {
                  then {token:?} for {lock} ({path:?})"
             );
             last = token;
+
             if round > 0 && subject.has(Capability::FencingFloor) {
                 let raised = FencingToken::new(token.unwrap().as_u64() + 100).unwrap();
                 last = lock.raise(raised).await.unwrap();
@@ -242,6 +263,7 @@ pub async fn f1_every_kind_of_grant_has_a_larger_token(subject: &Subject) {
                     "guarantee Q1: {lock} should be able to raise its token ({path:?})"
                 );
             }
+
             if round == 1 {
                 release(&lock).await;
             } else {
@@ -263,8 +285,10 @@ pub async fn u1_m3_every_verb_that_acquires_refuses_an_undone_owner(subject: &Su
         if is_held {
             grant(&holder).await;
         }
+
         let undone = subject.lock(&key, subject.long());
         expect_not_held(&undone).await;
+
         let mut responses = vec![("try_acquire", undone.try_acquire().await)];
         if subject.has(Capability::FencingFloor) {
             let floor = FencingToken::new(1).unwrap();
@@ -278,6 +302,7 @@ pub async fn u1_m3_every_verb_that_acquires_refuses_an_undone_owner(subject: &Su
         if subject.can_queue() {
             responses.push(("try_acquire_or_enqueue", undone.enqueue().await));
         }
+
         for (operation, response) in responses {
             assert_eq!(
                 response.unwrap(),
@@ -285,11 +310,13 @@ pub async fn u1_m3_every_verb_that_acquires_refuses_an_undone_owner(subject: &Su
                 "guarantee U1: `{operation}` should reject {undone}, which has been undone"
             );
         }
+
         if is_held {
             release(&holder).await;
         }
         let next = subject.lock(&key, subject.long());
         grant(&next).await; // the undone owner is not in the queue
+
         if subject.has(Capability::HandOver) {
             let response = next.hand_to(undone.claim()).await.unwrap();
             assert_eq!(

@@ -17,6 +17,7 @@ pub async fn f1_i1_confirming_a_grant_of_the_queue_keeps_its_token(subject: &Sub
     {
         return;
     }
+
     for round in 0..3 {
         let key = subject.key(&format!("k{round}"));
         let holder = subject.lock(&key, subject.long());
@@ -24,11 +25,14 @@ pub async fn f1_i1_confirming_a_grant_of_the_queue_keeps_its_token(subject: &Sub
         let waiter = subject.lock(&key, subject.long());
         let mut subscription = waiter.subscribe().await.unwrap();
         enqueue(&waiter).await;
+
         release(&holder).await;
         let freed = subject.clock().now();
         let reported = waiter.inspect().await.unwrap();
         let timeout = subject.signal_timeout();
         let token = expect_served(timeout, &waiter, &mut subscription).await;
+
+        // The tokens are comparable only if the grant was confirmed within its window.
         let in_time = elapsed(subject.clock(), freed) < Signal::CONFIRM_WINDOW;
         let own = waiter.claim().owner_token().fingerprint();
         if let Some(reported) = reported.filter(|holder| in_time && holder.owner() == own) {
@@ -39,6 +43,7 @@ pub async fn f1_i1_confirming_a_grant_of_the_queue_keeps_its_token(subject: &Sub
                 reported.fencing()
             );
         }
+
         release(&waiter).await;
     }
 }
@@ -48,6 +53,7 @@ pub async fn m3_u1_a_refused_hand_over_serves_the_queue(subject: &Subject) {
     if subject.lacks(Capability::HandOver) || subject.lacks(Capability::Queue) {
         return;
     }
+
     let key = subject.key("k");
     let holder = subject.lock(&key, subject.long());
     let undone = subject.lock(&key, subject.long());
@@ -56,6 +62,7 @@ pub async fn m3_u1_a_refused_hand_over_serves_the_queue(subject: &Subject) {
     let waiter = subject.lock(&key, subject.long());
     let mut subscription = waiter.subscribe().await.unwrap();
     enqueue(&waiter).await;
+
     let response = holder.hand_to(undone.claim()).await.unwrap();
     assert_eq!(
         response,
@@ -71,6 +78,7 @@ pub async fn m3_e1_the_next_owner_of_a_hand_over_has_left_the_queue(subject: &Su
     if subject.lacks(Capability::HandOver) || subject.lacks(Capability::Queue) {
         return;
     }
+
     let key = subject.key("k");
     let holder = subject.lock(&key, subject.long());
     grant(&holder).await;
@@ -80,10 +88,12 @@ pub async fn m3_e1_the_next_owner_of_a_hand_over_has_left_the_queue(subject: &Su
     let other = subject.lock(&key, subject.long());
     let mut waiting = other.subscribe().await.unwrap();
     enqueue(&other).await;
+
     let (_, others) = hand_over(&holder, &next).await;
     assert!(others, "guarantee M3: the hand-over should report that {other} is waiting");
     release(&next).await;
     expect_served(subject.signal_timeout(), &other, &mut waiting).await;
+
     let last = subject.lock(&key, subject.long());
     let (_, others) = hand_over(&other, &last).await;
     assert!(
@@ -122,16 +132,19 @@ pub async fn m3_bp5_a_waiter_without_a_subscription_holds_nobody_up(subject: &Su
     if subject.lacks(Capability::Queue) {
         return;
     }
+
     let key = subject.key("k");
     let holder = subject.lock(&key, subject.long());
     grant(&holder).await;
+
     let gone = subject.lock(&key, subject.long());
-    let ended = gone.subscribe().await.unwrap();
+    let gone_subscription = gone.subscribe().await.unwrap();
     enqueue(&gone).await;
     let next = subject.lock(&key, subject.long());
     let mut subscription = next.subscribe().await.unwrap();
     enqueue(&next).await;
-    drop(ended);
+
+    drop(gone_subscription);
     subject.pass(subject.units(1) / 10).await;
     let freed = subject.clock().now();
     release(&holder).await;
@@ -142,6 +155,7 @@ pub async fn m3_bp5_a_waiter_without_a_subscription_holds_nobody_up(subject: &Su
         () = subject.pass(window) => {} // the store may not notice until the window expires
     }
     grant(&next).await;
+
     let waited = elapsed(subject.clock(), freed);
     let max = window + subject.units(4);
     assert!(
@@ -149,6 +163,7 @@ pub async fn m3_bp5_a_waiter_without_a_subscription_holds_nobody_up(subject: &Su
         "guarantee M3: a waiter without a subscription should not block the queue, but {next} \
          waited {waited:?} behind one"
     );
+
     release(&next).await;
     grant(&subject.lock(&key, subject.long())).await;
 }
@@ -158,9 +173,11 @@ pub async fn e1_f1_a_chain_of_hand_overs_leaves_one_holder(subject: &Subject) {
     if subject.lacks(Capability::HandOver) {
         return;
     }
+
     let key = subject.key("k");
     let mut owners = vec![subject.lock(&key, subject.long())];
     let mut last = grant(&owners[0]).await;
+
     for number in 1..=50 {
         let next = subject.lock(&key, subject.long());
         let (token, _) = hand_over(&owners[number - 1], &next).await;
@@ -172,6 +189,7 @@ pub async fn e1_f1_a_chain_of_hand_overs_leaves_one_holder(subject: &Subject) {
         last = token;
         owners.push(next);
     }
+
     let holder = owners.pop().expect("the chain is not empty");
     for former in &owners {
         expect_lost(former).await;
