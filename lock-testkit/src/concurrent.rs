@@ -21,18 +21,19 @@ where
     F: Future<Output = T> + Send + 'static,
     T: Send + 'static,
 {
-    let free = Arc::new(Semaphore::new(MAX_IN_FLIGHT));
+    let permits = Arc::new(Semaphore::new(MAX_IN_FLIGHT));
     let tasks: Vec<_> = all
         .into_iter()
-        .map(|one| {
-            let free = Arc::clone(&free);
-            let request = request(one);
+        .map(|item| {
+            let permits = Arc::clone(&permits);
+            let request = request(item);
             tokio::spawn(async move {
-                let _permit = free.acquire().await;
+                let _permit = permits.acquire().await;
                 request.await
             })
         })
         .collect();
+
     let mut responses = Vec::new();
     for task in tasks {
         responses.push(task.await.unwrap_or_else(|error| resume_unwind(error.into_panic())));

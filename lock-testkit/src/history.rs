@@ -125,6 +125,8 @@ fn check_key(holds: &[Hold]) -> Result<(), String> {
             ));
         }
         live.push(hold);
+
+        // The token must exceed those of all earlier holds that exclude this one.
         let ahead = largest.values().find(|earlier| {
             hold.fencing.is_some()
                 && earlier.fencing >= hold.fencing
@@ -135,6 +137,7 @@ fn check_key(holds: &[Hold]) -> Result<(), String> {
                 "fencing tokens should increase, but {earlier:?} was followed by {hold:?}"
             ));
         }
+
         let before = largest.entry(std::mem::discriminant(&hold.mode)).or_insert(hold);
         if before.fencing < hold.fencing {
             *before = hold;

@@ -44,6 +44,7 @@ impl Pins {
                 "`pin_skips` lists `{unknown}`, which is not a case of this suite"
             ));
         }
+
         match (skip, pinned.iter().any(|name| name == case)) {
             (Some(skip), false) if self.covers(skip) => Err(format!(
                 "`{case}` was skipped because {}, but `pin_skips` does not list it; provide what \
@@ -80,6 +81,7 @@ mod tests {
             let pins = Pins::parse(list).in_virtual_time(is_virtual);
             pins.check("a", Some(&skip), &["a"]).is_err()
         };
+
         for (kind, reason, in_real_time, in_virtual_time) in [
             (SkipKind::Unsupported, "it needs a hook", true, true),
             (SkipKind::OptIn, "it needs batches", true, true),

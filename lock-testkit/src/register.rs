@@ -151,6 +151,7 @@ pub async fn if_there_are_batches_they_replace_only_what_is_unchanged<R: Registe
     for name in present {
         expect_written(&other, name, None, name).await;
     }
+
     let text = |name: &str| format!("é 🔒 {name}");
     let replacement = |name: &str, version| {
         Replacement::new(
@@ -159,6 +160,7 @@ pub async fn if_there_are_batches_they_replace_only_what_is_unchanged<R: Registe
             NewRecord::new(text(name).into(), fastrand::u64(..), RETENTION),
         )
     };
+
     let found = send(|| batches.read_all(&names)).await.unwrap();
     assert!(found[0].record.is_none(), "`read_all` returned a record for the unused name {absent}");
     let mut all = Vec::new();
@@ -177,6 +179,7 @@ pub async fn if_there_are_batches_they_replace_only_what_is_unchanged<R: Registe
         "`swap_all` should replace records whose versions match"
     );
 
+    // Change one record between reading the versions and swapping them.
     let mut all = Vec::new();
     for name in present {
         all.push(replacement(name, expect_record(&other, name, &text(name)).await));
@@ -187,6 +190,7 @@ pub async fn if_there_are_batches_they_replace_only_what_is_unchanged<R: Registe
         "`swap_all` should return `false` if any of the records has changed"
     );
     expect_record(&one, present[7], "faster").await;
+
     if let Some(coalesce) = batches.as_coalesce() {
         optional::check_coalesce(coalesce, &other).await;
     }
@@ -237,6 +241,7 @@ pub async fn one_of_many_writers_wins<R: Register>(one: R, other: R) {
                 won.expect("`swap` should not return an error under contention").then_some(text)
             });
         }
+
         let winners: Vec<_> = writers.join_all().await.into_iter().flatten().collect();
         if winners.is_empty() {
             let stored = read(&*registers[0], &name).await.record;
@@ -276,6 +281,7 @@ async fn count_concurrently<R: Register>(one: R, other: R, exclusive: usize) {
             String::from_utf8_lossy(&bytes).parse().expect("the record should contain a number")
         })
     };
+
     let mut writers = JoinSet::new();
     for writer in 0..WRITERS {
         let register = registers[writer % 2].clone();
@@ -291,6 +297,7 @@ async fn count_concurrently<R: Register>(one: R, other: R, exclusive: usize) {
                         RETENTION,
                     ))
                 });
+
                 let updated = if writer < exclusive {
                     register.update_exclusive(&name, change).await
                 } else {
@@ -304,6 +311,7 @@ async fn count_concurrently<R: Register>(one: R, other: R, exclusive: usize) {
             written
         });
     }
+
     let written: u64 = writers.join_all().await.into_iter().sum();
     assert!(written > 0, "at least one concurrent update should succeed, but none did");
     let stored = count(read(&*registers[0], &name).await);
@@ -313,6 +321,8 @@ async fn count_concurrently<R: Register>(one: R, other: R, exclusive: usize) {
         Cause::HiddenRetry
     );
     expect_record(&*registers[0], &name, &written.to_string()).await;
+
+    // An update that declines to write succeeds and leaves the record as it is.
     let nothing =
         Change::new(|found: Found<R::Version>| found.record.is_none().then(|| unreachable!()));
     let done = if exclusive > 0 {
@@ -362,12 +372,14 @@ pub async fn the_clocks_go_on<R: Register>(one: R, other: R) {
     let began = read(&one, &name).await.time;
     let pause = Duration::from_millis(200) + began.error();
     tokio::time::sleep(pause).await;
+
     let ended = read(&other, &name).await.time;
     // A clock that stands still on each connection would differ between the two.
     let again = read(&one, &name).await.time;
     // The extra second allows for servers whose clocks differ a little.
     let elapsed = started.elapsed();
     let max_elapsed = elapsed.mul_f64(1.1) + began.error() + Duration::from_secs(1);
+
     // Ten readings in a row without a fractional part cannot be a coincidence.
     let mut is_coarse = began.error().is_zero();
     for _ in 0..10 {
@@ -380,11 +392,13 @@ pub async fn the_clocks_go_on<R: Register>(one: R, other: R) {
         "the clock counts whole seconds, so leases would expire early; declare its resolution \
          with `with_error`"
     );
+
     assert!(
         began.era() == ended.era(),
         "both connections should read the same clock, but they report different clock epochs \
          (`Time::era`)"
     );
+
     let min_elapsed = pause.saturating_sub(began.error()).mul_f64(0.9);
     let clocks =
         |later: Time| [("lease", began.lease(), later.lease()), ("day", began.day(), later.day())];
@@ -410,12 +424,14 @@ pub async fn a_lock_can_be_held_and_released<R: Register>(one: R, other: R) {
     let claim = || Claim::mint(&*key, Duration::from_secs(600)).unwrap();
     let [first, second] = registers.map(|register| register.lock(claim()));
     let granted = |attempt: &Attempt| matches!(attempt, Attempt::Granted(_));
+
     let one = send(|| first.try_acquire()).await.unwrap();
     let other = send(|| second.try_acquire()).await.unwrap();
     assert!(
         granted(&one) && !granted(&other),
         "the first owner should be granted the key and the second rejected"
     );
+
     expect_released(&*first).await;
     let next = send(|| second.try_acquire()).await.unwrap();
     assert!(

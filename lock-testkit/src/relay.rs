@@ -100,6 +100,7 @@ impl Relay {
         let rng = fastrand::Rng::with_seed(1);
         let state = State { shape: Shape::default(), rng, accepted: 0, silenced: 0, busy_until };
         let state = Arc::new(Mutex::new(state));
+
         let _context = runtime.enter();
         let connections = Arc::default();
         let muted = watch::Sender::new(false);
@@ -192,6 +193,13 @@ async fn accept(
     }
 }
 
+/// Which way bytes travel through a connection.
+#[derive(Clone, Copy, PartialEq)]
+enum Direction {
+    ToServer,
+    ToClient,
+}
+
 struct Connection {
     state: Arc<Mutex<State>>,
     muted: watch::Receiver<bool>,
@@ -207,8 +215,8 @@ impl Connection {
         let (requests, to_client) = client.into_split();
         let (responses, to_server) = server.into_split();
         tokio::try_join!(
-            self.pump(requests, to_server, false),
-            self.pump(responses, to_client, true)
+            self.pump(requests, to_server, Direction::ToServer),
+            self.pump(responses, to_client, Direction::ToClient)
         )
         .map(drop)
     }
@@ -218,18 +226,19 @@ impl Connection {
         &self,
         mut from: OwnedReadHalf,
         mut to: OwnedWriteHalf,
-        is_response: bool,
+        direction: Direction,
     ) -> io::Result<()> {
         let (sender, mut on_their_way) = unbounded_channel();
         let read = async move {
             let mut buffer = vec![0; 16 * 1024];
             while let length @ 1.. = from.read(&mut buffer).await? {
-                if let Some(arrival) = self.arrival(length, is_response) {
+                if let Some(arrival) = self.arrival(length, direction) {
                     let _ = sender.send((arrival, buffer[..length].to_vec()));
                 }
             }
             io::Result::Ok(())
         };
+
         let mut muted = self.muted.clone();
         let write = async move {
             while let Some((arrival, bytes)) = on_their_way.recv().await {
@@ -241,21 +250,25 @@ impl Connection {
             }
             Ok(())
         };
+
         tokio::try_join!(read, write).map(drop)
     }
 
     /// Returns when these bytes reach the other side, if they ever do.
-    fn arrival(&self, bytes: usize, is_response: bool) -> Option<Instant> {
+    fn arrival(&self, bytes: usize, direction: Direction) -> Option<Instant> {
         let State { shape, rng, silenced, busy_until, .. } = &mut *self.state.lock().unwrap();
         if self.number <= *silenced {
             return None;
         }
+
+        let is_response = direction == Direction::ToClient;
         let mut sent = Instant::now();
         if let Some(rate) = shape.bytes_per_second {
             let busy_until = &mut busy_until[self.server][usize::from(is_response)];
             sent = sent.max(*busy_until) + Duration::from_secs(bytes as u64) / rate;
             *busy_until = sent;
         }
+
         let response_delay = shape.spike.filter(|_| rng.bool()).unwrap_or(shape.response_delay);
         Some(sent + if is_response { response_delay } else { shape.request_delay })
     }

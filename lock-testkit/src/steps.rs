@@ -134,6 +134,7 @@ impl fmt::Display for StepTracker {
         let steps = self.steps.lock().unwrap_or_else(PoisonError::into_inner);
         let mut open: Vec<_> = steps.open.iter().collect();
         open.sort_by_key(|step| step.number);
+
         match (&open[..], &steps.last) {
             ([], None) => f.write_str("before its first step"),
             ([], Some(last)) => write!(f, "after {last}"),

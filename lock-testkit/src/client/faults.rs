@@ -62,10 +62,12 @@ pub(super) async fn distant_readers_keep_their_locks(store: &Store) -> Verdict {
     let ttl = ttl(&near[0], TTL);
     let stalls = store.stalls();
     let over = CancellationToken::new();
+
     let mut guards = Vec::new();
     for locks in &distant {
         guards.push(locks.lock("read").shared().ttl(ttl).auto_renew().acquire().await.unwrap());
     }
+
     let mut visitors = JoinSet::new();
     for locks in near {
         let over = over.clone();
@@ -80,10 +82,13 @@ pub(super) async fn distant_readers_keep_their_locks(store: &Store) -> Verdict {
             visits
         });
     }
+
     store.pass(ttl + ttl / 10).await;
     let kept = release_all(store, guards, ttl, "distant readers").await;
     over.cancel();
     kept?;
+
+    // The case proves little unless the nearby readers kept the key busy.
     let visits: u32 = visitors.join_all().await.into_iter().sum();
     if visits < 50 {
         stalls.excuse(ttl)?;
@@ -105,6 +110,7 @@ pub(super) async fn a_blocked_key_delays_no_other_key(store: &Store) -> Verdict 
     let sessions =
         || store.server.sessions().ok_or_else(|| needs("`ClientSubject::sessions_with`"));
     let (max_sessions, _) = sessions()?;
+
     let locks = persistent(store).await;
     require(&locks, &[SharedLocks])?;
     let long = ttl(&locks, SOON);
@@ -127,12 +133,14 @@ pub(super) async fn a_blocked_key_delays_no_other_key(store: &Store) -> Verdict 
             stalls.excuse(ttl)?;
             panic!("a free key could not be acquired while another was blocked: {error:#}");
         }
+
         // A session that the client has just closed may still be listed.
         let open = sessions()?.1.await;
         over_limit = if open > max_sessions { over_limit + 1 } else { 0 };
         assert!(over_limit < 5, "the client has {open} sessions, but its limit is {max_sessions}");
         sleep(ms(250)).await;
     }
+
     let kept = release_all(store, others, ttl, "locks on other keys").await;
     unblock.await;
     kept
@@ -164,6 +172,7 @@ pub(super) async fn calls_time_out_while_the_store_is_frozen(store: &Store) -> V
     };
     let _renewing: JoinSet<()> = guards.into_iter().map(renew).collect();
     store.pass(request).await;
+
     // A call waits for a slot, for a renewal in flight and for its response, with a timeout each.
     let limit = 6 * request;
     let (released, acquired) = tokio::join!(
@@ -171,6 +180,7 @@ pub(super) async fn calls_time_out_while_the_store_is_frozen(store: &Store) -> V
         timeout(limit, async { locks.lock("free").try_acquire().await.map(drop) })
     );
     thaw.await;
+
     for (call, result) in [("release", released), ("try_acquire", acquired)] {
         let Ok(result) = result else {
             stalls.excuse(limit)?;

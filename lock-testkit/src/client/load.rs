@@ -19,6 +19,7 @@ pub(super) async fn a_burst_fails_no_job_and_loses_no_lock(store: &Store) -> Ver
     let idle = store.client(&[]).await?;
     let ttl = ttl(&locks, ms(10_000));
     let stalls = store.stalls();
+
     let over = CancellationToken::new();
     let burst = async {
         let _over = over.clone().drop_guard();
@@ -29,6 +30,7 @@ pub(super) async fn a_burst_fails_no_job_and_loses_no_lock(store: &Store) -> Ver
             let lock = locks.lock(format!("job/{job}")).wait_at_most(time_limit());
             jobs.spawn(lock.run(async |_| sleep(ms(100)).await));
         }
+
         let mut failed = errors(jobs).await;
         let next = async { locks.lock("next").try_acquire().await?.release().await };
         failed.extend(next.await.err());
@@ -36,6 +38,8 @@ pub(super) async fn a_burst_fails_no_job_and_loses_no_lock(store: &Store) -> Ver
         failed
     };
     let (failed, slowest) = tokio::join!(burst, slowest_request(&idle, &over));
+
+    // Prefer an error other than `Unavailable`, since a slow store cannot excuse it.
     let Some(worst) = failed.iter().find(|error| !error.is_unavailable()).or(failed.first()) else {
         return Ok(());
     };
@@ -73,6 +77,7 @@ pub(super) async fn revocation_never_harms_the_next_holder(store: &Store) -> Ver
         let key = format!("race/{}", race % 7);
         let first = locks.lock(&*key).acquire().await.unwrap();
         let token = first.fencing_token().unwrap();
+
         let succession = async {
             // Varies whether the release comes before, between or after the operator's requests.
             for _ in 0..race * 37 % 1_500 {
@@ -82,6 +87,7 @@ pub(super) async fn revocation_never_harms_the_next_holder(store: &Store) -> Ver
             locks.lock(&*key).acquire().await.unwrap()
         };
         let (second, revoked) = tokio::join!(succession, locks.revoke(&*key, token));
+
         revoked.unwrap();
         second.renew().await.expect("revoking a grant should not end the next one");
         second.release().await.expect("revoking a grant should not end the next one");
@@ -95,11 +101,13 @@ pub(super) async fn many_renewed_locks_are_kept(store: &Store) -> Verdict {
     let count = store.scaled(500);
     let ttl = ttl(&locks, ms(10_000));
     let stalls = store.stalls();
+
     let mut acquiring = JoinSet::new();
     for number in 0..count {
         acquiring.spawn(locks.lock(format!("held/{number}")).ttl(ttl).auto_renew().acquire());
     }
     let guards = acquiring.join_all().await;
+
     store.pass(ttl + ttl / 10).await;
     let mut releasing = JoinSet::new();
     for guard in guards {

@@ -79,6 +79,8 @@ fn supervised<S: 'static>(
 ) -> std::thread::Result<Verdict> {
     let found = table(case).iter().find(|(name, _)| *name == case);
     let (_, body) = found.unwrap_or_else(|| panic!("the client suite has no case `{case}`"));
+
+    // Nothing is ever sent: the channel closes when the thread ends.
     let (running, ended) = channel::<()>();
     let thread = std::thread::Builder::new().name(case.into()).spawn(move || {
         let _running = running;
@@ -88,6 +90,7 @@ fn supervised<S: 'static>(
         let server = runtime.block_on(subject.start());
         // The server's destructor may need the runtime.
         let _context = runtime.enter();
+
         let prefix = format!("{:08x}/", fastrand::u32(..));
         let background = runtime.handle().clone();
         let stalls = Stalls::default();
@@ -96,6 +99,7 @@ fn supervised<S: 'static>(
         Panics::catch(move || body(&{ store }))
     });
     let thread = thread.expect("a thread for the case");
+
     let limit = 2 * time_limit();
     if ended.recv_timeout(limit) == Err(RecvTimeoutError::Timeout) {
         return Err(report::failure(format!("`{case}` did not finish within {limit:?}")));

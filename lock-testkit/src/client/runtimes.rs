@@ -24,12 +24,14 @@ pub(super) fn the_first_request_after_a_disconnect_succeeds(store: &Store) -> Ve
         let key = format!("k{round}");
         store.cut()?;
         let guard = check("an acquisition", runtime.block_on(locks.lock(&key).try_acquire()));
+
         store.cut()?;
         check("a renewal", runtime.block_on(guard.renew()));
         if locks.capabilities().has(Capability::Inspect) {
             store.cut()?;
             check("an inspection", runtime.block_on(locks.inspect(&key)));
         }
+
         let waiter = runtime.spawn(locks.lock(&key).wait_at_most(SOON).acquire());
         runtime.block_on(async {
             while locks.counts().acquiring == 0 && !waiter.is_finished() {
@@ -40,6 +42,7 @@ pub(super) fn the_first_request_after_a_disconnect_succeeds(store: &Store) -> Ve
         store.cut()?;
         check("a hand-over", runtime.block_on(guard.release()));
         let next = check("a waiter", runtime.block_on(waiter).unwrap());
+
         store.cut()?;
         check("a release", runtime.block_on(next.release()));
     }
@@ -53,7 +56,10 @@ pub(super) fn the_first_request_after_a_disconnect_succeeds(store: &Store) -> Ve
 pub(super) fn a_closed_connection_excuses_no_loss(store: &Store) -> Verdict {
     let opt_in = |skip: Skip| Skip { kind: SkipKind::OptIn, ..skip };
     let close = || store.server.close().ok_or_else(|| opt_in(needs("`ClientSubject::close_with`")));
+
+    // Skip the case now if the hook is missing.
     drop(close()?);
+
     let runtime = local_runtime();
     let other = local_runtime();
     let locks = runtime.block_on(store.client(&[]))?;
@@ -61,17 +67,20 @@ pub(super) fn a_closed_connection_excuses_no_loss(store: &Store) -> Verdict {
     if locks.info().may_resend() {
         return Err(opt_in(needs("a driver that does not resend requests")));
     }
+
     for round in 0..scaled(5) {
         let key = format!("k{round}");
         let guard = runtime.block_on(locks.lock(&key).try_acquire()).unwrap();
         // A quorum's slowest node may still be granting the key.
         runtime.block_on(guard.renew()).unwrap();
+
         let token = guard.fencing_token().ok_or_else(|| opt_in(needs("fencing tokens")))?;
         assert!(other.block_on(operator.revoke(&key, token)).unwrap(), "the key was not held");
         store.background.block_on(close()?);
         // On loopback, all of this can fit into the moment in which a connection still counts as
         // being in use.
         std::thread::sleep(ms(2));
+
         let released = runtime.block_on(guard.release());
         assert!(
             released.as_ref().is_err_and(Error::is_lost),
@@ -86,13 +95,16 @@ pub(super) fn a_closed_connection_excuses_no_loss(store: &Store) -> Verdict {
 /// that connected the client ends in the first round.
 pub(super) fn one_client_serves_many_runtimes(store: &Store) -> Verdict {
     const THREADS: usize = 8;
+
     let first = local_runtime();
     let locks = first.block_on(store.client(&[]))?;
     let mut first = Some(first);
+
     for round in 0..scaled(10) {
         let key = format!("round/{round}");
         let began = Instant::now();
         let start = Barrier::new(THREADS);
+
         std::thread::scope(|scope| {
             for (hold, _) in (0..).zip(0..THREADS) {
                 let runtime = first.take().unwrap_or_else(local_runtime);
@@ -109,6 +121,7 @@ pub(super) fn one_client_serves_many_runtimes(store: &Store) -> Verdict {
                 });
             }
         });
+
         local_runtime().block_on(async {
             if locks.capabilities().has(Capability::Inspect) {
                 let left = locks.inspect(&key).await.unwrap();

@@ -110,6 +110,7 @@ impl Store {
                 (paused, 20 * time_limit())
             }
         };
+
         let runtime = runtime.expect("a tokio runtime");
         let verdict = runtime.block_on(async { tokio::time::timeout(limit, case).await });
         verdict.unwrap_or_else(|_| panic!("the case did not finish within {limit:?}"))

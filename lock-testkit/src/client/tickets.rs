@@ -49,6 +49,7 @@ pub(super) async fn h1_a_ticket_works_once(store: &Store) -> Verdict {
             let ticket = ticket.clone();
             deliveries.spawn(async move { locks.redeem(&ticket).await });
         }
+
         let mut guards = Vec::new();
         for result in deliveries.join_all().await {
             match result {
@@ -57,6 +58,7 @@ pub(super) async fn h1_a_ticket_works_once(store: &Store) -> Verdict {
             }
         }
         assert_eq!(guards.len(), 1, "guarantee H1: exactly one delivery should get the key");
+
         let guard = guards.remove(0);
         assert!(
             first_token.is_none() || guard.fencing_token() > first_token,
@@ -64,6 +66,7 @@ pub(super) async fn h1_a_ticket_works_once(store: &Store) -> Verdict {
         );
         assert_used(other, &ticket, "while its first worker runs").await;
         assert!(!waiter.is_finished(), "guarantee H1: a waiter got the key in between");
+
         guard.release().await.expect("a second delivery should not affect the first");
         waiter.await.unwrap().unwrap().release().await.unwrap();
         assert_used(locks, &ticket, "after its first worker has finished").await;

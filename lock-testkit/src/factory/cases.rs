@@ -64,6 +64,7 @@ pub async fn e1_connecting_twice_makes_providers_that_share_their_locks(subject:
     let two = subject.connected("the working URL again", subject.url()).await;
     let key = subject.key();
     let guard = subject.expect_ok("acquiring a free lock", one.lock(&key).acquire()).await;
+
     match two.lock(&key).try_acquire().await {
         Err(error) if error.is_contended() => {}
         other => {
@@ -75,6 +76,7 @@ pub async fn e1_connecting_twice_makes_providers_that_share_their_locks(subject:
             );
         }
     }
+
     subject.expect_ok("releasing a lock", guard.release()).await;
     subject.locks_and_releases(&two).await;
 }
@@ -195,6 +197,7 @@ pub async fn w3_several_hosts_work_or_are_refused_with_a_reason(subject: &Factor
         subject.locks_and_releases(client).await;
         return;
     }
+
     attempt.assert_fails_with(&[
         ErrorKind::Misconfigured,
         ErrorKind::Invalid,
@@ -217,6 +220,7 @@ pub async fn no_error_shows_a_secret(subject: &FactorySubject) {
     if subject.needs_secrets().is_none() {
         return;
     }
+
     let mut odd = broken(subject.url());
     odd.extend(unusual(subject.url()));
     odd.extend(unusual_values(subject));
@@ -225,12 +229,14 @@ pub async fn no_error_shows_a_secret(subject: &FactorySubject) {
         what: format!("the option `{name}` twice"),
         url: Parts::of(subject.url()).option(name, &[value, value]).url(),
     }));
+
     for OddUrl { what, url } in odd {
         subject.attempt(&format!("a URL with {what}"), &url).await.assert_no_secret();
     }
     if let Some(url) = subject.wrong_password_if_given() {
         subject.attempt("a store with a wrong password", url).await.assert_no_secret();
     }
+
     let Some(at) = subject.at_if_given() else { return };
     let port = ClosedPort::reserve();
     let attempt = subject.attempt("a port without a listener", &at(&port.address())).await;
@@ -248,6 +254,7 @@ pub async fn no_provider_lock_or_registry_shows_a_secret(subject: &FactorySubjec
     if subject.needs_secrets().is_none() {
         return;
     }
+
     let client = subject.connected("the working URL", subject.url()).await;
     let connecting = subject.registry().provider(subject.url());
     let provider = subject.expect_ok("connecting a provider", connecting).await;
@@ -255,6 +262,7 @@ pub async fn no_provider_lock_or_registry_shows_a_secret(subject: &FactorySubjec
     let ttl = Ttl::new(Duration::from_secs(10)).unwrap();
     let lock = provider.lock(Claim::new(key.clone(), OwnerToken::mint().unwrap(), ttl));
     let guard = subject.expect_ok("acquiring a free lock", client.lock(key).acquire()).await;
+
     for (what, shown) in [
         ("a provider", format!("{provider:?} {provider:#?} {:?}", provider.info())),
         ("a lock", format!("{lock:?} {lock:#?}")),
@@ -270,6 +278,7 @@ pub async fn no_provider_lock_or_registry_shows_a_secret(subject: &FactorySubjec
             subject.redacted(&shown)
         );
     }
+
     subject.expect_ok("releasing a lock", guard.release()).await;
 }
 
@@ -298,6 +307,7 @@ pub async fn g5_a_dropped_connect_closes_its_connections(subject: &FactorySubjec
     let server = FakeServer::start(Behaviour::Silent).await;
     let url = at(&server.address());
     let shown = subject.redacted(&url);
+
     let until = Instant::now() + subject.timeout();
     let connect = || Box::pin(subject.registry().connect(&url));
     let mut connecting = connect();
@@ -312,6 +322,7 @@ pub async fn g5_a_dropped_connect_closes_its_connections(subject: &FactorySubjec
             connecting = connect();
         }
     }
+
     drop(connecting);
     let until = Instant::now() + subject.timeout();
     while server.open() > 0 {
@@ -364,6 +375,7 @@ async fn attempt_against<'a>(
     let at = subject.needs_at()?;
     let server = FakeServer::start(behaviour).await;
     let url = at(&server.address());
+
     let until = Instant::now() + subject.timeout();
     let mut attempt = subject.attempt(what, &url).await;
     // On a loaded machine, the attempt may time out before it reaches the server.

@@ -42,9 +42,12 @@ impl FakeServer {
             .await
             .expect("failed to bind a loopback port");
         let address = listener.local_addr().expect("failed to get the listener's address");
-        let (accepted, open) = <(Arc<AtomicUsize>, Arc<AtomicUsize>)>::default();
+
+        let accepted = Arc::new(AtomicUsize::new(0));
+        let open = Arc::new(AtomicUsize::new(0));
         let accepting = Arc::clone(&accepted);
         let opening = Arc::clone(&open);
+
         let task = tokio::spawn(async move {
             loop {
                 let Ok((stream, _)) = listener.accept().await else {
@@ -106,7 +109,8 @@ async fn serve(stream: TcpStream, behaviour: Behaviour, _open: OpenGuard) {
         Behaviour::Silent => &[][..],
         Behaviour::Sends(bytes) | Behaviour::Repeats(bytes) => bytes,
     };
-    let ends = async {
+
+    let client_closes = async {
         let mut buffer = [0; 1024];
         while reading.read(&mut buffer).await.is_ok_and(|read| read > 0) {}
     };
@@ -116,8 +120,9 @@ async fn serve(stream: TcpStream, behaviour: Behaviour, _open: OpenGuard) {
         }
         std::future::pending::<()>().await;
     };
+
     tokio::select! {
-        () = ends => {}
+        () = client_closes => {}
         () = responses => {}
     }
 }

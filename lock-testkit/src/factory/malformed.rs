@@ -35,6 +35,7 @@ pub(super) fn unusual(working: &str) -> Vec<OddUrl> {
     let at = |hosts: &str| Parts { hosts: hosts.to_owned(), ..parts.clone() }.url();
     let user = |user: &str| Parts { user: user.to_owned(), ..parts.clone() }.url();
     let path = |more: &str| Parts { path: format!("{}{more}", parts.path), ..parts.clone() }.url();
+
     vec![
         odd("nothing after its scheme", format!("{}://", parts.scheme)),
         odd("no host", at("")),
@@ -69,6 +70,7 @@ pub(super) fn unusual_values(subject: &FactorySubject) -> Vec<OddUrl> {
         "18446744073709551615s",
         "500000000000years",
     ];
+
     let names = subject.options().iter().map(|(name, _)| name);
     let all = names.flat_map(|name| {
         values.map(|value| {

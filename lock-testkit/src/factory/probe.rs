@@ -28,10 +28,12 @@ impl FactorySubject {
         let registry = self.registry().clone();
         let owned = url.to_owned();
         let started = Instant::now();
+
         // Connect in a separate task, so that the timeout also catches a factory that blocks its
         // thread.
         let mut connecting = tokio::spawn(async move { registry.connect(&owned).await });
         let joined = tokio::time::timeout(self.timeout(), &mut connecting).await;
+
         let shown = self.redacted(url);
         let Ok(joined) = joined else {
             connecting.abort();
@@ -48,6 +50,7 @@ impl FactorySubject {
                  with `{shown}` it panicked: {panic}"
             )
         });
+
         let what = what.to_owned();
         let url = url.to_owned();
         let took = started.elapsed();
@@ -91,7 +94,8 @@ impl FactorySubject {
         // On a busy machine a request may time out, which is not the factory's fault.
         for _ in 0..2 {
             let cycle = async {
-                match async { client.lock(self.key()).acquire().await?.release().await }.await {
+                let attempt = async { client.lock(self.key()).acquire().await?.release().await };
+                match attempt.await {
                     Err(error) if error.is_unavailable() => Ok(Some(error)),
                     other => other.map(|()| None),
                 }
@@ -101,6 +105,7 @@ impl FactorySubject {
                 None => return,
             }
         }
+
         let guard =
             self.expect_ok("acquiring a free lock", client.lock(self.key()).acquire()).await;
         self.expect_ok("releasing a lock", guard.release()).await;

@@ -155,23 +155,26 @@ pub(super) async fn check(subject: &FactorySubject, rotation: Rotation) {
         connect(config.get("file").expect("the variable defines this provider")).await
     };
     let by_file = subject.expect_ok("connecting with a URL file", by_file).await;
+
     let source = table::source(move || Ok(current.lock().unwrap().clone()));
     let by_callback = ProviderConfig::new(secret.url.url()).with_credentials(source);
     let by_callback = subject.expect_ok("connecting with a callback", connect(&by_callback)).await;
+
     let holders = [
         Holder::start(subject, "file", by_file).await,
         Holder::start(subject, "callback", by_callback).await,
     ];
 
-    for (round, (closes, late)) in ROUNDS.into_iter().enumerate() {
+    for (round, (closes, seconds_late)) in ROUNDS.into_iter().enumerate() {
         let password = format!("Rotated-{round}-{:08x}", fastrand::u32(..));
         (rotation.set_password)(password.clone()).await;
-        if late == 0 {
+        if seconds_late == 0 {
             secret.publish(&password);
         }
         if closes {
             (rotation.close_connections)().await;
         }
+
         let mut acquisitions = JoinSet::new();
         for (Holder { name, client, .. }, n) in
             holders.iter().flat_map(|holder| (0..ACQUISITIONS).map(move |n| (holder, n)))
@@ -183,11 +186,14 @@ pub(super) async fn check(subject: &FactorySubject, rotation: Rotation) {
                 cycle.await.err().map(|error| format!("{name}: {error:#}"))
             });
         }
-        if late > 0 {
-            tokio::time::sleep(Duration::from_secs(late)).await;
+
+        if seconds_late > 0 {
+            tokio::time::sleep(Duration::from_secs(seconds_late)).await;
             secret.publish(&password);
         }
-        let when = format!("a rotation (connections closed: {closes}, secret {late} s late)");
+
+        let when =
+            format!("a rotation (connections closed: {closes}, secret {seconds_late} s late)");
         let failures: Vec<_> = acquisitions.join_all().await.into_iter().flatten().collect();
         assert!(
             failures.is_empty(),

@@ -83,6 +83,7 @@ where
         let _ = done.send(run_in_new_runtime(case, subject));
     });
     let thread = spawned.expect("failed to spawn a thread for the case");
+
     let finished = match result.recv_timeout(CASE_TIMEOUT) {
         Ok(outcome) => outcome,
         Err(RecvTimeoutError::Timeout) => {
@@ -107,6 +108,7 @@ where
     builder.worker_threads(2).enable_all();
     let runtime = builder.on_thread_start(move || panics::record_for_case(number)).build();
     let runtime = runtime.expect("failed to build a tokio runtime");
+
     let outcome = Panics::catch(|| {
         runtime.block_on(async {
             let subject = subject().await;
@@ -116,6 +118,7 @@ where
         })
     });
     runtime.shutdown_timeout(Duration::from_secs(1));
+
     let panicked = panics::take_first(number);
     // Prefer the case's own failure, which is more informative.
     let outcome = outcome?;

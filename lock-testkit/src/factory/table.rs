@@ -91,10 +91,12 @@ async fn check_row(subject: &FactorySubject, mut url: Parts, options: &str, expe
             None => url.option(option.trim_start_matches('-'), &[]),
         };
     }
+
     let what = format!("a URL with `{}`", subject.redacted(options));
     if let Works = expect {
         return subject.locks_and_releases(&subject.connected(&what, &url.url()).await).await;
     }
+
     let attempt = subject.attempt(&what, &url.url()).await;
     attempt.assert_fails();
     attempt.assert_no_secret();

@@ -66,9 +66,11 @@ impl Panics {
         let panics = self.all();
         let is_quoted =
             |one: &Panic| outer.contains(&one.text) || outer.contains(&format!("{:?}", one.text));
+
         // If the case only passed on the panic of a task, that one says what is wrong.
         let task = panics.iter().find(|one| outer.contains("JoinError::Panic") && is_quoted(one));
         let text = task.map_or(outer, |task| &task.text);
+
         let mut described = in_plain_words(text);
         if let Some(own) = panics.iter().rfind(|one| one.text == text)
             && !text.contains("; at ")

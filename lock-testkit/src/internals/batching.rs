@@ -39,15 +39,14 @@ impl Batching {
     pub fn new() -> Arc<Self> {
         let store = MemoryProvider::new();
         let faults = Faults::new();
-        let (trouble, batches) = Default::default();
         let info = store.info().clone().with_max_requests(10);
         Arc::new(Self {
             info,
             faulty: faults.around(store.clone()),
             store,
             faults,
-            trouble,
-            batches,
+            trouble: Mutex::default(),
+            batches: Mutex::default(),
         })
     }
 
@@ -90,6 +89,7 @@ impl RenewBatch for Batching {
             Some(Trouble::Hangs) => std::future::pending().await,
             _ => {}
         }
+
         let mut responses = self.store.renew_batch(claims).await?;
         match trouble {
             Some(Trouble::Takes(time)) => sleep(time).await,

@@ -11,6 +11,7 @@ pub async fn assert_repeats_are_marked(provider: &dyn LockProvider) {
     for mode in [Mode::Exclusive, Mode::Permit { of: Limit::new(2).unwrap() }] {
         let claim = || Claim::mint("k", Duration::from_secs(60)).unwrap().with_mode(mode);
         let [first, second, third] = [(); 3].map(|()| claim());
+
         let acquire = async |claim: &Claim| {
             let attempt = provider.lock(claim.clone()).try_acquire().await.unwrap();
             assert!(matches!(attempt, Attempt::Granted(_)), "{attempt:?}");
@@ -21,6 +22,7 @@ pub async fn assert_repeats_are_marked(provider: &dyn LockProvider) {
             let Transfer::Granted { grant, .. } = transfer else { panic!("{transfer:?}") };
             is_repeated(grant)
         };
+
         acquire(&first).await;
         assert!(!is_marked(&first, &second).await, "{mode:?}");
         assert!(is_marked(&first, &second).await, "{mode:?}");

@@ -57,19 +57,20 @@ pub async fn check<S: Fn(bool)>(
     retire().await;
 
     let (hanging, source) = vault(&new);
-    let (hanging_locks, hanging_switch) = connect(source).await;
+    let (hanging_locks, set_hanging_offline) = connect(source).await;
     let (counting, source) = vault(&new);
-    let (counting_locks, counting_switch) = connect(source).await;
+    let (counting_locks, set_counting_offline) = connect(source).await;
+
     let hang = async {
         let guard = hold(&hanging_locks, "hanging").await;
         hanging.hangs.store(true, SeqCst);
-        hanging_switch(true);
+        set_hanging_offline(true);
         sleep(Duration::from_millis(100)).await;
-        hanging_switch(false);
+        set_hanging_offline(false);
         expect_kept(guard, "its credential source hangs").await;
     };
     let outage = async {
-        counting_switch(true);
+        set_counting_offline(true);
         expect_few_calls(&counting_locks, &counting).await;
     };
     tokio::join!(expect_kept(guard, "its user is retired"), hang, outage);

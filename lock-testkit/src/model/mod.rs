@@ -13,7 +13,7 @@ use std::time::Duration;
 use lock_core::FencingToken;
 use lock_core::backend::Mode;
 pub(crate) use request::{Claimed, Owner, Request, Response, response};
-use state::State;
+use state::{GrantedBy, State};
 
 /// What an inspection reports about a key.
 #[derive(Debug)]
@@ -200,28 +200,35 @@ impl Model {
         if self.keys[key].is_empty() {
             return Ok(());
         }
+
         let now = self.now;
         let properties = self.properties;
         let states = self.keys[key].iter().flat_map(|state| state.served_or_not(now));
         let listens = self.listeners.contains(&key);
-        let fits = |mut state: State| {
+
+        let keep_if_consistent = |mut state: State| {
             let count = state.holders.len();
-            let waits = listens || seen.waiting.is_none_or(|waiting| waiting == state.queue.len());
-            let fits = waits
-                && seen.live == count
+            let waiters_match =
+                listens || seen.waiting.is_none_or(|waiting| waiting == state.queue.len());
+            let counts_match = seen.live == count
                 && seen.listed.len() <= count
-                && seen.listed.is_empty() == (count == 0)
-                && seen.listed.iter().all(|listed| {
-                    let Some(holder) = state.of(listed.owner).copied() else { return false };
-                    let max = holder.ends - now + properties.error;
-                    holder.mode == listed.mode
-                        && listed.remaining.is_none_or(|reported| reported <= max)
-                        && (listed.token.is_none()
-                            || state.learn(listed.owner, listed.token, properties.fenced))
-                });
-            fits.then_some(state)
+                && seen.listed.is_empty() == (count == 0);
+            if !waiters_match || !counts_match {
+                return None;
+            }
+
+            let holders_match = seen.listed.iter().all(|listed| {
+                let Some(holder) = state.of(listed.owner).copied() else { return false };
+                let max = holder.ends - now + properties.error;
+                holder.mode == listed.mode
+                    && listed.remaining.is_none_or(|reported| reported <= max)
+                    && (listed.token.is_none()
+                        || state.learn(listed.owner, listed.token, properties.fenced))
+            });
+            holders_match.then_some(state)
         };
-        let states = states.filter_map(fits).collect();
+
+        let states = states.filter_map(keep_if_consistent).collect();
         self.narrow(key, states, || format!("the inspection {seen:?}"))
     }
 
@@ -357,6 +364,7 @@ impl Model {
         if state.is_undone(owner, self.now) {
             return;
         }
+
         if let Some(holder) = state.of_mut(owner) {
             // A repeated grant never shortens the lease.
             holder.ends = holder.ends.max(self.now + ttl);
@@ -364,22 +372,25 @@ impl Model {
             holder.has_metadata = true;
             return all.push((Expected::Holds(owner), state));
         }
+
         // Any attempt makes the store serve the queue, if it has not done so already.
         if state.next().is_some_and(|next| next.owner != owner) {
             return;
         }
+
         let is_next = state.queue.first().is_none_or(|head| head.owner == owner);
         if is_next && state.fits(mode) {
             state.forget(owner);
-            state.grant(claim, self.now + ttl, true);
+            state.grant(claim, self.now + ttl, GrantedBy::Request);
             state.serve(self.now);
             return all.push((Expected::Holds(owner), state));
         }
+
         if queues && state.queue.iter().all(|waiter| waiter.owner != owner) {
             state.queue.push(claim);
         }
-        let ends = state.holders.iter().map(|holder| holder.ends - self.now).max();
-        all.push((Expected::Held(ends.unwrap_or_default()), state));
+        let remaining = state.holders.iter().map(|holder| holder.ends - self.now).max();
+        all.push((Expected::Held(remaining.unwrap_or_default()), state));
     }
 
     fn release(&self, mut state: State, owner: Owner, all: &mut Vec<(Expected, State)>) {
@@ -403,6 +414,7 @@ impl Model {
         if !holds && state.of(next.owner).is_none() {
             return self.release(state, owner, all);
         }
+
         if holds && self.may_be_undone(&state, next.owner) {
             let mut freed = state.clone();
             freed.remove(owner, now);
@@ -411,17 +423,19 @@ impl Model {
         if holds && state.is_undone(next.owner, now) {
             return;
         }
+
         state.holders.retain(|holder| holder.owner != owner);
         if let Some(holder) = state.of_mut(next.owner) {
             holder.ends = holder.ends.max(now + next.ttl);
             holder.confirmed = true;
         } else if state.fits(next.mode) {
             state.forget(next.owner);
-            state.grant(next, now + next.ttl, true);
+            state.grant(next, now + next.ttl, GrantedBy::Request);
         } else {
             state.serve(now);
             return all.push((Expected::Plain(Response::Rejected), state));
         }
+
         if holds {
             state.serve(now);
         }

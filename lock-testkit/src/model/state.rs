@@ -38,6 +38,15 @@ pub(super) struct Holder {
     pub(super) has_metadata: bool,
 }
 
+/// How a holder got the key.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum GrantedBy {
+    /// An attempt or a hand-over, which needs no confirmation.
+    Request,
+    /// The queue, whose grant the owner still has to confirm.
+    Queue,
+}
+
 /// The fencing token of a holder.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Token {
@@ -65,13 +74,15 @@ impl State {
     }
 
     /// Adds a holder. A permit gets the lowest free seat (guarantee P3).
-    pub(super) fn grant(&mut self, claim: Claimed, ends: Duration, confirmed: bool) {
+    pub(super) fn grant(&mut self, claim: Claimed, ends: Duration, by: GrantedBy) {
         let Claimed { owner, mode, .. } = claim;
         self.queue.retain(|waiter| waiter.owner != owner);
+
         let is_free = |seat: &u32| self.holders.iter().all(|holder| holder.seat != Some(*seat));
         let seat = mode.limit().and_then(|of| (0..of.get()).find(is_free));
         let token = Token::Above(self.largest);
-        let queued = !confirmed;
+        let queued = by == GrantedBy::Queue;
+        let confirmed = !queued;
         let has_metadata = confirmed;
         self.holders.push(Holder {
             owner,
@@ -89,7 +100,7 @@ impl State {
     /// window.
     pub(super) fn serve(&mut self, now: Duration) {
         while let Some(head) = self.next().copied() {
-            self.grant(head, now + head.ttl.min(Signal::CONFIRM_WINDOW), false);
+            self.grant(head, now + head.ttl.min(Signal::CONFIRM_WINDOW), GrantedBy::Queue);
         }
         self.unserved = false;
     }
@@ -137,14 +148,15 @@ impl State {
         token: Option<FencingToken>,
         fenced: bool,
     ) -> bool {
-        let reads = |holder: &Holder| {
+        let is_other_reader_with_token = |holder: &Holder| {
             holder.mode == Mode::Shared
                 && holder.owner != owner
                 && holder.token == Token::Reported(token)
         };
         // On a quorum, concurrent readers may have equal tokens (guarantee F1).
         let is_shared = self.of(owner).is_some_and(|holder| holder.mode == Mode::Shared)
-            && self.holders.iter().any(reads);
+            && self.holders.iter().any(is_other_reader_with_token);
+
         let Some(holder) = self.of_mut(owner) else { return false };
         let fits = match holder.token {
             Token::Reported(known) => known == token,
@@ -185,10 +197,13 @@ impl State {
         if !first.confirmed || (first.queued && !self.queue.is_empty()) {
             return None;
         }
+
         self.holders.retain(|holder| holder.owner != first.owner);
         if self.next().is_none() {
             return self.at(now);
         }
+
+        // The store may or may not have served the queue when that lease ended.
         let mut served = self.clone();
         served.serve(first.ends);
         self.unserved = true;
@@ -221,6 +236,7 @@ impl State {
             let by = if *confirmed { "" } else { ", granted by the queue and not yet confirmed" };
             text += &format!("{and} owner {owner} ({mode}) for {:?}{by}", *ends - now);
         }
+
         if let Some(token) = self.largest {
             text += &format!("; the largest reported token is {token}");
         }

@@ -14,18 +14,22 @@ use super::{RETENTION, fresh_name, write};
 pub async fn compare_cycles<R: Register>(register: R) {
     const ROUNDS: usize = 100;
     const CYCLES: usize = 100;
+
     let register = std::sync::Arc::new(register);
     let provider = RegisterProvider::new(register.clone(), ProviderInfo::new("register"));
     let locks = lock_core::LockClient::new(provider.clone());
     let name = fresh_name(24);
+
     // Capture the two records that the client alternates between.
     let mut records = Vec::new();
     let guard = locks.lock(&*name).acquire().await.unwrap();
     records.push(register.read(&name).await.unwrap().record.unwrap().1);
     guard.release().await.unwrap();
     records.push(register.read(&name).await.unwrap().record.unwrap().1);
+
     let other = fresh_name(24);
     assert!(write(&*register, &other, None, "").await.unwrap());
+
     let mut raw = Vec::new();
     let mut backend = Vec::new();
     let mut client = Vec::new();
@@ -39,18 +43,22 @@ pub async fn compare_cycles<R: Register>(register: R) {
             }
             raw.push(began.elapsed());
         }
+
         for _ in 0..CYCLES {
             let began = std::time::Instant::now();
             let lock = provider.lock(Claim::mint(&*name, RETENTION).unwrap());
-            let _ = (lock.try_acquire().await.unwrap(), lock.release().await.unwrap());
+            let _ = lock.try_acquire().await.unwrap();
+            let _ = lock.release().await.unwrap();
             backend.push(began.elapsed());
         }
+
         for _ in 0..CYCLES {
             let began = std::time::Instant::now();
             locks.lock(&*name).acquire().await.unwrap().release().await.unwrap();
             client.push(began.elapsed());
         }
     }
+
     let [raw, backend, client] = [raw, backend, client].map(|mut times| {
         times.sort_unstable();
         times[times.len() / 2]

@@ -16,13 +16,15 @@ pub(super) async fn check_predicted_version<R: Register>(one: &R, other: &R) {
         let new = Write::new(b"1", fastrand::u64(..), RETENTION);
         let Some(predicted) = one.version_of(new) else { return };
         send(|| one.swap(&name, None, new)).await.expect("`swap` failed");
+
         let version = expect_record(other, &name, "1").await;
         if is_overwritten {
             expect_written(other, &name, Some(&version), "1").await;
         }
+
+        let is_accepted = write(one, &name, Some(&predicted), "2").await.expect("`swap` failed");
         assert!(
-            write(one, &name, Some(&predicted), "2").await.expect("`swap` failed")
-                != is_overwritten,
+            is_accepted != is_overwritten,
             "`version_of` should return a version that matches until the record is written again; \
              it returned {predicted:?}, and the record had {version:?}"
         );

@@ -109,6 +109,8 @@ pub(super) async fn expect_record<R: Register>(register: &R, name: &str, text: &
         "`read` should return the last value written, {}, but returned {found}",
         excerpt(text.as_bytes())
     );
+
+    // The case has failed. Read again to tell a stale read from a lost write.
     for _ in 0..4 {
         tokio::time::sleep(CATCH_UP / 4).await;
         assert!(

@@ -41,6 +41,7 @@ async fn across_a_deletion<R: Register>(one: &R, other: &R, unrelated: &R::Versi
     if let Some(sweep) = other.as_sweep() {
         send(|| sweep.delete(vec![(name.clone(), old.clone())])).await.expect("`delete` failed");
     }
+
     if read(one, &name).await.record.is_some() {
         // A counter is right for a store that never deletes a record, so this is no failure.
         if format!("{old:?}") == format!("{unrelated:?}") {
@@ -51,6 +52,7 @@ async fn across_a_deletion<R: Register>(one: &R, other: &R, unrelated: &R::Versi
         }
         return;
     }
+
     expect_written(one, &name, None, "new").await;
     let new = expect_record(other, &name, "new").await;
     assert!(

@@ -53,6 +53,7 @@ impl Resends {
                 Ok(response) => break Ok(Resent { response, has_stray }),
                 Err(error) => error,
             };
+
             if !error.is_disconnected() || copies == MAX_COPIES {
                 break Err(if has_stray { error.with_effect(Effect::Unknown) } else { error });
             }
@@ -63,6 +64,7 @@ impl Resends {
             copies += 1;
             self.record();
         };
+
         *self.cause.lock().unwrap_or_else(PoisonError::into_inner) =
             outcome.as_ref().err().and_then(cause_of);
         outcome

@@ -110,6 +110,7 @@ impl Runner<'_> {
         if outcome.is_err() || subject.violation().is_some() {
             self.watchdog().record_failure();
         }
+
         // Measuring the store sends further requests, so look at the latest ones first.
         let cause = subject.resends().take_cause().or(subject.likely_cause());
         let failed = match outcome.map_err(|panic| panics.describe(&*panic)) {
@@ -119,6 +120,7 @@ impl Runner<'_> {
             }
             Err(message) => Some(self.blame_timing(&subject, lateness, message).await),
         };
+
         // Checked last, because requests that were in flight at the panic may since have completed.
         let (mut failed, cause) = match (subject.violation(), failed) {
             (None, None) => return Ok(Finished::of(&subject)),
@@ -129,6 +131,7 @@ impl Runner<'_> {
                 (Failed::without_rerun(message), subject.likely_cause())
             }
         };
+
         if let Some(cause) = cause.map(|cause| cause.to_string())
             && !failed.message.contains(&cause)
         {

@@ -112,6 +112,7 @@ fn supervise(suite: &'static str, pace: Pace, case: Case, subject: SubjectFactor
         let _ = progress.send(Progress::Done(alone_and_across(&runner, &progress)));
     });
     let thread = spawned.expect("failed to spawn a thread for the case");
+
     let mut reruns = Vec::new();
     let finished = loop {
         let update = updates.recv_timeout(WATCHDOG_INTERVAL);
@@ -133,6 +134,7 @@ fn supervise(suite: &'static str, pace: Pace, case: Case, subject: SubjectFactor
             }
         }
     };
+
     let watchdog = watchdog.lock().unwrap_or_else(PoisonError::into_inner);
     let report = |result| CaseReport {
         result,
@@ -150,25 +152,34 @@ fn supervise(suite: &'static str, pace: Pace, case: Case, subject: SubjectFactor
     }
 }
 
+/// Which of the subject's providers a run uses.
+#[derive(Clone, Copy, PartialEq)]
+enum Providers {
+    One,
+    Both,
+}
+
 /// Runs a case on one provider and, if the subject has a second one, again across both.
 fn alone_and_across(runner: &Runner<'_>, progress: &Sender<Progress>) -> Result<Finished, String> {
     let family = NAMES.iter().find(|(_, name)| *name == runner.case.name);
     let runs_alone = family.is_none_or(|(family, _)| Tier::current().runs_alone(family));
     if runner.pace == Pace::Real && !runs_alone {
-        return with_reruns(runner, true, progress);
+        return with_reruns(runner, Providers::Both, progress);
     }
-    let alone = with_reruns(runner, false, progress)?;
+
+    let alone = with_reruns(runner, Providers::One, progress)?;
     if alone.skip.is_none() && alone.has_another {
-        return with_reruns(runner, true, progress);
+        return with_reruns(runner, Providers::Both, progress);
     }
     Ok(alone)
 }
 
 fn with_reruns(
     runner: &Runner<'_>,
-    across: bool,
+    providers: Providers,
     progress: &Sender<Progress>,
 ) -> Result<Finished, String> {
+    let across = providers == Providers::Both;
     let mut outcome = runner.run_once(across, None);
     for _ in 0..MAX_RERUNS {
         let Err(Failed { message, needs_unit: Some(unit), .. }) = &outcome else { break };

@@ -46,8 +46,9 @@ impl Pace {
 
     /// Builds a runtime. In virtual time, it updates `idle` whenever its thread parks or unparks.
     pub(super) fn runtime(self, case: Case, idle: &Arc<Idle>, panics: Panics) -> Runtime {
-        let sleeps = Arc::clone(idle);
-        let wakes = Arc::clone(idle);
+        let parking = Arc::clone(idle);
+        let unparking = Arc::clone(idle);
+
         match self {
             Self::Real if case.needs_one_thread() => {
                 Builder::new_current_thread().enable_all().build()
@@ -60,8 +61,8 @@ impl Pace {
             Self::Paused => Builder::new_current_thread()
                 .enable_all()
                 .start_paused(true)
-                .on_thread_park(move || sleeps.set(true))
-                .on_thread_unpark(move || wakes.set(false))
+                .on_thread_park(move || parking.record_park())
+                .on_thread_unpark(move || unparking.record_unpark())
                 .build(),
         }
         .expect("failed to build a tokio runtime")

@@ -89,6 +89,7 @@ pub(crate) fn record(
         text += &summary.text(suite);
     }
     drop(suites);
+
     // libtest captures `print!` and `eprint!`, and shows their output only for failed tests.
     let _ = std::io::stderr().write_all(text.as_bytes());
     match report.result {
@@ -153,6 +154,7 @@ impl Summary {
             "{suite} (lock-testkit {}): {passed} passed, {skipped} skipped, {failed} failed\n",
             env!("CARGO_PKG_VERSION")
         );
+
         for (Skip { kind, reason }, cases) in &self.skips {
             let count = cases.len();
             let names = cases.join(", ");
@@ -169,6 +171,7 @@ impl Summary {
                 }
             };
         }
+
         for (case, message) in &self.reruns {
             let _ = writeln!(text, "    rerun {case} after: {message}");
         }
@@ -201,6 +204,7 @@ fn line(suite: &str, case: &str, report: &CaseReport, took: Duration) -> String 
         Ok(Some(skip)) => (format!("not shown: {}", skip.reason), skip.kind.as_str()),
         Err(_) => ("failed".to_owned(), ""),
     };
+
     // The report format is stable, and its label for a guarantee is `law`.
     let codes = codes(case, "law").join(", ");
     let seconds = took.as_secs_f64();
@@ -211,6 +215,7 @@ fn line(suite: &str, case: &str, report: &CaseReport, took: Duration) -> String 
     let why = why.unwrap_or_default();
     let resent = report.resent;
     let setups = report.repeated_setups.len();
+
     format!(
         "{suite}\t{case}\t{codes}\t{outcome}\t{seconds:.2}\t{kind}\t{reruns}\t{messages}\t{why}\t\
          {resent}\t{setups}\n"
@@ -248,6 +253,7 @@ mod tests {
         summary.add("x1_e1_lock", &skipped(SkipKind::Unsupported, "it needs a hook"));
         summary.add("n1_hint", &passed_after_a_rerun());
         summary.add("f1_grows", &CaseReport::new(Err(Box::new("no"))));
+
         let text = summary.text("mine");
         let lines: Vec<_> = text.lines().map(str::trim).collect();
         assert!(lines[0].ends_with(": 1 passed, 3 skipped, 1 failed"), "{text}");

@@ -27,6 +27,7 @@ pub(crate) async fn set_up<T, F: Future<Output = T>>(
             Err(_) => format!("it did not finish within {TIMEOUT:?}"),
         };
         panics.clear();
+
         let Some(pause) = pauses.next() else {
             let times = PAUSES.len() + 1;
             return Err(format!("the setup failed {times} times, so nothing was tested: {why}"));

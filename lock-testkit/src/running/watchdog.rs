@@ -36,9 +36,13 @@ pub(super) struct Idle {
 }
 
 impl Idle {
-    pub(super) fn set(&self, sleeps: bool) {
-        *self.since.lock().unwrap_or_else(PoisonError::into_inner) = sleeps.then(Instant::now);
-        self.times.fetch_add(u64::from(sleeps), Ordering::Relaxed);
+    pub(super) fn record_park(&self) {
+        *self.since.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        self.times.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(super) fn record_unpark(&self) {
+        *self.since.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 
     fn is_long(&self) -> bool {
@@ -100,7 +104,10 @@ impl Watchdog {
     pub(super) fn begin_setup(&mut self) -> Panics {
         // A setup times out by itself, unless it blocks the thread.
         self.timeout = setup::TIMEOUT + STEP_TIMEOUT;
-        (self.steps, self.failed, self.panics) = Default::default();
+        self.steps = Arc::default();
+        self.failed = None;
+        self.panics = Panics::default();
+
         self.enter(Stage::Setup);
         self.panics.clone()
     }
@@ -152,6 +159,7 @@ impl Watchdog {
             self.seen = (begun, Instant::now());
             self.sleeps = self.idle.times();
         }
+
         let why = if self.idle.is_long() {
             "it is waiting for something that will never happen".to_owned()
         } else if self.idle.times() - self.sleeps > MAX_PARKS {
@@ -161,6 +169,7 @@ impl Watchdog {
         } else {
             return None;
         };
+
         self.steps.end();
         let hang = format!("`{}` hangs: {why}; it is {}", self.case.name, self.position());
         Some(self.panics.describe(&hang))

@@ -113,6 +113,7 @@ impl Ledger {
         owner.last_event = event;
         self.vacancy.may_hold(id);
         owner.mode = owner.mode.filter(|known| *known == mode);
+
         let mut at = now;
         let mut ttl = claim.ttl().as_duration();
         match op {
@@ -131,6 +132,8 @@ impl Ledger {
             Op::Raise | Op::Release => {}
         }
         let lease = if op == Op::Release || owner.mode.is_none() { self.doubt(id) } else { None };
+
+        // The floor is the largest token of any other owner in a conflicting mode.
         let rivals =
             self.largest.iter().filter(|(theirs, (_, by))| *by != id && clash(mode, **theirs));
         let floor = rivals.map(|(_, (token, _))| *token).max();
@@ -144,17 +147,20 @@ impl Ledger {
         if owner.mode.is_none() {
             return Ok(());
         }
+
         let who = sent.owner.fingerprint();
         match (sent.op, reply) {
             (_, Reply::Holds(token)) => {
                 let deadline = deadline(sent.at, sent.ttl.min(owner.shortest_renewal));
                 let is_certain = !owner.uncertain && sent.op != Op::Raise && now < deadline;
                 self.lapsed |= sent.op != Op::Raise && now >= deadline;
+
                 // Without a certain lease, all that is known is one instant during the request.
                 self.exclude(sent, if is_certain { event } else { sent.event }, now).map_err(
                     |rival| format!("two holders: owner {who} got the key while {rival}"),
                 )?;
                 self.check_same_token(sent, token, now)?;
+
                 if is_certain {
                     let owner = sent.owner;
                     let mode = sent.mode;
@@ -202,9 +208,11 @@ impl Ledger {
             (_, Reply::Released) => self.vacancy.released(sent.owner, now),
             (_, Reply::DoesNotHold) => self.vacancy.does_not_hold(sent.owner),
         }
+
         if !matches!(reply, Reply::DoesNotHold) || self.disturbed > 0 {
             return None;
         }
+
         // An older lease is more likely to have expired early.
         let is_young = |lease: &Lease| lease.deadline.since(now) > sent.ttl * 3 / 4;
         match sent.op {

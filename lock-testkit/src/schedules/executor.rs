@@ -72,6 +72,7 @@ impl<'a> Executor<'a> {
             began: subject.clock().now(),
             timings: vec![Timing::default(); generator.keys],
         };
+
         for _ in 0..OWNERS {
             let slot = executor.fresh(Mode::Exclusive);
             executor.slots.push(slot);
@@ -90,6 +91,7 @@ impl<'a> Executor<'a> {
         let token = OwnerToken::mint().unwrap();
         let owner = self.owners.len() as Owner;
         self.owners.insert(token.fingerprint(), owner);
+
         let ttl = Ttl::new(self.ttl(self.generator.ttl())).unwrap();
         let lock = |number| {
             let claim = Claim::new(self.key(number), token, ttl).with_mode(mode);
@@ -102,6 +104,7 @@ impl<'a> Executor<'a> {
                 None => self.subject.bind(claim),
             }
         };
+
         let locks = (0..self.generator.keys).map(lock).collect();
         let subscriptions = (0..self.generator.keys).map(|_| None).collect();
         Slot { owner, mode, locks, subscriptions }
@@ -128,23 +131,9 @@ impl<'a> Executor<'a> {
             Step::Drop(who, key, op, polls) => {
                 let Some(number) = self.number(who, key) else { return Ok(()) };
                 if let Some(op) = self.make_deterministic(number, key, op) {
-                    self.subscribe_for(number, key, op).await?;
-                    let request = self.request(number, key, op);
-                    poll_and_drop(polls, self.send(number, key, request)).await;
-                    if matches!(op, Op::Release | Op::HandOver(_)) {
-                        self.stop_if_break_may_be_due(key);
-                    }
-                    // The cancelled request may arrive after an undo has freed the key, so repeat
-                    // the undo until it finds nothing and leaves a tombstone.
-                    let mut response = Response::Released;
-                    while response == Response::Released {
-                        self.model.drop_request(key, request.request);
-                        response = self.send_and_check(number, key, Op::Release).await?;
-                    }
-                    if let Op::HandOver(further) = op {
-                        self.settle_subscription((number + further) % OWNERS, key).await?;
-                    }
+                    self.cancel_and_undo(number, key, op, polls).await?;
                 }
+
                 let mode = self.slots[number].mode;
                 self.replace(number, mode).await
             }
@@ -240,6 +229,7 @@ impl<'a> Executor<'a> {
         // queue.
         let waits_elsewhere =
             (0..self.generator.keys).any(|other| other != key && waits(slot, other));
+
         match op {
             Op::Acquire | Op::AcquireAbove(_) | Op::Renew(_) | Op::Raise(_) => true,
             Op::Enqueue => !self.model.is_done(slot.owner),
@@ -260,6 +250,7 @@ impl<'a> Executor<'a> {
         if let Op::Listen = op {
             self.model.add_listener(key);
         }
+
         let slot = &mut self.slots[number];
         if matches!(op, Op::Enqueue | Op::Listen) && slot.subscriptions[key].is_none() {
             self.timings[key].record_subscription(self.began);
@@ -278,6 +269,34 @@ impl<'a> Executor<'a> {
         Ok(())
     }
 
+    /// Cancels a request after up to `polls` polls, and then undoes it.
+    async fn cancel_and_undo(
+        &mut self,
+        number: usize,
+        key: usize,
+        op: Op,
+        polls: usize,
+    ) -> Outcome {
+        self.subscribe_for(number, key, op).await?;
+        let request = self.request(number, key, op);
+        poll_and_drop(polls, self.send(number, key, request)).await;
+        if matches!(op, Op::Release | Op::HandOver(_)) {
+            self.stop_if_break_may_be_due(key);
+        }
+
+        // The cancelled request may arrive after an undo has freed the key, so repeat
+        // the undo until it finds nothing and leaves a tombstone.
+        let mut response = Response::Released;
+        while response == Response::Released {
+            self.model.drop_request(key, request.request);
+            response = self.send_and_check(number, key, Op::Release).await?;
+        }
+        if let Op::HandOver(further) = op {
+            self.settle_subscription((number + further) % OWNERS, key).await?;
+        }
+        Ok(())
+    }
+
     /// Builds the model's version of a request.
     fn request(&self, number: usize, key: usize, op: Op) -> Sent {
         let claimed = |slot: &Slot| {
@@ -290,11 +309,11 @@ impl<'a> Executor<'a> {
             let last = self.model.largest(key).map_or(0, FencingToken::as_u64);
             FencingToken::new((last + by).clamp(1, FencingToken::MAX_RAISE.as_u64()))
         };
-        let attempt = |queues, floor| Request::Attempt { claim, queues, floor };
+
         let request = match op {
-            Op::Acquire | Op::Listen => attempt(false, None),
-            Op::AcquireAbove(by) => attempt(false, above(by)),
-            Op::Enqueue => attempt(true, None),
+            Op::Acquire | Op::Listen => Request::Attempt { claim, queues: false, floor: None },
+            Op::AcquireAbove(by) => Request::Attempt { claim, queues: false, floor: above(by) },
+            Op::Enqueue => Request::Attempt { claim, queues: true, floor: None },
             Op::Renew(ttl) => Request::Renew { owner, ttl: self.ttl(Duration::from_millis(ttl)) },
             Op::Raise(by) => {
                 Request::Raise { owner, to: above(by).expect("the value is clamped to at least 1") }
@@ -349,6 +368,7 @@ impl<'a> Executor<'a> {
                             self.stop_if_break_may_be_due(key);
                         }
                     }
+
                     if error.is_disconnected() {
                         self.subject.resends().record();
                     } else {
@@ -383,15 +403,17 @@ impl<'a> Executor<'a> {
     /// again.
     async fn cut(&mut self) -> Outcome {
         let Some(cut) = self.subject.cut_if_given() else { return Ok(()) };
-        let waits = |(number, slot): (usize, &Slot)| {
-            let waits =
+        let subscriptions_of = |(number, slot): (usize, &Slot)| {
+            let keys =
                 (0..slot.subscriptions.len()).filter(|key| slot.subscriptions[*key].is_some());
-            waits.map(|key| (number, key)).collect::<Vec<_>>()
+            keys.map(|key| (number, key)).collect::<Vec<_>>()
         };
-        let waiting: Vec<_> = self.slots.iter().enumerate().flat_map(waits).collect();
+        let waiting: Vec<_> = self.slots.iter().enumerate().flat_map(subscriptions_of).collect();
+
         cut.call(()).await;
         self.end_subscriptions();
         self.model.end_subscriptions();
+
         let op = if self.generator.queues { Op::Enqueue } else { Op::Listen };
         for (number, key) in waiting {
             self.subscribe_for(number, key, op).await?;

@@ -98,7 +98,9 @@ async fn play(
 ) -> Result<(), Failed> {
     subject.pass(Duration::ZERO).await;
     let name = format!("schedule {seed}.{again}");
-    let mut executor = Executor::new(subject, generator, name, seed % 2 == 1);
+    let inspects = seed % 2 == 1;
+    let mut executor = Executor::new(subject, generator, name, inspects);
+
     // Unless time is exact, the model's clock is frozen, so nothing may expire during a schedule.
     let began = subject.clock().now();
     let horizon = Release::TOMBSTONE.min(subject.ttls()[1]) / 2;
@@ -111,6 +113,7 @@ async fn play(
             return Err(Failed { steps: at, why });
         }
     }
+
     if subject.is_virtual() {
         return Ok(()); // leave the leases, so that the store accumulates many
     }
@@ -129,6 +132,7 @@ async fn shrink(
     steps.truncate(failed.steps);
     let mut size = steps.len() / 2;
     let mut tries = 0;
+
     while size > 0 && tries < MAX_SHRINK_RUNS {
         let mut at = 0;
         let before = steps.len();
@@ -145,6 +149,8 @@ async fn shrink(
                 Ok(()) => at += size,
             }
         }
+
+        // Keep removing single steps until a whole pass removes none.
         if size > 1 || steps.len() == before {
             size /= 2;
         }
@@ -170,6 +176,7 @@ mod tests {
             let played = play(subject, &Generator::of(subject, 2), (0, 0), &steps).await;
             assert_eq!(played.err().map(|failed| failed.why), None);
         }
+
         let case = cases::case("cancelled_hand_over", |subject| Box::pin(body(subject)));
         run("schedules", Pace::Paused, case, || async {
             let store = MemoryProvider::new();

@@ -78,6 +78,13 @@ fn pick<T: Copy>(rng: &mut Rng, all: &[T]) -> T {
     all[rng.usize(..all.len())]
 }
 
+/// Returns the weight and the item of each row that is marked as supported.
+fn supported<T>(rows: impl IntoIterator<Item = (bool, u32, T)>) -> Vec<(u32, T)> {
+    rows.into_iter()
+        .filter_map(|(is_supported, weight, item)| is_supported.then_some((weight, item)))
+        .collect()
+}
+
 fn pick_weighted<T: Copy>(rng: &mut Rng, all: &[(u32, T)]) -> T {
     let weights: u32 = all.iter().map(|(weight, _)| weight).sum();
     let mut at = rng.u32(..weights);
@@ -116,6 +123,7 @@ impl Generator {
                     .map(|of| Mode::Permit { of: Limit::new(of).expect("the limit is in range") }),
             );
         }
+
         // Nothing must expire between two steps, even on a slow machine.
         let is_exact = subject.is_exact();
         let ttls: &[u64] =
@@ -123,6 +131,8 @@ impl Generator {
 
         // If leases may expire late, the model cannot predict which waiter the queue serves.
         let queues = subject.can_queue() && subject.lateness().is_zero();
+
+        // Each row says whether the subject supports it, its weight, and how to generate it.
         let ops: [(bool, u32, MakeOp); 8] = [
             (true, 12, |_, _| Op::Acquire),
             (true, 5, |generator, rng| Op::Renew(pick(rng, generator.ttls))),
@@ -135,6 +145,7 @@ impl Generator {
                 Op::Raise(pick(rng, &[0, 5_000, FAR_AHEAD]))
             }),
         ];
+
         let replaces = is_exact || subject.can_expire();
         let hooks = is_exact;
         let steps: [(bool, u32, MakeStep); 11] = [
@@ -159,9 +170,8 @@ impl Generator {
             (hooks && subject.cut_if_given().is_some(), 1, |_, _| Step::Cut),
             (hooks && subject.lose_data_if_given().is_some(), 1, |_, _| Step::LoseData),
         ];
-        let ops = ops.into_iter().filter(|one| one.0).map(|one| (one.1, one.2)).collect();
-        let steps = steps.into_iter().filter(|one| one.0).map(|one| (one.1, one.2)).collect();
-        Self { keys, modes, queues, ttls, ops, steps }
+
+        Self { keys, modes, queues, ttls, ops: supported(ops), steps: supported(steps) }
     }
 
     /// Returns the TTL of every claim.
@@ -182,14 +192,17 @@ impl Generator {
     pub(super) fn schedule(&self, rng: &mut Rng, max: usize) -> Vec<Step> {
         let mut steps: Vec<_> =
             (0..OWNERS).map(|number| Step::Replace(number, pick(rng, &self.modes))).collect();
+
         // Half of the schedules start with every owner contending for one key.
         if rng.bool() {
             let op = if self.queues { Op::Enqueue } else { Op::Acquire };
             steps.extend((0..OWNERS).map(|number| Step::Send(Who::Owner(number), 0, op)));
         }
+
         for _ in 0..rng.usize(1..=max) {
             steps.push(pick_weighted(rng, &self.steps)(self, rng));
         }
+
         // Favour one mode, so that owners share keys, wait for permits and can hand over.
         let common_mode = pick(rng, &self.modes);
         for step in &mut steps {

@@ -41,6 +41,7 @@ impl fmt::Display for Transcript {
                 Entry::Step(Step::Send(..) | Step::Replace(..) | Step::RenewAll(_)) => continue,
             });
         }
+
         (1..).zip(lines).try_for_each(|(number, line)| write!(f, "\n{number:>3}. {line}"))
     }
 }

@@ -79,10 +79,12 @@ fn contend(store: &Store, role: &str, needs: &[Capability]) -> Verdict {
     let mut rng = Rng::with_seed(7);
     let mut killed = 0;
     let mut stopped = 0;
+
     for round in 1_u32.. {
         let logged = group.logged_bytes();
         std::thread::sleep(ms(rng.u64(100..600)));
         group.supervise(processes.iter_mut().map(|(process, _)| process));
+
         // Checking the logs is costly, but an occasional early check lets a broken store fail fast.
         let may_end = Instant::now() > end && killed > 0 && stopped > 0;
         if may_end || round.is_power_of_two() {
@@ -91,16 +93,20 @@ fn contend(store: &Store, role: &str, needs: &[Capability]) -> Verdict {
                 break;
             }
         }
+
         for (process, resume) in &mut processes {
             if resume.take_if(|at| Instant::now() > *at).is_some() {
                 process.signal(Signal::SIGCONT);
             }
         }
+
         // A dead holder or waiter can block the key for a TTL. Piling further faults on top would
         // keep it idle for most of the run.
         if group.logged_bytes() == logged {
             continue;
         }
+
+        // Either kill a process by replacing it, or stop it for a while.
         let (victim, resume) = &mut processes[rng.usize(0..PROCESSES)];
         if rng.bool() {
             *victim = group.spawn(role);
@@ -113,6 +119,7 @@ fn contend(store: &Store, role: &str, needs: &[Capability]) -> Verdict {
             stopped += 1;
         }
     }
+
     drop(processes);
     println!("{} grants, {killed} processes killed, {stopped} stopped", check_logs(&group));
     Ok(())
@@ -125,15 +132,19 @@ fn check_logs(group: &Group<'_>) -> usize {
     for (process, log) in group.logs().enumerate() {
         seen.extend(log.into_iter().map(|[time, grant, token]| (time, (process, grant), token)));
     }
+
+    // Once neighbouring entries of a grant are merged, it appears twice only if another grant was
+    // valid in between.
     seen.sort_unstable();
     seen.dedup_by_key(|(_, grant, _)| *grant);
     let mut grants = HashSet::new();
     for (_, grant, _) in &seen {
         assert!(grants.insert(grant), "two processes held the key at once");
     }
+
     for pair in seen.windows(2) {
-        let earlier = pair[0].2;
-        let later = pair[1].2;
+        let (_, _, earlier) = pair[0];
+        let (_, _, later) = pair[1];
         assert!(
             earlier < later || (earlier, later) == (0, 0),
             "the fencing token went from {earlier} to {later}"

@@ -35,11 +35,13 @@ const TTL: Duration = ms(1_500);
 /// If this process is the child of a case, plays its role and never returns.
 pub(super) fn take_over_if_child(registry: &ProviderRegistry) {
     let Ok(role) = env::var(ROLE) else { return };
+
     // The parent holds the other end of stdin, so this ends the child however the parent ends.
     std::thread::spawn(|| {
         let _ = io::copy(&mut io::stdin(), &mut io::sink());
         exit(1);
     });
+
     let log = Log(File::options().append(true).open(env::var_os(LOG).unwrap()).unwrap());
     local_runtime().block_on(async {
         let locks = connect(registry).await;
@@ -56,6 +58,7 @@ pub(super) fn take_over_if_child(registry: &ProviderRegistry) {
             }
             _ => panic!("unknown role {role:?}"),
         }
+
         // The parent treats a child that exits as a failure.
         std::future::pending::<()>().await;
     });

@@ -48,18 +48,24 @@ pub(in crate::client) fn processes_with_skewed_clocks_run_each_occurrence_once(
     let mut group = Group::new(store, &[SharedLocks])?;
     let count = u64::from(store.scaled(120));
     let start = now();
-    let role = |one: usize, first: u64| format!("replica {start} {} {first} {count}", SKEWS[one]);
-    let mut replicas: Vec<_> = (0..SKEWS.len()).map(|one| group.spawn(&role(one, 0))).collect();
+    let role =
+        |replica: usize, first: u64| format!("replica {start} {} {first} {count}", SKEWS[replica]);
+    let mut replicas: Vec<_> =
+        (0..SKEWS.len()).map(|replica| group.spawn(&role(replica, 0))).collect();
+
     let mut next = [0; SKEWS.len()];
     let mut rng = Rng::with_seed(7);
     let mut killed = 0;
     while next.iter().any(|next| *next < count) {
         std::thread::sleep(ms(rng.u64(50..150)));
         group.supervise(&mut replicas);
+
         let logs: Vec<_> = replicas.iter().map(Process::log).collect();
         for (next, log) in next.iter_mut().zip(&logs) {
             *next = next_occurrence(log).unwrap_or(*next);
         }
+
+        // Kill a replica at regular intervals, in the middle of a run if possible.
         if next.iter().any(|next| *next >= (killed + 1) * KILL_EVERY) {
             let working = logs.iter().position(|log| matches!(log.last(), Some([BEGAN, ..])));
             let victim = working.unwrap_or_else(|| rng.usize(0..SKEWS.len()));
@@ -69,12 +75,14 @@ pub(in crate::client) fn processes_with_skewed_clocks_run_each_occurrence_once(
         }
     }
     drop(replicas);
+
     let runs = runs(&group);
     check_safety(&runs);
     let complete: HashSet<_> =
         runs.iter().filter(|run| run.is_complete).map(|run| run.occurrence).collect();
     let missed: Vec<_> = (0..count).filter(|one| !complete.contains(one)).collect();
     assert!(missed.is_empty(), "occurrences were skipped as done but never ran: {missed:?}");
+
     let interrupted = runs.iter().filter(|run| !run.is_complete).count();
     println!("{} runs, {interrupted} interrupted, {killed} processes killed", runs.len());
     Ok(())
@@ -95,11 +103,13 @@ pub(super) async fn replica(
 ) {
     let remember = remember(locks);
     let job = Job::builder(locks, "job").ttl(ttl(locks, TTL)).remember(remember).build().unwrap();
+
     while !occurrences.is_empty() {
         let occurrence = occurrences.start;
         while (now() - start) / PERIOD + skew < occurrence {
             tokio::time::sleep(ms(fastrand::u64(20..60))).await;
         }
+
         let work = async |lease: Lease| {
             let began = locks.clock().now();
             let until = lease.held_until();
@@ -109,6 +119,7 @@ pub(super) async fn replica(
             log.write(&[COMPLETED, occurrence, now(), 0]);
             Ok::<_, Error>(began)
         };
+
         let due = Occurrence::at(SystemTime::UNIX_EPOCH + Duration::from_secs(60 * occurrence));
         let (event, until) = match job.run(due, work).await {
             Ok(Run::Done(began)) => (DONE, nanos(began.after(remember))),
@@ -119,6 +130,7 @@ pub(super) async fn replica(
                 continue;
             }
         };
+
         log.write(&[event, occurrence, now(), until]);
         occurrences.start += 1;
     }
@@ -162,6 +174,7 @@ fn runs(group: &Group<'_>) -> Vec<LoggedRun> {
             _ => {}
         }
     }
+
     runs.sort_by_key(|run| run.began);
     runs
 }

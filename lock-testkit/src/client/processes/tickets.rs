@@ -51,6 +51,7 @@ pub(super) async fn redeem(locks: &LockClient, log: &Log, ticket: &Ticket) {
         }
     };
     tokio::time::sleep(Duration::from_nanos(start.saturating_sub(now()))).await;
+
     match locks.redeem(ticket).await {
         Ok(guard) => {
             guard.forget();

@@ -21,6 +21,7 @@ pub(in crate::client) async fn each_occurrence_runs_once(store: &Store) -> Verdi
     let locks = store.client(&[SharedLocks]).await?;
     let job = job(&locks).build().unwrap();
     let runs = Arc::new(AtomicU32::new(0));
+
     // The replicas stay within a few occurrences of each other, so that even on a slow machine none
     // of them arrives after a store with short leases has forgotten a run.
     for batch in 0..store.scaled(if store.is_virtual() { 20 } else { 10 }) {
@@ -46,6 +47,7 @@ pub(in crate::client) async fn each_occurrence_runs_once(store: &Store) -> Verdi
                 done
             });
         }
+
         let mut done = replicas.join_all().await.concat();
         done.sort_unstable();
         assert_eq!(done, Vec::from_iter(0..10), "each occurrence should run exactly once");
@@ -80,14 +82,17 @@ pub(in crate::client) async fn runs_keep_their_minimum_distance(store: &Store) -
     let distance = ttl(&locks, 10 * UNIT);
     let job = job(&locks).at_least(distance).build().unwrap();
     let starts = Mutex::new(Vec::new());
+
     let work = async |_| {
         starts.lock().unwrap().push(locks.clock().now());
         sleep(2 * UNIT).await;
         Ok::<_, Error>(())
     };
+
     assert_eq!(job.run_now(work).await.unwrap(), Run::Done(()));
     let _ = job.run_now(work).await.unwrap(); // too soon, except on a slow machine
     assert_eq!(job.run(Occurrence::named("1"), work).await.unwrap(), Run::Done(()));
+
     for pair in starts.into_inner().unwrap().windows(2) {
         let apart = pair[1].since(pair[0]);
         assert!(apart >= distance, "two runs began {apart:?} apart instead of {distance:?}");
@@ -103,11 +108,13 @@ pub(in crate::client) async fn an_overlong_run_ends_before_the_next_begins(
     let job = job(&locks).at_most(20 * UNIT).build().unwrap();
     let working = tokio::sync::Mutex::new(());
     let (begin, began) = tokio::sync::oneshot::channel();
+
     let endless = job.run(Occurrence::named("1"), async |_| {
         let _working = working.lock().await;
         begin.send(()).unwrap();
         std::future::pending::<Result<(), Error>>().await
     });
+
     let next = async {
         began.await.unwrap();
         let work = async |_| {
@@ -115,10 +122,14 @@ pub(in crate::client) async fn an_overlong_run_ends_before_the_next_begins(
             Ok::<_, Error>(())
         };
         // On a slow machine, the endless run may have been stopped by now.
-        let now = job.run_now(work).await.unwrap();
-        assert!(matches!(now, Run::Skipped(Skipped::RunningElsewhere) | Run::Done(())), "{now:?}");
+        let early = job.run_now(work).await.unwrap();
+        assert!(
+            matches!(early, Run::Skipped(Skipped::RunningElsewhere) | Run::Done(())),
+            "{early:?}"
+        );
         job.run(Occurrence::named("2"), work).await.unwrap()
     };
+
     let (endless, next) = tokio::join!(endless, next);
     assert!(endless.unwrap_err().is_lost());
     assert_eq!(next, Run::Done(()));

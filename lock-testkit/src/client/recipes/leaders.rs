@@ -28,6 +28,7 @@ pub(in crate::client) async fn one_candidate_leads_and_hands_over(store: &Store)
     let locks = store.client(NEEDS).await?;
     let mut seen = observe(&locks, "leader", ms(20)).unwrap();
     let leading = Arc::new(AtomicBool::new(false));
+
     let mut candidates = Vec::new();
     let mut running = JoinSet::new();
     for name in ["a", "b", "c"] {
@@ -44,6 +45,8 @@ pub(in crate::client) async fn one_candidate_leads_and_hands_over(store: &Store)
             candidate.run(work).await.unwrap().expect("the candidate should have led")
         });
     }
+
+    // Stop each leader in turn, once the remaining candidates follow it.
     let mut terms = Vec::new();
     while !candidates.is_empty() {
         let position = |state: &Leadership| {
@@ -51,6 +54,7 @@ pub(in crate::client) async fn one_candidate_leads_and_hands_over(store: &Store)
         };
         let leader = position(&seen.wait_for(|state| position(state).is_some()).await.unwrap());
         let (name, candidate) = candidates.remove(leader.unwrap());
+
         for (_, follower) in &candidates {
             let mut states = follower.watch_leader();
             let state = states.wait_for(|state| state.leader().as_deref() == Some(name));
@@ -58,10 +62,12 @@ pub(in crate::client) async fn one_candidate_leads_and_hands_over(store: &Store)
             let Leadership::Following(leader) = &state else { panic!("a follower is {state:?}") };
             assert!(!follower.is_leader() && leader.fencing().is_some());
         }
+
         wait_until_it_leads(&candidate).await;
         candidate.stop_token().cancel();
         terms.push(running.join_next().await.unwrap().unwrap());
     }
+
     assert!(terms.is_sorted_by(|a, b| a < b), "terms should increase: {terms:?}");
     seen.wait_for(|state| matches!(state, Leadership::Nobody)).await.unwrap();
     Ok(())
@@ -75,6 +81,7 @@ pub(in crate::client) async fn observers_see_every_leader(store: &Store) -> Verd
     let leading = Arc::new(AtomicBool::new(false));
     // The number, start and end of each term.
     let terms = Arc::new(Mutex::new(Vec::new()));
+
     let mut candidates = JoinSet::new();
     for name in ["a", "b", "c"] {
         let candidate = Election::new(&locks, "leader").candidate(name).unwrap();
@@ -92,6 +99,7 @@ pub(in crate::client) async fn observers_see_every_leader(store: &Store) -> Verd
                     async move {
                         let began = clock.now();
                         assert!(!leading.swap(true, Ordering::SeqCst), "two lead at once");
+
                         // The name may be missing until a grant by the queue is confirmed
                         // (guarantee I1).
                         let mine = seen.wait_for(|state| {
@@ -108,8 +116,10 @@ pub(in crate::client) async fn observers_see_every_leader(store: &Store) -> Verd
         });
     }
     candidates.join_all().await;
+
     let terms = terms.lock().unwrap();
     assert!(terms.is_sorted_by(|a, b| a.0 < b.0), "terms should increase: {terms:?}");
+
     let mut gaps: Vec<_> = terms.windows(2).map(|pair| pair[1].1.since(pair[0].2)).collect();
     gaps.sort_unstable();
     let median = gaps[gaps.len() / 2];

@@ -90,16 +90,19 @@ pub(in crate::client) async fn s3_losing_a_key_ends_a_waiting_set(store: &Store)
     let held = locks.lock("c").auto_renew().acquire().await.unwrap();
     let (set, at_last_key) =
         watched_set(&locks, move |index, lock| lock.ttl(ttl).owner_token(owners[index]));
+
     let steal = async {
         at_last_key.cancelled().await;
         locks.resume("a", owners[0]).await?.release().await
     };
     let (result, stolen) = tokio::join!(set.acquire(), steal);
+
     let error = result.unwrap_err();
     if stolen.is_err() || !is_loss_of("a", &error) {
         stalls.excuse(ttl)?;
         panic!("releasing `a` behind its back ({stolen:?}) ended the set with: {error:#}");
     }
+
     held.release().await.unwrap();
     // The set abandoned its wait for `c`, which is undone in the background (guarantee G5). Until
     // then, a queue may still grant it the key.
@@ -113,6 +116,7 @@ pub(in crate::client) async fn s3_losing_a_key_ends_the_work_of_a_set(store: &St
     let ttl = ttl(&locks, 50 * UNIT);
     let stalls = store.stalls();
     let set = LockSet::new(&locks, ["a", "b"]).each(move |lock| lock.ttl(ttl));
+
     let work = set.run(async |set: SetLease| {
         let lease = &set.leases()[1];
         let thief = locks.resume(lease.key().clone(), *lease.owner_token()).await.unwrap();
@@ -120,6 +124,7 @@ pub(in crate::client) async fn s3_losing_a_key_ends_the_work_of_a_set(store: &St
         pending::<()>().await;
     });
     let error = work.await.unwrap_err();
+
     if !is_loss_of("b", &error) {
         stalls.excuse(ttl)?;
         panic!("releasing `b` behind its back ended the work with: {error:#}");
@@ -138,6 +143,7 @@ pub(in crate::client) async fn sets_never_deadlock(store: &Store) -> Verdict {
     let other = client("other/").await;
     let rounds = store.scaled(if store.is_virtual() { 200 } else { 50 });
     let working = Arc::new(AtomicBool::new(false));
+
     let mut workers = JoinSet::new();
     for worker in 0..4 {
         let set = match worker % 2 {

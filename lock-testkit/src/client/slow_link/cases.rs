@@ -162,6 +162,7 @@ pub(super) async fn other_attempts_on_a_slow_link_cost_no_lock(store: &Store) ->
 pub(super) async fn impatient_waiters_cannot_depose_a_distant_holder(store: &Store) -> Verdict {
     let mut holder = Holder::new(store, ms(150), &["key"]).await?;
     holder.relay.shape(late_responses(ms(150)));
+
     let mut waiters = JoinSet::new();
     for _ in 0..4 {
         let near = store.client(&[]).await?;
@@ -171,11 +172,13 @@ pub(super) async fn impatient_waiters_cannot_depose_a_distant_holder(store: &Sto
             }
         });
     }
+
     holder.keeps_its_locks().await?;
     assert!(
         waiters.try_join_next().is_none(),
         "guarantee E1: a waiter got the key while it was held"
     );
+
     holder.guards.clear();
     // The lease has more than half of its TTL left.
     if timeout(holder.ttl / 2, waiters.join_next()).await.is_err() {
@@ -192,12 +195,14 @@ pub(super) async fn a_burst_on_a_narrow_link_costs_no_lock(store: &Store) -> Ver
     let holder = Holder::new(store, Duration::ZERO, &["one"]).await?;
     holder.relay.shape(Shape { bytes_per_second: Some(500_000), ..Shape::default() });
     let padding = "x".repeat(holder.locks.info().max_key_len().min(200).saturating_sub(20));
+
     let burst = async {
         let lock = |number| {
             holder.locks.lock(format!("{number}{padding}")).ttl(ttl(&holder.locks, 2 * SOON))
         };
         let acquisitions = (0..store.scaled(3_000)).map(|number| lock(number).no_wait().acquire());
         let results = acquisitions.collect::<JoinSet<_>>().join_all().await;
+
         let count = results.len();
         let mut errors = results.iter().filter_map(|one| one.as_ref().err());
         if let Some(first) = errors.next() {
@@ -207,10 +212,12 @@ pub(super) async fn a_burst_on_a_narrow_link_costs_no_lock(store: &Store) -> Ver
                 errors.count() + 1
             );
         }
+
         drop(results);
         holder.locks.drain().await;
         Ok(())
     };
+
     tokio::try_join!(burst, holder.keeps_its_locks())?;
     holder.keeps_its_locks().await
 }

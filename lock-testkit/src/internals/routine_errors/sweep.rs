@@ -105,6 +105,7 @@ async fn run_case<R: Clone, P: LockProvider, G>(
         _ if is_ambiguous => locks.drain().await,
         _ => {}
     }
+
     match call {
         Call::Once => {
             let has_run = runs.load(Ordering::Relaxed) == 1;
@@ -115,6 +116,7 @@ async fn run_case<R: Clone, P: LockProvider, G>(
         Call::Run => expect(runs.into_inner() == 1, "the work did not run")?,
         _ => {}
     }
+
     match listed {
         Some(guard) => guard.release().await?,
         None => expect(locks.inspect(&key).await?.is_free(), "the key stayed locked")?,

@@ -58,6 +58,7 @@ impl Executor<'_> {
             Err(error) if error.is_unavailable() => return Ok(()),
             Err(error) => return Err(error.to_string()),
         };
+
         let mut listed = Vec::new();
         for holder in found.holders() {
             let owner = self.owners.get(&holder.owner()).copied();
@@ -67,6 +68,7 @@ impl Executor<'_> {
                      owner in this schedule"
                 )
             })?;
+
             let is_early = self.model.may_lack_metadata(key, owner) && holder.metadata().is_empty();
             let is_right = is_early || *holder.metadata() == metadata_for(owner);
             if self.subject.has(Capability::Metadata) && !is_right {
@@ -75,10 +77,12 @@ impl Executor<'_> {
                      {holder:?}"
                 ));
             }
+
             let remaining = holder.remaining();
             let token = holder.fencing();
             listed.push(Listed { owner, mode: holder.mode(), remaining, token });
         }
+
         self.stop_if_grant_may_lapse(key);
         self.model.inspect(key, &Seen { live: found.live(), listed, waiting: found.waiting() })
     }
