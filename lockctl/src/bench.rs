@@ -45,6 +45,7 @@ async fn measure(
     }
     report(&format!("the same, {TASKS} keys at a time"), all, started, json);
 
+    // Two clients pass the lock back and forth. The holder pauses so that the other starts waiting.
     let started = Instant::now();
     let mut hand_overs = Vec::new();
     let [mut holder, mut waiter] = [locks, other];
@@ -56,13 +57,15 @@ async fn measure(
             let now = Instant::now();
             guard.release().await.map(|()| now)
         };
-        let (next, released) =
-            tokio::join!(async { waiting.await.map(|guard| (guard, Instant::now())) }, release);
-        let (next, got) = next?;
-        hand_overs.push(got.saturating_duration_since(released?));
+        let acquire = async { waiting.await.map(|guard| (guard, Instant::now())) };
+        let (acquired, released_at) = tokio::join!(acquire, release);
+
+        let (next, granted_at) = acquired?;
+        hand_overs.push(granted_at.saturating_duration_since(released_at?));
         guard = next;
         std::mem::swap(&mut holder, &mut waiter);
     }
+
     guard.release().await?;
     report("from the release of one client to the grant of the next", hand_overs, started, json);
     Ok(0)

@@ -77,12 +77,14 @@ impl Unit {
     pub(crate) fn occurrence(self, now: Timestamp, zone: &TimeZone) -> Occurrence {
         let now = now.checked_add(EARLY).unwrap_or(now);
         let local = now.to_zoned_datetime(zone.clone());
+
         // A local hour can occur twice, so these are named after the instant at which they start.
         let started = |seconds_ago: i64| {
             let start = u64::try_from(now.as_second() - seconds_ago).unwrap_or_default();
             Occurrence::at(SystemTime::UNIX_EPOCH + Duration::from_secs(start))
         };
         let named = |format: &str| Occurrence::named(local.strftime(format).to_string());
+
         match self {
             Self::Minute => started(local.second().into()),
             Self::Hour => started(i64::from(local.minute()) * 60 + i64::from(local.second())),
@@ -168,6 +170,7 @@ mod tests {
             let schedule = Schedule::cron(line, zone_name).unwrap();
             let zone = zone(zone_name);
             let start = humantime::parse_rfc3339("2027-01-01T00:00:00Z").unwrap();
+
             let times = std::iter::successors(schedule.after(start), |time| schedule.after(*time));
             let names = times.take(runs).map(|time| {
                 unit.occurrence(time.try_into().unwrap(), zone.as_ref().unwrap()).to_string()

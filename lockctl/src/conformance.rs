@@ -28,45 +28,48 @@ pub(crate) fn conformance(args: &StoreArgs, only: &ConformanceArgs, json: bool) 
             "no case name contains this text; try a guarantee such as `e1`",
         ));
     }
+
     let store = Store::select(args)?;
     // Otherwise an unreachable store would be reported as violating every guarantee.
     block_on(async { store.eager().connect().await.map(drop) })?;
+
     let count = cases.len();
     let cases = Mutex::new(cases);
-    let [passed, skipped, failed, reruns, resent, setups] = [const { AtomicUsize::new(0) }; 6];
-    // Failures are printed below.
+    let tally = Tally::default();
+    let run_cases = || {
+        loop {
+            let next = cases.lock().unwrap_or_else(PoisonError::into_inner).pop();
+            let Some(case) = next.filter(|_| say::is_open()) else { return };
+
+            let store = store.clone();
+            let prefix = prefix.clone();
+            let subject = move || subject(store.clone(), prefix.clone());
+            let report = check_in_detail("lockctl", Pace::Real, case, subject);
+            tally.add(&report);
+            if json { print_json(case.name, &report) } else { print(case.name, &report) }
+        }
+    };
+
+    // A case fails by panicking, and its report already includes the message.
     std::panic::set_hook(Box::new(|_| {}));
     std::thread::scope(|scope| {
         for _ in 0..CONCURRENCY {
-            scope.spawn(|| {
-                loop {
-                    let next = cases.lock().unwrap_or_else(PoisonError::into_inner).pop();
-                    let Some(case) = next.filter(|_| say::is_open()) else { return };
-                    let store = store.clone();
-                    let prefix = prefix.clone();
-                    let subject = move || subject(store.clone(), prefix.clone());
-                    let report = check_in_detail("lockctl", Pace::Real, case, subject);
-                    let counter = match report.result {
-                        Ok(None) => &passed,
-                        Ok(Some(_)) => &skipped,
-                        Err(_) => &failed,
-                    };
-                    counter.fetch_add(1, Ordering::Relaxed);
-                    reruns.fetch_add(report.reruns.len(), Ordering::Relaxed);
-                    resent.fetch_add(report.resent, Ordering::Relaxed);
-                    setups.fetch_add(report.repeated_setups.len(), Ordering::Relaxed);
-                    if json { print_json(case.name, &report) } else { print(case.name, &report) }
-                }
-            });
+            scope.spawn(run_cases);
         }
     });
-    let [passed, skipped, failed, reruns, resent, setups] =
-        [passed, skipped, failed, reruns, resent, setups].map(AtomicUsize::into_inner);
+
+    let passed = tally.passed.into_inner();
+    let skipped = tally.skipped.into_inner();
+    let failed = tally.failed.into_inner();
+    let reruns = tally.reruns.into_inner();
+    let resent = tally.resent.into_inner();
+    let setups = tally.repeated_setups.into_inner();
     let summary = format!(
         "{count} cases in {}: {passed} passed, {skipped} skipped, {failed} failed; \
          reruns: {reruns}; resent requests: {resent}; repeated setups: {setups}",
         say::brief(started.elapsed())
     );
+
     // Cases are left over if the output was closed.
     if failed > 0 || passed + skipped < count {
         return Err(Failure::new(1, summary));
@@ -75,6 +78,32 @@ pub(crate) fn conformance(args: &StoreArgs, only: &ConformanceArgs, json: bool) 
         say::line(&summary);
     }
     Ok(0)
+}
+
+/// The totals of the cases that have run, on all threads.
+#[derive(Default)]
+struct Tally {
+    passed: AtomicUsize,
+    skipped: AtomicUsize,
+    failed: AtomicUsize,
+    reruns: AtomicUsize,
+    resent: AtomicUsize,
+    repeated_setups: AtomicUsize,
+}
+
+impl Tally {
+    fn add(&self, report: &CaseReport) {
+        let outcome = match report.result {
+            Ok(None) => &self.passed,
+            Ok(Some(_)) => &self.skipped,
+            Err(_) => &self.failed,
+        };
+        outcome.fetch_add(1, Ordering::Relaxed);
+
+        self.reruns.fetch_add(report.reruns.len(), Ordering::Relaxed);
+        self.resent.fetch_add(report.resent, Ordering::Relaxed);
+        self.repeated_setups.fetch_add(report.repeated_setups.len(), Ordering::Relaxed);
+    }
 }
 
 /// Connects twice, like two processes would.
@@ -107,6 +136,7 @@ fn print_json(case: &str, report: &CaseReport) {
         Ok(Some(skip)) => ("not shown", &*skip.reason, Some(skip.kind.as_str())),
         Err(panic) => ("failed", message(&**panic), None),
     };
+
     let line = json!({
         "case": case,
         "outcome": outcome,

@@ -38,7 +38,9 @@ pub(crate) async fn pause(store: &Store, args: &PauseArgs, json: bool) -> Result
     let locks = store.connect_existing().await?;
     let key = &args.key;
     let (job, before) = recorded_job(&locks, store, key).await?;
-    // After a reset, the record has neither until a replica reads it.
+
+    // A record with neither a schedule nor a run is accepted: a reset leaves it like that until a
+    // replica reads it.
     if before.schedule.is_none() && before.last.is_some() {
         let problem = format!(
             "the job `{key}` has no schedule on record, so it is probably not served by \
@@ -46,6 +48,7 @@ pub(crate) async fn pause(store: &Store, args: &PauseArgs, json: bool) -> Result
         );
         return Err(Failure::new(1, problem));
     }
+
     let now = before.now;
     let until = match args.length {
         Some(length) => {
@@ -55,6 +58,7 @@ pub(crate) async fn pause(store: &Store, args: &PauseArgs, json: bool) -> Result
         None => args.until,
     };
     drain(&locks, job.pause(args.reason.clone().unwrap_or_default(), until)).await?;
+
     if json {
         let until = until.and_then(status::utc);
         let replaced = before.pause.as_ref().map(status::pause_to_json);
@@ -62,6 +66,7 @@ pub(crate) async fn pause(store: &Store, args: &PauseArgs, json: bool) -> Result
     } else {
         say::remark(&format!("paused the job `{key}` until {}", end_of_pause(until, now)));
     }
+
     if let Some(old) = &before.pause {
         say::warn(&format!("this replaces the pause {}", describe(old, now)));
     }
@@ -78,10 +83,12 @@ pub(crate) async fn pause(store: &Store, args: &PauseArgs, json: bool) -> Result
 pub(crate) async fn resume(store: &Store, key: &str, json: bool) -> Result<u8> {
     let locks = store.connect_existing().await?;
     let job = status::job(&locks, key)?;
+
     // A pause can be ended even if the job's record is missing or damaged.
     let before = job.status().await.ok().flatten();
     let was_paused = drain(&locks, job.resume()).await?;
-    let ended = before.filter(|_| was_paused).and_then(|one| Some((one.pause?, one.now)));
+
+    let ended = before.filter(|_| was_paused).and_then(|status| Some((status.pause?, status.now)));
     if json {
         say::json(&json!({ "key": key, "resumed": was_paused }));
     } else if was_paused {
@@ -90,6 +97,7 @@ pub(crate) async fn resume(store: &Store, key: &str, json: bool) -> Result<u8> {
     if let Some((pause, now)) = ended {
         say::remark(&format!("this ends the pause {}", describe(&pause, now)));
     }
+
     let problem = format!("no job `{key}` is paused in {store}; nothing was changed");
     if was_paused { Ok(0) } else { Err(Failure::new(1, problem)) }
 }

@@ -42,6 +42,7 @@ pub(crate) async fn doctor(store: &Store, json: bool) -> Result<u8> {
     // Within one client, a lock would be handed over without waiting on the store.
     let locks = store.connect().await?;
     let other = store.connect().await?;
+
     let mut problems = 0;
     let mut report = |findings: Vec<Finding>| {
         for finding in findings {
@@ -49,6 +50,7 @@ pub(crate) async fn doctor(store: &Store, json: bool) -> Result<u8> {
             print(&finding, json);
         }
     };
+
     let kind = locks.info().name();
     let capabilities = locks.capabilities();
     report(vec![
@@ -62,21 +64,23 @@ pub(crate) async fn doctor(store: &Store, json: bool) -> Result<u8> {
             "Replicas of a service exclude each other only on a store such as Redis or PostgreSQL.",
         )]);
     }
+
     let settings = locks.examine().await;
     let obstacle = obstacle(&settings);
     report(settings.unwrap_or_else(failed("read the server's settings")));
+
     let key = format!("lockctl/doctor/{}", OwnerToken::mint()?.fingerprint());
     drain(&locks, async {
         if let Some(obstacle) = obstacle {
-            return report(vec![Finding::fine(format!(
-                "no test lock was tried, since {obstacle}"
-            ))]);
+            let what = format!("no test lock was tried, since {obstacle}");
+            return report(vec![Finding::fine(what)]);
         }
         report(try_lock(&locks, &key).await.unwrap_or_else(failed("use a test lock")));
         report(try_waiting(&locks, &other, &key).await.unwrap_or_else(failed("wait for a lock")));
         report(check_locks(&locks, COUNT_FOR).await.unwrap_or_else(failed("list the locks")));
     })
     .await;
+
     if problems == 0 { Ok(0) } else { Err(Failure::new(1, format!("problems found: {problems}"))) }
 }
 
@@ -128,50 +132,63 @@ fn failed(action: &'static str) -> impl FnOnce(Error) -> Vec<Finding> {
 async fn try_lock(locks: &LockClient, key: &str) -> leasehold::Result<Vec<Finding>> {
     let mut times = Vec::new();
     let mut skew = None;
-    let now =
+    let wall_time =
         || locks.clock().wall_time().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+
     // A bucket can need a second for each write.
     let rounds = if is_cloud(locks) { 3 } else { 10 };
     for _ in 0..rounds {
         let started = Instant::now();
-        let before = now();
+        let before = wall_time();
         let guard = locks.lock(key).try_acquire().await?;
-        let after = now();
+        let after = wall_time();
         times.push(started.elapsed());
         guard.renew().await?;
-        // A store that records the holder's time has none of its own to put into tokens.
-        let has_no_time =
+
+        // A fencing token is read as the store's time in microseconds. The exception is a store
+        // that records the holder's time, since it has no clock of its own to put into tokens.
+        let has_no_clock =
             locks.inspect(key).await?.holder().and_then(Holder::acquired_at).is_some();
-        let timestamp = guard.fencing_token().filter(|_| !has_no_time);
+        let timestamp = guard.fencing_token().filter(|_| !has_no_clock);
         let store_time = timestamp.map(|token| Duration::from_micros(token.as_u64()));
         // The store read its clock at some point during the acquisition.
         skew = store_time.map(|time| before.saturating_sub(time).max(time.saturating_sub(after)));
+
         guard.release().await?;
     }
+
+    let mut findings = vec![
+        Finding::fine("locks can be acquired, renewed, inspected and released"),
+        judge_latency(locks, &mut times),
+    ];
+    findings.extend(skew.map(judge_skew));
+    Ok(findings)
+}
+
+/// Reports on the times that the acquisitions took, of which there must be at least one.
+fn judge_latency(locks: &LockClient, times: &mut [Duration]) -> Finding {
     times.sort_unstable();
     let median = times[times.len() / 2];
     let max = times[times.len() - 1];
+
     let latency = format!("acquiring takes {median:.1?} (median), and at most {max:.1?}");
-    let mut findings = vec![
-        Finding::fine("locks can be acquired, renewed, inspected and released"),
-        if median < MAX_LATENCY || is_cloud(locks) {
-            Finding::fine(latency)
-        } else {
-            Finding::problem(latency, "The store is distant or busy, which delays every hand-over.")
-        },
-    ];
-    if let Some(skew) = skew {
-        findings.push(if skew < MAX_SKEW {
-            Finding::fine("the store's clock agrees with this host's")
-        } else {
-            Finding::problem(
-                format!("the store's clock differs from this host's by {}", say::brief(skew)),
-                "Locks do not depend on this, but the displayed times do. Synchronize both clocks \
-                 with NTP.",
-            )
-        });
+    if median < MAX_LATENCY || is_cloud(locks) {
+        Finding::fine(latency)
+    } else {
+        Finding::problem(latency, "The store is distant or busy, which delays every hand-over.")
     }
-    Ok(findings)
+}
+
+fn judge_skew(skew: Duration) -> Finding {
+    if skew < MAX_SKEW {
+        Finding::fine("the store's clock agrees with this host's")
+    } else {
+        Finding::problem(
+            format!("the store's clock differs from this host's by {}", say::brief(skew)),
+            "Locks do not depend on this, but the displayed times do. Synchronize both clocks \
+             with NTP.",
+        )
+    }
 }
 
 /// Measures how soon a waiting client gets a lock that another one releases.
@@ -184,6 +201,7 @@ async fn try_waiting(
     let guard = locks.lock(key).acquire().await?;
     let latency = started.elapsed();
     let hold = (SETTLE_FOR + latency * SETTLE_REQUESTS).min(guard.ttl() / 2);
+
     let holder = async {
         tokio::time::sleep(hold).await;
         let now = Instant::now();
@@ -196,8 +214,10 @@ async fn try_waiting(
     };
     let (released, acquired) = tokio::join!(holder, waiter);
     let delay = acquired?.saturating_duration_since(released?);
+
     let what = format!("a waiter gets a released lock after {delay:.1?}");
-    Ok(vec![if delay < MAX_HAND_OVER + latency * HAND_OVER_REQUESTS || is_cloud(locks) {
+    let is_prompt = delay < MAX_HAND_OVER + latency * HAND_OVER_REQUESTS;
+    let finding = if is_prompt || is_cloud(locks) {
         Finding::fine(what)
     } else if other.capabilities().has(Capability::Hints) {
         Finding::problem(
@@ -207,7 +227,8 @@ async fn try_waiting(
         )
     } else {
         Finding::problem(what, "Waiters poll, because this store has no notifications.")
-    }])
+    };
+    Ok(vec![finding])
 }
 
 /// Counts the held locks for up to `limit`, and reports semaphores with conflicting limits.
@@ -215,6 +236,7 @@ async fn check_locks(locks: &LockClient, limit: Duration) -> leasehold::Result<V
     if !locks.capabilities().has(Capability::List) {
         return Ok(Vec::new());
     }
+
     // Listing reads a whole table, or every idle record in a bucket, and each page is billed.
     let is_billed = is_cloud(locks);
     let mut listing = locks.list("");
@@ -230,6 +252,7 @@ async fn check_locks(locks: &LockClient, limit: Duration) -> leasehold::Result<V
             )));
             return Ok(findings);
         }
+
         for (key, occupancy) in page {
             held += usize::from(!is_marker(&key, &occupancy));
             let limits = occupancy.limits();
@@ -242,12 +265,14 @@ async fn check_locks(locks: &LockClient, limit: Duration) -> leasehold::Result<V
                 ));
             }
         }
+
         if is_billed {
             let what = format!("locks that are held now: at least {held} (only one page was read)");
             findings.push(Finding::fine(what));
             return Ok(findings);
         }
     }
+
     findings.push(Finding::fine(format!("locks that are held now: {held}")));
     Ok(findings)
 }

@@ -16,25 +16,33 @@ pub(crate) fn time(text: &str) -> Result<Duration, String> {
     if text.split(|c: char| !c.is_alphabetic()).any(|unit| unit == "M") {
         return Err("the unit `M` could be minutes or months; write `m` or `months`".into());
     }
+
     // The terms are added here, because `humantime` panics on some sums that overflow.
     let mut rest = text;
     let mut total = Duration::ZERO;
     loop {
-        let unit = rest.find(char::is_alphabetic).unwrap_or(rest.len());
-        let next = rest[unit..].find(|c: char| c.is_ascii_digit());
-        let (term, tail) = rest.split_at(next.map_or(rest.len(), |next| unit + next));
-        total = total.saturating_add(match humantime::parse_duration(term) {
+        let (term, tail) = split_first_term(rest);
+        let duration = match humantime::parse_duration(term) {
             Ok(duration) => duration,
             Err(humantime::DurationError::NumberOverflow) if !term.contains('.') => Duration::MAX,
             Err(_) => {
                 return Err("expected a duration with a unit, such as `30s` or `1h 30m`".into());
             }
-        });
+        };
+        total = total.saturating_add(duration);
+
         rest = tail;
         if rest.is_empty() {
             return limited(total);
         }
     }
+}
+
+/// Splits a text such as `1h 30m` before the first digit that follows a unit.
+fn split_first_term(text: &str) -> (&str, &str) {
+    let unit_start = text.find(char::is_alphabetic).unwrap_or(text.len());
+    let unit_length = text[unit_start..].find(|c: char| c.is_ascii_digit());
+    text.split_at(unit_length.map_or(text.len(), |length| unit_start + length))
 }
 
 /// Like [`time`], for options where zero would make no sense.

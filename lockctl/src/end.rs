@@ -51,11 +51,13 @@ impl From<Error> for Failure {
             ErrorKind::Foreign | ErrorKind::Corrupt => DATA,
             _ => UNAVAILABLE,
         };
+
         let mut message = format!("{error:#}");
         // The stores' own advice is aimed at Rust programmers.
         if code == CONFIG && message.contains("once with `migrate=on`") {
             message += "; from the command line, run `lockctl migrate`";
         }
+
         Self { message, code, is_busy: code == BUSY, pause: error.store_pause() }
     }
 }

@@ -27,11 +27,13 @@ pub(crate) fn explain(error: &clap::Error) -> Result<u8> {
         say::raw(rendered.as_bytes());
         return Ok(0);
     }
+
     // clap quotes the offending argument. Its line breaks must not pass for clap's own.
     let mut message = text::redact(&rendered);
     for argument in text::arguments().filter(|argument| argument.trim().contains('\n')) {
         message = message.replace(&argument, &text::escape(&argument));
     }
+
     // `flock` needs no `--`. Here it is required, because otherwise an empty `$KEY` would make the
     // command's first word the key.
     if let Some(ContextValue::String(argument)) = error.get(ContextKind::InvalidArg)
@@ -41,6 +43,7 @@ pub(crate) fn explain(error: &clap::Error) -> Result<u8> {
     {
         message = message.replacen("\n\n", "\n\n  tip: put `--` before the command\n\n", 1);
     }
+
     for line in message.lines() {
         let _ = writeln!(stderr(), "{}", text::escape(line));
     }
@@ -68,6 +71,7 @@ pub(crate) fn man(subcommand: Option<&str>) -> Result<u8> {
             subcommand_page(&Man::new(found))
         }
     };
+
     let page =
         page.map_err(|error| Failure::new(end::IO, format!("failed to render the page: {error}")))?;
     say::raw(&page);

@@ -95,6 +95,7 @@ impl JobArgs {
                 if self.timezone.is_none() && unit.length() >= DAY {
                     calendar::warn_unless_host_is_utc();
                 }
+
                 let zone = self.timezone.clone().unwrap_or(TimeZone::UTC);
                 let occurrence = unit.occurrence(Timestamp::now(), &zone);
                 let length = unit.length();
@@ -114,6 +115,7 @@ impl JobArgs {
                          quarterly or yearly schedule",
                     );
                 }
+
                 let remember = length.saturating_add(DAY).min(365 * DAY);
                 Some(Due { occurrence: Occurrence::every(length), remember, wait: remember })
             }
@@ -128,7 +130,8 @@ pub(crate) async fn run(supervisor: &Supervisor<'_>, store: &Store, args: &RunAr
     let name = due.as_ref().map(|due| due.occurrence.to_string());
     let variables = Vec::from_iter(name.as_deref().map(|name| (OCCURRENCE, name)));
     let exit_code = Cell::new(None);
-    let run = async |locks: &LockClient| {
+
+    let run_on_store = async |locks: &LockClient| {
         let job = build(locks, args, due.as_ref(), patience)?;
         let work = async |lease| {
             let code = supervisor.run_command(locks, lease, &variables).await?;
@@ -136,7 +139,8 @@ pub(crate) async fn run(supervisor: &Supervisor<'_>, store: &Store, args: &RunAr
             // A failed run gets no marker, so another host may try again.
             if code == 0 { Ok(()) } else { Err(Failure::new(code, "")) }
         };
-        let run = async {
+
+        let run_job = async {
             let Some(due) = &due else { return job.run_now(work).await };
             match job.run_detailed(due.occurrence.clone(), work).await? {
                 Run::Skipped(why) => Ok(Run::Skipped(why)),
@@ -148,9 +152,10 @@ pub(crate) async fn run(supervisor: &Supervisor<'_>, store: &Store, args: &RunAr
                 }
             }
         };
-        supervisor.attend(locks, run).await
+        supervisor.attend(locks, run_job).await
     };
-    let result = supervisor.with_store(store, patience, run).await;
+    let result = supervisor.with_store(store, patience, run_on_store).await;
+
     // What happens to the store after the command has ended does not change the exit code.
     match (result, exit_code.get()) {
         (_, Some(code @ 1..)) => Ok(code),
@@ -171,6 +176,7 @@ fn build(locks: &LockClient, args: &RunArgs, due: Option<&Due>, patience: Patien
         .note(note(&args.lock, getpid()))
         // This sets only the grace period, since the supervisor handles signals.
         .cancelled_by(CancellationToken::new(), LIBRARY_GRACE);
+
     if let Some(ttl) = args.lock.ttl {
         job = job.ttl(ttl);
     }
@@ -194,7 +200,8 @@ fn skip(args: &RunArgs, occurrence: Option<&str>, why: Skipped) -> Result<u8> {
     let key = &args.key;
     let occurrence = occurrence.unwrap_or_default();
     let busy = |message: String| Err(Failure::new(args.wait.busy_code, message));
-    say::remark(&match why {
+
+    let remark = match why {
         Skipped::DoneAlready => format!("skipped: `{key}` was done already for {occurrence}"),
         Skipped::TooSoon => format!(
             "skipped: the last run of `{key}` began less than {} ago, plus 1% (at most a minute) \
@@ -205,7 +212,8 @@ fn skip(args: &RunArgs, occurrence: Option<&str>, why: Skipped) -> Result<u8> {
             return busy(format!("`{key}` waited too long to still run for {occurrence}"));
         }
         _ => return busy(format!("`{key}` is running elsewhere")),
-    });
+    };
+    say::remark(&remark);
     Ok(0)
 }
 

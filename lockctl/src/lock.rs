@@ -53,6 +53,7 @@ pub(crate) fn describe(
         None if wait.shared => locks.lock(key).shared(),
         None => locks.lock(key),
     };
+
     acquire = acquire.metadata(note(lock, getpid()));
     if let Some(fairness) = wait.fairness {
         acquire = acquire.fairness(match fairness {
@@ -64,6 +65,7 @@ pub(crate) fn describe(
     if let Some(ttl) = lock.ttl {
         acquire = acquire.ttl(ttl);
     }
+
     Ok(match wait.wait {
         _ if wait.no_wait => acquire.no_wait(),
         _ if wait.forever => acquire.wait_forever(),
@@ -76,14 +78,17 @@ pub(crate) fn describe(
 pub(crate) async fn acquire(store: &Store, args: &AcquireArgs, json: bool) -> Result<u8> {
     let patience = Patience::start(&args.wait, Duration::ZERO);
     let locks = patience.retry(async || store.connect().await).await?;
+
     let owner = progress::mint()?;
     let acquire = describe(&locks, &args.key, &args.lock, &args.wait)?.owner_token(owner);
     let acquire = patience.shorten(&args.wait, acquire);
     // This process is about to exit, so the note names the script that called it.
     let acquire = acquire.metadata(note(&args.lock, getppid().unwrap_or_else(getpid)));
+
     let signals = Signals::new().map_err(|error| {
         Failure::new(end::OS, format!("failed to install signal handlers: {error}"))
     })?;
+
     let token = Token {
         key: args.key.clone(),
         store: store.label().to_owned(),
@@ -96,12 +101,14 @@ pub(crate) async fn acquire(store: &Store, args: &AcquireArgs, json: bool) -> Re
     };
     // The file comes first, so that a held lock always has one that can release it.
     let _file = token.write(&args.token_file, store, &locks).await?;
+
     let acquired = tokio::select! {
         acquired = acquire.acquire() => acquired.map_err(Failure::from),
         failure = interrupted(signals) => Err(failure),
         never = show_progress(&locks, &args.key) => match never {},
     };
     say::end_progress();
+
     let mut failure = match acquired {
         Ok(guard) => {
             report("acquired", &args.key, &guard, json);
@@ -114,6 +121,8 @@ pub(crate) async fn acquire(store: &Store, args: &AcquireArgs, json: bool) -> Re
         }
         Err(failure) => failure,
     };
+
+    // The file may go only once the client has finished releasing or undoing any grant.
     if tokio::time::timeout(LAST_REQUESTS, locks.drain()).await.is_ok() {
         let _ = fs::remove_file(&args.token_file);
     } else {
@@ -178,11 +187,14 @@ pub(crate) async fn release(store: &StoreArgs, key: &str, path: &Path, json: boo
     let locks = store.connect_existing().await?;
     let lock = token.lock(&locks)?;
     let released = drain(&locks, async { lock.resume().await?.release().await }).await;
+
+    // Keep the file if it may still be needed to release the lock.
     let is_gone = |error: &Error| error.is_lost() && token.belongs_to(&store, &locks);
     if released.as_ref().err().is_none_or(is_gone) {
         token.delete(path);
     }
     released.map_err(|error| explain(error, &token, &store, &locks))?;
+
     if json {
         say::json(&json!({ "key": key, "released": true }));
     }

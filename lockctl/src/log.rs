@@ -16,6 +16,7 @@ pub(crate) fn init(verbosity: u8) {
         1 => LevelFilter::DEBUG,
         _ => LevelFilter::TRACE,
     };
+
     // The drivers are left out, because their queries contain owner tokens.
     let mut ours = Targets::new().with_target("lock", level);
     if verbosity == 0 {
@@ -24,6 +25,7 @@ pub(crate) fn init(verbosity: u8) {
         let jobs = ["lock_core::observe::recipe", "lock_recipes::serve", "lock_recipes::status"];
         ours = ours.with_targets(jobs.map(|target| (target, LevelFilter::OFF)));
     }
+
     let subscriber = tracing_subscriber::registry().with(Printer).with(ours);
     let _ = tracing::subscriber::set_global_default(subscriber);
 }

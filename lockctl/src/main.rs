@@ -60,6 +60,7 @@ fn run_subcommand() -> ExitCode {
         Err(error) => return end(help::explain(&error)),
     };
     say::set_quiet(cli.quiet);
+
     #[cfg(feature = "conformance")]
     if let Command::Conformance(args) = &cli.command {
         // The cases lose locks on purpose, and the warnings about that would bury their failures.
@@ -69,6 +70,7 @@ fn run_subcommand() -> ExitCode {
         // Each case starts its own runtime.
         return end(conformance::conformance(&cli.store, args, cli.json));
     }
+
     log::init(cli.verbose);
     // The future is large, and the runtime would copy it several times.
     end(block_on(Box::pin(dispatch(cli))))
@@ -98,10 +100,12 @@ fn end(result: Result<u8>) -> ExitCode {
         }
         failure.code
     });
+
     if let Some(error) = say::write_error() {
         say::note(&format!("failed to write to standard output: {error}"));
         code = end::IO;
     }
+
     stderr::flush();
     signals::exit_by_signal(code);
     ExitCode::from(code)
@@ -110,6 +114,7 @@ fn end(result: Result<u8>) -> ExitCode {
 async fn dispatch(cli: Cli) -> Result<u8> {
     let json = cli.json;
     let select = || Store::select(&cli.store);
+
     match cli.command {
         Command::Run(args) => run::run(&select()?, &args).await,
         Command::Lead(args) => run::lead(&select()?, &args).await,

@@ -59,12 +59,14 @@ pub(crate) async fn request(
     if args.withdraw {
         return drain(&locks, withdraw_pending(&locks, store, key, json)).await;
     }
+
     let run = drain(&locks, ask_and_wait(&locks, store, args, wanted)).await?;
     if json {
         say::json(&status::run_to_json(&run));
     } else {
         say::line(&status::describe(&run, SystemTime::now()));
     }
+
     match run.outcome {
         Some(outcome) if outcome != RunOutcome::Succeeded && !args.no_wait => {
             let error = run.error.unwrap_or_default();
@@ -83,9 +85,13 @@ async fn ask_and_wait(
     let key = &args.key;
     let (job, before) = recorded_job(locks, store, key).await?;
     let obstacle = obstacle(locks, key, &before).await;
+
     // From here on, a signal must not end this process and leave the request behind.
     let mut signals = Signals::new()
         .map_err(|error| Failure::new(end::OS, format!("failed to handle signals: {error}")))?;
+
+    // The first signal lets the request complete, so that it can be withdrawn below. Only a second
+    // signal abandons it.
     let ask = async {
         match wanted {
             Wanted::Run => job.request_run().await,
@@ -94,7 +100,7 @@ async fn ask_and_wait(
         }
     };
     let mut ask = std::pin::pin!(ask);
-    let (request, signal) = match until_signal(&mut signals, ask.as_mut()).await {
+    let (request, early_signal) = match until_signal(&mut signals, ask.as_mut()).await {
         Ok(request) => (request, None),
         Err(signal) => (until_signal(&mut signals, ask).await.map_err(abandoned)?, Some(signal)),
     };
@@ -106,12 +112,14 @@ async fn ask_and_wait(
         }
         failure
     })?;
+
     say::remark(&format!("waiting for a replica to run `{key}` for {}", request.occurrence()));
     if let Some(obstacle) = obstacle {
         say::remark(&obstacle);
     }
 
-    let started = match signal {
+    // Until a replica starts the run, a signal withdraws the request.
+    let started = match early_signal {
         Some(signal) => Err(signal),
         None => until_signal(&mut signals, request.started()).await,
     };
@@ -126,6 +134,7 @@ async fn ask_and_wait(
     if run.outcome.is_some() || args.no_wait {
         return Ok(run);
     }
+
     let runner = run.runner.as_deref().unwrap_or("a replica");
     say::remark(&format!("started on {runner}"));
     match until_signal(&mut signals, request.finished()).await {
@@ -150,14 +159,14 @@ async fn withdraw(request: &JobRequest) -> std::result::Result<String, String> {
     let occurrence = request.occurrence();
     match request.withdraw().await {
         Ok(true) => Ok(format!("withdrew the request for {occurrence}, so it will not run")),
-        Ok(false) => Err(match tokio::time::timeout(START_WAIT, request.started()).await {
+        Ok(false) => match tokio::time::timeout(START_WAIT, request.started()).await {
             Ok(Ok(run)) => {
                 let run = status::describe(&run, SystemTime::now());
-                format!("too late to withdraw the request: its run {run}")
+                Err(format!("too late to withdraw the request: its run {run}"))
             }
-            Ok(Err(error)) => format!("{error:#}"),
-            Err(_) => "too late to withdraw the request: a replica has taken it up".into(),
-        }),
+            Ok(Err(error)) => Err(format!("{error:#}")),
+            Err(_) => Err("too late to withdraw the request: a replica has taken it up".into()),
+        },
         Err(error) => {
             Err(format!("failed to withdraw the request, so it may still run: {error:#}"))
         }

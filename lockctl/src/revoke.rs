@@ -21,6 +21,7 @@ pub(crate) async fn revoke(store: &Store, args: &ReleaseArgs, json: bool) -> Res
         let holder = format!("no holder of `{key}` in {store} has the fencing token {token}");
         Failure::new(1, format!("{holder}; nothing was changed"))
     };
+
     let locks = store.connect_existing().await?;
     let occupancy = locks.inspect(key).await?;
     let holder = match occupancy.holders().iter().find(|holder| holder.fencing() == Some(token)) {
@@ -29,12 +30,14 @@ pub(crate) async fn revoke(store: &Store, args: &ReleaseArgs, json: bool) -> Res
         None if occupancy.live() > occupancy.holders().len() => format!("token {token}"),
         None => return Err(not_held()),
     };
+
     if !args.yes {
         confirm(key, &holder)?;
     }
     if !locks.revoke(key, token).await? {
         return Err(not_held());
     }
+
     if json {
         say::json(&json!({ "key": key, "released": true }));
     } else {
@@ -47,11 +50,13 @@ fn confirm(key: &str, holder: &str) -> Result<()> {
     if !stdin().is_terminal() {
         return Err(Failure::usage("cannot ask for confirmation without a terminal; add `--yes`"));
     }
+
     let question = format!(
         "`{key}` is held by {holder}, which may still be running when the next holder starts. \
          Revoke it? [y/N] "
     );
     let _ = write!(stderr(), "{}", text::escape(&question));
+
     let mut reply = String::new();
     let _ = stdin().read_line(&mut reply);
     if matches!(&*reply.trim().to_lowercase(), "y" | "yes") {

@@ -23,6 +23,7 @@ pub(crate) async fn run(store: &Store, args: &RunArgs) -> Result<u8> {
     if args.job.is_job() {
         return job::run(&supervisor, store, args).await;
     }
+
     // The default wait applies only to a held lock, so that a wrong URL fails quickly.
     let patience = Patience::start(&args.wait, Duration::ZERO);
     let run = async |locks: &LockClient| {
@@ -32,6 +33,7 @@ pub(crate) async fn run(store: &Store, args: &RunArgs) -> Result<u8> {
         };
         supervisor.attend(locks, patience.retry(attempt)).await
     };
+
     let result = supervisor.with_store(store, patience, run).await;
     result.map_err(|failure| args.wait.recode(failure))
 }
@@ -46,6 +48,8 @@ pub(crate) async fn lead(store: &Store, args: &LeadArgs) -> Result<u8> {
             acquire = acquire.ttl(ttl);
         }
         let attempt = async || run_once(&supervisor, locks, acquire.clone()).await;
+
+        // Only a lost lock leads to another term. Any other result ends this subcommand.
         loop {
             match supervisor.attend(locks, Patience::FOREVER.retry(attempt)).await {
                 Err(failure)
@@ -55,6 +59,7 @@ pub(crate) async fn lead(store: &Store, args: &LeadArgs) -> Result<u8> {
                 }
                 result => return result,
             }
+
             let pause = async {
                 tokio::time::sleep(LEADER_PAUSE).await;
                 Ok(())
@@ -62,6 +67,7 @@ pub(crate) async fn lead(store: &Store, args: &LeadArgs) -> Result<u8> {
             supervisor.attend(locks, pause).await?;
         }
     };
+
     supervisor.with_store(store, Patience::FOREVER, lead).await
 }
 
@@ -75,6 +81,7 @@ async fn run_once(supervisor: &Supervisor<'_>, locks: &LockClient, acquire: Acqu
         held.set(Some(lease.clone()));
         supervisor.run_command(locks, lease, &[])
     });
+
     match (result.await, held.take()) {
         (Ok(result), _) => result,
         // The library's message has advice for programmers, which does not apply here.

@@ -111,9 +111,10 @@ pub(crate) fn progress(waited: Duration, holder: &Holder, waiting: Option<usize>
             0 => String::new(),
             others => format!(", along with {others} more"),
         };
-        // Line wrapping is turned off meanwhile, because only one row can be replaced.
         let waited = brief(waited);
         let holder = name(holder);
+
+        // Line wrapping is turned off for this text, because only one row can be replaced.
         crate::stderr::write(format!(
             "\r\x1b[K\x1b[?7lwaiting {waited} for {holder}{others}\x1b[?7h"
         ));
@@ -151,16 +152,17 @@ pub(crate) fn brief(time: Duration) -> String {
     let days = seconds / 86_400;
     let hours = seconds / 3_600 % 24;
     let minutes = seconds / 60 % 60;
-    let two = |large: u64, large_unit, small: u64, small_unit| match small {
+
+    let two_units = |large: u64, large_unit, small: u64, small_unit| match small {
         0 => format!("{large} {large_unit}"),
         _ => format!("{large} {large_unit} {small} {small_unit}"),
     };
     match seconds {
         0 => format!("{} ms", time.as_millis()),
         1..60 => format!("{seconds} s"),
-        60..3_600 => two(minutes, "min", seconds % 60, "s"),
-        3_600..86_400 => two(hours, "h", minutes, "min"),
-        _ => two(days, "d", hours, "h"),
+        60..3_600 => two_units(minutes, "min", seconds % 60, "s"),
+        3_600..86_400 => two_units(hours, "h", minutes, "min"),
+        _ => two_units(days, "d", hours, "h"),
     }
 }
 

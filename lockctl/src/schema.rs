@@ -9,18 +9,27 @@ use crate::store::Store;
 
 /// `lockctl schema`
 pub(crate) fn print(store: &StoreArgs, args: &SchemaArgs, json: bool) -> Result<u8> {
+    let sql = requested_sql(store, args)?;
+    if json {
+        say::json(&json!({ "sql": sql }));
+    } else {
+        say::raw(sql.as_bytes());
+    }
+    Ok(0)
+}
+
+/// Returns the SQL for the database that the arguments name, or for the store that they select.
+fn requested_sql(store: &StoreArgs, args: &SchemaArgs) -> Result<String> {
     let is_selected = store.url.is_some() || store.provider.is_some();
     let schema = args.schema.as_deref();
-    let sql = match args.database.filter(|_| !is_selected) {
+
+    match args.database.filter(|_| !is_selected) {
         Some(Database::Postgres) if schema.is_none() => {
             let default = Store::from_default()?;
-            sql(
-                Database::Postgres,
-                args.fencing_only,
-                default.as_ref().and_then(|store| store.option("schema")),
-            )?
+            let default_schema = default.as_ref().and_then(|store| store.option("schema"));
+            sql(Database::Postgres, args.fencing_only, default_schema)
         }
-        Some(database) => sql(database, args.fencing_only, schema)?,
+        Some(database) => sql(database, args.fencing_only, schema),
         None => {
             let store = Store::select(store)?;
             let database = store.database().ok_or_else(|| {
@@ -32,15 +41,10 @@ pub(crate) fn print(store: &StoreArgs, args: &SchemaArgs, json: bool) -> Result<
             if args.database.is_some_and(|asked| asked != database) {
                 return Err(Failure::usage(format!("{store} is another kind of database")));
             }
-            sql(database, args.fencing_only, schema.or_else(|| store.option("schema")))?
+
+            sql(database, args.fencing_only, schema.or_else(|| store.option("schema")))
         }
-    };
-    if json {
-        say::json(&json!({ "sql": sql }));
-    } else {
-        say::raw(sql.as_bytes());
     }
-    Ok(0)
 }
 
 fn sql(database: Database, fencing_only: bool, schema: Option<&str>) -> Result<String> {
@@ -74,6 +78,7 @@ pub(crate) async fn migrate(store: &Store, json: bool) -> Result<u8> {
         None => store.eager(),
     };
     let locks = store.connect().await?;
+
     // A client works with an old PostgreSQL schema, so it connects even if the upgrade failed. It
     // has logged the reason.
     if store.database() == Some(Database::Postgres) {
@@ -83,6 +88,7 @@ pub(crate) async fn migrate(store: &Store, json: bool) -> Result<u8> {
             return Err(Failure::new(1, message));
         }
     }
+
     if json {
         say::json(&json!({ "store": store.location(), "up_to_date": true }));
     } else {

@@ -42,6 +42,8 @@ pub(crate) async fn list(store: &Store, args: &ListArgs, json: bool) -> Result<u
     let mut listing = store.connect_existing().await?.list(&*args.prefix);
     let min_age = args.held_longer_than.unwrap_or_default();
     let is_old = |holder: &Holder| held_for(holder).is_none_or(|age| age >= min_age);
+
+    // JSON is printed as the pages arrive. The table is sorted, so its rows are collected first.
     let mut found = Vec::new();
     let mut markers = 0;
     while say::is_open()
@@ -63,6 +65,7 @@ pub(crate) async fn list(store: &Store, args: &ListArgs, json: bool) -> Result<u
     if json {
         return Ok(0);
     }
+
     found.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
     if !found.is_empty() {
         let is_terminal = stdout().is_terminal();
@@ -81,6 +84,7 @@ fn summary(store: &Store, args: &ListArgs, keys: usize, markers: usize) -> Strin
         1 => format!("1 {matching}lock is held in {store}"),
         _ => format!("{keys} {matching}locks are held in {store}"),
     };
+
     if markers > 0 {
         let _ = write!(summary, "; job markers: {markers}, shown by `--all`");
     }
@@ -103,6 +107,7 @@ pub(crate) async fn watch(store: &Store, key: &str, json: bool) -> Result<u8> {
     let mut is_missing = store.is_missing();
     let mut locks = store.connect_existing().await?;
     let mut last = None;
+
     loop {
         match locks.inspect(key).await {
             Ok(occupancy) => {
@@ -116,10 +121,13 @@ pub(crate) async fn watch(store: &Store, key: &str, json: bool) -> Result<u8> {
             Err(error) if error.is_unavailable() => say::note(&format!("{error:#}")),
             Err(error) => return Err(error.into()),
         }
+
         if !say::is_open() {
             return Ok(0);
         }
         tokio::time::sleep(WATCH_INTERVAL).await;
+
+        // Another process may have created the store's file in the meantime.
         if is_missing && !store.is_missing() {
             locks = store.connect().await?;
             is_missing = false;
@@ -165,30 +173,32 @@ fn mode(holder: &Holder) -> String {
 }
 
 fn to_json(store: &Store, key: &str, occupancy: &Occupancy) -> Value {
-    let seconds = |time: Option<Duration>| time.map(|time| time.as_secs_f64());
-    let holder = |holder: &Holder| {
-        let note = holder.metadata().as_bytes();
-        let mut value = json!({
-            "owner": holder.owner().to_string(),
-            "note": String::from_utf8_lossy(note),
-            "mode": mode(holder),
-            "fencing_token": holder.fencing().map(FencingToken::as_u64),
-            "held_for_s": seconds(held_for(holder)),
-            "ends_in_s": seconds(holder.remaining()),
-            "is_foreign": holder.is_foreign(),
-        });
-        if str::from_utf8(note).is_err() {
-            value["note_bytes"] = json!(note);
-        }
-        value
-    };
     json!({
         "store": store.location(),
         "key": key,
-        "holders": occupancy.holders().iter().map(holder).collect::<Vec<_>>(),
+        "holders": occupancy.holders().iter().map(holder_to_json).collect::<Vec<_>>(),
         "live": occupancy.live(),
         "waiting": occupancy.waiting(),
     })
+}
+
+fn holder_to_json(holder: &Holder) -> Value {
+    let seconds = |time: Option<Duration>| time.map(|time| time.as_secs_f64());
+    let note = holder.metadata().as_bytes();
+    let mut value = json!({
+        "owner": holder.owner().to_string(),
+        "note": String::from_utf8_lossy(note),
+        "mode": mode(holder),
+        "fencing_token": holder.fencing().map(FencingToken::as_u64),
+        "held_for_s": seconds(held_for(holder)),
+        "ends_in_s": seconds(holder.remaining()),
+        "is_foreign": holder.is_foreign(),
+    });
+
+    if str::from_utf8(note).is_err() {
+        value["note_bytes"] = json!(note);
+    }
+    value
 }
 
 fn rows(key: &str, occupancy: &Occupancy, for_terminal: bool) -> Vec<Vec<String>> {
@@ -204,6 +214,7 @@ fn rows(key: &str, occupancy: &Occupancy, for_terminal: bool) -> Vec<Vec<String>
             holder.fencing().map_or_else(|| "-".to_owned(), |token| token.to_string()),
         ]
     };
+
     let rest = unlisted(occupancy).map(|rest| vec![key.clone(), rest]);
     occupancy.holders().iter().map(row).chain(rest).collect()
 }

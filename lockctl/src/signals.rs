@@ -91,6 +91,7 @@ pub(crate) fn reap_children() -> io::Result<()> {
     if IS_REAPING.load(Ordering::Relaxed) {
         return Ok(());
     }
+
     let mut exits = signal_hook::iterator::Signals::new([Signal::CHILD.as_raw()])?;
     thread::Builder::new().spawn(move || {
         let _ = SigSet::from(nix::sys::signal::SIGCHLD).thread_unblock();
@@ -143,8 +144,9 @@ impl Signals {
     pub(crate) fn new() -> io::Result<Self> {
         // A signal that `nohup` or a shell has set to be ignored stays ignored in the command.
         let ignored = ignored();
-        let is_handled = |signal: &i32| ignored >> (signal - 1) & 1 == 0;
+        let is_handled = |signal: &i32| (ignored >> (signal - 1)) & 1 == 0;
         let handled = ENDING.into_iter().chain(OTHERS).map(Signal::as_raw).filter(is_handled);
+
         let mut signals = SignalsInfo::<WithRawSiginfo>::new([0; 0])?;
         SigSet::all().thread_block()?;
         for signal in handled {
@@ -155,6 +157,7 @@ impl Signals {
             }
             signals.add_signal(signal)?;
         }
+
         IS_UNHANDLED.store(false, Ordering::SeqCst);
         // This also unblocks any signals that the parent left blocked.
         SigSet::empty().thread_set_mask()?;

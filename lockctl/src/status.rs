@@ -59,11 +59,13 @@ pub(crate) async fn status(store: &Store, args: &StatusArgs, json: bool) -> Resu
         None => locks.inspect(format!("{key}/pause")).await?.holder().and_then(Holder::remaining),
         Some(_) => None,
     };
+
     let problem = match &status {
         Some(status) => check(status, args).map(|problem| format!("the job `{key}` {problem}")),
         None => Some(no_record(store, key)),
     };
     let findings = Findings { status, holder, pause };
+
     if json {
         say::json(&findings.to_json(store, key, problem.as_deref()));
     } else {
@@ -71,6 +73,7 @@ pub(crate) async fn status(store: &Store, args: &StatusArgs, json: bool) -> Resu
             say::line(&format!("{label:14}{text}"));
         }
     }
+
     problem.map_or(Ok(0), |problem| Err(Failure::new(1, problem)))
 }
 
@@ -79,14 +82,16 @@ pub(crate) async fn history(store: &Store, key: &str, json: bool) -> Result<u8> 
     let locks = store.connect_existing().await?;
     let status = job(&locks, key)?.status().await?;
     let status = status.ok_or_else(|| Failure::new(1, no_record(store, key)))?;
+
     let runs = status.running.iter().chain(&status.history);
     if json {
         runs.for_each(|run| say::json(&run_to_json(run)));
         return Ok(0);
     }
+
     let row = |run: &RunRecord| {
-        let took =
-            run.ended.unwrap_or(status.now).duration_since(run.started.unwrap_or(status.now));
+        let started = run.started.unwrap_or(status.now);
+        let took = run.ended.unwrap_or(status.now).duration_since(started);
         let cells = [
             run.started.map(|time| local(time, &TimeZone::system())),
             run.started.and(took.ok()).map(say::brief),
@@ -98,6 +103,7 @@ pub(crate) async fn history(store: &Store, key: &str, json: bool) -> Result<u8> 
         ];
         cells.map(|cell| text::escape(&cell.unwrap_or_else(|| "-".into()))).to_vec()
     };
+
     let headings = ["STARTED", "TOOK", "OUTCOME", "OCCURRENCE", "ATTEMPT", "REPLICA", "ERROR"];
     table::print(&headings, &runs.map(row).collect::<Vec<_>>());
     Ok(0)
@@ -111,6 +117,7 @@ pub(crate) async fn reset(store: &Store, args: &ResetArgs, json: bool) -> Result
     if locks.value(key).await?.bytes().is_none() {
         return Err(Failure::new(1, format!("{}; nothing was changed", no_record(store, key))));
     }
+
     let before = match job.status().await {
         Ok(status) => status,
         Err(error) => match error.kind() {
@@ -128,6 +135,7 @@ pub(crate) async fn reset(store: &Store, args: &ResetArgs, json: bool) -> Result
         },
     };
     drain(&locks, job.reset()).await?;
+
     if json {
         say::json(&json!({ "key": key, "reset": true }));
     } else {
@@ -183,6 +191,7 @@ fn check(status: &JobStatus, args: &StatusArgs) -> Option<String> {
             return Some(format!("is overdue by {}", say::brief(late)));
         }
     }
+
     let limit = args.max_age.filter(|_| status.pause.is_none())?;
     let Some(ended) = status.last_success.as_ref().and_then(|run| run.ended) else {
         return Some("has no recorded success".into());
@@ -197,6 +206,7 @@ impl Findings {
         let Some(status) = &self.status else {
             return Vec::from_iter(holder.map(|holder| ("lock held by", holder)));
         };
+
         let when = |time| when(time, status.now);
         let run = |run: &RunRecord| describe(run, status.now);
         let next = match (status.next, self.pause) {
@@ -207,10 +217,12 @@ impl Findings {
             }
             (None, None) => "not scheduled by `lockctl cron`".to_owned(),
         };
-        let request = status.request.as_ref();
-        let request =
-            request.map(|one| format!("for {}, made {}", one.occurrence, when(one.since)));
+        let request = status.request.as_ref().map(|request| {
+            let made = when(request.since);
+            format!("for {}, made {made}", request.occurrence)
+        });
         let pause = status.pause.as_ref();
+
         let rows = [
             ("schedule", status.schedule.clone()),
             ("paused since", pause.map(|pause| when(pause.since))),
@@ -234,6 +246,7 @@ impl Findings {
         let status = self.status.as_ref();
         let holder = self.holder.as_ref().map(|holder| holder.metadata().as_bytes());
         let served = status.filter(|status| status.schedule.is_some());
+
         json!({
             "store": store.location(),
             "key": key,
@@ -281,7 +294,9 @@ pub(crate) fn describe(run: &RunRecord, now: SystemTime) -> String {
     if let Some(time) = run.ended.or(run.started) {
         let _ = write!(text, " {}", when(time, now));
     }
-    if let Some(took) = run.ended.zip(run.started).and_then(|(to, at)| to.duration_since(at).ok()) {
+    if let (Some(started), Some(ended)) = (run.started, run.ended)
+        && let Ok(took) = ended.duration_since(started)
+    {
         let _ = write!(text, " after {}", say::brief(took));
     }
     if let Some(runner) = &run.runner {

@@ -50,28 +50,34 @@ pub(crate) fn escape_json(json: &str) -> String {
 /// otherwise. A key that would be ambiguous in a table is always quoted.
 pub(crate) fn quote_key(key: &str, for_terminal: bool) -> String {
     if key.contains(is_unprintable) {
-        let mut quoted = "$'".to_owned();
-        for c in key.chars() {
-            if is_unprintable(c) || matches!(c, '\\' | '\'') {
-                for byte in c.encode_utf8(&mut [0; 4]).bytes() {
-                    let _ = write!(quoted, "\\x{byte:02x}");
-                }
-            } else {
-                quoted.push(c);
-            }
-        }
-        return quoted + "'";
+        return quote_with_escapes(key);
     }
+
     let is_ambiguous = key.starts_with([' ', '\''])
         || key.starts_with("$'")
         || key.ends_with(' ')
         || key.contains("  ");
-    let is_special = |c: char| c.is_ascii_punctuation() && !"%+,-./:@_".contains(c) || c == ' ';
-    if is_ambiguous || for_terminal && key.contains(is_special) {
+    let is_special = |c: char| c == ' ' || (c.is_ascii_punctuation() && !"%+,-./:@_".contains(c));
+    if is_ambiguous || (for_terminal && key.contains(is_special)) {
         format!("'{}'", key.replace('\'', r"'\''"))
     } else {
         key.to_owned()
     }
+}
+
+/// Quotes a key in the shell's `$'…'` form, which can express unprintable characters.
+fn quote_with_escapes(key: &str) -> String {
+    let mut quoted = "$'".to_owned();
+    for c in key.chars() {
+        if is_unprintable(c) || matches!(c, '\\' | '\'') {
+            for byte in c.encode_utf8(&mut [0; 4]).bytes() {
+                let _ = write!(quoted, "\\x{byte:02x}");
+            }
+        } else {
+            quoted.push(c);
+        }
+    }
+    quoted + "'"
 }
 
 /// Returns the command-line arguments.
@@ -93,10 +99,12 @@ pub(crate) fn redact_value(value: &str) -> String {
 }
 
 fn redact_from(source: &str, mut message: String) -> String {
+    // Each secret is kept with the text around it, so that it is replaced only in that context.
     let user_info = source.split_once("://").and_then(|(_, rest)| rest.rsplit_once('@'));
     let user_info = user_info.map(|(secret, _)| ("://", secret, "@"));
     let options = source.split("password=").skip(1);
     let options = options.map(|rest| ("password=", rest.split('&').next().unwrap_or(rest), ""));
+
     for (before, secret, after) in user_info.into_iter().chain(options) {
         // The message may have the text as it is, or as a Rust string literal.
         let literal = format!("{secret:?}");

@@ -120,25 +120,30 @@ impl Token {
             Failure::usage(format!("failed to write the token file {shown}: {error}"))
         };
         let taken = |why: &str| Failure::usage(format!("the file {shown} exists and {why}"));
-        let open =
-            |new| OpenOptions::new().read(true).write(true).create_new(new).mode(0o600).open(path);
-        let file = match open(true) {
+
+        let mut options = OpenOptions::new();
+        options.read(true).write(true).mode(0o600);
+        let file = match options.clone().create_new(true).open(path) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
                 if !path.is_file() {
                     return Err(taken("is not a regular file; choose another path"));
                 }
-                open(false)
+                options.open(path)
             }
             created => created,
         };
         let file = file.map_err(failed)?;
-        // Other errors mean that the file system has no locks.
+
+        // Any error but `WOULDBLOCK` means that the file system has no locks. A file without links
+        // has been deleted since it was opened.
         let is_locked =
             flock(&file, FlockOperation::NonBlockingLockExclusive) == Err(Errno::WOULDBLOCK);
         let metadata = file.metadata().map_err(failed)?;
         if is_locked || metadata.nlink() == 0 {
             return Err(taken("is in use by another `lockctl acquire`; choose another path"));
         }
+
+        // Overwriting the token of a held lock would leave its holder unable to release it.
         if metadata.len() > 0 {
             let old = read_small(&file).ok().and_then(|text| Self::parse(&text));
             let old = old.ok_or_else(|| taken("is not a token file; choose another path"))?;
@@ -149,12 +154,15 @@ impl Token {
                 )));
             }
         }
+
+        // Whoever can read the token can release the lock, so the file must be private.
         if metadata.mode() & 0o077 != 0 {
             if metadata.uid() != rustix::process::geteuid().as_raw() {
                 return Err(taken("is accessible to other users; choose another path"));
             }
             file.set_permissions(Permissions::from_mode(0o600)).map_err(failed)?;
         }
+
         let written = serde_json::to_string(self).map_err(io::Error::from).and_then(|json| {
             file.set_len(0)?;
             file.write_all_at(format!("{json}\n").as_bytes(), 0)

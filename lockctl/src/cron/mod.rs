@@ -109,6 +109,7 @@ pub(crate) async fn cron(store: &Store, args: &CronArgs, json: bool) -> Result<u
     // Connecting may take indefinitely, so the settings are checked against a stand-in first.
     args.job(&LockClient::new(MemoryProvider::new()), CancellationToken::new())?;
     warn_if_missing(&args.command);
+
     let times = std::iter::successors(schedule.after(SystemTime::now()), |at| schedule.after(*at));
     let times: Vec<_> = times.take(5).collect();
     let local = |time| status::local(time, args.timezone.as_ref().unwrap_or(&TimeZone::UTC));
@@ -134,6 +135,7 @@ pub(crate) async fn cron(store: &Store, args: &CronArgs, json: bool) -> Result<u
         Err(failure) if !supervisor.shutdown().is_cancelled() => return Err(failure),
         Err(_) => tracing::warn!("stopped without waiting any longer for the store"),
     }
+
     // A stop is how this subcommand normally ends, but Ctrl-C should also end a calling script.
     let is_interrupted = signals::was_received(Signal::INT);
     Ok(if is_interrupted { signals::exit_code(Signal::INT.as_raw()) } else { 0 })
@@ -150,16 +152,18 @@ async fn serve(
     let connect = async || store.connect_with(|client| client.observer(Reporter)).await;
     let connected = shutdown.run_until_cancelled(Patience::FOREVER.retry(connect)).await;
     let Some(locks) = &connected.transpose()? else { return Ok(()) };
+
     let work = |run: JobRun| async move {
         let occurrence = run.occurrence().to_string();
-        let number = run.attempt().to_string();
+        let attempt_number = run.attempt().to_string();
         let scheduled = status::utc(run.scheduled()).unwrap_or_default();
         let variables = [
             (OCCURRENCE, &*occurrence),
-            ("LOCK_HELD_ATTEMPT", &*number),
+            ("LOCK_HELD_ATTEMPT", &*attempt_number),
             ("LOCK_HELD_SCHEDULED", &*scheduled),
             ("LOCK_HELD_REQUESTED", if run.is_requested() { "1" } else { "0" }),
         ];
+
         let attempt = Attempt::start(&run, args.attempts);
         let result = match supervisor.run_command(locks, run.lease().clone(), &variables).await {
             Ok(0) => Ok(()),
@@ -169,6 +173,7 @@ async fn serve(
         attempt.end(&result, supervisor.shutdown().is_cancelled());
         result
     };
+
     Ok(drain(locks, args.job(locks, shutdown)?.serve(schedule, work)).await?)
 }
 
@@ -179,15 +184,18 @@ impl CronArgs {
                 "the schedule must be a single argument; put it in quotes, as in '30 2 * * *'",
             ));
         }
+
         let is_interval = |text: &String| text.trim().starts_with("@every");
         let uses_zone = !is_interval(&self.schedule) || !self.also.iter().all(is_interval);
         if !uses_zone && self.timezone.is_some() {
             return Err(Failure::usage("`@every` ignores time zones; omit `--timezone`"));
         }
+
         let mut schedule = self.parse(&self.schedule)?;
         for text in &self.also {
             schedule = schedule.or(self.parse(text)?);
         }
+
         if uses_zone && self.timezone.is_none() {
             calendar::warn_unless_host_is_utc();
         }
@@ -203,9 +211,10 @@ impl CronArgs {
             }
             let interval = delay(interval, Duration::from_secs(1)).map_err(|cause| {
                 Failure::usage(format!("invalid interval after `@every`: {cause}"))
-            });
-            return Ok(Schedule::every(interval?));
+            })?;
+            return Ok(Schedule::every(interval));
         }
+
         if text.contains("TZ=") {
             return Err(Failure::usage(
                 "pass the time zone with `--timezone`, not in the schedule",
@@ -213,7 +222,9 @@ impl CronArgs {
         }
         let zone = self.timezone.as_ref().and_then(TimeZone::iana_name);
         let schedule = Schedule::cron(text, zone.unwrap_or("UTC"))?;
-        if let ["*", minute, _, _, _, _] = text.split_whitespace().collect::<Vec<_>>()[..]
+
+        let fields: Vec<_> = text.split_whitespace().collect();
+        if let ["*", minute, _, _, _, _] = fields[..]
             && minute != "*"
         {
             say::warn(
@@ -230,6 +241,7 @@ impl CronArgs {
         if max_backoff < self.backoff {
             return Err(Failure::usage("`--max-backoff` must be at least `--backoff`"));
         }
+
         let mut job = Job::builder(locks, &*self.key)
             .note(note(&self.lock, getpid()))
             .cancelled_by(shutdown, LIBRARY_GRACE)
@@ -239,6 +251,7 @@ impl CronArgs {
                 Which::Latest => CatchUp::Latest,
                 Which::All => CatchUp::All,
             });
+
         if let Some(time) = self.start_within {
             job = job.start_within(time).remember(REMEMBER.max(time + time / 8));
         }
@@ -248,6 +261,7 @@ impl CronArgs {
         if let Some(ttl) = self.lock.ttl {
             job = job.ttl(ttl);
         }
+
         Ok(job.build()?)
     }
 }

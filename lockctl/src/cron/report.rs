@@ -61,6 +61,7 @@ pub(super) struct Reporter;
 impl Observer for Reporter {
     fn on_event(&self, event: &Event) {
         let EventKind::Recipe(recipe) = event.kind() else { return };
+
         let message = match recipe {
             RecipeEvent::JobMissed { count: 1 } => "missed 1 occurrence".into(),
             RecipeEvent::JobMissed { count } => format!("missed {count} occurrences"),
@@ -74,19 +75,18 @@ impl Observer for Reporter {
             // The client has logged the loss already.
             RecipeEvent::Retrying(error) if error.is_lost() => return,
             RecipeEvent::Retrying(error) => format!("{error:#}; will keep trying"),
-            RecipeEvent::JobRun { outcome, took } => match (outcome, took) {
-                (RunOutcome::GaveUp, _) => "gave up on an occurrence that did not succeed",
-                (RunOutcome::Unrecorded, _) => {
-                    "the command succeeded, but that was not recorded, so it may run again"
-                }
-                (RunOutcome::Interrupted, None) => {
-                    "the last attempt ended in a crash or a lost lock"
-                }
-                _ => return,
+            RecipeEvent::JobRun { outcome: RunOutcome::GaveUp, .. } => {
+                "gave up on an occurrence that did not succeed".into()
             }
-            .into(),
+            RecipeEvent::JobRun { outcome: RunOutcome::Unrecorded, .. } => {
+                "the command succeeded, but that was not recorded, so it may run again".into()
+            }
+            RecipeEvent::JobRun { outcome: RunOutcome::Interrupted, took: None } => {
+                "the last attempt ended in a crash or a lost lock".into()
+            }
             _ => return,
         };
+
         tracing::warn!("`{}`: {message}", event.key());
     }
 }

@@ -95,31 +95,35 @@ impl Descendants {
     fn table(&self) -> Vec<Process> {
         let mut table = process_table::read();
         let mut known: HashSet<i32> = table.iter().map(|process| process.id).collect();
-        let command = self.command.filter(|command| known.insert(*command));
-        table.extend(command.and_then(|command| process_table::hidden(command, self.root)));
+        let unlisted_command = self.command.filter(|command| known.insert(*command));
+        table.extend(unlisted_command.and_then(|id| process_table::hidden(id, self.root)));
+
+        // A hidden process still appears among the children of a visible parent.
         let mut parents = Vec::from_iter(self.is_complete.then_some(self.root));
         while let Some(parent) = parents.pop() {
             for child in process_table::children(parent) {
                 parents.push(child);
                 let hidden = known.insert(child).then(|| process_table::hidden(child, parent));
-                // Only this process is sure to reap its children, so no other's are waited for.
+                // Only this process is sure to reap its children. Those of other parents count as
+                // zombies, so that nothing waits for them.
                 let is_zombie = parent != self.root;
                 table.extend(hidden.flatten().map(|process| Process { is_zombie, ..process }));
             }
         }
+
+        // If the command's group exists but has no visible member, one entry stands in for it.
         let is_hidden = |id: &i32| exists(-id) && table.iter().all(|process| process.group != *id);
         if let Some(id) = self.group.filter(is_hidden) {
-            let parent = self.root;
-            let session = self.session;
             table.push(Process {
                 id,
-                parent,
+                parent: self.root,
                 group: id,
-                session,
+                session: self.session,
                 is_zombie: false,
                 is_guardian: false,
             });
         }
+
         table
     }
 
@@ -142,22 +146,26 @@ impl Descendants {
     pub(super) fn terminate(&mut self, scope: Scope) -> bool {
         let table = self.table();
         let mut selected = self.select(&table, scope, Signal::SIGTERM);
+
+        // Parents come before their children, so one pass spares whole subtrees.
         let mut spared = self.terminated.clone();
-        // Parents come before their children.
         selected.retain(|process| {
             let is_spared = spared.contains(&process.id) || spared.contains(&process.parent);
             spared.extend(is_spared.then_some(process.id));
             !is_spared
         });
+
         let mut targets = self.targets(&table, &selected);
         let remembered = self.remember(&targets).into_iter();
         targets.extend(remembered.filter(|target| !self.terminated.contains(&target.abs())));
         self.note_terminated(&selected, &targets);
+
         // A stopped process cannot act on a request to end.
         send(Signal::SIGTERM, &targets, None);
         send(Signal::SIGCONT, &targets, None);
-        selected.iter().any(|process| !process.is_zombie)
-            || !self.is_complete && !targets.is_empty()
+
+        let found_alive = selected.iter().any(|process| !process.is_zombie);
+        found_alive || (!self.is_complete && !targets.is_empty())
     }
 
     /// Notes that the command has been sent SIGTERM on its own.
@@ -200,6 +208,7 @@ impl Descendants {
         for process in table.iter().filter(|process| !self.unrelated.contains(&process.id)) {
             children.entry(process.parent).or_default().push(*process);
         }
+
         let mut selected = Vec::new();
         let mut pending = children.remove(&self.root).unwrap_or_default();
         while let Some(process) = pending.pop() {

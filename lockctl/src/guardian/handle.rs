@@ -60,6 +60,7 @@ impl Guardian {
         let stdin = rustix::io::dup(io::stdin())?;
         socket.set_nonblocking(true)?;
         let readiness = tokio::net::UnixStream::from_std(socket.try_clone()?)?;
+
         let spawn = Spawn {
             environment,
             stdin: theirs.as_raw_fd(),
@@ -76,6 +77,7 @@ impl Guardian {
         let socket = BufReader::new(socket);
         let line = Vec::new();
         let guardian = Self { id, socket, readiness, line, descendants, is_finished: false };
+
         // This is the only message that may exceed the socket's buffer.
         guardian.socket.get_ref().set_nonblocking(false)?;
         let sent = protocol::send(guardian.socket.get_ref(), &start);
@@ -117,8 +119,11 @@ impl Guardian {
     /// Kills the command and all its descendants, and waits for them to end.
     fn kill_all(&mut self) {
         let began = Instant::now();
+
+        // The guardian kills everything when it reads the end of its instructions.
         self.resume();
         let _ = self.socket.get_ref().shutdown(Shutdown::Write);
+
         while !self.is_finished {
             match read_report(&mut self.socket, &mut self.line) {
                 Ok(report) => {
@@ -134,6 +139,7 @@ impl Guardian {
                     }
                 }
             }
+
             if began.elapsed() > KILL_TIMEOUT {
                 return say::note("some of the command's processes survived SIGKILL");
             }

@@ -66,6 +66,8 @@ fn guard(socket: &UnixStream) -> io::Result<Report> {
     }
     let mut descendants = Descendants::track();
     let shared_group = start.shares_group.then(getpgrp);
+
+    // The lease may have run out while the guardian was starting.
     if now() >= start.lease.terminate {
         protocol::send(socket, &Report::Expired)?;
         return Ok(Report::Done);
@@ -80,6 +82,7 @@ fn guard(socket: &UnixStream) -> io::Result<Report> {
         // a shell can resume the job, so Ctrl-Z would stop it even where there is no shell.
         let _ = setsid();
     }
+
     let _ = started.send(command);
     let _ = close(start.stdin);
     let id = command.as_raw();
@@ -98,6 +101,7 @@ fn guard(socket: &UnixStream) -> io::Result<Report> {
         is_killing: false,
         poll: MIN_POLL,
     };
+
     watch.report(Report::Started { id, group });
     watch.run(&events);
     Ok(Report::Done)
@@ -120,17 +124,18 @@ fn start_command(start: &Start) -> nix::Result<(Pid, Option<Pid>)> {
     let environment = &std::env::vars_os().collect::<Vec<_>>();
     let spawn = |stdin, blocked, group| Spawn { environment, stdin, blocked, group };
     if start.shares_group {
-        return Ok((
-            spawn(start.stdin, SigSet::empty(), None).start_command(&start.command)?,
-            None,
-        ));
+        let command = spawn(start.stdin, SigSet::empty(), None).start_command(&start.command)?;
+        return Ok((command, None));
     }
+
     // A command that leads its group behaves differently: `setsid` then forks, and exits at once.
     // The group is therefore created by a second guardian, which never gets an instruction.
     let (_ours, theirs) = UnixStream::pair().map_err(|_| Errno::EMFILE)?;
     let leader = spawn(theirs.as_raw_fd(), SigSet::all(), Some(NEW_GROUP))
         .start_guardian(&start.executable)?;
     let command = spawn(start.stdin, SigSet::empty(), Some(leader)).start_command(&start.command);
+
+    // The group outlives its leader for as long as it has other members.
     let _ = kill(leader, Signal::SIGKILL);
     let _ = waitpid(leader, None);
     Ok((command?, Some(leader)))
@@ -213,15 +218,19 @@ impl Watch<'_> {
     fn handle(&mut self, event: Event) {
         match event {
             Event::Instruction(Instruction::Renewed(lease)) => {
+                // A renewal cannot bring back a lease that has already expired here.
                 self.lease = self.lease.and(Some(lease));
             }
             Event::Instruction(Instruction::Forward { signal, to, from_terminal }) => {
                 if let Ok(signal) = Signal::try_from(signal) {
-                    self.forward(signal, to, self.shared_group.filter(|_| from_terminal));
+                    // A signal from the terminal has already reached the shared group.
+                    let skipped = self.shared_group.filter(|_| from_terminal);
+                    self.forward(signal, to, skipped);
                 }
             }
             Event::Instruction(Instruction::End(scope, deadlines)) => self.end(scope, deadlines),
             Event::Disconnected => {
+                // `lockctl` has died or given up, so skip SIGTERM and kill everything at once.
                 self.end(Scope::All, Deadlines::after(Duration::MAX, Duration::ZERO));
             }
             Event::Exited(status) => {
@@ -237,8 +246,9 @@ impl Watch<'_> {
     /// Delivers a signal to its recipients, except for those in the group `skipped`.
     fn forward(&mut self, signal: Signal, to: Recipients, skipped: Option<Pid>) {
         // A stopped process cannot act on a request to end.
-        let resume = matches!(signal, Signal::SIGINT | Signal::SIGQUIT | Signal::SIGTERM);
-        for signal in [signal].into_iter().chain(resume.then_some(Signal::SIGCONT)) {
+        let must_resume = matches!(signal, Signal::SIGINT | Signal::SIGQUIT | Signal::SIGTERM);
+
+        for signal in [signal].into_iter().chain(must_resume.then_some(Signal::SIGCONT)) {
             match (to, self.command) {
                 (Recipients::Descendants(scope), _) => {
                     self.descendants.signal(signal, scope, skipped);
@@ -267,11 +277,13 @@ impl Watch<'_> {
             self.report(Report::Expired);
             self.end(Scope::All, lease);
         }
+
         let Some((scope, deadlines)) = self.ending else { return };
         if now >= deadlines.kill {
             // This repeats until they are gone, because a process may fork just before it dies.
             let were_alive = self.descendants.signal(Signal::SIGKILL, scope, None);
-            if !std::mem::replace(&mut self.is_killing, true) {
+            if !self.is_killing {
+                self.is_killing = true;
                 self.poll = MIN_POLL;
                 if were_alive {
                     self.report(Report::Killed);
@@ -312,6 +324,7 @@ impl Watch<'_> {
             next = now.saturating_add(self.poll);
             self.poll = (2 * self.poll).min(MAX_POLL);
         }
+
         if let Some(lease) = self.lease {
             next = next.min(lease.terminate);
         }

@@ -66,15 +66,18 @@ pub(super) fn hidden(id: i32, parent: i32) -> Option<Process> {
 
 /// Parses `ID (NAME) STATE PARENT GROUP SESSION …`, as described in proc(5).
 fn parse_stat(stat: &str) -> Option<Process> {
+    // The name can contain parentheses itself, so it ends at the last one.
     let (id, rest) = stat.split_once(" (")?;
     let (name, rest) = rest.rsplit_once(") ")?;
+
     let mut fields = rest.split(' ');
     let state = fields.next()?;
-    let mut number = |skipped| fields.nth(skipped)?.parse::<i32>().ok();
-    let parent = number(0)?;
-    let group = number(0)?;
-    let session = number(0)?;
-    let threads = number(13)?;
+    let mut number_after_skipping = |skipped| fields.nth(skipped)?.parse::<i32>().ok();
+    let parent = number_after_skipping(0)?;
+    let group = number_after_skipping(0)?;
+    let session = number_after_skipping(0)?;
+    let threads = number_after_skipping(13)?;
+
     Some(Process {
         id: id.parse().ok()?,
         parent,

@@ -75,6 +75,7 @@ pub(super) fn provider(given: &str, origin: &str) -> Result<(String, ProviderCon
              `--url`"
         )));
     }
+
     let names = provider_names();
     let config = LocksConfig::from_vars(variables_of(&name, &names)?)?;
     match config.get(&name) {
@@ -90,22 +91,23 @@ pub(super) fn provider(given: &str, origin: &str) -> Result<(String, ProviderCon
 /// Returns the variables of one provider.
 fn variables_of(name: &str, names: &BTreeSet<String>) -> Result<Vec<(String, String)>> {
     // As in the library, `LOCK_A_B_URL` belongs to `a_b` rather than to `a`.
-    let owner = |variable: &str| {
+    let provider_of = |variable: &str| {
         let is_prefix = |name: &&String| variable.starts_with(&format!("{name}_"));
         names.iter().filter(is_prefix).max_by_key(|name| name.len())
     };
     let url = format!("{name}_url");
     let url_file = format!("{name}_url_file");
-    let spelled = |variable: &str| format!("LOCK_{}", variable.to_uppercase());
+    let full_name = |variable: &str| format!("LOCK_{}", variable.to_uppercase());
+
     let mut own = Vec::new();
     for (variable, value) in variables() {
         if variable == url || variable == url_file {
             let value = value.into_string().map_err(|_| {
-                Failure::config(format!("{} is not valid Unicode", spelled(&variable)))
+                Failure::config(format!("{} is not valid Unicode", full_name(&variable)))
             })?;
-            own.push((spelled(&variable), value));
-        } else if owner(&variable).is_some_and(|owner| owner == name) {
-            own.push((spelled(&variable), value.to_string_lossy().into_owned()));
+            own.push((full_name(&variable), value));
+        } else if provider_of(&variable).is_some_and(|provider| provider == name) {
+            own.push((full_name(&variable), value.to_string_lossy().into_owned()));
         }
     }
     Ok(own)

@@ -18,11 +18,13 @@ pub(super) fn path() -> Result<PathBuf> {
     if cfg!(not(feature = "sqlite")) {
         return Err(no_sqlite());
     }
-    let variable =
+
+    let absolute_path_in =
         |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
-    let state = variable("XDG_STATE_HOME");
-    let home = variable("HOME");
+    let state = absolute_path_in("XDG_STATE_HOME");
+    let home = absolute_path_in("HOME");
     let is_unset = state.is_none() && home.is_none();
+
     let path = state.map(|state| state.join(FILE_IN_STATE_HOME)).filter(|path| is_usable(path));
     path.or_else(|| in_home(&home?)).or_else(cron_path).ok_or_else(|| {
         let message = "there is no place for the local file, because this user has no writable \

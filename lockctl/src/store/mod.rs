@@ -34,7 +34,16 @@ pub(crate) struct Store {
 enum Source {
     Url(Url),
     Provider { name: String, url: Url, config: Box<ProviderConfig> },
-    Local { path: PathBuf, is_fallback: bool },
+    Local { path: PathBuf, choice: Choice },
+}
+
+/// Why the local file is used.
+#[derive(Clone, Copy)]
+enum Choice {
+    /// `--local` or a token file asked for it.
+    Explicit,
+    /// No store was selected.
+    Fallback,
 }
 
 impl Store {
@@ -48,7 +57,7 @@ impl Store {
                     let path = local::path()?;
                     env::warn_if_configured(&path);
                     local::warn_if_cron_differs(&path);
-                    Self::local(path, true)
+                    Self::local(path, Choice::Fallback)
                 }
             },
         };
@@ -66,7 +75,7 @@ impl Store {
     ) -> Result<Option<Self>> {
         let store = if label == LOCAL_LABEL && args.url.is_none() && args.provider.is_none() {
             let recorded = location.map(PathBuf::from).filter(|path| path.is_file());
-            Some(Self::local(recorded.map_or_else(local::path, Ok)?, false))
+            Some(Self::local(recorded.map_or_else(local::path, Ok)?, Choice::Explicit))
         } else if let Some(store) = Self::from_args(args)? {
             // A URL's label changes with its password, but its location does not.
             (store.has_label(label) || location == Some(&store.location())).then_some(store)
@@ -97,7 +106,7 @@ impl Store {
                 request_timeout: None,
             },
             (None, Some(name), false) => Self::provider(name, "`--provider`")?,
-            (None, None, true) => Self::local(local::path()?, false),
+            (None, None, true) => Self::local(local::path()?, Choice::Explicit),
             _ => return Err(Failure::usage("use only one of `--url`, `--provider` and `--local`")),
         }))
     }
@@ -110,9 +119,9 @@ impl Store {
         Ok(Self { source: Source::Provider { name, url, config }, label, request_timeout: None })
     }
 
-    fn local(path: PathBuf, is_fallback: bool) -> Self {
+    fn local(path: PathBuf, choice: Choice) -> Self {
         Self {
-            source: Source::Local { path, is_fallback },
+            source: Source::Local { path, choice },
             label: LOCAL_LABEL.to_owned(),
             request_timeout: None,
         }
@@ -193,9 +202,11 @@ impl Store {
         &self,
         customize: fn(ClientBuilder) -> ClientBuilder,
     ) -> Result<LockClient> {
-        let customize = |client| {
-            self.request_timeout.into_iter().fold(customize(client), ClientBuilder::request_timeout)
+        let customize = |client| match self.request_timeout {
+            Some(timeout) => customize(client).request_timeout(timeout),
+            None => customize(client),
         };
+
         let locks = match &self.source {
             Source::Provider { name, url, config } => {
                 let own = config.clone().with_url(url.expose());
@@ -205,6 +216,7 @@ impl Store {
             }
             _ => customize(LockClient::builder(self.connect_provider().await?)).build()?,
         };
+
         self.warn_if_nested(&locks).await;
         Ok(locks)
     }
@@ -243,7 +255,7 @@ impl Store {
     /// is elsewhere. It is easy to assume that the outer one's `--url` is inherited.
     async fn warn_if_nested(&self, locks: &LockClient) {
         static WARNED: Once = Once::new();
-        if let Source::Local { is_fallback: true, .. } = self.source
+        if let Source::Local { choice: Choice::Fallback, .. } = self.source
             && let Ok(key) = std::env::var("LOCK_HELD_KEY")
             && let Ok(owner) = std::env::var("LOCK_HELD_OWNER")
             && let Ok(found) = locks.inspect(&*key).await

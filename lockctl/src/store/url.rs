@@ -51,10 +51,12 @@ impl Url {
                  wrap it only at `?` or `&`"
             )));
         }
+
         let text = lines.concat();
         let parsed = ProviderUrl::parse(&text).map_err(|error| {
             Failure::config(format!("the URL of {origin} is invalid: {error:#}"))
         })?;
+
         let (base, query) = text.split_once('?').unwrap_or((&text, ""));
         let options = query.split('&').filter(|option| !option.is_empty()).map(str::to_owned);
         Ok(Self { base: base.to_owned(), options: options.collect(), parsed })

@@ -64,18 +64,18 @@ impl<'a> Execution<'a> {
         let guardian = guardian.map_err(|error| {
             Failure::new(end::OS, format!("failed to start the guardian process: {error}"))
         })?;
-        let (has_started, is_stopping, warning, status, failure) = Default::default();
+
         Ok(Self {
             locks,
             lease,
             args,
             guardian,
             announced,
-            has_started,
-            is_stopping,
-            warning,
-            status,
-            failure,
+            has_started: false,
+            is_stopping: false,
+            warning: None,
+            status: None,
+            failure: None,
         })
     }
 
@@ -91,6 +91,7 @@ impl<'a> Execution<'a> {
         tokio::pin!(time_limit);
         // A lease does not announce its renewals, so poll it many times per TTL.
         let interval = (self.lease.ttl() / 50).min(Duration::from_millis(500));
+
         let mut is_lost = false;
         loop {
             self.announce_renewal();
@@ -132,34 +133,43 @@ impl<'a> Execution<'a> {
             Some(Report::Started { .. }) => self.has_started = true,
             Some(Report::EndedLeftovers) => self.warning = self.warning.or(Some(ENDED_LEFTOVERS)),
             Some(Report::Killed) => self.warning = Some(KILLED),
-            Some(Report::Expired) => drop(self.failure.get_or_insert_with(|| lost(None))),
+            Some(Report::Expired) => {
+                self.failure.get_or_insert_with(|| lost(None));
+            }
             Some(Report::Exited(status)) => self.end_leftovers(ExitStatus::from_raw(status)),
-            Some(Report::Failed(errno)) => {
-                let error = io::Error::from_raw_os_error(errno);
-                let code = match Errno::from_raw(errno) {
-                    Errno::ENOENT => 127,
-                    Errno::EAGAIN | Errno::ENOMEM | Errno::EMFILE | Errno::ENFILE => end::OS,
-                    _ => 126,
-                };
-                let program = self.args.command_line().into_iter().next().unwrap_or_default();
-                let message = format!("cannot run {}: {error}", program.to_string_lossy());
-                return Some(Err(Failure::new(code, message)));
-            }
-            Some(Report::Done) => {
-                return Some(match (self.failure.take(), self.status) {
-                    (None, Some(status)) => {
-                        self.warning.into_iter().for_each(say::warn);
-                        Ok(exit_code(status))
-                    }
-                    (failure, _) => Err(failure.unwrap_or_else(|| lost(None))),
-                });
-            }
+            Some(Report::Failed(errno)) => return Some(Err(self.start_failure(errno))),
+            Some(Report::Done) => return Some(self.conclude()),
             None => {
                 let message = "the guardian process died, so the command was killed";
                 return Some(Err(Failure::new(end::OS, message)));
             }
         }
         None
+    }
+
+    /// Explains why the command could not be started. The codes 126 and 127 are those of a shell.
+    fn start_failure(&self, errno: i32) -> Failure {
+        let error = io::Error::from_raw_os_error(errno);
+        let code = match Errno::from_raw(errno) {
+            Errno::ENOENT => 127,
+            Errno::EAGAIN | Errno::ENOMEM | Errno::EMFILE | Errno::ENFILE => end::OS,
+            _ => 126,
+        };
+
+        let program = self.args.command_line().into_iter().next().unwrap_or_default();
+        let message = format!("cannot run {}: {error}", program.to_string_lossy());
+        Failure::new(code, message)
+    }
+
+    /// Returns the result of a run that has ended. A failure overrides the command's exit code.
+    fn conclude(&mut self) -> Result<u8> {
+        match (self.failure.take(), self.status) {
+            (None, Some(status)) => {
+                self.warning.into_iter().for_each(say::warn);
+                Ok(exit_code(status))
+            }
+            (failure, _) => Err(failure.unwrap_or_else(|| lost(None))),
+        }
     }
 
     /// Ends what the command has left behind, so that it cannot overlap with the next holder.
@@ -186,11 +196,13 @@ impl<'a> Execution<'a> {
             SignalTo::All if is_stop => Recipients::Descendants(Scope::All),
             _ => Recipients::Command,
         };
+
         // An interactive program may well carry on after Ctrl-C, so that starts no grace period.
         if is_stop && !from_terminal {
             self.is_stopping = true;
             self.end(Scope::All, NEVER, self.args.grace.unwrap_or(NEVER));
         }
+
         // The command may not have existed yet when the terminal sent the signal.
         let from_terminal = from_terminal && self.has_started;
         self.guardian.send(Instruction::Forward { signal: signal.as_raw(), to, from_terminal });

@@ -66,6 +66,7 @@ impl<'a> Supervisor<'a> {
             Failure::new(end::OS, format!("failed to install signal handlers: {error}"))
         })?;
         let (forward, forwarded) = mpsc::unbounded_channel();
+
         Ok(Self {
             key,
             command,
@@ -168,20 +169,24 @@ impl<'a> Supervisor<'a> {
     /// Handles signals until one has asked this process to end and nothing is left to wait for.
     async fn until_shutdown(&self) -> Failure {
         const TICK: Duration = Duration::from_millis(100);
+
         let mut signals = self.signals.lock().await;
         let mut finished_at = None;
         loop {
             match (self.ended_by.get(), self.phase.get()) {
                 (Some(signal), Phase::Waiting) => return stop_waiting(signal),
-                (Some(signal), Phase::Finished)
-                    if finished_at.get_or_insert_with(Instant::now).elapsed()
-                        > SHUTDOWN_TIMEOUT =>
-                {
-                    let message = "stopped before the store had recorded the end of the command";
-                    return Failure::new(signals::exit_code(signal.as_raw()), message);
+                (Some(signal), Phase::Finished) => {
+                    let waited = finished_at.get_or_insert_with(Instant::now).elapsed();
+                    if waited > SHUTDOWN_TIMEOUT {
+                        let message =
+                            "stopped before the store had recorded the end of the command";
+                        return Failure::new(signals::exit_code(signal.as_raw()), message);
+                    }
                 }
                 _ => {}
             }
+
+            // A change of phase does not wake this loop, so it polls once the shutdown has begun.
             tokio::select! {
                 delivery = signals.next_delivery() => self.receive(delivery),
                 () = tokio::time::sleep(TICK), if self.shutdown.is_cancelled() => {}
@@ -197,6 +202,7 @@ impl<'a> Supervisor<'a> {
             Signal::HUP => self.had_terminal && !(is_running && terminal::is_present()),
             signal => signals::ends(signal),
         };
+
         if is_shutdown {
             self.ended_by.set(Some(delivery.signal));
             self.shutdown.cancel();
