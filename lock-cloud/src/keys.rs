@@ -131,12 +131,15 @@ impl<T: Clone + Send + 'static> Keys<T> {
         let now = self.0.clock.wall_time();
         let mut state = locked(&self.0.state);
         state.current.take_if(|current| current.expires_at.is_some_and(|at| at <= now));
+
+        // The refresh runs in the background, so keys that are still valid stay in use.
         let is_due = |current: &Current<T>| current.refresh_at <= now || current.rejected.is_some();
         if state.current.as_ref().is_none_or(is_due)
             && state.last_call.as_ref().is_none_or(Call::allows_another)
         {
             state.last_call = Some(self.call(load()));
         }
+
         let has_ended = state.last_call.as_ref().is_some_and(|call| call.has_ended);
         match &state.current {
             Some(current) if current.awaits_replacement() => None,
@@ -183,19 +186,21 @@ impl<T> Shared<T> {
     /// Records the result of the call that the current task has made.
     fn record(&self, loaded: Result<(T, Option<SystemTime>), Cause>) {
         let now = self.clock.wall_time();
-        let left = |expiry: SystemTime| expiry.duration_since(now).unwrap_or_default();
+        let time_until = |expiry: SystemTime| expiry.duration_since(now).unwrap_or_default();
         let state = &mut *locked(&self.state);
-        if let Some(call) = state.last_call.as_mut().filter(|it| it.task.id() == tokio::task::id())
-        {
+
+        let is_this_call = |call: &&mut Call| call.task.id() == tokio::task::id();
+        if let Some(call) = state.last_call.as_mut().filter(is_this_call) {
             call.has_ended = true;
-            // Those who have waited for a slow call must see its error before the next one starts.
+            // Callers that waited for a slow call must see its error before the next call starts.
             if loaded.is_err() {
                 call.counts_from = Instant::now();
             }
         }
+
         match loaded {
             Ok((keys, expiry)) => {
-                let lifetime = expiry.map(|expiry| left(expiry).max(MIN_LIFETIME));
+                let lifetime = expiry.map(|expiry| time_until(expiry).max(MIN_LIFETIME));
                 let fresh_for = lifetime.map(|lifetime| lifetime - REFRESH_AHEAD.min(lifetime / 2));
                 state.current = Some(Current {
                     keys,
@@ -210,7 +215,9 @@ impl<T> Shared<T> {
             Err(cause) => {
                 let error = self.failure(cause, state.has_loaded);
                 if let Some(current) = &mut state.current {
-                    let pause = current.expires_at.map_or(MAX_PAUSE, |expiry| left(expiry) / 4);
+                    // Keep the current keys, and retry more often as their expiry approaches.
+                    let pause =
+                        current.expires_at.map_or(MAX_PAUSE, |expiry| time_until(expiry) / 4);
                     current.refresh_at = now + pause.min(MAX_PAUSE);
                     current.rejected = None;
                     if state.error.is_none() {

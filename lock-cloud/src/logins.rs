@@ -76,11 +76,12 @@ impl Login {
     /// Explains the error with which the login has ended.
     pub(crate) fn cause_of(&self, error: &(dyn StdError + 'static)) -> Cause {
         let mut causes = std::iter::successors(Some(error), |&cause| cause.source());
-        let ours = causes.find_map(|cause| cause.downcast_ref::<Error>());
+        let own_error = causes.find_map(|cause| cause.downcast_ref::<Error>());
         let Some(Exchange { host, is_metadata, outcome }) = locked(&self.0).clone() else {
             // An application's own HTTP client cannot be observed.
             let text = first_lines(error);
-            let is_passing = ours.is_some_and(Error::is_unavailable) || has_passing_code(&text);
+            let is_passing =
+                own_error.is_some_and(Error::is_unavailable) || has_passing_code(&text);
             return Cause { text, is_passing };
         };
 
@@ -92,7 +93,7 @@ impl Login {
             Outcome::Failed(error) => (format!("failed: {error:#}"), error.is_unavailable()),
             // The parser's error could quote the credentials.
             Outcome::Accepted => {
-                let detail = ours.map(|ours| format!(": {ours}")).unwrap_or_default();
+                let detail = own_error.map(|error| format!(": {error}")).unwrap_or_default();
                 (format!("returned no usable credentials{detail}"), false)
             }
             Outcome::Refused { status, code } => {
@@ -104,6 +105,7 @@ impl Login {
                 (format!("responded with {status}{code}"), is_passing)
             }
         };
+
         let service = if is_metadata { "metadata service" } else { "login service" };
         Cause { text: format!("the {service} at {host} {what}"), is_passing }
     }

@@ -71,9 +71,11 @@ impl Settings {
     /// Checks an endpoint, which may have come from the environment. No message repeats it.
     pub fn check_endpoint(&self, endpoint: Option<&str>) -> Result<()> {
         let Some(endpoint) = endpoint else { return Ok(()) };
+
         // The libraries parse it in both ways, and some panic if either fails.
         let is_valid = url::Url::parse(endpoint).is_ok() && !endpoint.contains(['?', '#', '@']);
         let uri = endpoint.parse::<http::Uri>().ok().filter(|_| is_valid);
+
         match uri.as_ref().and_then(http::Uri::scheme_str) {
             Some("http") if self.ca.is_some() => {
                 Err(Error::misconfigured("`ca` is set, but the endpoint does not use `https://`"))

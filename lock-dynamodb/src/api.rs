@@ -71,9 +71,12 @@ impl Api {
                 Client::from_conf(builder.build())
             }
         };
+
         let region = config.account.region.clone().map(Region::new);
-        let name = region.as_ref().or(client.config().region()).map_or("no region", AsRef::as_ref);
-        let place = format!("the table `{}` in {name}", config.table);
+        let effective_region = region.as_ref().or(client.config().region());
+        let region_name = effective_region.map_or("no region", AsRef::as_ref);
+        let place = format!("the table `{}` in {region_name}", config.table);
+
         Ok(Self {
             client,
             region,
@@ -154,6 +157,8 @@ impl Api {
         }
     }
 
+    /// Interprets the SDK's result by what was seen of the HTTP exchange. This also updates the
+    /// throttle, and asks for new keys if the current ones were rejected.
     fn conclude<T, E: StdError + ProvideErrorMetadata + 'static>(
         &self,
         action: &str,
@@ -161,31 +166,39 @@ impl Api {
         seen: Seen,
     ) -> Result<Reply<T>, Failure> {
         let (Some((sent, sent_at)), Some(head)) = (seen.sent, &seen.response) else {
+            let was_sent = seen.sent.is_some();
             return Err(match result {
-                Err(error) => error::unanswered(&error, seen.sent.is_some()).into(),
+                Err(error) => error::unanswered(&error, was_sent).into(),
                 Ok(_) => error::not_from_store(200).into(),
             });
         };
+
         let refused = result.as_ref().err().and_then(SdkError::as_service_error);
         let code = refused.and_then(E::code).unwrap_or_default();
         let refusal = Refusal::of(head.status, code);
         let status = if refusal == Refusal::Throttled { 429 } else { head.status };
         self.throttle.record(status, head.retry_after.as_deref(), head.date.as_deref());
+
+        // Something else responded, such as a proxy. That counts as an outage if the status is
+        // temporary or DynamoDB has responded before, and as a wrong endpoint otherwise.
         if !head.is_from_store {
             let is_passing = matches!(status, 408 | 429 | 500..);
             let may_recover = is_passing || self.has_responded.load(Ordering::Relaxed);
             let error = error::not_from_store(head.status);
             return Err(if may_recover { error } else { wrong_protocol("DynamoDB") }.into());
         }
+
         self.has_responded.store(true, Ordering::Relaxed);
         if refusal == Refusal::Login {
             self.keys.reject(sent);
         }
+
         let Some(refused) = refused else {
             let output = result.map_err(|_| error::not_from_store(head.status))?;
             let time = self.clock.read_since(head.date.as_deref(), head.age.as_deref(), sent_at);
             return Ok(Reply { output, time });
         };
+
         let message = refused.message().unwrap_or_default();
         let error = Refused { head, code, message }.explain(action, &self.place);
         Err(Failure { error, refusal: Some(refusal) })

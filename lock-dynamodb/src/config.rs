@@ -170,6 +170,7 @@ impl DynamoDbConfig {
                  emulator, add `?endpoint=http://localhost:8000`",
             ));
         };
+
         let defaults = Self::new(table);
         let config = Self {
             account: Account::parse(url, &options)?,
@@ -186,6 +187,7 @@ impl DynamoDbConfig {
         let Account { region, profile, key } = &self.account;
         let Settings { endpoint, ca, .. } = &self.settings;
         let has_login = profile.is_some() || endpoint.is_some() || ca.is_some() || key.is_some();
+
         let problem = if !is_table(&self.table) {
             "invalid table name; expected 3 to 255 letters, digits, `_`, `-` and `.`"
         } else if self.client.is_some() && has_login {

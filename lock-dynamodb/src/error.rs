@@ -75,12 +75,14 @@ impl Refused<'_> {
     pub(crate) fn explain(&self, action: &str, table: &str) -> Error {
         let Self { head, code, message } = self;
         // A message can quote the item, and with it the record's owner tokens.
-        let said = message.split(['{', '\n']).next().unwrap_or_default();
-        let said: String = said.chars().take(400).collect();
+        let detail = message.split(['{', '\n']).next().unwrap_or_default();
+        let detail: String = detail.chars().take(400).collect();
+
         let refusal = Refusal::of(head.status, code);
         if let (Refusal::Login, Some(error)) = (refusal, wrong_clock(head.date.as_deref())) {
             return error;
         }
+
         let (kind, message) = match refusal {
             Refusal::Conflict => {
                 (ErrorKind::Unavailable, "another request is writing the item".to_owned())
@@ -105,14 +107,14 @@ impl Refused<'_> {
             ),
             Refusal::Permission => (
                 ErrorKind::Denied,
-                format!("`dynamodb:{action}` must be allowed on {table}: {said}"),
+                format!("`dynamodb:{action}` must be allowed on {table}: {detail}"),
             ),
             Refusal::NoTable => (
                 ErrorKind::Misconfigured,
                 format!("{table} does not exist; create it, or check the region and the account"),
             ),
             Refusal::Invalid => {
-                (ErrorKind::Misconfigured, format!("DynamoDB rejected `{action}`: {said}"))
+                (ErrorKind::Misconfigured, format!("DynamoDB rejected `{action}`: {detail}"))
             }
             Refusal::Unsupported => {
                 let message = format!(
@@ -121,10 +123,11 @@ impl Refused<'_> {
                 return Error::misconfigured(message).with_effect(Effect::Unknown);
             }
             Refusal::Other => {
-                let message = format!("DynamoDB failed with {} `{code}`: {said}", head.status);
+                let message = format!("DynamoDB failed with {} `{code}`: {detail}", head.status);
                 return Error::new(ErrorKind::Unavailable, message).with_effect(Effect::Unknown);
             }
         };
+
         Error::new(kind, message).with_effect(Effect::NotApplied)
     }
 }
@@ -141,10 +144,11 @@ pub(crate) fn not_from_store(status: u16) -> Error {
 /// Translates a request's failure to get a complete response.
 pub(crate) fn unanswered<E: StdError + 'static>(error: &SdkError<E>, was_sent: bool) -> Error {
     let causes = || std::iter::successors(error.source(), |&cause| cause.source());
-    // Our HTTP client and our cache of keys have translated theirs.
+    // Errors from our own HTTP client and credential cache need no translation.
     if let Some(ours) = causes().find_map(|cause| cause.downcast_ref::<Error>()) {
         return ours.clone();
     }
+
     let translated = match (was_sent, error) {
         (false, SdkError::TimeoutError(_)) => {
             Error::new(ErrorKind::Unavailable, "the SDK timed out before it sent the request")
@@ -159,5 +163,7 @@ pub(crate) fn unanswered<E: StdError + 'static>(error: &SdkError<E>, was_sent: b
                 .with_disconnected(!matches!(error, SdkError::TimeoutError(_)))
         }),
     };
-    translated.with_source(Vec::from_iter(causes().map(ToString::to_string)).join(": "))
+
+    let chain = Vec::from_iter(causes().map(ToString::to_string)).join(": ");
+    translated.with_source(chain)
 }

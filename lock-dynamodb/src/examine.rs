@@ -17,6 +17,7 @@ impl Examine for Items {
         let table = Table::describe(&self.api, &self.config).await?.output;
         let keys = Vec::from_iter(table.keys().map(String::as_str)).join("` and `");
         let mut findings = vec![Finding::fine(format!("{} is keyed by `{keys}`", self.api.place))];
+
         if table.is_eventually_consistent {
             findings.push(Finding::problem(
                 "the table is an eventually consistent global table",
@@ -31,6 +32,7 @@ impl Examine for Items {
             )));
             return Ok(findings);
         }
+
         findings.push(self.examine_time_to_live().await?);
         Ok(findings)
     }
@@ -49,12 +51,13 @@ impl Items {
             }
             Err(failure) => return Err(failure.error),
         };
-        let enabled = description.filter(|it| {
-            let status = it.time_to_live_status();
+
+        let enabled = description.filter(|setting| {
+            let status = setting.time_to_live_status();
             matches!(status, Some(TimeToLiveStatus::Enabled | TimeToLiveStatus::Enabling))
         });
         let ours = &self.config.ttl_attribute;
-        Ok(match enabled.and_then(|it| it.attribute_name) {
+        Ok(match enabled.and_then(|setting| setting.attribute_name) {
             Some(name) if name == *ours => {
                 Finding::fine(format!("time to live deletes idle items, by `{name}`"))
             }

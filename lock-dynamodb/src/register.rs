@@ -111,6 +111,7 @@ impl Register for Items {
     async fn swap(&self, name: &str, expected: Option<&u64>, new: Write<'_>) -> Result<bool> {
         let request = self.api.client.put_item().table_name(&self.config.table);
         let request = request.set_item(Some(self.encode(name, new)?));
+
         // Names go into placeholders, because they can be reserved words such as `key`.
         let request = match expected {
             Some(version) => request
@@ -121,6 +122,7 @@ impl Register for Items {
                 .condition_expression("attribute_not_exists(#name)")
                 .expression_attribute_names("#name", &self.table.partition_key),
         };
+
         let send = |overrides| request.clone().customize().config_override(overrides).send();
         match self.api.call("PutItem", send).await {
             Ok(_) => Ok(true),
@@ -154,7 +156,9 @@ impl Register for Items {
 #[async_trait]
 impl Records for Items {
     async fn page(&self, prefix: &str, cursor: &str) -> Result<(Listed, Option<String>)> {
-        let start = Some(cursor).filter(|it| !it.is_empty()).map(|it| self.start_key(it));
+        let start = if cursor.is_empty() { None } else { Some(self.start_key(cursor)) };
+
+        // The table also holds values and may hold other programs' items, which the filter omits.
         let mut filter = "attribute_exists(#version) AND NOT contains(#name, :value)".to_owned();
         let mut request = (self.api.client.scan().table_name(&self.config.table))
             .consistent_read(true)
@@ -169,15 +173,18 @@ impl Records for Items {
                 request.expression_attribute_values(":prefix", AttributeValue::S(prefix.into()));
         }
         let request = request.filter_expression(filter);
+
         let send = |overrides| request.clone().customize().config_override(overrides).send();
         let Reply { output, time } = self.api.call("Scan", send).await?;
-        let record = |item: Item| {
+
+        // Items that cannot be decoded are left out of the listing.
+        let decode_record = |item: Item| {
             let name = item.get(&self.table.partition_key)?.as_s().ok()?.clone();
             Some((name, self.decode(item).ok()?.1))
         };
-        let records = output.items.into_iter().flatten().filter_map(record).collect();
-        let last = output.last_evaluated_key.filter(|last| !last.is_empty());
-        Ok((Listed { records, time: time? }, last.map(|last| self.cursor(&last))))
+        let records = output.items.into_iter().flatten().filter_map(decode_record).collect();
+        let last_key = output.last_evaluated_key.filter(|key| !key.is_empty());
+        Ok((Listed { records, time: time? }, last_key.map(|key| self.cursor(&key))))
     }
 }
 

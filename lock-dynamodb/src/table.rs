@@ -51,10 +51,6 @@ impl Table {
             let message = format!("{place} is still being created");
             return Err(Error::new(ErrorKind::Unavailable, message));
         }
-        let key = |kind: KeyType| {
-            let key = description.key_schema().iter().find(|key| key.key_type == kind);
-            key.map(|key| key.attribute_name.clone())
-        };
 
         // A global table can list its own region, even if it has no other.
         let regions = description.replicas().iter().map(|replica| replica.region_name());
@@ -64,11 +60,16 @@ impl Table {
             !replicas.is_empty() || description.global_table_version() == Some("2017.11.29");
         let is_strong =
             description.multi_region_consistency() == Some(&MultiRegionConsistency::Strong);
+
+        let key_name = |kind: KeyType| {
+            let key = description.key_schema().iter().find(|key| key.key_type == kind);
+            key.map(|key| key.attribute_name.clone())
+        };
         let id = [description.table_arn(), description.table_id()].map(Option::unwrap_or_default);
         let table = Self {
             id: id.join(" "),
-            partition_key: key(KeyType::Hash).ok_or_else(|| wrong_protocol("DynamoDB"))?,
-            sort_key: key(KeyType::Range),
+            partition_key: key_name(KeyType::Hash).ok_or_else(|| wrong_protocol("DynamoDB"))?,
+            sort_key: key_name(KeyType::Range),
             replicas,
             is_eventually_consistent: is_global && !is_strong,
         };
@@ -82,6 +83,7 @@ impl Table {
             let is_key = self.keys().any(|key| key == name);
             let is_string = attribute.attribute_type == ScalarAttributeType::S;
             let is_number = attribute.attribute_type == ScalarAttributeType::N;
+
             let problem = match name {
                 _ if is_key && !is_string => "is not a string; use a table whose keys are strings",
                 RECORD | VERSION => "has a name that leasehold needs; use another table",

@@ -81,14 +81,16 @@ impl Bucket {
     pub(crate) async fn open(config: &ObjectStoreConfig) -> Result<Self> {
         let opened = config.cloud.open(config).await?;
         let dialect = config.cloud.dialect();
-        // Some consoles show such an endpoint. The requests would name the bucket a second time,
-        // and so reach other objects than those of a client with the plain endpoint.
+
+        // Some consoles show an endpoint that ends with the bucket's name. Requests would then name
+        // the bucket twice, and reach different objects than a client with the plain endpoint.
         let segments = opened.endpoint.iter().flat_map(|url| url.split('/').skip(3));
-        if segments.last().is_some_and(|it| it == config.bucket && it != opened.account) {
+        if segments.last().is_some_and(|last| last == config.bucket && last != opened.account) {
             let message =
                 format!("the endpoint ends with the {}'s name; remove it", dialect.bucket);
             return Err(Error::misconfigured(message));
         }
+
         let place = format!("the {} `{}`", dialect.bucket, config.bucket);
         Ok(Self {
             pace: Pace::new(config.cloud.write_interval(opened.endpoint.as_deref())),
@@ -136,6 +138,7 @@ impl Bucket {
             let message = "the object was not written by leasehold; choose another key or path";
             return Err(Error::new(ErrorKind::Foreign, message));
         }
+
         // Without either header, a body that was cut short would look complete.
         match header(response, "content-length").or(header(response, "transfer-encoding")) {
             Some(_) => Ok(response.body().clone()),
@@ -176,6 +179,7 @@ impl Bucket {
             if output.is_some() && header(&response, self.dialect.version).is_some() {
                 return Ok(Put::Written(Retention::of(&response, is_paced)));
             }
+
             match Refusal::of(&response) {
                 Refusal::Mismatch => return Ok(Put::Mismatch),
                 Refusal::Absent if expected.is_some() => return Ok(Put::Mismatch),
@@ -205,13 +209,14 @@ impl Bucket {
             let version = Some(version.to_owned());
             PutMode::Update(UpdateVersion { e_tag: version.clone(), version })
         });
+
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-        let until = now.saturating_add(keep).as_secs().saturating_add(1);
+        let keep_until = now.saturating_add(keep).as_secs().saturating_add(1);
         let attributes = Attributes::from_iter([
             // Google's caches ignore this header in a request, so the object has to carry it.
             (Attribute::CacheControl, "no-store".to_owned()),
             (Attribute::ContentType, "application/json".to_owned()),
-            (Attribute::Metadata(KEEP.into()), until.to_string()),
+            (Attribute::Metadata(KEEP.into()), keep_until.to_string()),
         ]);
         PutOptions { mode, attributes, ..PutOptions::default() }
     }
@@ -244,15 +249,17 @@ impl Bucket {
             self.opened.store.list_paginated(Some(&prefix), options)
         };
         let Reply { response, sent_at, output } = self.call(None, send).await?;
+
         // The parser would take any other document for an empty listing.
         let body = String::from_utf8_lossy(response.body());
-        let is_listing =
-            ["</ListBucketResult>", "</EnumerationResults>"].map(|it| body.contains(it));
-        let Some(page) = output.filter(|_| is_listing.contains(&true)) else {
+        let end_tags = ["</ListBucketResult>", "</EnumerationResults>"];
+        let is_listing = end_tags.into_iter().any(|tag| body.contains(tag));
+        let Some(page) = output.filter(|_| is_listing) else {
             return Err(self.explain(&response, self.dialect.to_list, &prefix));
         };
-        let names = page.result.objects.iter();
-        let names = names.filter_map(|object| object.location.as_ref().strip_prefix(&self.path));
+
+        let objects = page.result.objects.iter();
+        let names = objects.filter_map(|object| object.location.as_ref().strip_prefix(&self.path));
         Ok((names.map(str::to_owned).collect(), page.page_token, self.time(&response, sent_at)?))
     }
 
@@ -265,22 +272,29 @@ impl Bucket {
     where
         F: Future<Output = object_store::Result<T>>,
     {
+        let is_read = marker.is_some();
+        let distrusts_connection = self.opened.endpoint.is_some();
+
         let mut is_repeat = false;
         loop {
-            let slot = Slot::new(marker, self.opened.endpoint.is_some());
+            let slot = Slot::new(marker, distrusts_connection);
             let output = send(slot.extensions()).await;
             let Some(Exchange { sent, sent_at, response }) = slot.take() else {
-                return Err(output
-                    .err()
-                    .map_or_else(|| error::not_from_store(0), |it| error::unsent(&it)));
+                return Err(match output {
+                    Ok(_) => error::not_from_store(0),
+                    Err(cause) => error::unsent(&cause),
+                });
             };
+
             let response = response?;
             let refusal = Refusal::of(&response);
-            self.record_throttling(&response, refusal, marker.is_some());
+            self.record_throttling(&response, refusal, is_read);
             if refusal != Refusal::Login {
                 self.login.observe(Ok(()))?;
                 return Ok(Reply { response, sent_at, output: output.ok() });
             }
+
+            // Ask for new credentials, so that the next request can be signed with them.
             (self.opened.reject)(sent);
             if is_repeat {
                 return self.login.observe(Err(error::explain(&response, &self.place, "")));

@@ -58,6 +58,7 @@ impl ObjectStoreConfig {
     pub fn from_url(url: &ProviderUrl) -> Result<Self> {
         let (cloud, settings) = clouds::parse(url)?;
         settings.check()?;
+
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
         let bucket = match url.hosts() {
             [(name, None)] if name.len() >= 3 && name.bytes().all(is_allowed) => name,
@@ -70,6 +71,7 @@ impl ObjectStoreConfig {
                 )));
             }
         };
+
         // No cloud has names with capitals, and a host name would ignore them anyway.
         let bucket = bucket.to_ascii_lowercase();
         if HOSTS.iter().any(|domain| bucket.ends_with(domain)) {
@@ -79,6 +81,7 @@ impl ObjectStoreConfig {
                 url.scheme(),
             )));
         }
+
         let config = Self { cloud, bucket, path: normalize(&url.path())?, settings };
         config.cloud.check(&config).map(|()| config)
     }
@@ -87,22 +90,25 @@ impl ObjectStoreConfig {
 /// Gives each spelling of a path the same form, so that all of them name the same locks.
 fn normalize(path: &str) -> Result<String> {
     let segments = Vec::from_iter(path.split('/').filter(|it| !matches!(*it, "" | ".")));
+    let path: String = segments.iter().flat_map(|segment| [segment, "/"]).collect();
+
     // Azure drops a dot at the end of a segment, and reads a backslash as a slash.
     let is_ambiguous = |segment: &&str| {
         segment.ends_with('.') || segment.contains(['\\', char::REPLACEMENT_CHARACTER])
     };
-    let path: String = segments.iter().flat_map(|segment| [segment, "/"]).collect();
     if segments.iter().any(is_ambiguous) || path.contains(char::is_control) {
         return Err(Error::misconfigured(
             "invalid path; it must be UTF-8 without control characters and backslashes, and no \
              segment may end with a dot",
         ));
     }
+
     if path.len() > MAX_PATH || segments.iter().any(|segment| segment.len() > MAX_SEGMENT) {
         return Err(Error::misconfigured(format!(
             "the path is too long; it can have {MAX_PATH} bytes, and each segment {MAX_SEGMENT}"
         )));
     }
+
     Ok(path)
 }
 

@@ -137,11 +137,13 @@ pub(crate) fn is_strange(response: &Response<Bytes>) -> bool {
 pub(crate) fn explain(response: &Response<Bytes>, place: &str, needs: &str) -> Error {
     let code = code(response);
     let status = response.status().as_u16();
-    let said = element(response, "Message").unwrap_or_default();
+    let detail = element(response, "Message").unwrap_or_default();
+
     let refusal = Refusal::of(response);
     if let (Refusal::Login, Some(error)) = (refusal, wrong_clock(header(response, "date"))) {
         return error;
     }
+
     let (kind, message) = match refusal {
         Refusal::RateLimit | Refusal::Overload => {
             (ErrorKind::Unavailable, format!("the store is throttling requests to {place}"))
@@ -153,7 +155,7 @@ pub(crate) fn explain(response: &Response<Bytes>, place: &str, needs: &str) -> E
         ),
         Refusal::Permission => (
             ErrorKind::Denied,
-            format!("access to {place} was denied with `{code}`: {said}; {needs}"),
+            format!("access to {place} was denied with `{code}`: {detail}; {needs}"),
         ),
         Refusal::NoBucket => {
             (ErrorKind::Misconfigured, format!("{place} does not exist; create it first"))
@@ -170,30 +172,34 @@ pub(crate) fn explain(response: &Response<Bytes>, place: &str, needs: &str) -> E
             ErrorKind::Foreign,
             "another program has taken an Azure lease on the key's blob".to_owned(),
         ),
-        Refusal::Permanent if said.contains("Object Lock") || code.contains("Immutable") => (
+        Refusal::Permanent if detail.contains("Object Lock") || code.contains("Immutable") => (
             ErrorKind::Misconfigured,
             format!(
                 "{place} retains its objects with Object Lock or an immutability policy, but locks \
                  must be rewritten; use one without"
             ),
         ),
-        Refusal::Unsupported | Refusal::Permanent if said.to_lowercase().contains("encryption") => {
+        Refusal::Unsupported | Refusal::Permanent
+            if detail.to_lowercase().contains("encryption") =>
+        {
             (
                 ErrorKind::Misconfigured,
-                format!("{place} refused the encryption settings with `{code}`: {said}"),
+                format!("{place} refused the encryption settings with `{code}`: {detail}"),
             )
         }
         Refusal::Permanent if code != "NotImplemented" => (
             ErrorKind::Misconfigured,
-            format!("{place} refused the request with {status} `{code}`: {said}"),
+            format!("{place} refused the request with {status} `{code}`: {detail}"),
         ),
         Refusal::Unsupported | Refusal::Permanent => (
             ErrorKind::Misconfigured,
-            format!("the server does not support conditional writes, which locks need: {said}"),
+            format!("the server does not support conditional writes, which locks need: {detail}"),
         ),
         _ if code.is_empty() => return not_from_store(status),
-        _ => (ErrorKind::Unavailable, format!("the store failed with {status} `{code}`: {said}")),
+        _ => (ErrorKind::Unavailable, format!("the store failed with {status} `{code}`: {detail}")),
     };
+
+    // These refusals do not prove that the store left the object unchanged.
     let may_apply = matches!(refusal, Refusal::Overload | Refusal::Permanent | Refusal::Other);
     let effect = if may_apply { Effect::Unknown } else { Effect::NotApplied };
     Error::new(kind, message).with_effect(effect)

@@ -7,13 +7,13 @@ use lock_core::backend::{Examine, Finding};
 use crate::bucket::Bucket;
 use crate::probe::replaces_absent_objects;
 use crate::retention::LONGEST_KEEP;
-use crate::verdict::judge;
+use crate::verdict::{OtherVerdicts, judge};
 
 #[async_trait]
 impl Examine for Bucket {
     /// Runs the probe, which writes its own objects but changes no lock.
     async fn examine(&self) -> Result<Vec<Finding>> {
-        let retention = match judge(self, false).await {
+        let retention = match judge(self, OtherVerdicts::Ignore).await {
             Ok(retention) => retention.unwrap_or_default(),
             Err(error) if error.is_misconfigured() => {
                 let advice = "Do not use this endpoint for locks until that is fixed.";
@@ -21,6 +21,7 @@ impl Examine for Bucket {
             }
             Err(error) => return Err(error),
         };
+
         let mut findings = vec![Finding::fine("the server enforces conditional writes atomically")];
         if replaces_absent_objects(self).await? {
             findings.push(Finding::problem(

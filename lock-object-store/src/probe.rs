@@ -99,14 +99,17 @@ impl Probe<'_> {
     async fn race_repeatedly(&self) -> Result<(), Stop> {
         let began = Instant::now();
         let mut passed = 0;
-        let mut void = 0;
-        while passed < MIN_RACES || passed < RACES && began.elapsed() < RACE_FOR {
+        let mut void_in_a_row = 0;
+
+        while passed < MIN_RACES || (passed < RACES && began.elapsed() < RACE_FOR) {
             match self.race(Some(&self.existing_version().await?)).await {
                 Ok(()) => {
                     passed += 1;
-                    void = 0;
+                    void_in_a_row = 0;
                 }
-                Err(stop) if stop.may_pass() && void + 1 < MAX_VOID_RACES => void += 1,
+                Err(stop) if stop.may_pass() && void_in_a_row + 1 < MAX_VOID_RACES => {
+                    void_in_a_row += 1;
+                }
                 Err(stop) => return Err(stop),
             }
         }

@@ -15,7 +15,7 @@ use crate::bucket::{Bucket, Content, Put};
 use crate::config::ObjectStoreConfig;
 use crate::deferred::DeferredProbe;
 use crate::stuck::Stuck;
-use crate::verdict::{Verdicts, judge};
+use crate::verdict::{OtherVerdicts, Verdicts, judge};
 
 const LOCKS: &str = "locks/";
 const VALUES: &str = "values/";
@@ -46,11 +46,12 @@ impl Objects {
 
         let mut deferred_probe = None;
         if !is_trusted {
-            match judge(&bucket, true).await {
+            match judge(&bucket, OtherVerdicts::Trust).await {
                 Err(error) if error.is_denied() => deferred_probe = Some(DeferredProbe::default()),
                 judged => judged.map(drop)?,
             }
         }
+
         Ok(Self {
             bucket: Arc::new(bucket),
             deferred_probe,
@@ -106,6 +107,7 @@ impl Register for Objects {
             keep: new.keep,
             has_other_holders: new.holder.is_some_and(|holder| holder.has_others),
         };
+
         match self.bucket.put(&object_of(name), expected, content).await? {
             Put::Written(retention) => {
                 self.warn(&self.warn_of_deletion, retention.early_deletion(new.keep));

@@ -45,6 +45,7 @@ impl Stuck {
                            serving old objects, or a proxy may be changing their ETags";
             return Err(Error::new(ErrorKind::Unavailable, message).with_effect(Effect::NotApplied));
         }
+
         if all.len() >= MAX_ENTRIES {
             all.clear();
         }

@@ -81,16 +81,19 @@ impl HttpService for Transport {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let (mut parts, body) = request.into_parts();
         let slot = parts.extensions.remove::<Slot>().unwrap_or_default();
+
         // Compression can weaken an ETag. Neither header is signed unless the library has set it.
         parts.headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
         if parts.method == Method::GET {
             parts.headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
         }
         let request = Request::from_parts(parts, body.collect().await?.to_bytes());
+
         let sent = Instant::now();
         let sent_at = SystemTime::now();
         let response = self.0.send_with(request, |response| slot.handling(response)).await;
         *locked(&slot.exchange) = Some(Exchange { sent, sent_at, response: response.clone() });
+
         match response {
             Ok(response) => Ok(response.map(Into::into)),
             // Only logins are retried, and those can be repeated whatever their effect.

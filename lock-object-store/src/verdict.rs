@@ -93,11 +93,15 @@ impl Verdicts {
     async fn record(bucket: &Bucket, fault: Option<&str>) -> Result<()> {
         let Some(endpoint) = &bucket.opened.endpoint else { return Ok(()) };
         let unquoted = bucket.strips_quotes.load(Ordering::Relaxed);
+
+        // Other clients update the same object, so a write that fails starts over with a read.
         for _ in 0..UPDATES {
             let Self { mut stored, version, now } = Self::read(bucket).await?;
             if let Some(refused) = stored.refused.iter().find(|it| it.endpoint == *endpoint) {
                 return Err(refusal(bucket, &refused.fault));
             }
+
+            // The newest verdict goes first, so that truncating drops the oldest ones.
             stored.passed.retain(|passed| passed.endpoint != *endpoint);
             let endpoint = endpoint.clone();
             match fault {
@@ -106,6 +110,7 @@ impl Verdicts {
             }
             stored.passed.truncate(MAX_ENDPOINTS);
             stored.refused.truncate(MAX_ENDPOINTS);
+
             let content = Content::for_probe(serde_json::to_vec(&stored).unwrap_or_default());
             match bucket.put(NAME, version.as_deref(), content).await {
                 Ok(Put::Written(_)) => break,
@@ -125,11 +130,17 @@ fn refusal(bucket: &Bucket, fault: &str) -> Error {
     ))
 }
 
+/// Whether a probe that has to start over accepts a verdict that another client has recorded.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum OtherVerdicts {
+    Trust,
+    Ignore,
+}
+
 /// Probes the bucket's endpoint, and records the verdict.
 ///
-/// With `trusts_others`, the verdict of a client that disturbs the probe counts too. The result is
-/// `None` in that case.
-pub(crate) async fn judge(bucket: &Bucket, trusts_others: bool) -> Result<Option<Retention>> {
+/// Returns `None` if it trusted another client's verdict instead of completing the probe.
+pub(crate) async fn judge(bucket: &Bucket, others: OtherVerdicts) -> Result<Option<Retention>> {
     let probing = async {
         let mut restarts = 0;
         loop {
@@ -152,11 +163,14 @@ pub(crate) async fn judge(bucket: &Bucket, trusts_others: bool) -> Result<Option
                 Err(Stop::Failed(error)) => return Err(error),
                 Err(Stop::Disturbed) => sleep(MAX_PAUSE.mul_f64(fastrand::f64())).await,
             }
-            if trusts_others && Verdicts::read(bucket).await?.apply(bucket)? {
+
+            // Another client may have completed its own probe in the meantime.
+            if others == OtherVerdicts::Trust && Verdicts::read(bucket).await?.apply(bucket)? {
                 return Ok(None);
             }
         }
     };
+
     timeout(PROBE_TIMEOUT, Box::pin(probing)).await.unwrap_or_else(|_| {
         let message = "timed out checking that the server enforces conditional writes";
         Err(Error::new(ErrorKind::Unavailable, message))

@@ -77,9 +77,9 @@ impl Account {
         let config = loader.load().await;
 
         let endpoint = settings.endpoint.clone().or_else(|| configured_endpoint(&config, service));
-        let any_region = || endpoint.as_deref().map(region_of);
+        let endpoint_region = || endpoint.as_deref().map(region_of);
         let region = config.region().filter(|region| !region.as_ref().is_empty());
-        let Some(region) = region.cloned().or_else(any_region) else {
+        let Some(region) = region.cloned().or_else(endpoint_region) else {
             return Err(Error::misconfigured(
                 "no AWS region is configured; add `region=eu-west-1` to the URL, or set \
                  `AWS_REGION`",
@@ -87,6 +87,7 @@ impl Account {
         };
         check_region(region.as_ref())?;
         settings.check_endpoint(endpoint.as_deref())?;
+
         let mut config = config.into_builder().region(region.clone());
         config.set_endpoint_url(endpoint);
         if let Some((id, secret)) = &self.key {
@@ -100,6 +101,7 @@ impl Account {
             let source = source.profile_name(profile).build();
             config.set_credentials_provider(Some(SharedCredentialsProvider::new(source)));
         }
+
         Ok((config.build(), http))
     }
 

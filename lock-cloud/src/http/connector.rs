@@ -64,12 +64,20 @@ impl Settings {
         if uri.scheme() != Some(&Scheme::HTTPS) {
             return Ok(MaybeHttpsStream::Http(tcp.call(uri).await.map_err(failed)?));
         }
+
         let tls = self.tls()?;
         let host = uri.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
         let name = ServerName::try_from(host)
             .map_err(|_| Error::misconfigured("the endpoint's host name is invalid"))?;
-        let stream = match self.proxies.intercept(&uri) {
-            None => tcp.call(uri).await.map_err(failed)?,
+
+        let stream = self.connect_or_tunnel(tcp, uri).await?;
+        Ok(tls.connect(name, TokioIo::new(stream)).await.map_err(failed)?.into())
+    }
+
+    /// Opens the stream for an HTTPS connection, through the proxy if one applies to `uri`.
+    async fn connect_or_tunnel(&self, mut tcp: HttpConnector, uri: Uri) -> Result<Tcp> {
+        match self.proxies.intercept(&uri) {
+            None => tcp.call(uri).await.map_err(failed),
             Some(proxy) if proxy.uri().scheme() == Some(&Scheme::HTTP) => {
                 let mut tunnel = Tunnel::new(proxy.uri().clone(), tcp);
                 if let Some(login) = proxy.basic_auth() {
@@ -78,14 +86,13 @@ impl Settings {
                 tunnel.call(uri).await.map_err(|cause| {
                     let message = "failed to connect through the proxy in `HTTPS_PROXY`";
                     Error::new(ErrorKind::Unavailable, message).with_source(cause)
-                })?
+                })
             }
             Some(_) => {
                 let message = "unsupported proxy; use an `http://` proxy, or set `NO_PROXY`";
-                return Err(Error::misconfigured(message));
+                Err(Error::misconfigured(message))
             }
-        };
-        Ok(tls.connect(name, TokioIo::new(stream)).await.map_err(failed)?.into())
+        }
     }
 
     fn tls(&self) -> Result<&TlsConnector> {
@@ -98,6 +105,7 @@ impl Settings {
                  has installed",
             )
         })?;
+
         let roots = self.roots.clone().unwrap_or_else(|| {
             let mut roots = RootCertStore::empty();
             roots.add_parsable_certificates(tls::system_roots());
@@ -106,6 +114,7 @@ impl Settings {
         if roots.is_empty() {
             return Err(tls::no_roots());
         }
+
         let config = tls::builder(provider)?.with_root_certificates(roots).with_no_client_auth();
         Ok(self.tls.get_or_init(|| Arc::new(config).into()))
     }

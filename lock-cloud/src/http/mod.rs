@@ -133,6 +133,7 @@ impl Pool {
         let connection = capture_connection(&mut request);
         let response = self.client.request(request.map(Full::new)).await.map_err(translate)?;
         let (parts, body) = response.into_parts();
+
         match handling(&parts) {
             // Another connection may lead to a server that works.
             Handling::Read if !parts.status.is_server_error() => {}
@@ -141,6 +142,7 @@ impl Pool {
             }
             Handling::Skip => return Ok(Response::from_parts(parts, Bytes::new())),
         }
+
         let body = Limited::new(body, MAX_BODY).collect().await;
         let body = body.map_err(|cause| closed().with_source(cause))?;
         Ok(Response::from_parts(parts, body.to_bytes()))

@@ -99,13 +99,14 @@ impl Options for Gcs {
         warn_of_ignored_emulator(endpoint.as_deref());
 
         // The library's error can quote a private key that was put where a path belongs.
-        let invalid = |_| {
+        let unusable = |_| {
             Error::misconfigured(
                 "unusable Google credentials; `GOOGLE_APPLICATION_CREDENTIALS`, \
                  `GOOGLE_SERVICE_ACCOUNT` or `SERVICE_ACCOUNT` must name the JSON file of a service \
                  account or a user. For others, use a `CredentialSource`",
             )
         };
+
         let tokens = match self.source.clone() {
             Some(source) => Tokens::from_callback(&config.bucket, source)?,
             None => {
@@ -115,11 +116,14 @@ impl Options for Gcs {
                 let advice = "failed to get Google credentials; set \
                               `GOOGLE_APPLICATION_CREDENTIALS`, or run `gcloud auth \
                               application-default login`";
-                let build =
-                    move || Ok(Arc::clone(logins.clone().build().map_err(invalid)?.credentials()));
-                Tokens::new(build, advice)?
+                let build_source = move || {
+                    let client = logins.clone().build().map_err(unusable)?;
+                    Ok(Arc::clone(client.credentials()))
+                };
+                Tokens::new(build_source, advice)?
             }
         };
+
         let reject = tokens.rejecter();
         let http = Http::new(settings.ca.as_deref(), settings.connect_timeout)?;
         let store = GoogleCloudStorageBuilder::new()
@@ -129,7 +133,7 @@ impl Options for Gcs {
             .with_http_connector(Transport(http))
             .with_retry(no_retries())
             .build()
-            .map_err(invalid)?;
+            .map_err(unusable)?;
         Ok(Opened { store: Box::new(store), reject, endpoint, account: String::new() })
     }
 }

@@ -100,9 +100,12 @@ impl Options for S3 {
             ));
         }
 
-        let is_fips = sdk.use_fips().unwrap_or(false);
-        let is_dual_stack = sdk.use_dual_stack().unwrap_or(false);
-        let server = endpoint.clone().unwrap_or_else(|| aws_server(region, is_fips, is_dual_stack));
+        let variant = Variant {
+            is_fips: sdk.use_fips().unwrap_or(false),
+            is_dual_stack: sdk.use_dual_stack().unwrap_or(false),
+        };
+        let server = endpoint.clone().unwrap_or_else(|| aws_server(region, variant));
+
         // AWS's certificates do not cover a bucket with a dot in its name.
         let is_path_style = self.path_style.unwrap_or(endpoint.is_some() || bucket.contains('.'));
         let address = match is_path_style {
@@ -112,6 +115,7 @@ impl Options for S3 {
         config.settings.check_endpoint(Some(&address)).map_err(|_| {
             Error::misconfigured("the bucket does not fit into a host name; set `path_style=on`")
         })?;
+
         let source = sdk.credentials_provider();
         let source = source.ok_or_else(|| Error::misconfigured("found no AWS credentials"))?;
         let keys = aws::keys();
@@ -125,6 +129,7 @@ impl Options for S3 {
             .with_retry(no_retries())
             .build()
             .map_err(|cause| Error::misconfigured("invalid settings for S3").with_source(cause))?;
+
         let reject = Box::new(move |sent| {
             keys.reject(sent);
         });
@@ -158,9 +163,16 @@ fn with_encryption(mut builder: AmazonS3Builder) -> AmazonS3Builder {
     builder
 }
 
-fn aws_server(region: &str, is_fips: bool, is_dual_stack: bool) -> String {
-    let fips = if is_fips { "-fips" } else { "" };
-    let dual_stack = if is_dual_stack { ".dualstack" } else { "" };
+/// Which of a region's S3 endpoints to use.
+#[derive(Clone, Copy)]
+struct Variant {
+    is_fips: bool,
+    is_dual_stack: bool,
+}
+
+fn aws_server(region: &str, variant: Variant) -> String {
+    let fips = if variant.is_fips { "-fips" } else { "" };
+    let dual_stack = if variant.is_dual_stack { ".dualstack" } else { "" };
     let domain = match region.split('-').next() {
         Some("cn") => "amazonaws.com.cn",
         Some("eusc") => "amazonaws.eu",
@@ -187,6 +199,7 @@ impl CredentialProvider for Login {
                 let keys = source.provide_credentials().await?;
                 check_header(keys.access_key_id())?;
                 keys.session_token().map_or(Ok(()), check_header)?;
+
                 let credential = AwsCredential {
                     key_id: keys.access_key_id().to_owned(),
                     secret_key: keys.secret_access_key().to_owned(),
@@ -205,13 +218,12 @@ mod tests {
 
     #[test]
     fn knows_the_addresses_of_aws_and_the_pace_of_r2() {
-        assert_eq!(aws_server("eu-west-1", false, false), "https://s3.eu-west-1.amazonaws.com");
-        assert_eq!(
-            aws_server("cn-north-1", false, false),
-            "https://s3.cn-north-1.amazonaws.com.cn"
-        );
+        let plain = Variant { is_fips: false, is_dual_stack: false };
+        assert_eq!(aws_server("eu-west-1", plain), "https://s3.eu-west-1.amazonaws.com");
+        assert_eq!(aws_server("cn-north-1", plain), "https://s3.cn-north-1.amazonaws.com.cn");
+        let both = Variant { is_fips: true, is_dual_stack: true };
         let expected = "https://s3-fips.dualstack.us-east-2.amazonaws.com";
-        assert_eq!(aws_server("us-east-2", true, true), expected);
+        assert_eq!(aws_server("us-east-2", both), expected);
 
         let (s3, _) = parse(&ProviderUrl::parse("s3://bucket").unwrap()).unwrap();
         let seconds = |endpoint| s3.write_interval(endpoint).as_secs();

@@ -86,26 +86,32 @@ impl Azure {
             self.account.clone().or(builder.get_config_value(&AzureConfigKey::AccountName));
         let account = account.map(|name| name.to_ascii_lowercase());
         let variables = Variables::read(account.as_deref());
+
         let endpoint = match settings.endpoint.clone() {
             Some(endpoint) => Some(endpoint),
             None => endpoint::choose(variables.endpoint)?,
         };
         let endpoint = endpoint.map(|url| url.trim_end_matches('/').to_owned());
-        let reached = endpoint.as_deref().and_then(account_of);
-        let account = account.or(variables.account).or(reached.clone()).ok_or_else(|| {
+
+        // If no account is configured, the endpoint may name one.
+        let in_endpoint = endpoint.as_deref().and_then(account_of);
+        let account = account.or(variables.account).or(in_endpoint.clone()).ok_or_else(|| {
             Error::misconfigured(
                 "no storage account is configured; add `account=myaccount` to the URL, or set \
                  `AZURE_STORAGE_ACCOUNT`",
             )
         })?;
+
         settings.check_endpoint(endpoint.as_deref())?;
         check_place(Some(&account), endpoint.as_deref())?;
-        if let Some(reached) = reached.filter(|reached| *reached != account) {
+        if let Some(reached) = in_endpoint.filter(|reached| *reached != account) {
             return Err(Error::misconfigured(format!(
                 "the account is `{account}`, but the endpoint leads to `{reached}`; check \
                  `endpoint` and `AZURE_STORAGE_ENDPOINT`"
             )));
         }
+
+        // A key in the URL starts a new builder, so that no login from the environment applies.
         if let Some(key) = &self.key {
             builder = MicrosoftAzureBuilder::new().with_access_key(key);
         } else if let Some(key) = variables.key {
@@ -113,6 +119,7 @@ impl Azure {
         } else if let Some(sas) = variables.sas {
             builder = builder.with_config(AzureConfigKey::SasKey, sas);
         }
+
         if let Some(endpoint) = endpoint.clone() {
             builder = builder.with_endpoint(endpoint);
         }
@@ -138,6 +145,7 @@ impl Options for Azure {
         let settings = &config.settings;
         let (builder, account, endpoint) = self.builder(settings)?;
         let builder = builder.with_container_name(&config.bucket);
+
         let tokens = match self.source.clone() {
             Some(source) => Tokens::from_callback(&account, source)?,
             None => {
@@ -149,6 +157,7 @@ impl Options for Azure {
                 Tokens::new(move || source(logins.clone()), advice)?
             }
         };
+
         let reject = tokens.rejecter();
         let http = Http::new(settings.ca.as_deref(), settings.connect_timeout)?;
         let builder = builder.with_credentials(tokens).with_retry(no_retries());
