@@ -70,10 +70,12 @@ impl Holds {
         if let Some(number) = client.holds.remove(&id) {
             series.starts.remove(&number);
         }
+
         // The end of a hold was probably dropped. Forget them all rather than show it forever.
         if counts.events_dropped > 0 && client.holds.len() > counts.held {
             client.forget(series);
         }
+
         series.publish();
         if client.holds.is_empty() {
             self.clients.remove(&event.client_id());

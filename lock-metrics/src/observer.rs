@@ -124,23 +124,28 @@ impl MetricsObserver {
         own: [(&'static str, &'static str); N],
         make: fn(Key) -> Handle,
     ) -> Handle {
+        // The cache key has room for the values of two labels, followed by the class.
         let mut values = [""; 3];
-        values.iter_mut().zip(&own).for_each(|(value, (_, own))| *value = own);
+        for (slot, (_, value)) in values.iter_mut().zip(&own) {
+            *slot = value;
+        }
         let class = self.classify.map(|classify| classify(event.key()));
         values[2] = class.unwrap_or_default();
         let cache_key = (event.client_id(), name, values);
+
         let mut state = locked(&self.state);
-        let make = || {
+        let register = || {
             let mut labels = common_labels(event);
             let own = own.into_iter().chain(class.map(|class| ("class", class)));
             labels.extend(own.map(|(name, value)| Label::from_static_parts(name, value)));
             make(Key::from_parts(name, labels))
         };
+
         if state.metrics.len() >= MAX_HANDLES {
             state.metrics.clear(); // bounds the cache when many clients come and go
             state.initialized.clear();
         }
-        state.metrics.entry(cache_key).or_insert_with(make).clone()
+        state.metrics.entry(cache_key).or_insert_with(register).clone()
     }
 
     fn count<const N: usize>(
@@ -192,6 +197,7 @@ impl MetricsObserver {
         if !is_new {
             return;
         }
+
         for reason in REASONS {
             self.add(event, LOSSES, [("reason", reason)], 0);
         }
@@ -202,18 +208,9 @@ impl MetricsObserver {
     }
 
     fn publish_counts(&self, event: &Event) {
-        let id = event.client_id();
         let now = event.counts();
-        let before = {
-            let mut state = locked(&self.state);
-            if std::mem::replace(&mut state.last, (id, now)) == (id, now) {
-                return;
-            }
-            let nothing = now == Counts::default();
-            let before =
-                if nothing { state.published.remove(&id) } else { state.published.insert(id, now) };
-            before.unwrap_or_default()
-        };
+        let Some(before) = self.replace_counts(event.client_id(), now) else { return };
+
         for (name, before, now) in [
             (HELD, before.held, now.held),
             (ACQUIRING, before.acquiring - before.standby, now.acquiring - now.standby),
@@ -224,10 +221,26 @@ impl MetricsObserver {
                 gauge!(name, common_labels(event)).increment(now as f64 - before as f64);
             }
         }
+
         if now.events_dropped > before.events_dropped {
             let dropped = now.events_dropped - before.events_dropped;
             counter!(DROPPED, common_labels(event)).increment(dropped);
         }
+    }
+
+    /// Stores a client's counts and returns its previous ones, or `None` if the last event had the
+    /// same client and counts.
+    fn replace_counts(&self, id: u64, now: Counts) -> Option<Counts> {
+        let mut state = locked(&self.state);
+        if std::mem::replace(&mut state.last, (id, now)) == (id, now) {
+            return None;
+        }
+
+        // A missing entry stands for all zeros, so the map need not keep such clients.
+        let is_zero = now == Counts::default();
+        let before =
+            if is_zero { state.published.remove(&id) } else { state.published.insert(id, now) };
+        Some(before.unwrap_or_default())
     }
 }
 
@@ -248,6 +261,7 @@ impl Observer for MetricsObserver {
         self.publish_counts(event);
         self.init_counters(event);
         locked(&self.holds).record(event);
+
         match event.kind() {
             EventKind::AcquireEnded { outcome, effort, standby, .. } => {
                 let labels = [("mode", mode(event)), ("outcome", outcome.name())];

@@ -42,12 +42,15 @@ pub(crate) struct Recipes {
 
 impl Recipes {
     pub(crate) fn record(&mut self, event: &Event, recipe: &RecipeEvent) {
+        // Only the first `MAX_NAMES` keys get series of their own. The rest share counters and
+        // histograms, but have no gauges, since they would overwrite each other's values.
         if self.names.len() < MAX_NAMES {
             self.names.insert(event.key().clone());
         }
         let is_named = self.names.contains(event.key());
         let name = if is_named { event.key().as_str() } else { OTHER };
         let labels = with(&common_labels(event), "name", name);
+
         match recipe {
             RecipeEvent::JobRun { outcome, took } => {
                 self.init_job(&labels);
@@ -56,6 +59,7 @@ impl Recipes {
                 if let Some(took) = took {
                     histogram!(JOB_DURATION, by_outcome).record(*took);
                 }
+
                 // A job that is run rather than served reports no state.
                 if is_named && *outcome == RunOutcome::Succeeded {
                     gauge!(JOB_LAST_SUCCESS, labels).set(timestamp(SystemTime::now()));
