@@ -92,14 +92,18 @@ async fn seats(locks: &LockClient, clock: &ManualClock) -> Result<(), Box<dyn Er
         println!("token {} prints on printer {seat}", token(permit)?);
         Ok(printers[seat].admit(token(permit)?, permit.owner())?)
     };
+
     let short = Duration::from_secs(30);
     let paused = locks.semaphore("printers", 2).ttl(short).acquire().await?;
     let other = locks.semaphore("printers", 2).ttl(short * 10).acquire().await?;
+
+    // The first permit expires, and its seat goes to the next holder.
     clock.jump(Duration::from_secs(31));
     let next = locks.semaphore("printers", 2).ttl(short).acquire().await?;
     print(&next)?;
     print(&other)?;
     expect_rejected("the earlier holder of printer 0 prints", print(&paused))?;
+
     next.release().await?;
     other.release().await?;
     Ok(())

@@ -128,10 +128,12 @@ impl Lock for FolderLock {
         self.claim.mode().require_exclusive()?;
         let owner = *self.claim.owner_token();
         let ttl = self.claim.ttl().as_duration();
+
         let attempt = |record: &mut Record, now: Moment| {
             if record.undone.iter().any(|(undone, _)| *undone == owner) {
                 return Attempt::Undone; // guarantee U1
             }
+
             let new_end = now.after(ttl);
             match &mut record.holder {
                 Some((holder, ends)) if *holder != owner => return Attempt::held(ends.since(now)),
@@ -144,6 +146,7 @@ impl Lock for FolderLock {
             }
             Attempt::granted(FencingToken::new(record.fencing))
         };
+
         self.step(attempt).await
     }
 

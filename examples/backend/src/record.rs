@@ -33,18 +33,19 @@ impl Record {
     }
 
     fn parse(text: &str) -> Option<Self> {
-        let owner = |words: &mut SplitWhitespace<'_>| {
+        let owner_and_end = |words: &mut SplitWhitespace<'_>| {
             let token = words.next()?.parse().ok()?;
             let end = words.next()?.parse().ok()?;
             Some((token, Moment::from_start(Duration::from_nanos(end))))
         };
+
         let mut record = Self::default();
         for line in text.lines() {
             let mut words = line.split_whitespace();
             match words.next()? {
                 "fencing" => record.fencing = words.next()?.parse().ok()?,
-                "holder" => record.holder = Some(owner(&mut words)?),
-                "undone" => record.undone.push(owner(&mut words)?),
+                "holder" => record.holder = Some(owner_and_end(&mut words)?),
+                "undone" => record.undone.push(owner_and_end(&mut words)?),
                 _ => return None,
             }
         }

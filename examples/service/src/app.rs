@@ -53,19 +53,24 @@ async fn charge(
     }
     let key = LockKey::new(format!("invoice/{id}"))
         .map_err(|_| Failure::Request("the invoice id must be short and printable"))?;
+
     let work = async |lease: Lease| {
         // Fencing was required at startup, so there is always a token.
         let no_token = || Failure::Ledger("the lock store has no fencing".into());
         let token = lease.fencing_token().ok_or_else(no_token)?;
+
         let ledger = Arc::clone(&app.ledger);
-        let of = id.clone();
-        let sum = blocking(move || ledger.read(&of)).await?.checked_add(cents);
+        let invoice = id.clone();
+        let sum = blocking(move || ledger.read(&invoice)).await?.checked_add(cents);
         let sum = sum.ok_or(Failure::Request("the invoice would be too large"))?;
+
+        // The ledger rejects this write if it has already seen a later holder's token.
         let ledger = Arc::clone(&app.ledger);
-        let of = id.clone();
-        blocking(move || ledger.write(&of, sum, token)).await??;
+        let invoice = id.clone();
+        blocking(move || ledger.write(&invoice, sum, token)).await??;
         Ok(Json(sum))
     };
+
     app.locks
         .lock(key)
         .cancelled_by(app.shutdown.clone()) // on shutdown, stop waiting for the lock,
@@ -114,8 +119,9 @@ impl IntoResponse for Failure {
             Self::Lock(error) if error.is_held_by_another() => {
                 // Cap the delay, since the holder may release long before its lease expires.
                 let seconds = error.remaining().map_or(1, |left| (left.as_secs() + 1).min(5));
-                let after = [(header::RETRY_AFTER, seconds.to_string())];
-                return (StatusCode::CONFLICT, after, "the invoice is busy\n").into_response();
+                let retry_after = [(header::RETRY_AFTER, seconds.to_string())];
+                return (StatusCode::CONFLICT, retry_after, "the invoice is busy\n")
+                    .into_response();
             }
             Self::Lock(error) => {
                 eprintln!("error: {error:#}");
@@ -135,6 +141,7 @@ impl IntoResponse for Failure {
                 (StatusCode::INTERNAL_SERVER_ERROR, "the ledger has failed")
             }
         };
+
         (status, format!("{text}\n")).into_response()
     }
 }

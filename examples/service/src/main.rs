@@ -48,6 +48,7 @@ async fn serve() -> Result<(), Box<dyn Error>> {
         metrics,
         shutdown: CancellationToken::new(),
     };
+
     let listener = TcpListener::bind(&config.address).await?;
     println!("listening on http://{}, locks on {}", listener.local_addr()?, locks.info().name());
 
@@ -63,6 +64,7 @@ async fn serve() -> Result<(), Box<dyn Error>> {
             stop.cancel();
         })
         .await?;
+
     // Wait for dropped guards to be released and for pending events to reach the observer.
     if tokio::time::timeout(Duration::from_secs(5), locks.drain()).await.is_err() {
         eprintln!("some keys stay locked until their TTL expires");

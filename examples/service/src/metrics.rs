@@ -52,20 +52,22 @@ impl Metrics {
         let _ = writeln!(text, "lock_held {}", counts.held);
         let _ = writeln!(text, "lock_acquiring {}", counts.acquiring);
         let _ = writeln!(text, "lock_events_dropped_total {}", counts.events_dropped);
+
         let sums = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut lines = |name: &str, labels: &str, (count, took): &(u64, Duration)| {
+        let mut write_summary = |name: &str, labels: &str, (count, took): &(u64, Duration)| {
             let seconds = took.as_secs_f64();
             let _ = writeln!(text, "lock_{name}_seconds_count{{{labels}}} {count}");
             let _ = writeln!(text, "lock_{name}_seconds_sum{{{labels}}} {seconds}");
         };
+
         for (outcome, sum) in &sums.acquisitions {
-            lines("acquire", &format!("outcome=\"{outcome}\""), sum);
+            write_summary("acquire", &format!("outcome=\"{outcome}\""), sum);
         }
         for (outcome, sum) in &sums.holds {
-            lines("hold", &format!("outcome=\"{outcome}\""), sum);
+            write_summary("hold", &format!("outcome=\"{outcome}\""), sum);
         }
         for ((verb, outcome), sum) in &sums.requests {
-            lines("request", &format!("verb=\"{verb}\",outcome=\"{outcome}\""), sum);
+            write_summary("request", &format!("verb=\"{verb}\",outcome=\"{outcome}\""), sum);
         }
         text
     }

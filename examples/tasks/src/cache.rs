@@ -90,6 +90,7 @@ mod tests {
             }
             Ok("42".to_owned())
         };
+
         let results = join_all((0..50).map(|_| async {
             get_or_fill(&LockClient::new(store.clone()), &cache, "price", compute).await
         }))

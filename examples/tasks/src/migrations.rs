@@ -27,6 +27,7 @@ pub async fn migrate(
     if database.version().await? >= migrations.len() {
         return Ok(());
     }
+
     // The wait must cover another replica's migrations. The TTL need not, because `run` renews.
     let lock = locks.lock("migrations").wait_at_most(Duration::from_secs(30 * 60));
     lock.run(|_lease| async {

@@ -38,6 +38,7 @@ where
             tokio::time::sleep(REBALANCE_INTERVAL).await;
         }
     };
+
     membership.run(rebalance_forever).await?
 }
 
@@ -117,6 +118,8 @@ mod tests {
             let provider = faults.around(self.store.clone());
             let locks = LockClient::builder(provider).ttl(TTL).build().unwrap();
             self.workers.push(faults);
+
+            // The work stays in `running` until it is dropped, and notes partitions that run twice.
             let running = Arc::clone(&self.running);
             let overlaps = Arc::clone(&self.overlaps);
             let work = move |partition, _lease| {
@@ -131,6 +134,7 @@ mod tests {
                     std::future::pending::<()>().await;
                 }
             };
+
             tokio::spawn(async move { serve(&locks, work).await });
         }
 

@@ -37,11 +37,14 @@ pub async fn one_at_a_time(
         Err(error) if error.is_held_by_another() => return Err(StatusCode::TOO_MANY_REQUESTS),
         Err(_) => return Err(StatusCode::SERVICE_UNAVAILABLE),
     };
+
     let response = tokio::select! {
         biased;
         _ = guard.lost() => return Err(StatusCode::SERVICE_UNAVAILABLE),
         response = next.run(request) => response,
     };
+
+    // The body may still be streaming after the handler has returned, so it takes the guard.
     Ok(response.map(|body| {
         let locked = LockedBody { chunks: body.into_data_stream(), guard };
         Body::from_stream(stream::try_unfold(locked, LockedBody::next_chunk))

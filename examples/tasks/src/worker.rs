@@ -50,6 +50,7 @@ pub async fn handle(
         }
         result => result?,
     };
+
     let export_once = |_lease| async {
         if !exports.is_done(message.report).await? {
             exports.export(message.report).await?;

@@ -47,8 +47,11 @@ async fn pay(
     let Some(customer) = authenticate(&headers) else {
         return problem(401, "send your ID in the header `customer`");
     };
+
+    // Each customer has keys of their own, and a retry must repeat the same URI and order.
     let request = payments.request_from_header(headers.get("idempotency-key")).scope(customer);
     let request = request.payload(uri.to_string()).payload(&order);
+
     match request.run_json(|_lease| charge(order)).await {
         Ok(reply) => {
             let replayed = [("idempotent-replayed", reply.is_replayed().to_string())];
