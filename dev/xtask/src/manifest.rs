@@ -1,139 +1,185 @@
-//! Reads the workspace manifest and the members' manifests.
+//! Asks `cargo metadata` what the manifests of the workspace declare.
+//!
+//! A member is identified by its directory, such as `dev/compat`. The directory of a published
+//! crate is also its name.
 
-use std::{fs, path::Path};
+use std::{path::Path, process::Stdio, sync::LazyLock};
 
-use crate::run::Result;
+use serde_json::Value;
 
-/// Reads the first `key = "value"` of the root manifest.
-pub(crate) fn value_of(key: &str) -> Result<String> {
-    value(&read("Cargo.toml")?, key)
-        .map(str::to_owned)
-        .ok_or_else(|| format!("Cargo.toml has no `{key}`"))
+use crate::run::{Result, cargo, output};
+
+/// The crate whose version and minimum Rust version stand for those of the workspace.
+const FACADE: &str = "leasehold";
+
+/// Returns the version that the published crates share.
+pub(crate) fn version() -> Result<String> {
+    text(&find(workspace()?, FACADE)?.package, "version")
+}
+
+/// Returns the minimum Rust version of the workspace.
+pub(crate) fn rust_version() -> Result<String> {
+    text(&find(workspace()?, FACADE)?.package, "rust_version")
+}
+
+/// Returns the versions of a normal dependency that a member accepts, such as `>=0.32, <0.45`.
+pub(crate) fn requirement(member: &str, dependency: &str) -> Result<String> {
+    let dependencies = &find(workspace()?, member)?.package["dependencies"];
+    let declared = items(dependencies)
+        .find(|declared| declared["name"] == dependency && declared["kind"].is_null())
+        .ok_or_else(|| format!("{member} does not depend on {dependency}"))?;
+    text(declared, "req")
 }
 
 /// Lists the members of the workspace.
 pub(crate) fn members() -> Result<Vec<String>> {
-    members_in(&read("Cargo.toml")?).ok_or_else(|| "Cargo.toml has no `members`".to_owned())
+    members_where(|_| true)
 }
 
 /// Lists the members of the workspace that are published.
 pub(crate) fn published() -> Result<Vec<String>> {
-    let mut published = members()?;
-    let mut failed = Ok(());
-    published.retain(|name| match read(&format!("{name}/Cargo.toml")) {
-        Ok(manifest) => !is_private(&manifest),
-        Err(error) => {
-            failed = Err(error);
-            false
-        }
-    });
-    failed.map(|()| published)
+    members_where(Member::is_published)
 }
 
 /// Lists the published members that are libraries.
 pub(crate) fn libraries() -> Result<Vec<String>> {
-    let mut libraries = published()?;
-    libraries.retain(|name| Path::new(name).join("src/lib.rs").exists());
-    Ok(libraries)
-}
-
-/// Lists the features of a member, other than `default`.
-pub(crate) fn features(member: &str) -> Result<Vec<String>> {
-    Ok(features_in(&read(&format!("{member}/Cargo.toml"))?).map(str::to_owned).collect())
-}
-
-fn features_in(manifest: &str) -> impl Iterator<Item = &str> {
-    let table = manifest.lines().skip_while(|line| *line != "[features]").skip(1);
-    let entries = table.take_while(|line| !line.starts_with('['));
-    let names = entries.filter_map(|line| Some(line.split_once(" = [")?.0));
-    names.filter(|name| *name != "default" && !name.starts_with('#'))
+    members_where(|member| member.is_published() && member.targets("lib").next().is_some())
 }
 
 /// Lists the members that have an integration test with this name.
 pub(crate) fn members_with_test(name: &str) -> Result<Vec<String>> {
-    let files = [format!("tests/{name}.rs"), format!("tests/{name}/main.rs")];
-    let mut members = members()?;
-    members.retain(|member| files.iter().any(|file| Path::new(member).join(file).exists()));
-    Ok(members)
+    members_where(|member| member.targets("test").any(|target| target["name"] == name))
+}
+
+/// Lists the features of a member, other than `default`.
+pub(crate) fn features(member: &str) -> Result<Vec<String>> {
+    Ok(find(workspace()?, member)?.features())
+}
+
+/// Like [`features`], but for another checkout of the workspace.
+pub(crate) fn features_in(checkout: &Path, member: &str) -> Result<Vec<String>> {
+    Ok(find(&load(checkout)?, member)?.features())
 }
 
 /// Lists the test targets that `cargo test` skips by default, as `crate/target`.
 pub(crate) fn opt_in_tests() -> Result<Vec<String>> {
     let mut found = Vec::new();
-    for name in members()? {
-        let manifest = read(&format!("{name}/Cargo.toml"))?;
-        found.extend(opt_in_tests_in(&manifest).map(|target| format!("{name}/{target}")));
+    for member in workspace()? {
+        for target in member.targets("test").filter(|target| target["test"] == false) {
+            found.push(format!("{}/{}", member.directory, text(target, "name")?));
+        }
     }
     Ok(found)
 }
 
-/// Finds the names of the `[[test]]` entries with `test = false`.
-fn opt_in_tests_in(manifest: &str) -> impl Iterator<Item = &str> {
-    let entries = manifest.split("\n[[test]]").skip(1);
-    let entries = entries.map(|rest| rest.split("\n[").next().unwrap_or_default());
-    let opt_in = entries.filter(|entry| entry.lines().any(|line| line.trim() == "test = false"));
-    opt_in.filter_map(|entry| value(entry, "name"))
+struct Member {
+    /// The directory, relative to the root of the workspace.
+    directory: String,
+    /// The member's entry in the `packages` that Cargo reports.
+    package: Value,
 }
 
-fn read(file: &str) -> Result<String> {
-    fs::read_to_string(file).map_err(|error| format!("failed to read {file}: {error}"))
+impl Member {
+    fn is_published(&self) -> bool {
+        // Cargo reports `publish = false` as an empty list of registries.
+        self.package["publish"].as_array().is_none_or(|registries| !registries.is_empty())
+    }
+
+    fn targets(&self, kind: &str) -> impl Iterator<Item = &Value> {
+        items(&self.package["targets"]).filter(move |target| target["kind"][0] == kind)
+    }
+
+    fn features(&self) -> Vec<String> {
+        let features = self.package["features"].as_object().into_iter().flatten();
+        features.map(|(name, _)| name.clone()).filter(|name| name != "default").collect()
+    }
 }
 
-fn members_in(manifest: &str) -> Option<Vec<String>> {
-    let (_, rest) = manifest.split_once("members = [")?;
-    let (list, _) = rest.split_once(']')?;
-    let names = list.split(',').map(|name| name.trim().trim_matches('"').to_owned());
-    Some(names.filter(|name| !name.is_empty()).collect())
+fn members_where(is_wanted: impl Fn(&Member) -> bool) -> Result<Vec<String>> {
+    let wanted = workspace()?.iter().filter(|member| is_wanted(member));
+    Ok(wanted.map(|member| member.directory.clone()).collect())
 }
 
-fn is_private(manifest: &str) -> bool {
-    manifest.lines().any(|line| line.trim() == "publish = false")
+fn find<'a>(members: &'a [Member], directory: &str) -> Result<&'a Member> {
+    let found = members.iter().find(|member| member.directory == directory);
+    found.ok_or_else(|| format!("{directory} is not a member of the workspace"))
 }
 
-fn value<'a>(manifest: &'a str, key: &str) -> Option<&'a str> {
-    manifest.lines().find_map(|line| {
-        let value = line.strip_prefix(key)?.trim_start().strip_prefix('=')?;
-        value.trim().strip_prefix('"')?.split('"').next()
-    })
+/// Returns the members of this workspace. Only the first call runs Cargo.
+fn workspace() -> Result<&'static [Member]> {
+    static MEMBERS: LazyLock<Result<Vec<Member>>> = LazyLock::new(|| load(Path::new(".")));
+    MEMBERS.as_deref().map_err(String::clone)
+}
+
+/// Returns the members of the workspace in a checkout, the published ones first.
+fn load(checkout: &Path) -> Result<Vec<Member>> {
+    // With `--no-deps`, Cargo needs neither the network nor the lock file.
+    let mut command = cargo("metadata --no-deps --format-version 1 --manifest-path");
+    command.arg(checkout.join("Cargo.toml")).stderr(Stdio::inherit());
+    let metadata: Value = serde_json::from_str(&output(command)?)
+        .map_err(|error| format!("invalid output from `cargo metadata`: {error}"))?;
+
+    let root = text(&metadata, "workspace_root")?;
+    let mut members = Vec::new();
+    for package in items(&metadata["packages"]) {
+        let manifest = text(package, "manifest_path")?;
+        let directory = Path::new(&manifest).strip_prefix(&root).ok().and_then(Path::parent);
+        let directory = directory.ok_or_else(|| format!("{manifest} is outside {root}"))?;
+        members
+            .push(Member { directory: directory.display().to_string(), package: package.clone() });
+    }
+
+    members.sort_by_key(|member| (!member.is_published(), member.directory.clone()));
+    Ok(members)
+}
+
+fn items(array: &Value) -> impl Iterator<Item = &Value> {
+    array.as_array().into_iter().flatten()
+}
+
+fn text(object: &Value, key: &str) -> Result<String> {
+    let value = object[key].as_str().map(str::to_owned);
+    value.ok_or_else(|| format!("`cargo metadata` reports no `{key}`"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn finds_value_by_exact_key() {
-        let manifest = "[workspace.package]\nversion = \"0.1.0\"\nrust-version = \"1.88\" # x\n";
-        assert_eq!(value(manifest, "version"), Some("0.1.0"));
-        assert_eq!(value(manifest, "rust-version"), Some("1.88"));
-        assert_eq!(value(manifest, "rust"), None);
+    fn has(list: Result<Vec<String>>, name: &str) -> bool {
+        list.unwrap().iter().any(|listed| listed == name)
     }
 
     #[test]
-    fn members_are_read_from_one_line_or_several() {
-        let expected = Some(vec!["a".to_owned(), "b".to_owned()]);
-        assert_eq!(members_in("[workspace]\nmembers = [\"a\", \"b\"]\n"), expected);
-        assert_eq!(members_in("members = [\n    \"a\",\n    \"b\",\n]\n"), expected);
-        assert_eq!(members_in("[package]\n"), None);
+    fn finds_the_versions_of_the_workspace() {
+        assert_eq!(version().unwrap(), env!("CARGO_PKG_VERSION"));
+        assert_eq!(rust_version().unwrap(), env!("CARGO_PKG_RUST_VERSION"));
+    }
+
+    #[test]
+    fn finds_the_requirements_of_normal_dependencies_only() {
+        assert!(requirement("lock-sqlite", "rusqlite").unwrap().starts_with(">="));
+        assert!(requirement("lock-sqlite", "lock-testkit").is_err());
     }
 
     #[test]
     fn lists_opt_in_test_targets() {
-        let manifest = "[package]\nname = \"a\"\n\n[[test]]\nname = \"quick\"\n\n\
-                        [[test]]\nname = \"slow\"\ntest = false\n\n[lints]\nworkspace = true\n";
-        assert_eq!(opt_in_tests_in(manifest).collect::<Vec<_>>(), ["slow"]);
+        assert!(has(opt_in_tests(), "lock-redis/topologies"));
+        assert!(!has(opt_in_tests(), "lock-redis/one_server"));
+        assert_eq!(members_with_test("one_server").unwrap(), ["lock-redis"]);
     }
 
     #[test]
     fn lists_features_other_than_default() {
-        let manifest = "[features]\ndefault = [\"a\"]\n# A comment.\na = []\n\
-                        b = [\n    \"a\",\n]\n\n[package.metadata]\nc = []\n";
-        assert_eq!(features_in(manifest).collect::<Vec<_>>(), ["a", "b"]);
+        assert!(has(features("lock-testkit"), "mocks"));
+        assert!(!has(features("lock-testkit"), "default"));
+        assert!(features("lock-unknown").is_err());
     }
 
     #[test]
-    fn publish_false_makes_a_package_private() {
-        assert!(is_private("[package]\nname = \"a\"\npublish = false\n"));
-        assert!(!is_private("[package]\nname = \"a\"\n"));
+    fn distinguishes_private_members_programs_and_libraries() {
+        assert!(has(members(), "dev/xtask") && !has(published(), "dev/xtask"));
+        assert!(has(published(), "lockctl") && !has(libraries(), "lockctl"));
+        assert!(has(libraries(), "lock-core"));
     }
 }

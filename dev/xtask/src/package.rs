@@ -38,7 +38,7 @@ pub(crate) fn with_packages(directory: &Path) -> Result<PathBuf> {
     }
     let manifest = copy.join("Cargo.toml");
     let text = fs::read_to_string(&manifest).map_err(failed)?;
-    let version = manifest::value_of("version")?;
+    let version = manifest::version()?;
     fs::write(&manifest, redirect_to_packages(&text, &version)).map_err(failed)?;
     fs::copy("Cargo.lock", copy.join("Cargo.lock")).map_err(failed)?;
     Ok(copy)
@@ -87,7 +87,7 @@ fn recreate(directory: &Path) -> io::Result<()> {
 /// Unpacks every package in `directory` and writes a workspace manifest that contains them.
 fn unpack(directory: &Path) -> Result {
     let failed = |error: io::Error| format!("failed to unpack in {}: {error}", directory.display());
-    let version = manifest::value_of("version")?;
+    let version = manifest::version()?;
     let packages = directory.join("package");
     let mut text = format!(
         "[workspace]\nresolver = \"3\"\nmembers = [\"package/*-{version}\"]\n\n\

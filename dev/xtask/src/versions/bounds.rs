@@ -44,7 +44,7 @@ pub(crate) fn minimal_versions() -> Result<String> {
 /// The program that selects the version is a variant of `compat/peer`. An earlier check has
 /// compiled that one's dependencies with the same features, so only a few crates are left.
 pub(crate) fn rusqlite_range() -> Result<String> {
-    let range = manifest::value_of("rusqlite")?;
+    let range = manifest::requirement("lock-sqlite", "rusqlite")?;
     let ends = ends(&range)
         .ok_or_else(|| format!("expected a range like `>=0.32, <0.45`, but found `{range}`"))?;
     let root = tools::directory("rusqlite-range")?;

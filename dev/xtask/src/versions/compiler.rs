@@ -11,7 +11,7 @@ const SQLX: &str = "sqlx09";
 
 /// Compiles every crate with the minimum Rust version, and runs the README's test command with it.
 pub(crate) fn minimum_rust() -> Result<String> {
-    let compiler = Toolchain::find(&manifest::value_of("rust-version")?)?;
+    let compiler = Toolchain::find(&manifest::rust_version()?)?;
     let exempt = [&NEED_THE_AWS_SDK[..], &[SQLX]].concat();
     let mut features = Vec::new();
     for name in manifest::published()?.into_iter().filter(|name| name != NEWER_CRATE) {

@@ -108,7 +108,7 @@ fn ring_needs_tls(program: &Program) -> Result {
 /// has the lowest ones that the release accepted.
 fn lowest_versions_of(program: &Program, commit: &str) -> Result {
     let release = copy::release(commit)?;
-    let features = manifest::features(&release.join("leasehold").to_string_lossy())?;
+    let features = manifest::features_in(&release, "leasehold")?;
     let raised: Vec<_> = RAISED.iter().filter(|(since, ..)| commit.starts_with(since)).collect();
     for (_, name, reason) in &raised {
         println!("{name} is exempt for {commit:.8}: {reason}");
