@@ -3,6 +3,7 @@
 mod background;
 mod binaries;
 mod budget;
+mod cases;
 mod downloads;
 mod jobs;
 mod mysql;

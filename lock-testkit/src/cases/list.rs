@@ -1,6 +1,9 @@
 //! The list of all cases, one block per file.
 
 /// The single list of cases, used by everything that runs the whole suite.
+///
+/// Exported because `conformance!` expands to it in the backend's crate. `xtask` also generates its
+/// `cases.txt` from it, to divide the families among the test tiers.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __cases {

@@ -7,6 +7,9 @@ use super::store::{Store, Verdict};
 
 /// Passes every case to a macro, grouped as `kind family { case, .. }`. The kind names one of the
 /// macros below, and the family is the module that defines the cases.
+///
+/// Exported because `client_conformance!` expands to it in the backend's crate. `xtask` also
+/// generates its `cases.txt` from it, to divide the families among the test tiers.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __client_cases {

@@ -1,6 +1,9 @@
 //! Which tests belong to the quick tier, and which only the slow tier runs. CI runs all others.
 
-use super::binaries::Binary;
+use super::{
+    binaries::Binary,
+    cases::{CLIENT_CASES, Cases, LINK_CASES, LOCK_CASES},
+};
 use crate::run::{Result, try_all};
 
 /// The binary with the suites on a single Redis server.
@@ -26,11 +29,6 @@ const QUICK: [(&str, &[&str]); 5] = [
 /// The test targets that CI runs although `cargo test` does not.
 const ALSO_IN_CI: [(&str, &str); 3] =
     [("lock-redis", "distributed"), ("lock-kubernetes", "cluster"), ("lockctl", "stores")];
-
-/// The lock, client and slow-link cases, grouped by family.
-const LOCK_CASES: &str = include_str!("../../../../lock-testkit/src/cases/list.rs");
-const CLIENT_CASES: &str = include_str!("../../../../lock-testkit/src/client/cases.rs");
-const LINK_CASES: &str = include_str!("../../../../lock-testkit/src/client/slow_link/mod.rs");
 
 /// The filter for the slow-link suites.
 pub(super) const LINK_SUITES: &str = "_links::";
@@ -227,7 +225,7 @@ pub(super) fn check_filters(binaries: &[Binary], filters: &[impl AsRef<str>]) ->
 fn slow_only() -> Vec<String> {
     let client_only = tests(&LOCK_SUITES, LOCK_CASES, &CLIENT_ONLY);
     let covered = COVERED_ELSEWHERE.map(|(suite, families)| tests(&[suite], LOCK_CASES, families));
-    let mut others = lock_families();
+    let mut others = LOCK_CASES.families();
     others.retain(|family| !CLOUD_FAMILIES.contains(family));
     let cloud = tests(&CLOUD_SUITES, LOCK_CASES, &others);
     let recipes = tests(&CLIENT_SUITES, CLIENT_CASES, &RECIPES);
@@ -241,15 +239,10 @@ fn slow_only() -> Vec<String> {
 /// Lists the lock cases on every store, except those in [`volume`].
 pub(super) fn locks() -> Vec<String> {
     let suites = [&[REDIS_LOCK_SUITE][..], &LOCK_SUITES].concat();
-    let mut locks = tests(&suites, LOCK_CASES, &lock_families());
+    let mut locks = tests(&suites, LOCK_CASES, &LOCK_CASES.families());
     let volume = volume();
     locks.retain(|test| !volume.contains(test));
     locks
-}
-
-fn lock_families() -> Vec<&'static str> {
-    let families = LOCK_CASES.lines().filter_map(|line| line.trim().strip_suffix(" {"));
-    families.filter(|family| !family.contains(' ')).collect()
 }
 
 /// Lists the lock cases with hundreds of keys or owners.
@@ -276,17 +269,10 @@ fn all_client_suites() -> Vec<&'static str> {
 }
 
 /// Names the cases of some families in each of the suites.
-fn tests(suites: &[&str], list: &str, families: &[&str]) -> Vec<String> {
-    let cases: Vec<_> = families.iter().flat_map(|family| cases(list, family)).collect();
+fn tests(suites: &[&str], list: Cases, families: &[&str]) -> Vec<String> {
+    let cases: Vec<_> = families.iter().flat_map(|family| list.in_family(family)).collect();
     let of_suite = |suite| cases.iter().map(move |case| format!("{suite}::{case}"));
     suites.iter().flat_map(of_suite).collect()
-}
-
-/// Reads the block `family { case, … }` of a list.
-fn cases<'a>(list: &'a str, family: &str) -> impl Iterator<Item = &'a str> + use<'a> {
-    let block = list.split_once(&format!("  {family} {{")).unwrap_or_default().1;
-    let names = block.split('}').next().unwrap_or_default().split(',');
-    names.map(str::trim).filter(|name| !name.is_empty())
 }
 
 #[cfg(test)]
@@ -297,11 +283,11 @@ mod tests {
     fn every_family_has_cases() {
         let covered = COVERED_ELSEWHERE.iter().flat_map(|(_, families)| *families);
         for family in CLIENT_ONLY.iter().chain(&["many"]).chain(&CLOUD_FAMILIES).chain(covered) {
-            assert!(cases(LOCK_CASES, family).count() > 0, "{family}");
+            assert!(LOCK_CASES.in_family(family).count() > 0, "{family}");
         }
-        assert!(cases(LINK_CASES, "link variations").count() > 0);
+        assert!(LINK_CASES.in_family("link variations").count() > 0);
         for family in RECIPES.iter().chain(&FAULTS) {
-            assert!(cases(CLIENT_CASES, family).count() > 0, "{family}");
+            assert!(CLIENT_CASES.in_family(family).count() > 0, "{family}");
         }
     }
 
@@ -324,9 +310,7 @@ mod tests {
     #[test]
     fn every_client_case_runs_with_default_timeouts() {
         let quiet = [load(), faults_and_recipes()].concat();
-        let table = CLIENT_CASES.split("macro_rules! blocking").next().unwrap_or_default();
-        let listed = table.lines().filter_map(|line| line.trim().strip_suffix(','));
-        for case in listed.filter(|line| !line.starts_with("//")) {
+        for (_, case) in CLIENT_CASES.all() {
             assert!(quiet.contains(&format!("etcd_clients::{case}")), "{case}");
         }
     }

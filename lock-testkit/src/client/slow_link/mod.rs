@@ -59,6 +59,9 @@ macro_rules! slow_link_conformance {
 }
 
 /// Passes every case to a macro, in the same form as `__client_cases!`.
+///
+/// Exported because `slow_link_conformance!` expands to it in the backend's crate. `xtask` also
+/// generates its `cases.txt` from it, to divide the families among the test tiers.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __slow_link_cases {
