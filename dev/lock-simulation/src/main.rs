@@ -2,6 +2,7 @@
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "this is a command")]
 
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -11,10 +12,11 @@ const USAGE: &str = "\
 usage: cargo xtask simulate [<time>] [--from <seed>] [--failures <n>]
        cargo xtask simulate --seed <seed> [--trace]
        cargo xtask simulate --scenario <file> [--trace]
+       cargo xtask simulate --hashes <n>
 
 The first form runs fresh seeds for a time such as `20m`, by default one minute, and stops after the
-first failure or the n-th. The others replay one run, and shrink it if it fails. `--trace` prints the
-whole timeline instead.";
+first failure or the n-th. The next two replay one run, and shrink it if it fails. `--trace` prints
+the whole timeline instead. `--hashes` prints a hash of the timeline of each of the first n seeds.";
 
 fn main() -> ExitCode {
     match simulate(std::env::args().skip(1)) {
@@ -42,6 +44,10 @@ fn simulate(mut args: impl Iterator<Item = String>) -> Result<bool, String> {
             "--seed" => scenario = Some(Scenario::from_seed(number(&value()?)?)),
             "--scenario" => scenario = Some(load(&value()?)?),
             "--trace" => is_traced = true,
+            "--hashes" => {
+                print_hashes(number(&value()?)?);
+                return Ok(true);
+            }
             "--help" | "-h" => {
                 println!("{USAGE}");
                 return Ok(true);
@@ -80,6 +86,15 @@ fn search(first: u64, time: Duration, max_failures: usize) -> bool {
         println!("\n{}", explain(Scenario::from_seed(*seed), violation));
     }
     campaign.failures.is_empty()
+}
+
+/// Prints one line per seed. The hashes are comparable between builds by the same compiler.
+fn print_hashes(seeds: u64) {
+    for seed in 0..seeds {
+        let mut hasher = DefaultHasher::new();
+        trace(&Scenario::from_seed(seed)).timeline.hash(&mut hasher);
+        println!("{seed} {:016x}", hasher.finish());
+    }
 }
 
 fn replay(scenario: Scenario, is_traced: bool) -> bool {
