@@ -1,13 +1,15 @@
 //! The attempt-and-wait loop of an acquisition, and its cleanup.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use tracing::Level;
 
 use super::listening::Listener;
 use super::observations::Observations;
+use super::owner::UndoState;
 use super::schedule::{Schedule, Wait, WaitSettings};
+use super::timing::Timing;
+use super::wait::Arrival;
 use crate::backend::Mode;
 use crate::clock::Moment;
 use crate::engine::wait_queue::{QueueState, Received, Waiter};
@@ -23,18 +25,12 @@ pub(crate) struct Acquisition {
     pub(super) bound: Bound,
     pub(super) holding: HoldSettings,
     pub(super) settings: WaitSettings,
+    pub(super) timing: Timing,
     pub(super) schedule: Schedule,
     /// The position in the local wait queue. `None` before the first wait and after the grant.
     pub(super) waiter: Option<Waiter>,
     pub(super) listener: Listener,
     pub(super) attempts: u32,
-    /// The time from which the next attempt's timeout counts, if that is earlier than its
-    /// request. This is the case after a batch that skipped the attempt, after a failure that ran
-    /// past the deadline, and after waiting for this client's own release of the key.
-    pub(super) held_up_since: Option<Moment>,
-    /// How long the attempt has waited for that release. This counts towards the attempt's
-    /// timeout, since the key may be stuck.
-    pub(super) stalled_for: Duration,
     /// When the acquisition started using its current owner token.
     pub(super) owner_since: Moment,
     pub(super) observed: Observations,
@@ -45,20 +41,6 @@ pub(crate) struct Acquisition {
     outcome: AcquireOutcome,
     /// Whether the end has been counted and reported.
     ended: bool,
-}
-
-/// What this owner may have left in the store. Unless the key was granted, any of these flags
-/// requires an undo when the acquisition ends.
-#[derive(Default)]
-pub(super) struct UndoState {
-    /// A request is in flight.
-    pub(super) in_flight: bool,
-    /// A request finished with an unknown outcome, so a copy of it may take effect late.
-    pub(super) stray: bool,
-    /// The owner may be in the store's queue, which can grant it the key at any time.
-    pub(super) in_store: bool,
-    /// A hold was created and is now responsible for any cleanup.
-    pub(super) granted: bool,
 }
 
 /// What to do after a wait.
@@ -78,16 +60,16 @@ impl Acquisition {
         let now = bound.engine.clock.now();
         bound.engine.source.counters.begin_acquisition(settings.standby);
         bound.report(EventKind::AcquireStarted);
+
         Self {
             bound,
             holding,
-            schedule: Schedule::new(now, settings.wait),
+            timing: Timing::new(now, settings.wait),
+            schedule: Schedule::new(now),
             settings,
             waiter: None,
             listener: Listener::default(),
             attempts: 0,
-            held_up_since: None,
-            stalled_for: Duration::ZERO,
             owner_since: now,
             observed: Observations::default(),
             undo_state: UndoState::default(),
@@ -114,6 +96,7 @@ impl Acquisition {
             Err(error) if error.is_timed_out() => Err(Box::pin(self.explain_timeout(error)).await),
             outcome => outcome,
         };
+
         self.outcome = match &outcome {
             Ok(hold) => AcquireOutcome::Acquired { fencing: hold.fencing },
             Err(error) if self.ends_watch(error) => AcquireOutcome::Acquired { fencing: None },
@@ -123,6 +106,7 @@ impl Acquisition {
             let explained = self.bound.explain(error, Operation::Acquire);
             explained.with_effort(self.effort())
         })?;
+
         self.end(); // an acquisition ends before its hold begins
         hold.begin(false);
         Ok(hold)
@@ -138,31 +122,37 @@ impl Acquisition {
                     Err(_too_late) => false,
                 },
                 Next::Requeue => {
-                    next = Box::pin(self.park(false)).await?;
+                    next = Box::pin(self.park(Arrival::WithoutAttempt)).await?;
                     continue;
                 }
                 Next::GiveUp => return Err(self.retries_exhausted()),
                 Next::Attempt { last } => last,
             };
+
             let held_before = self.observed.held;
             if let Some(hold) = self.attempt().await? {
                 return Ok(hold);
             }
+
+            // A holder in this client may have handed the key over during the attempt.
             next = match self.waiter.as_ref().and_then(Waiter::take_grant) {
                 Some(received) => match self.accept(received, self.now()) {
                     Ok(hold) => return Ok(hold),
                     // The key is ours in the store, but an attempt must not overrun the wait.
                     Err(_too_late) => {
-                        self.check_may_retry(false)?;
+                        self.check_may_wait()?;
                         Next::Attempt { last: false }
                     }
                 },
                 None => {
-                    self.check_may_retry(last)?;
+                    self.check_may_wait()?;
+                    if last {
+                        return Err(self.retries_exhausted());
+                    }
                     if self.observed.held && !held_before {
                         self.report_waiting();
                     }
-                    Box::pin(self.park(true)).await?
+                    Box::pin(self.park(Arrival::AfterAttempt)).await?
                 }
             };
         }
@@ -173,13 +163,14 @@ impl Acquisition {
         if self.bound.engine.own.is_releasing(self.bound.key()) {
             self.wait_for_release().await;
         }
+
         if self.settings.wait != Wait::No {
             if !self.bound.engine.foreign.is_empty() {
                 self.leave_to_foreign_lockers().await;
             }
             if self.bound.engine.wait_queues.has(self.bound.key()) {
                 self.report_waiting();
-                return Box::pin(self.park(false)).await;
+                return Box::pin(self.park(Arrival::WithoutAttempt)).await;
             }
         }
         Ok(Next::Attempt { last: false })
@@ -189,40 +180,32 @@ impl Acquisition {
     /// dropped would look like another owner.
     async fn wait_for_release(&mut self) {
         let Engine { own, clock, request_timeout, .. } = &*self.bound.engine;
-        let max = match self.settings.wait {
-            // The grace period alone may be too short for an attempt to learn anything.
-            Wait::AtMost(wait) => (wait / 2).min(*request_timeout),
-            Wait::No | Wait::Forever => *request_timeout,
-        };
+        let limit = self.timing.limit_own_release(*request_timeout);
         tokio::select! {
             biased;
             () = own.wait_for_release(self.bound.key()) => {}
-            () = clock.sleep(max) => {}
+            () = clock.sleep(limit) => {}
         }
-        if self.settings.wait == Wait::No {
-            let since = self.schedule.started;
-            self.stalled_for = clock.now().since(since);
-            self.held_up_since = (!self.stalled_for.is_zero()).then_some(since);
-        }
+        self.timing.record_own_release(clock.now());
     }
 
     /// Waits out the quiet period on a contested key that this client has just released.
     async fn leave_to_foreign_lockers(&mut self) {
         let Engine { foreign, clock, .. } = &*self.bound.engine;
         if let Some(quiet) = foreign.quiet_until(self.bound.key(), clock.now()) {
-            clock.sleep_until(quiet.min(self.schedule.deadline)).await;
+            clock.sleep_until(quiet.min(self.timing.deadline())).await;
         }
     }
 
-    /// Checks whether an unsuccessful attempt may be followed by another.
-    fn check_may_retry(&self, was_last: bool) -> Result<()> {
+    /// Fails if the caller does not want to wait, or the deadline has passed.
+    fn check_may_wait(&self) -> Result<()> {
         if self.settings.wait == Wait::No {
             return Err(self.not_acquired(ErrorKind::Contended, ""));
         }
-        if self.now() >= self.schedule.deadline {
+        if self.now() >= self.timing.deadline() {
             return Err(self.not_acquired(ErrorKind::TimedOut, ", and the wait timed out"));
         }
-        if was_last { Err(self.retries_exhausted()) } else { Ok(()) }
+        Ok(())
     }
 
     fn report_waiting(&mut self) {
@@ -241,7 +224,7 @@ impl Acquisition {
         // A permit is denied by all holders collectively, so holding one is not to blame.
         let is_permit = matches!(self.bound.claim.mode(), Mode::Permit { .. });
         let ours = !is_permit && self.bound.engine.own.is_held(self.bound.key());
-        self.observed.error(kind, why, self.now(), ours)
+        self.observed.error(kind, why, &self.timing, self.now(), ours)
     }
 
     /// Counts and reports the end of the acquisition, at most once.
@@ -249,6 +232,7 @@ impl Acquisition {
         if std::mem::replace(&mut self.ended, true) {
             return;
         }
+
         let standby = self.settings.standby;
         self.bound.engine.source.counters.end_acquisition(standby);
         if self.bound.engine.reporter.is_listening(Level::DEBUG) {
@@ -259,7 +243,7 @@ impl Acquisition {
     }
 
     fn effort(&self) -> Effort {
-        Effort { attempts: self.attempts, waited: self.now().since(self.schedule.started) }
+        Effort { attempts: self.attempts, waited: self.now().since(self.timing.started()) }
     }
 
     pub(super) fn now(&self) -> Moment {
@@ -273,6 +257,7 @@ impl Acquisition {
         }
     }
 
+    /// Records whether the store's queue will notify this waiter of a release.
     pub(super) fn set_queued(&self, queued: bool) {
         self.waiter.iter().for_each(|waiter| waiter.set_queued(queued));
     }

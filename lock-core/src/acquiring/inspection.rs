@@ -29,7 +29,7 @@ impl Acquisition {
     /// Such an owner must not wait behind this client's waiters, who are waiting for it. An attempt
     /// would tell too, but could overtake them.
     pub(super) async fn may_hold_already(&mut self) -> bool {
-        let Ok(found) = self.inspect_until(self.schedule.deadline).await else { return true };
+        let Ok(found) = self.inspect_until(self.timing.deadline()).await else { return true };
         let holders = found.holders();
         holders.len() < found.live() || holders.iter().any(|one| one.owner() == self.bound.owner())
     }
@@ -38,7 +38,7 @@ impl Acquisition {
     /// wait's grace period (guarantee W1).
     pub(super) async fn explain_timeout(&mut self, error: Error) -> Error {
         let Mode::Permit { of: limit } = self.bound.claim.mode() else { return error };
-        let end = self.schedule.deadline.after(self.bound.engine.latency.grace());
+        let end = self.timing.end_of_grace(&self.bound.engine.latency);
         match self.inspect_until(end).await.ok().and_then(|found| describe(&found, limit)) {
             Some(text) => {
                 let message = format!("the wait for a permit timed out; {text}");

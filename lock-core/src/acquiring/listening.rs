@@ -89,6 +89,7 @@ impl Listener {
                 }
             };
         }
+
         let open = open && !self.ended_early && engine.clock.now() >= self.denied_until;
         if open && hints(bound, fairness).is_some() {
             match self.subscribe(bound, fairness).await {
@@ -105,6 +106,8 @@ impl Listener {
                 }
             }
         }
+
+        // Without a subscription, the caller's timer ends the pause.
         std::future::pending().await
     }
 
@@ -128,6 +131,7 @@ impl Listener {
             };
             lasting(Box::pin(request_subscription(bound.clone(), fairness)), finish).await
         };
+
         self.opening = None;
         result
     }

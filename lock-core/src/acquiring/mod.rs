@@ -1,5 +1,9 @@
 //! Acquiring a lock: attempts, waiting and undo.
 //!
+//! `acquisition.rs` alternates between `attempt.rs`, which sends a request, and `wait.rs`.
+//! `timing.rs` decides how long each request may take, `response.rs` what follows from its result,
+//! and `owner.rs` cleans up after requests whose outcome is unknown.
+//!
 //! Each client has one local wait queue per key, and only its head talks to the store. If the
 //! head's future is no longer being polled, another waiter takes over.
 //!
@@ -37,7 +41,10 @@ mod attempt;
 mod inspection;
 mod listening;
 mod observations;
+mod owner;
+mod response;
 mod schedule;
+mod timing;
 mod wait;
 mod watching;
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::timing::Timing;
 use crate::backend::Busy;
 use crate::clock::Moment;
 use crate::error::{Error, ErrorKind};
@@ -15,8 +16,6 @@ pub(super) struct Observations {
     holder: Option<(Moment, Busy)>,
     /// When the current foreign holder was first seen, or `None` if the holder is not foreign.
     foreign_since: Option<Moment>,
-    /// The last request's timeout, if the deadline shortened it and it then expired.
-    pub(super) cut_short: Option<Duration>,
     /// The error from the last attempt, if it is worth reporting.
     failure: Option<Error>,
     /// When the first failure since the last response occurred.
@@ -50,6 +49,7 @@ impl Observations {
         if !(busy.foreign && same) {
             self.foreign_since = busy.foreign.then_some(now);
         }
+
         self.holder = Some((now, busy));
         self.held = true;
         self.failure = None;
@@ -57,34 +57,46 @@ impl Observations {
     }
 
     /// Records that an attempt ran out of time while the backend was competing with other owners.
-    pub(super) fn record_rival(&mut self, limit: Duration) {
+    pub(super) fn record_rival(&mut self) {
         self.held = true;
-        self.cut_short = Some(limit);
         self.failing_since = None;
     }
 
     /// Records a backend failure and returns when the failures began.
-    pub(super) fn record_failure(&mut self, failure: Error, now: Moment) -> Moment {
+    pub(super) fn record_failure(
+        &mut self,
+        failure: Error,
+        timing: &Timing,
+        now: Moment,
+    ) -> Moment {
         let since = *self.failing_since.get_or_insert(now);
         // An outage is never reported as contention (guarantee W3), but a single attempt cut short
         // by the deadline is not evidence of an outage.
-        let only_cut = self.held && self.cut_short.is_some() && since == now;
+        let only_cut = self.held && timing.cut_short_after().is_some() && since == now;
         self.failure = (!only_cut).then_some(failure);
         since
     }
 
     /// Builds the acquisition's final error, claiming no more than is known. `ours` means that this
     /// client holds the key itself.
-    pub(super) fn error(&self, kind: ErrorKind, why: &str, now: Moment, ours: bool) -> Error {
+    pub(super) fn error(
+        &self,
+        kind: ErrorKind,
+        why: &str,
+        timing: &Timing,
+        now: Moment,
+        ours: bool,
+    ) -> Error {
         if let Some(failure) = &self.failure {
             return failure.clone();
         }
-        let (foreign, endless) = match self.holder {
-            Some((_, busy)) => (busy.foreign, busy.foreign && busy.remaining.is_none()),
-            None => (false, false),
-        };
+
+        let busy = self.holder.map(|(_, busy)| busy);
+        let foreign = busy.is_some_and(|busy| busy.foreign);
+        let endless = busy.is_some_and(|busy| busy.foreign && busy.remaining.is_none());
         let expiry = if endless { ", without an expiry" } else { "" };
-        let message = match (self.cut_short, self.holder) {
+
+        let message = match (timing.cut_short_after(), self.holder) {
             (Some(limit), Some((at, _))) => {
                 let found =
                     if foreign { "another library had taken" } else { "another owner held" };
@@ -104,6 +116,7 @@ impl Observations {
                 format!("{found} the lock{expiry}{why}")
             }
         };
+
         let ours =
             if ours { "; this client holds it itself (locks are not re-entrant)" } else { "" };
         Error::new(kind, message + ours).with_remaining(self.remaining())

@@ -1,4 +1,4 @@
-//! Wait settings, and the timing of an acquisition's attempts and deadline.
+//! Wait settings, and the delays between an acquisition's attempts.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -68,11 +68,8 @@ impl WaitSettings {
     }
 }
 
-/// The timing of one acquisition.
+/// The delays between the attempts of one acquisition.
 pub(super) struct Schedule {
-    pub(super) started: Moment,
-    /// The end of the wait, when the final attempt is made.
-    pub(super) deadline: Moment,
     pub(super) last_attempt: Moment,
     /// The retry delays, created at the first wait.
     delays: Option<Box<dyn Iterator<Item = Duration> + Send>>,
@@ -83,14 +80,8 @@ pub(super) struct Schedule {
 }
 
 impl Schedule {
-    pub(super) fn new(started: Moment, wait: Wait) -> Self {
-        let deadline = match wait {
-            Wait::No => started,
-            Wait::AtMost(wait) => started.after(wait),
-            Wait::Forever => Moment::NEVER,
-        };
-        let (delays, due, longest_delay) = Default::default();
-        Self { started, deadline, last_attempt: started, delays, due, longest_delay }
+    pub(super) fn new(started: Moment) -> Self {
+        Self { last_attempt: started, delays: None, due: None, longest_delay: Duration::ZERO }
     }
 
     /// Returns the end of the current delay. If that has passed, starts a new one that spans the

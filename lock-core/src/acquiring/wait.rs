@@ -17,10 +17,19 @@ use crate::fairness::Fairness;
 /// may simply be waiting for a CPU.
 const LATENESS_TOLERANCE: Duration = Duration::from_millis(10);
 
+/// How an acquisition comes to wait.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Arrival {
+    /// Its attempt did not get the key.
+    AfterAttempt,
+    /// It joins the local waiters without asking the store first.
+    WithoutAttempt,
+}
+
 /// Something that interrupts a pause.
-enum Event {
+enum WakeUp {
     Message(Message),
-    ListenerEvent(ListenerEvent),
+    Listener(ListenerEvent),
     /// This waiter [should make an attempt](Waiter::take_should_attempt), for example because this
     /// client released the key.
     Freed,
@@ -42,7 +51,7 @@ impl Acquisition {
     /// | a waiter further back would retry much sooner | yes | no |
     /// | this waiter became the head | | yes |
     /// | the head is late | | yes |
-    pub(super) async fn park(&mut self, attempted: bool) -> Result<Next> {
+    pub(super) async fn park(&mut self, arrival: Arrival) -> Result<Next> {
         let Self { bound, settings, .. } = self;
         let fairness = settings.fairness;
         let queues = match settings.purpose {
@@ -51,9 +60,13 @@ impl Acquisition {
         };
         let waiter =
             self.waiter.get_or_insert_with(|| Waiter::join(queues, &bound.claim, fairness));
+
+        let attempted = arrival == Arrival::AfterAttempt;
         if !attempted && waiter.is_head() {
             return Ok(Next::Attempt { last: false }); // the queue has emptied in the meantime
         }
+
+        // Share what the attempt has found with the other local waiters.
         if attempted {
             let held = !self.observed.has_failed();
             let failing_since = self.observed.failing_since;
@@ -63,6 +76,7 @@ impl Acquisition {
                 state.ours &= !held;
             });
         }
+
         if !attempted && !self.settings.owner_is_minted && self.may_hold_already().await {
             return Ok(Next::Attempt { last: false });
         }
@@ -79,11 +93,13 @@ impl Acquisition {
         next
     }
 
+    /// Sleeps from one event or retry delay to the next, until one of them calls for action.
     async fn pause(&mut self, attempted: bool) -> Result<Next> {
         let expiry = match self.observed.remaining() {
             Some(left) => self.now().after(left).after(MIN_RETRY_DELAY),
             None => Moment::NEVER,
         };
+
         self.listener.begin_pause();
         let mut poll_interval = self.poll_interval();
         if !poll_interval.is_zero() && self.settings.retry.is_none() {
@@ -93,6 +109,7 @@ impl Acquisition {
                 poll_interval = Duration::ZERO;
             }
         }
+
         loop {
             let began = self.now();
             let head = self.waiter.as_ref().is_some_and(Waiter::is_head);
@@ -102,16 +119,18 @@ impl Acquisition {
             let Some(due) = due else {
                 return Ok(if attempted { Next::GiveUp } else { Next::Attempt { last: true } });
             };
-            let mut wake = due.min(self.schedule.deadline);
+
+            let mut wake = due.min(self.timing.deadline());
             if head {
                 wake = wake.min(expiry).min(self.next_poll(began));
                 // Let foreign lockers go first on a key that this client has just released.
                 if let Some(quiet) = self.bound.engine.foreign.quiet_until(self.bound.key(), began)
                 {
-                    wake = wake.max(quiet).min(self.schedule.deadline);
+                    wake = wake.max(quiet).min(self.timing.deadline());
                 }
                 self.update_queue_state(|state| state.next_request = wake);
             }
+
             let event = self.wait_for_event(head, wake).await;
             if let Some(next) = self.react(event, began, wake).await? {
                 return Ok(next);
@@ -135,7 +154,7 @@ impl Acquisition {
         let info = self.bound.engine.provider.info();
         match self.settings.hints {
             true => info.poll_interval(),
-            false => info.poll_interval_after(self.now().since(self.schedule.started)),
+            false => info.poll_interval_after(self.now().since(self.timing.started())),
         }
     }
 
@@ -144,55 +163,56 @@ impl Acquisition {
     }
 
     /// Waits for the first event.
-    async fn wait_for_event(&mut self, head: bool, wake: Moment) -> Event {
+    async fn wait_for_event(&mut self, head: bool, wake: Moment) -> WakeUp {
         let Self { bound, settings, waiter, listener, observed, .. } = self;
-        let Some(waiter) = waiter else { return Event::Timer };
+        let Some(waiter) = waiter else { return WakeUp::Timer };
         let fairness = settings.fairness;
         // If this client holds the key, its release wakes the queue without a subscription.
         let listens = fairness == Fairness::Fifo || head && !waiter.queue_state().ours;
         let opens = listens && !observed.has_failed() && settings.purpose != Purpose::WatchAside;
+
         let freed =
             poll_fn(|_| if waiter.take_should_attempt() { Poll::Ready(()) } else { Poll::Pending });
         tokio::select! {
             biased;
-            message = waiter.next_message() => Event::Message(message),
-            event = listener.next(bound, fairness, opens) => Event::ListenerEvent(event),
+            message = waiter.next_message() => WakeUp::Message(message),
+            event = listener.next(bound, fairness, opens) => WakeUp::Listener(event),
             // Polled after the subscription, or a steady stream of releases would keep the head
             // from ever subscribing and starve it.
-            () = freed => Event::Freed,
-            () = bound.engine.clock.sleep_until(wake) => Event::Timer,
+            () = freed => WakeUp::Freed,
+            () = bound.engine.clock.sleep_until(wake) => WakeUp::Timer,
         }
     }
 
     /// Decides what to do about an event. `None` means keep waiting.
-    async fn react(&mut self, event: Event, began: Moment, wake: Moment) -> Result<Option<Next>> {
+    async fn react(&mut self, event: WakeUp, began: Moment, wake: Moment) -> Result<Option<Next>> {
         let attempt = Some(Next::Attempt { last: false });
         Ok(match event {
-            Event::Message(Message::Handed(received)) => Some(Next::Accept(received)),
-            Event::Message(Message::Missed) => {
+            WakeUp::Message(Message::Handed(received)) => Some(Next::Accept(received)),
+            WakeUp::Message(Message::Missed) => {
                 self.undo_state.stray = true;
                 attempt
             }
-            Event::Message(Message::Failed(error)) => return Err(error),
-            Event::Message(Message::Redirected) if self.settings.purpose == Purpose::Hold => None,
-            Event::Message(Message::Redirected) => {
+            WakeUp::Message(Message::Failed(error)) => return Err(error),
+            WakeUp::Message(Message::Redirected) if self.settings.purpose == Purpose::Hold => None,
+            WakeUp::Message(Message::Redirected) => {
                 self.change_queue()?;
                 Some(Next::Requeue)
             }
             // Let foreign lockers go first on a contested key that this client has released.
-            Event::Freed if self.is_contested(self.now()) => None,
-            Event::Freed => attempt,
+            WakeUp::Freed if self.is_contested(self.now()) => None,
+            WakeUp::Freed => attempt,
             // Try again, in case the key was released before the subscription opened.
-            Event::ListenerEvent(ListenerEvent::Opened) => {
+            WakeUp::Listener(ListenerEvent::Opened) => {
                 self.undo_state.in_store = true;
                 attempt
             }
-            Event::ListenerEvent(ListenerEvent::Ended) => {
+            WakeUp::Listener(ListenerEvent::Ended) => {
                 self.set_queued(false);
                 None
             }
-            Event::ListenerEvent(ListenerEvent::Grant) => attempt,
-            Event::ListenerEvent(ListenerEvent::Hint) => {
+            WakeUp::Listener(ListenerEvent::Grant) => attempt,
+            WakeUp::Listener(ListenerEvent::Hint) => {
                 // Rate-limit attempts, so that a burst of hints does not become a burst of
                 // requests.
                 let earliest = self.schedule.last_attempt.after(MIN_RETRY_DELAY).min(wake);
@@ -201,7 +221,7 @@ impl Acquisition {
                 }
                 attempt
             }
-            Event::Timer => self.is_attempt_due(began).then_some(Next::Attempt { last: false }),
+            WakeUp::Timer => self.is_attempt_due(began).then_some(Next::Attempt { last: false }),
         })
     }
 
@@ -212,16 +232,19 @@ impl Acquisition {
     /// therefore not being polled, and it wakes a head whose next request is much further off than
     /// this waiter's own strategy would allow.
     fn is_attempt_due(&self, began: Moment) -> bool {
-        let (now, Some(waiter)) = (self.now(), &self.waiter) else { return true };
+        let now = self.now();
+        let Some(waiter) = &self.waiter else { return true };
         // `Waiter::drop` does not wake a new head while this client holds the key.
-        if waiter.is_head() || now >= self.schedule.deadline {
+        if waiter.is_head() || now >= self.timing.deadline() {
             return true;
         }
+
         let QueueState { next_request, in_flight, last_request, .. } = waiter.queue_state();
         // Another waiter, perhaps the head, has completed a request since the delay began.
         if last_request >= began {
             return false;
         }
+
         if next_request.after(LATENESS_TOLERANCE) <= now {
             // The time may be left over from an earlier head, or from another waiter's final
             // attempt. The head is therefore overtaken only if it also ignores a wake-up.

@@ -35,7 +35,7 @@ impl Acquisition {
             let done_by = self.now().after(self.bound.engine.latency.grace());
             self.update_queue_state(|state| state.next_request = done_by);
         }
-        let may_have_permits = match self.inspect_until(self.schedule.deadline).await {
+        let may_have_permits = match self.inspect_until(self.timing.deadline()).await {
             // PostgreSQL says only that such a key is held.
             Ok(found)
                 if found.live() >= max_readers

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// The time that is left for a request. It starts as the request timeout, and can only shrink.
+/// The time that is left for a request. It starts as a timeout, from which waits are deducted.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Budget {
     timeout: Duration,

@@ -1,0 +1,52 @@
+//! Undoing what an acquisition's owner token may have left in the store, and replacing that token.
+
+use super::acquisition::Acquisition;
+use super::listening::Listener;
+use crate::engine::wait_queue::Waiter;
+use crate::error::Result;
+
+/// What this owner may have left in the store. Unless the key was granted, any of these flags
+/// requires an undo when the acquisition ends.
+#[derive(Default)]
+pub(super) struct UndoState {
+    /// A request is in flight.
+    pub(super) in_flight: bool,
+    /// A request finished with an unknown outcome, so a copy of it may take effect late.
+    pub(super) stray: bool,
+    /// The owner may be in the store's queue, which can grant it the key at any time.
+    pub(super) in_store: bool,
+    /// A hold was created and is now responsible for any cleanup.
+    pub(super) granted: bool,
+}
+
+impl Acquisition {
+    /// Undoes the current owner and continues under a fresh owner token.
+    ///
+    /// This is needed in four cases:
+    ///
+    /// * The backend has undone one of this owner's attempts and will no longer grant it the key. A
+    ///   quorum does this when responses from its nodes are lost.
+    /// * This owner's stray requests may be the reason the backend is failing.
+    /// * This owner may hold the key, but is about to wait behind a waiter that needs it.
+    /// * This owner gives up its place in the store's queue, but goes on waiting.
+    pub(super) fn rotate_owner(&mut self) -> Result<()> {
+        let fresh = self.bound.claim.clone().with_new_owner((self.bound.engine.mint)()?);
+        self.undo();
+
+        self.bound.rebind(fresh);
+        self.owner_since = self.now();
+        self.listener = Listener::default();
+        self.undo_state = UndoState::default();
+        Ok(())
+    }
+
+    /// Undoes, in the background, whatever this owner may have left in the store.
+    pub(super) fn undo(&mut self) {
+        let handed = self.waiter.take().is_some_and(Waiter::leave);
+        let UndoState { in_flight, stray, in_store, granted } = self.undo_state;
+        let uncertain = in_flight || stray || handed;
+        if !granted && (uncertain || in_store) {
+            self.bound.undo(in_store, uncertain);
+        }
+    }
+}
