@@ -108,7 +108,7 @@ impl Acquisition {
         })?;
 
         self.end(); // an acquisition ends before its hold begins
-        hold.begin(false);
+        hold.begin();
         Ok(hold)
     }
 

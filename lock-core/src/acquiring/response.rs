@@ -11,7 +11,7 @@ use crate::engine::Engine;
 use crate::engine::wait_queue::Received;
 use crate::error::{Effect, Error, ErrorKind, Result};
 use crate::fairness::Fairness;
-use crate::holding::Hold;
+use crate::holding::{Hold, Obtained};
 
 /// An acquisition switches to a fresh owner token after this long without a response.
 const OWNER_ROTATION_TIMEOUT: Duration = Duration::from_secs(2);
@@ -123,8 +123,8 @@ impl Acquisition {
 
         self.undo_state.granted = true;
         let bound = self.bound.clone();
-        let stray = self.undo_state.stray;
-        Ok(Arc::new(Hold::new(bound, received, &self.holding, stray, is_uncontended)))
+        let obtained = Obtained::Acquired { stray: self.undo_state.stray, is_uncontended };
+        Ok(Arc::new(Hold::new(bound, received, &self.holding, obtained)))
     }
 
     /// Records that another owner holds the key, and warns once if the wait may never end.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::lease::Lease;
 use super::release_error::ReleaseError;
 use crate::error::{Operation, Result};
-use crate::holding::{Hold, keep_alive};
+use crate::holding::{Hold, keep_alive, renew_for_caller};
 use crate::value::OwnerToken;
 
 /// An owned handle to a held lock, which releases the lock when dropped.
@@ -98,7 +98,7 @@ impl LockGuard {
     /// # }
     /// ```
     pub async fn renew(&self) -> Result<()> {
-        self.lease.hold.renew(None).await
+        renew_for_caller(&self.lease.hold, None).await
     }
 
     /// Renews the lease so that it expires `ttl` from now (guarantee T2).
@@ -145,7 +145,7 @@ impl LockGuard {
         let ttl = margins.usable_ttl(ttl).map_err(explain)?;
         hold.bound.engine.provider.info().check_ttl(ttl).map_err(explain)?;
         margins.usable_part(ttl).map_err(explain)?;
-        hold.renew(Some(ttl)).await
+        renew_for_caller(hold, Some(ttl)).await
     }
 
     /// Starts renewing the lease in the background until the lock is released or lost.

@@ -11,7 +11,7 @@ use crate::acquiring::{Acquisition, Purpose, WaitSettings};
 use crate::backend::{Capability, Claim};
 use crate::engine::{Bound, Margins};
 use crate::error::{Error, ErrorKind, Operation, Result};
-use crate::holding::{Hold, HoldSettings};
+use crate::holding::{Hold, HoldSettings, takeover};
 use crate::value::{LockKey, Ticket, Ttl};
 
 impl Acquire {
@@ -140,15 +140,15 @@ impl Plan {
     }
 
     pub(super) async fn resume(self) -> Result<LockGuard> {
-        let hold = Hold::resume(self.bound, self.holding).await?;
+        let hold = takeover::resume(self.bound, self.holding).await?;
         let hold = Arc::new(hold);
-        hold.begin(true);
+        hold.begin();
         Ok(make_guard(hold, self.renew))
     }
 
     pub(super) async fn redeem(self, ticket: &Ticket) -> Result<LockGuard> {
-        let hold = Arc::new(Hold::redeem(ticket, self.bound, self.holding).await?);
-        hold.begin(true);
+        let hold = Arc::new(takeover::redeem(ticket, self.bound, self.holding).await?);
+        hold.begin();
         Ok(make_guard(hold, self.renew))
     }
 }

@@ -6,6 +6,7 @@ use super::guard::LockGuard;
 use super::lock_client::LockClient;
 use super::release_error::ReleaseError;
 use crate::error::{Operation, Result};
+use crate::holding::takeover;
 use crate::value::Ticket;
 
 impl LockGuard {
@@ -44,7 +45,7 @@ impl LockGuard {
     pub async fn pass_on(self) -> Result<Ticket, ReleaseError> {
         let hold = self.lease().hold;
         let explain = |error| hold.bound.explain(error, Operation::PassOn);
-        let owner = match hold.prepare_ticket() {
+        let owner = match takeover::prepare_ticket(&hold) {
             Ok(owner) => owner,
             Err(error) => {
                 return Err(ReleaseError { guard: Some(Box::new(self)), error: explain(error) });

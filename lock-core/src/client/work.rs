@@ -8,6 +8,7 @@ use super::guard::LockGuard;
 use super::lease::Lease;
 use crate::clock::Moment;
 use crate::error::Result;
+use crate::holding::tasks;
 
 /// Runs work under these leases, and records in them if it is interrupted.
 ///
@@ -33,7 +34,7 @@ impl Drop for Unfinished<'_> {
     #[inline]
     fn drop(&mut self) {
         for lease in self.leases {
-            lease.hold.record_interruption(self.until);
+            tasks::record_interruption(&lease.hold, self.until);
         }
     }
 }
@@ -45,7 +46,7 @@ impl Drop for Unfinished<'_> {
 ///
 /// Fails only if the lock was lost. Any other failure is retried in the background.
 pub async fn release_after_work(guard: LockGuard) -> Result<()> {
-    if guard.hold.has_abandoned_tasks() {
+    if tasks::has_abandoned_tasks(&guard.hold) {
         return Ok(());
     }
     guard.hold.release().await.or_else(|error| if error.is_lost() { Err(error) } else { Ok(()) })

@@ -17,10 +17,12 @@
 //! | followed by `Released` | yes | yes | only if it fails | no | no |
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::hold::Hold;
-use super::state::ReleaseOutcome;
+use super::release::Releaser;
+use super::renewal::LastRenewal;
+use super::settlement::{NotHeld, ReleaseOutcome, ReleaseRequest};
+use super::tasks;
 use crate::backend::Release;
 use crate::clock::Moment;
 use crate::engine::Bound;
@@ -33,12 +35,12 @@ impl Hold {
     /// Releases once, failing with [`ErrorKind::Lost`] if the lock had already been lost (guarantee
     /// G4).
     pub(crate) async fn release(self: &Arc<Self>) -> Result<()> {
-        let outcome = self.try_release(false).await;
+        let outcome = Releaser { hold: self, is_retry: false }.run().await;
         let explain = |error| self.bound.explain(error, Operation::Release);
 
         // Report a known loss even if the backend is not responding now.
         self.check_not_lost().map_err(explain)?;
-        if outcome?.in_time { Ok(()) } else { Err(explain(lost_before("the release"))) }
+        if outcome?.proves_loss { Err(explain(lost_before("the release"))) } else { Ok(()) }
     }
 
     /// Hands the key to `ticket`, an owner that never uses it (guarantee H1).
@@ -48,12 +50,13 @@ impl Hold {
 
         // A hand-over is this owner's release too, so the release after a failed one may find the
         // key gone.
-        let request = self.begin_release_request();
+        let request = ReleaseRequest::begin(self);
         let transferred = self.bound.transfer_to(ticket, Priority::Release).await;
-        self.end_release_request(request, &transferred);
+        request.end(self, &transferred);
+
         let is_held = transferred?.is_some();
         let response = if is_held { Release::Released } else { Release::NotHeld };
-        self.state().releasing.outcome = Some(ReleaseOutcome { response, in_time: is_held });
+        self.state().settlement.record_outcome(ReleaseOutcome::new(response, NotHeld::ProvesLoss));
         if !is_held {
             return Err(lost_before("it could be passed on"));
         }
@@ -85,8 +88,8 @@ impl Hold {
     /// a stray request.
     #[inline]
     pub(crate) fn drop_guard(self: &Arc<Self>) {
-        let is_settled = self.state().releasing.is_settled;
-        if !is_settled && !self.postpone_release() {
+        let is_settled = self.state().settlement.is_settled();
+        if !is_settled && !tasks::postpone_release(self) {
             self.release_in_background();
         }
     }
@@ -99,7 +102,7 @@ impl Hold {
         // If that runtime shuts down first, the client's next request on another one takes over.
         self.bound.spawn_release(|pending_release| async move {
             let give_up = hold.latest_expiry();
-            let release = |is_retry| hold.try_release(is_retry);
+            let release = |is_retry| Releaser { hold: &hold, is_retry }.run();
             if let Err(cause) = hold.bound.retry_until(give_up, pending_release, release).await {
                 hold.bound.report(EventKind::ReleaseFailed { cause });
             }
@@ -114,13 +117,13 @@ impl Hold {
         }
 
         // A change of TTL may have taken effect although the holder does not rely on it.
-        let longest = state.cold.as_ref().map_or(Duration::ZERO, |cold| cold.longest_ttl);
+        let longest = state.renewal().longest_ttl();
         self.now().after(longest.max(state.validity.ttl().as_duration()))
     }
 
     /// Ends the hold as detached, such that none of its renewals is left in flight.
     async fn end_after_renewals(&self) {
-        let last_renewal = self.wait_for_last_renewal().await;
+        let last_renewal = LastRenewal::wait(self).await;
         let hold_until = self.state().hold_until();
         let is_overdue = self.now() >= hold_until;
         self.end(if is_overdue { HoldOutcome::Lost(Loss::MaxHold) } else { HoldOutcome::Detached });
@@ -133,7 +136,7 @@ impl Hold {
     }
 
     fn settle(&self) {
-        self.state().releasing.is_settled = true;
+        self.state().settlement.settle();
     }
 
     /// Ends the hold, unless it has already ended.

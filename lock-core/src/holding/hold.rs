@@ -8,17 +8,15 @@ use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use super::renewal_queue::RenewalQueues;
-use super::renewing::Renewing;
-use super::state::{ColdState, HoldSettings, Releasing, Renewals, State};
+use super::renewal::RenewalQueues;
+use super::settlement::Settlement;
+use super::state::{ColdState, HoldSettings, State};
 use super::validity::Validity;
 use crate::__private::spawn_on;
-use crate::backend::{Renewal, Verb};
 use crate::clock::Moment;
 use crate::engine::wait_queue::Received;
 use crate::engine::{Bound, Engine};
-use crate::error::{Error, ErrorKind, Result};
-use crate::limiter::{Demand, Priority};
+use crate::error::{Error, ErrorKind};
 use crate::loss::AtRisk;
 use crate::mutex;
 use crate::observe::{EventKind, HoldOutcome, Watched};
@@ -39,15 +37,26 @@ pub(crate) struct Hold {
     pub(super) changed: Notify,
 }
 
+/// How a hold got its lease.
+#[derive(Clone, Copy)]
+pub(crate) enum Obtained {
+    Acquired {
+        /// A late copy of an acquire request may still take effect.
+        stray: bool,
+        /// An exclusive claim was granted on its first attempt.
+        is_uncontended: bool,
+    },
+    /// It was resumed, or redeemed from a ticket.
+    TakenOver,
+}
+
 impl Hold {
-    /// Creates a hold from a grant. `stray` is true if a late copy of the acquire request may still
-    /// take effect, and `is_uncontended` if an exclusive claim was granted on its first attempt.
+    /// Creates a hold from a grant.
     pub(crate) fn new(
         bound: Bound,
         received: Received,
         settings: &HoldSettings,
-        stray: bool,
-        is_uncontended: bool,
+        obtained: Obtained,
     ) -> Self {
         let Received { grant, sent, chain } = received;
         let HoldSettings { renewal_queues, max_hold, renewals } = settings;
@@ -56,6 +65,9 @@ impl Hold {
         if chain.since != Moment::NEVER {
             cold.get_or_insert_default().unbroken_since = Some(chain.since);
         }
+
+        let may_batch =
+            matches!(obtained, Obtained::Acquired { stray: false, is_uncontended: true });
         Self {
             bound,
             fencing: grant.fencing,
@@ -64,54 +76,19 @@ impl Hold {
             renewal_queues: Arc::clone(renewal_queues),
             state: Mutex::new(State {
                 validity,
-                stray,
+                stray: matches!(obtained, Obtained::Acquired { stray: true, .. }),
                 bypasses: chain.bypasses,
                 busy: false,
                 auto_renewing: false,
                 renewal_started: false,
-                resumed: false,
+                resumed: matches!(obtained, Obtained::TakenOver),
                 cold,
                 over: None,
                 counted: false,
                 reported_lost: false,
-                releasing: Releasing {
-                    may_batch: is_uncontended && !stray,
-                    ..Releasing::default()
-                },
+                settlement: Settlement::new(may_batch),
             }),
             changed: Notify::new(),
-        }
-    }
-
-    /// Takes over a lock that is already held under the claim's owner token.
-    pub(crate) async fn resume(bound: Bound, settings: HoldSettings) -> Result<Self> {
-        let ttl = bound.claim.ttl();
-        let engine = Arc::clone(&bound.engine);
-        let mut slot = engine.enter(Demand::new(Priority::Other, bound.key())).await?;
-        let sent = engine.clock.now();
-        slot.budget = slot.budget.at_most(ttl.as_duration());
-        let mut has_stray_copy = false;
-        let send = |stray| {
-            has_stray_copy |= stray;
-            bound.lock.renew(ttl)
-        };
-        match bound.request(Verb::Renew, &mut slot, send).await? {
-            Renewal::Renewed(grant) => {
-                let received = Received::new(grant, sent);
-                let hold = Self::new(bound, received, &settings, false, false);
-                hold.state().resumed = true;
-                if has_stray_copy {
-                    drop(Renewing::begin(&hold, ttl));
-                }
-                if hold.left().is_zero() {
-                    let message = "the response arrived after the resumed lease had expired";
-                    return Err(Error::new(ErrorKind::Unavailable, message));
-                }
-                Ok(hold)
-            }
-            Renewal::Lost => {
-                Err(Error::new(ErrorKind::Lost, "this owner no longer holds the lock"))
-            }
         }
     }
 
@@ -138,11 +115,6 @@ impl Hold {
     /// Returns the time just before the acquire request was sent.
     pub(crate) fn since(&self) -> Moment {
         self.since
-    }
-
-    /// Returns the renewal settings.
-    pub(super) fn renewals(&self) -> Renewals {
-        self.state().cold.as_ref().map(|cold| cold.renewals).unwrap_or_default()
     }
 
     /// Returns the TTL of the last confirmed grant or renewal.
@@ -173,11 +145,16 @@ impl Hold {
 
     /// Counts the hold and reports its start. If there is an observer, its thread also watches for
     /// the lease to expire, in case no task is doing so.
-    pub(crate) fn begin(self: &Arc<Self>, resumed: bool) {
+    pub(crate) fn begin(self: &Arc<Self>) {
         let Engine { source, own, reporter, .. } = &*self.bound.engine;
         source.counters.begin_hold();
         own.begin_hold(self.bound.key());
-        self.state().counted = true;
+
+        let mut state = self.state();
+        state.counted = true;
+        let resumed = state.resumed;
+        drop(state);
+
         let fencing = self.fencing;
         self.bound.report(EventKind::HoldStarted { fencing, resumed });
         if reporter.is_observed() {
@@ -238,14 +215,17 @@ impl Hold {
             if self.over().is_some() {
                 return None;
             }
-            let (risk, failures) = {
+
+            {
                 let state = self.state();
-                let failures = state.cold.as_ref().map_or(0, |cold| cold.failures);
-                (state.at_risk().cloned(), failures)
-            };
-            if let Some(risk) = risk.filter(|_| failures > reported) {
-                return Some((risk, failures));
+                let failures = state.renewal().total_failures();
+                if let Some(risk) = state.renewal().at_risk()
+                    && failures > reported
+                {
+                    return Some((risk.clone(), failures));
+                }
             }
+
             tokio::select! {
                 biased;
                 () = changed => {}
@@ -264,12 +244,14 @@ impl Hold {
             let is_new = slot.is_none();
             (slot.get_or_insert_default().clone(), is_new)
         };
+
         if is_new {
             let hold = Arc::clone(self);
             // Prefer the caller's runtime, since the acquisition's may have shut down.
             let runtime = Handle::try_current().unwrap_or_else(|_| self.bound.runtime.clone());
             spawn_on(&runtime, async move { drop(hold.wait_for_end().await) });
         }
+
         if let Some(HoldOutcome::Lost(_)) = self.over() {
             token.cancel();
         }
@@ -287,6 +269,7 @@ impl Hold {
             Some(HoldOutcome::Forgotten) => ("the holder has left the lock to expire".into(), None),
             None => ("the lease has less time left than required".into(), None),
         };
+
         let mut error = Error::new(ErrorKind::Lost, message);
         if let Some(cause) = cause {
             error = error.with_source(cause);

@@ -1,52 +1,32 @@
 //! Holding a lock: deadlines, renewal, release and loss.
 //!
-//! A background renewal takes this path:
+//! A [`Hold`] is shared by the guard, its leases and the tasks that renew it. It is *live* from the
+//! grant until it *ends*, which happens once: the holder gives it up (`ending.rs`), or it is lost.
+//! Ending is local. The lease may stay in the store for longer, until the hold is *settled*.
 //!
-//! ```text
-//! interval.rs        computes when the next renewal is due ◄───────────┐
-//!      ▼                                                               │
-//! renewal_queue.rs   one timer per client and runtime                  │
-//!      ▼                                                               │
-//! keep_alive.rs      groups the due locks; spawns a task per request   │
-//!      ▼                                                               │
-//! batch.rs           renews many locks in one request ───── confirmed ─┤
-//!      ▼ unconfirmed, or not batched                                   │
-//! renewal.rs         renews one lock ──────────── renewed, or failed ──┘
-//!      ▼ not held
-//! the lock is lost
-//! ```
+//! One mutex protects the whole state. Each part of that has a type, and few places change it:
 //!
-//! A renewed lock is an entry in a queue, which takes much less memory than a sleeping task. A task
-//! that waits for a loss has its own timer, so guarantees G1 and G2 do not depend on that queue.
+//! | part | answers | changed by |
+//! |---|---|---|
+//! | `Validity` | until when is the lease guaranteed? | `renewal/` |
+//! | `RenewalState` | which renewals have failed, or are still awaited? | `renewal/` |
+//! | `Tasks` | must a dropped guard keep the lock for now? | `tasks.rs` |
+//! | `Settlement` | what is left to send to free the key? | `release.rs`, `ending.rs` |
 //!
-//! A lock that is due takes along others that are nearly due, and never waits for a batch to fill.
-//! A batch can only confirm renewals. Any other lock is renewed individually, so backends need only
-//! one code path for losses and errors.
-//!
-//! Only one request changes a lease at a time, except that a retry runs beside a renewal that has
-//! timed out (see `lingering.rs`). A release therefore waits for an in-flight batch that contains
-//! its lock. It does not wait for a lingering renewal, which cannot revive a released lease
-//! (guarantee G4).
+//! A hold starts with an acquisition, or takes over a lease that exists already (`takeover.rs`).
 
-mod batch;
 mod ending;
 mod hold;
-mod interval;
-mod keep_alive;
-mod last_renewal;
-mod lingering;
+mod lease_change;
 mod release;
 mod renewal;
-mod renewal_queue;
-mod renewing;
+mod settlement;
 mod state;
-mod tasks;
-mod ticket;
+pub(crate) mod takeover;
+pub(crate) mod tasks;
 mod validity;
-mod watchdog;
 
-pub(crate) use hold::Hold;
-pub(crate) use keep_alive::keep_alive;
-pub(crate) use renewal_queue::RenewalQueues;
+pub(crate) use hold::{Hold, Obtained};
+pub(crate) use renewal::{RenewalQueues, keep_alive, renew_for_caller};
 pub(crate) use state::HoldSettings;
 pub(crate) use tasks::HoldingTask;

@@ -6,12 +6,22 @@ use super::hold::Hold;
 use crate::clock::Moment;
 use crate::observe::HoldOutcome;
 
+/// The tasks that were started with `Lease::spawn`.
+#[derive(Debug, Default)]
+pub(super) struct Tasks {
+    running: usize,
+    /// The work was interrupted, and its tasks may keep the lock until this time.
+    until: Option<Moment>,
+    /// The guard has been dropped, so the last task releases the lock.
+    is_release_postponed: bool,
+}
+
 /// Keeps a dropped guard's lock held for as long as it exists.
 pub(crate) struct HoldingTask(Arc<Hold>);
 
 impl HoldingTask {
     pub(crate) fn new(hold: &Arc<Hold>) -> Self {
-        hold.state().cold.get_or_insert_default().tasks += 1;
+        hold.state().cold.get_or_insert_default().tasks.running += 1;
         Self(Arc::clone(hold))
     }
 }
@@ -19,8 +29,8 @@ impl HoldingTask {
 impl Drop for HoldingTask {
     fn drop(&mut self) {
         let is_due = self.0.state().cold.as_mut().is_some_and(|cold| {
-            cold.tasks -= 1;
-            cold.tasks == 0 && std::mem::take(&mut cold.is_release_postponed)
+            cold.tasks.running -= 1;
+            cold.tasks.running == 0 && std::mem::take(&mut cold.tasks.is_release_postponed)
         });
         if is_due {
             self.0.release_in_background();
@@ -29,38 +39,38 @@ impl Drop for HoldingTask {
     }
 }
 
-impl Hold {
-    /// Records that the work was interrupted. Its tasks may keep the lock `until` this time.
-    pub(crate) fn record_interruption(&self, until: Moment) {
-        let mut state = self.state();
-        let limit = &mut state.cold.get_or_insert_default().tasks_until;
-        *limit = Some(limit.map_or(until, |earlier| earlier.min(until)));
-    }
+/// Records that the work was interrupted. Its tasks may keep the lock `until` this time.
+pub(crate) fn record_interruption(hold: &Hold, until: Moment) {
+    let mut state = hold.state();
+    let limit = &mut state.cold.get_or_insert_default().tasks.until;
+    *limit = Some(limit.map_or(until, |earlier| earlier.min(until)));
+}
 
-    /// Returns whether the work was interrupted or has lost the lock, and has left tasks behind.
-    #[inline]
-    pub(crate) fn has_abandoned_tasks(&self) -> bool {
-        let state = self.state();
-        let Some(cold) = state.cold.as_ref().filter(|cold| cold.tasks > 0) else { return false };
-        cold.tasks_until.is_some() || state.over.is_some()
-    }
+/// Returns whether the work was interrupted or has lost the lock, and has left tasks behind.
+#[inline]
+pub(crate) fn has_abandoned_tasks(hold: &Hold) -> bool {
+    let state = hold.state();
+    let Some(cold) = state.cold.as_ref().filter(|cold| cold.tasks.running > 0) else {
+        return false;
+    };
+    cold.tasks.until.is_some() || state.over.is_some()
+}
 
-    /// Leaves the release to the last [`HoldingTask`], and returns `false` if there is none. The
-    /// wait counts as background work.
-    pub(super) fn postpone_release(&self) -> bool {
-        let mut state = self.state();
-        // An explicit ending does not wait for tasks, and so neither does its clean-up.
-        let may_wait = matches!(state.over, None | Some(HoldOutcome::Lost(_)));
-        let Some(cold) = state.cold.as_mut().filter(|cold| may_wait && cold.tasks > 0) else {
-            return false;
-        };
+/// Leaves the release to the last [`HoldingTask`], and returns `false` if there is none. The
+/// wait counts as background work.
+pub(super) fn postpone_release(hold: &Hold) -> bool {
+    let mut state = hold.state();
+    // An explicit ending does not wait for tasks, and so neither does its clean-up.
+    let may_wait = matches!(state.over, None | Some(HoldOutcome::Lost(_)));
+    let Some(cold) = state.cold.as_mut().filter(|cold| may_wait && cold.tasks.running > 0) else {
+        return false;
+    };
 
-        cold.is_release_postponed = true;
-        self.bound.engine.source.counters.begin_background();
-        // The limit applies only now, because the recipe needed the lock to record the run.
-        cold.hold_until = cold.hold_until.into_iter().chain(cold.tasks_until).min();
-        drop(state);
-        self.changed.notify_waiters();
-        true
-    }
+    cold.tasks.is_release_postponed = true;
+    hold.bound.engine.source.counters.begin_background();
+    // The limit applies only now, because the recipe needed the lock to record the run.
+    cold.hold_until = cold.hold_until.into_iter().chain(cold.tasks.until).min();
+    drop(state);
+    hold.changed.notify_waiters();
+    true
 }

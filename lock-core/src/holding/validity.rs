@@ -107,6 +107,7 @@ impl Validity {
                 sets_ttl: true,
             });
         }
+
         let id = self.account.iter().map(|entry| entry.sent.id).max().unwrap_or(0).wrapping_add(1);
         let sent = Sent { id, at, ttl };
         self.account.push(Entry { sent, vouches_for: ttl, until: Moment::NEVER, sets_ttl: true });
@@ -121,6 +122,7 @@ impl Validity {
         for later in self.account.iter_mut().filter(|other| other.sent.at >= sent.at) {
             later.vouches_for = later.vouches_for.min(sent.ttl);
         }
+
         if !self.is_renewed_after(sent.at) {
             if entry.sets_ttl {
                 self.ttl = sent.ttl;
@@ -148,6 +150,7 @@ impl Validity {
         let Some(mut entry) = self.take(sent) else { return };
         entry.until = now.after(DOUBT_LIFETIME);
         entry.vouches_for = sent.ttl;
+
         // One entry per TTL is enough, however many renewals fail.
         let is_alike =
             |other: &&mut Entry| other.until != Moment::NEVER && other.sent.ttl == sent.ttl;

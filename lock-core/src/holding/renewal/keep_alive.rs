@@ -6,21 +6,23 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::batch::{self, Outcome};
-use super::hold::Hold;
-use super::interval::After;
+use super::batch::{self, FollowUp};
+use super::interval::{After, next_due};
+use super::single::renew_in_background;
+use super::{failure, limits};
 use crate::__private::{spawn, spawn_on};
 use crate::backend::MAX_BATCH;
 use crate::engine::batch::Route;
+use crate::holding::hold::Hold;
 use crate::limiter::Budget;
 
 /// Starts renewing a hold, unless it is already being renewed (bug B-W16).
 pub(crate) fn keep_alive(hold: &Arc<Hold>) {
     hold.stop_if_due(); // a lease that ran out before this call is not blamed on the runtime
     if !std::mem::replace(&mut hold.state().auto_renewing, true) {
-        if hold.has_too_short_ttl() {
+        if limits::has_too_short_ttl(hold) {
             let key = hold.bound.key();
-            let warn = || tracing::warn!(%key, "{}", hold.describe_short_ttl());
+            let warn = || tracing::warn!(%key, "{}", limits::describe_short_ttl(hold));
             hold.bound.engine.warn_of_short_ttl.call_once(warn);
         }
         schedule(hold, After::Grant);
@@ -34,10 +36,12 @@ fn schedule(hold: &Arc<Hold>, after: After) {
     if state.over.is_some() {
         return;
     }
+
     state.renewal_started = false;
-    let due = hold.next_due(&state, after);
+    let due = next_due(hold, &state, after);
     let timer = hold.renewal_queues.insert(hold, due, dispatch);
     drop(state);
+
     if let Some(timer) = timer {
         spawn_on(&hold.bound.runtime, timer.run());
     }
@@ -52,6 +56,7 @@ fn dispatch(due: Vec<Arc<Hold>>) {
         hold.state().renewal_started = true;
         classes.entry(class(&hold)).or_default().push(hold);
     }
+
     for (class, holds) in classes {
         for holds in holds.chunks(if class.is_some() { MAX_BATCH } else { 1 }) {
             match holds {
@@ -67,11 +72,11 @@ fn dispatch(due: Vec<Arc<Hold>>) {
 /// A batch uses the shortest timeout among its locks, so only timeouts within a factor of two are
 /// grouped. Otherwise a lock with a short TTL could make the other renewals fail.
 fn class(hold: &Hold) -> Option<(Route, u32)> {
-    if hold.state().cold.as_ref().is_some_and(|cold| cold.avoids_batches()) {
+    if hold.state().renewal().avoids_batches() {
         return None;
     }
     let route = hold.bound.engine.route(hold.bound.key())?;
-    let budget = hold.renewal_budget(Budget::new(hold.bound.engine.request_timeout));
+    let budget = limits::budget(hold, Budget::new(hold.bound.engine.request_timeout));
     Some((route, budget.limit().as_millis().checked_ilog2()?))
 }
 
@@ -85,9 +90,9 @@ fn spawn_renewal(hold: &Arc<Hold>) {
 /// Renews one lock and returns whether it succeeded.
 async fn renew_alone(hold: Arc<Hold>) -> bool {
     if let Some(cold) = &mut hold.state().cold {
-        cold.renews_alone = false;
+        cold.renewal.renews_alone = false;
     }
-    let is_renewed = hold.renew_since(None, None).await.is_ok();
+    let is_renewed = renew_in_background(&hold).await.is_ok();
     schedule(&hold, if is_renewed { After::Renewal } else { After::Failure });
     is_renewed
 }
@@ -103,25 +108,27 @@ async fn renew_together(holds: Vec<Arc<Hold>>) {
     let mut failed = Vec::new();
     let mut probe = None;
     let Some(began) = holds.first().map(|hold| hold.now()) else { return };
+
     let follow_up = |hold: &Arc<Hold>, outcome| match outcome {
-        Outcome::Next(after) => schedule(hold, after),
-        Outcome::Unconfirmed => spawn_renewal(hold),
-        Outcome::Failed(_) if probe.is_none() && hold.over().is_none() => {
+        FollowUp::Next(after) => schedule(hold, after),
+        FollowUp::Unconfirmed => spawn_renewal(hold),
+        FollowUp::Failed(_) if probe.is_none() && hold.over().is_none() => {
             probe = Some(Arc::clone(hold));
         }
-        Outcome::Failed(error) | Outcome::NotSent(error) => {
-            hold.record_failure(error, began);
+        FollowUp::Failed(error) | FollowUp::NotSent(error) => {
+            failure::record(hold, error, began);
             schedule(hold, After::Failure);
             failed.push(Arc::clone(hold));
         }
     };
     batch::renew(&holds, follow_up).await;
+
     if let Some(probe) = probe
         && Box::pin(renew_alone(probe)).await
     {
         for hold in failed {
             if let Some(cold) = &mut hold.state().cold {
-                cold.renews_alone = cold.failing.is_some();
+                cold.renewal.renews_alone = cold.renewal.failing.is_some();
             }
         }
     }

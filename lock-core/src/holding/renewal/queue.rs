@@ -10,12 +10,12 @@ use tokio::runtime::{self, Handle, RuntimeFlavor};
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
-use super::hold::Hold;
 use super::watchdog;
 use crate::__private::spawn_on;
 use crate::backend::MAX_BATCH;
 use crate::clock::{Clock, Moment};
 use crate::engine::Bound;
+use crate::holding::hold::Hold;
 use crate::mutex;
 
 /// When a lock's next renewal is due.
@@ -105,6 +105,7 @@ impl RenewalQueues {
                 let nudge = move || queues.upgrade().is_some_and(|queues| queues.nudge());
                 self.is_watched.store(watchdog::watch(nudge), Relaxed);
             }
+
             let queue = RenewalQueue::new(runtime.clone(), Arc::clone(&engine.clock), renew);
             timer = Some(Timer {
                 queues: Arc::clone(self),
@@ -115,6 +116,7 @@ impl RenewalQueues {
             });
             queue
         });
+
         queue.insert(*id, due, Arc::clone(hold));
         timer
     }
@@ -129,7 +131,7 @@ impl RenewalQueues {
     }
 
     /// Removes a lock. The timer stops once the queue is empty (guarantee G5).
-    pub(super) fn remove(&self, bound: &Bound) {
+    pub(crate) fn remove(&self, bound: &Bound) {
         if let Some(queue) = mutex::lock(&self.by_runtime).get_mut(&bound.runtime.id()) {
             queue.take(bound.id);
             queue.renewing.take_if(|(renewing, _)| *renewing == bound.id);
@@ -172,18 +174,17 @@ fn has_workers(runtime: &Handle) -> bool {
 
 impl RenewalQueue {
     fn new(runtime: Handle, clock: Arc<dyn Clock>, renew: Renew) -> Self {
-        let (locks, due, wakes_at, sleeps_for, wake, nudge) = Default::default();
         Self {
             runtime,
             clock,
             renew,
-            locks,
+            locks: BTreeMap::new(),
             renewing: None,
-            due,
-            wakes_at,
-            sleeps_for,
-            wake,
-            nudge,
+            due: HashMap::new(),
+            wakes_at: Moment::default(),
+            sleeps_for: Duration::ZERO,
+            wake: Arc::default(),
+            nudge: None,
         }
     }
 
@@ -211,18 +212,23 @@ impl RenewalQueue {
         let mut taken = Vec::new();
         let mut first = None;
         let is_stalled = self.renewing.is_some_and(|(_, since)| now.since(since) >= SLOW);
+
         while let Some(next) = self.locks.first_entry() {
             let &(at, id) = next.key();
             let &(earliest, if_slow, _) = next.get();
             let has_room = !taken.len().is_multiple_of(MAX_BATCH);
-            if now < if has_room { earliest } else { at } {
+            let ready_at = if has_room { earliest } else { at };
+            if now < ready_at {
                 break;
             }
+
             self.due.insert(id, None);
             self.renewing.get_or_insert((id, now));
             first.get_or_insert(if_slow);
             taken.push(next.remove().2);
         }
+
+        // On a slow store, the batch also takes along locks that are not nearly due.
         let Some((first, hold)) = first.zip(taken.first()) else { return taken };
         let is_slow = is_stalled || hold.bound.engine.latency.of_renewals() >= SLOW;
         if first == IfSlow::JoinsRetries || is_slow && first != IfSlow::StaysApart {
@@ -275,15 +281,18 @@ impl Timer {
                     queues.remove(&self.runtime);
                     return None;
                 }
+
                 let due = queue.take_due(now);
                 if !due.is_empty() {
                     return Some(due);
                 }
+
                 let next = queue.locks.first_key_value().map(|((at, _), _)| *at);
                 queue.wakes_at = next.unwrap_or(Moment::NEVER);
                 queue.sleeps_for = queue.wakes_at.since(now);
                 next
             };
+
             let Some(wakes_at) = wakes_at else {
                 self.wake.notified().await; // every lock is being renewed
                 continue;

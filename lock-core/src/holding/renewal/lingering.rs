@@ -18,13 +18,13 @@ use std::time::Duration;
 
 use tokio::runtime::Handle;
 
-use super::hold::Hold;
-use super::interval::After;
-use super::last_renewal::wait_for_detachment;
+use super::interval::{After, next_due};
+use super::last::wait_for_detachment;
 use crate::__private::spawn_on;
 use crate::backend::caught;
 use crate::clock::Moment;
 use crate::error::Result;
+use crate::holding::hold::Hold;
 use crate::limiter::Slot;
 use crate::mutex;
 
@@ -74,7 +74,7 @@ impl<T: Send + 'static> Unanswered<T> {
     /// Keeps the request running in the background, if it has timed out and could still help one of
     /// its locks. It records its own response.
     ///
-    /// The caller must still have the locks' [lease changes](super::renewal::LeaseChange).
+    /// The caller must still have the locks' [lease changes](crate::holding::lease_change::LeaseChange).
     pub(super) fn keep_waiting(self, mut slot: Slot<'_>, holds: Vec<Arc<Hold>>) {
         let Some((sent, request)) = mutex::lock(&self.0).take() else { return };
         let has_room = slot.keep_lingering();
@@ -84,6 +84,8 @@ impl<T: Send + 'static> Unanswered<T> {
         if urgent.hold.now() >= until {
             return;
         }
+
+        // The request and its slot move to a task, so that the caller can go on to the retry.
         let bound = &urgent.hold.bound;
         let runtime = Handle::try_current().unwrap_or_else(|_| bound.runtime.clone());
         let engine = Arc::clone(&bound.engine);
@@ -94,10 +96,14 @@ impl<T: Send + 'static> Unanswered<T> {
             let slot = moved.and_then(restore);
             tokio::select! {
                 biased;
-                () = wait_for_detachment(&holds) => holds.iter().for_each(|hold| hold.retry_now()),
+                () = wait_for_detachment(&holds) => holds.iter().for_each(|hold| retry_now(hold)),
                 () = give_up(&members) => {}
                 // A failure has been counted already, at the timeout.
-                response = caught(request) => slot.into_iter().for_each(|mut slot| slot.record(&response)),
+                response = caught(request) => {
+                    if let Some(mut slot) = slot {
+                        slot.record(&response);
+                    }
+                }
             }
         });
     }
@@ -135,9 +141,9 @@ struct Lingering {
 impl Lingering {
     fn new(hold: &Arc<Hold>, sent: Moment, has_room: bool) -> Self {
         let mut state = hold.state();
-        let cold = state.cold.get_or_insert_default();
-        let patience = if has_room && cold.lingering == 0 { LONG_WAIT } else { SHORT_WAIT };
-        cold.lingering += 1;
+        let renewal = state.renewal_mut();
+        let patience = if has_room && renewal.lingering == 0 { LONG_WAIT } else { SHORT_WAIT };
+        renewal.lingering += 1;
         Self { hold: Arc::clone(hold), sent, patience }
     }
 
@@ -145,16 +151,18 @@ impl Lingering {
     fn wait_until(&self) -> Option<Moment> {
         let Self { hold, sent, patience } = self;
         let engine = &hold.bound.engine;
-        let chosen = [hold.renewals().timeout, engine.chosen_timeout()];
+        let chosen = [hold.state().renewal().settings.timeout, engine.chosen_timeout()];
         let longest = chosen.into_iter().flatten().fold(LONG_WAIT, Duration::min);
+
         let state = hold.state();
         let validity = &state.validity;
         if state.over.is_some()
-            || state.is_retry_needless(*sent)
+            || state.renewal().is_retry_needless(*sent)
             || validity.is_renewed_after(*sent)
         {
             return None;
         }
+
         let stop_at = validity.stop_at(engine.margins);
         let last_part = stop_at.before(stop_at.since(validity.start(engine.margins)) / LAST_PART);
         // If the store is known to be this slow, no retry could do better.
@@ -167,25 +175,20 @@ impl Lingering {
 impl Drop for Lingering {
     fn drop(&mut self) {
         let waited = self.hold.now().since(self.sent);
-        if let Some(cold) = &mut self.hold.state().cold {
-            cold.lingering -= 1;
-            if let Some(failing) = &mut cold.failing {
-                failing.longest_wait = failing.longest_wait.max(waited);
-            }
+        let mut state = self.hold.state();
+        let renewal = state.renewal_mut();
+        renewal.lingering -= 1;
+        if let Some(failing) = &mut renewal.failing {
+            failing.record_wait(waited);
         }
+        drop(state);
+
         self.hold.changed.notify_waiters();
     }
 }
 
-impl Hold {
-    /// Returns whether the lock has fewer than two lingering renewals.
-    pub(super) fn has_room_for_renewal(&self) -> bool {
-        self.state().cold.as_ref().is_none_or(|cold| cold.lingering < 2)
-    }
-
-    /// Brings the next background renewal forward, unless it is already running.
-    fn retry_now(&self) {
-        let state = self.state();
-        self.renewal_queues.reschedule(&self.bound, self.next_due(&state, After::Interruption));
-    }
+/// Brings the next background renewal forward, unless it is already running.
+fn retry_now(hold: &Hold) {
+    let state = hold.state();
+    hold.renewal_queues.reschedule(&hold.bound, next_due(hold, &state, After::Interruption));
 }

@@ -2,12 +2,12 @@
 
 use std::sync::{Arc, MutexGuard};
 
-use super::hold::Hold;
-use super::interval::After;
-use super::state::State;
-use super::validity::{Sent, Validity};
+use super::interval::{After, next_due};
 use crate::backend::{Grant, Renewal};
 use crate::error::{Effect, Error, Partial, Result};
+use crate::holding::hold::Hold;
+use crate::holding::state::{ColdState, State};
+use crate::holding::validity::{Sent, Validity};
 use crate::loss::Loss;
 use crate::observe::{EventKind, HoldOutcome};
 use crate::value::Ttl;
@@ -16,13 +16,13 @@ use crate::value::Ttl;
 ///
 /// It lives inside the request's future, so a response counts in the same way whether it arrives in
 /// time or [late](super::lingering), and alone or in a batch.
-pub(super) struct Renewing<'a> {
+pub(super) struct RenewalInFlight<'a> {
     hold: &'a Hold,
     /// `None` once the response has been recorded.
     sent: Option<Sent>,
 }
 
-impl<'a> Renewing<'a> {
+impl<'a> RenewalInFlight<'a> {
     /// Records that a renewal is being sent. A shorter TTL moves the deadline earlier.
     pub(super) fn begin(hold: &'a Hold, ttl: Ttl) -> Self {
         let now = hold.now();
@@ -30,11 +30,11 @@ impl<'a> Renewing<'a> {
         let mut state = hold.state();
         let current = state.validity.ttl();
         if ttl != current {
-            let cold = state.cold.get_or_insert_default();
-            cold.longest_ttl = cold.longest_ttl.max(ttl.max(current).as_duration());
+            let renewal = state.renewal_mut();
+            renewal.longest_ttl = renewal.longest_ttl.max(ttl.max(current).as_duration());
         }
 
-        let sent = hold.change_validity(state, |validity| validity.send(now, ttl, margins));
+        let sent = change_validity(hold, state, |validity| validity.send(now, ttl, margins));
         Self { hold, sent: Some(sent) }
     }
 
@@ -43,19 +43,21 @@ impl<'a> Renewing<'a> {
         if !hold.state().may_renew() {
             return Err(hold.lost_error());
         }
-        let renewing = Renewing::begin(&hold, ttl);
+
+        let renewal = RenewalInFlight::begin(&hold, ttl);
         let response = (*hold.bound.lock).renew(ttl).await;
+
         match &response {
             Ok(Renewal::Renewed(grant)) if grant.fencing == hold.fencing => {
-                renewing.confirm(ttl);
+                renewal.confirm(ttl);
             }
             Ok(Renewal::Renewed(_) | Renewal::Lost) => hold.end(HoldOutcome::Lost(Loss::NotYours)),
             Err(error) => match vouched_despite(error) {
-                Some(vouched) if renewing.would_extend(vouched) => {
-                    renewing.confirm(vouched);
+                Some(vouched) if renewal.would_extend(vouched) => {
+                    renewal.confirm(vouched);
                     return Ok(Renewal::Renewed(Grant::new(hold.fencing)));
                 }
-                _ => renewing.fail(error),
+                _ => renewal.fail(error),
             },
         }
         response
@@ -71,17 +73,21 @@ impl<'a> Renewing<'a> {
         let hold = self.hold;
         let Some((sent, mut state)) = self.take() else { return };
         let now = hold.now();
+
         let is_latest = !state.validity.is_renewed_after(sent.at);
         let ttl = sent.ttl.min(state.validity.ttl());
-        if let Some(cold) = state.cold.as_mut().filter(|_| is_latest) {
-            cold.failing = None;
+        if let Some(ColdState { renewal, .. }) = state.cold.as_deref_mut()
+            && is_latest
+        {
+            renewal.failing = None;
             // After half of the lease, a retry is further along than a new renewal would be.
-            if cold.lingering > 0 && now.since(sent.at) < ttl.as_duration() / 2 {
-                cold.retries_needless_at = now;
+            if renewal.has_lingering() && now.since(sent.at) < ttl.as_duration() / 2 {
+                renewal.retries_needless_at = now;
             }
         }
+
         let engine = &hold.bound.engine;
-        hold.change_validity(state, |validity| validity.confirm(sent, vouched, engine.margins));
+        change_validity(hold, state, |validity| validity.confirm(sent, vouched, engine.margins));
         if is_latest {
             engine.latency.record_renewal(now.since(sent.at));
             hold.bound.report(EventKind::Renewed { ttl: sent.ttl.as_duration() });
@@ -95,7 +101,7 @@ impl<'a> Renewing<'a> {
             && let Some((sent, state)) = self.take()
         {
             let margins = hold.bound.engine.margins;
-            hold.change_validity(state, |validity| validity.refute(sent, margins));
+            change_validity(hold, state, |validity| validity.refute(sent, margins));
         }
     }
 
@@ -107,6 +113,11 @@ impl<'a> Renewing<'a> {
     }
 }
 
+/// Records that a copy of a renewal may still take effect, although nobody awaits its response.
+pub(crate) fn record_stray_renewal(hold: &Hold, ttl: Ttl) {
+    drop(RenewalInFlight::begin(hold, ttl));
+}
+
 /// Returns the shorter TTL that a renewal guarantees, if its error reports a partial success.
 fn vouched_despite(error: &Error) -> Option<Ttl> {
     match error.partial()? {
@@ -115,30 +126,29 @@ fn vouched_despite(error: &Error) -> Option<Ttl> {
     }
 }
 
-impl Drop for Renewing<'_> {
+impl Drop for RenewalInFlight<'_> {
     fn drop(&mut self) {
         if let Some(sent) = self.sent {
             let now = self.hold.now();
-            self.hold.change_validity(self.hold.state(), |validity| validity.abandon(sent, now));
+            change_validity(self.hold, self.hold.state(), |validity| validity.abandon(sent, now));
         }
     }
 }
 
-impl Hold {
-    /// Updates the validity and wakes the tasks whose timers depend on it.
-    fn change_validity<T>(
-        &self,
-        mut state: MutexGuard<'_, State>,
-        change: impl FnOnce(&mut Validity) -> T,
-    ) -> T {
-        let before = state.validity.deadline();
-        let changed = change(&mut state.validity);
-        if state.auto_renewing && state.validity.deadline() != before {
-            let due = self.next_due(&state, After::Renewal);
-            self.renewal_queues.reschedule(&self.bound, due);
-        }
-        drop(state);
-        self.changed.notify_waiters();
-        changed
+/// Updates the validity and wakes the tasks whose timers depend on it.
+fn change_validity<T>(
+    hold: &Hold,
+    mut state: MutexGuard<'_, State>,
+    change: impl FnOnce(&mut Validity) -> T,
+) -> T {
+    let before = state.validity.deadline();
+    let changed = change(&mut state.validity);
+    if state.auto_renewing && state.validity.deadline() != before {
+        let due = next_due(hold, &state, After::Renewal);
+        hold.renewal_queues.reschedule(&hold.bound, due);
     }
+
+    drop(state);
+    hold.changed.notify_waiters();
+    changed
 }

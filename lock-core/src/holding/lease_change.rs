@@ -1,0 +1,35 @@
+//! Keeping the renewals and the release of one lock from overlapping.
+
+use std::time::Duration;
+
+use super::hold::Hold;
+use crate::error::Result;
+
+/// The exclusive right to send a request that changes the lease, held until dropped. A renewal that
+/// times out gives it up, even if its response is still awaited.
+///
+/// A tokio mutex would do the same, but add about 40 bytes to every held lock.
+pub(super) struct LeaseChange<'a>(&'a Hold);
+
+impl<'a> LeaseChange<'a> {
+    /// Waits for any in-flight lease change to finish, and reserves the next one.
+    ///
+    /// Gives up after `timeout`, because the other request's task may not be getting polled.
+    pub(super) async fn begin(hold: &'a Hold, timeout: Duration) -> Result<Self> {
+        let change = async { Ok(hold.wait_for(|| Self::try_begin(hold)).await) };
+        hold.bound.engine.limited(timeout, change).await
+    }
+
+    /// Reserves the next lease change, unless one is in flight.
+    pub(super) fn try_begin(hold: &'a Hold) -> Option<Self> {
+        let was_busy = std::mem::replace(&mut hold.state().busy, true);
+        (!was_busy).then(|| Self(hold))
+    }
+}
+
+impl Drop for LeaseChange<'_> {
+    fn drop(&mut self) {
+        self.0.state().busy = false;
+        self.0.changed.notify_waiters();
+    }
+}
