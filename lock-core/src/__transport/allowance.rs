@@ -16,10 +16,10 @@ tokio::task_local! {
 
 /// The time that one request may take. Clones refer to the same request.
 #[derive(Clone, Debug)]
-pub struct Allowance(Arc<Inner>);
+pub struct Allowance(Arc<AllowanceState>);
 
 #[derive(Debug)]
-struct Inner {
+struct AllowanceState {
     began: Instant,
     limit: Duration,
     delay: Mutex<Delay>,
@@ -37,7 +37,7 @@ struct Delay {
 impl Allowance {
     /// Starts an allowance. It does not enforce the limit.
     pub fn new(limit: Duration) -> Self {
-        Self(Arc::new(Inner { began: Instant::now(), limit, delay: Mutex::default() }))
+        Self(Arc::new(AllowanceState { began: Instant::now(), limit, delay: Mutex::default() }))
     }
 
     /// Makes this the allowance of all that `request` does.
@@ -52,7 +52,7 @@ impl Allowance {
 
     /// Describes the timeout, if the request spent a good part of its time [held up](delayed_by).
     pub fn explain_timeout(&self) -> Option<String> {
-        let Inner { limit, delay, .. } = &*self.0;
+        let AllowanceState { limit, delay, .. } = &*self.0;
         let Delay { reason, past, waiting_since } = *lock(delay);
         let waited = past + waiting_since.map_or(Duration::ZERO, |since| since.elapsed());
         (waited > *limit / 4).then(|| {

@@ -31,11 +31,11 @@ pub trait Linked: Send + Sync + 'static {
 /// Keeps one connection for each runtime, since a connection runs on the runtime that opened it.
 ///
 /// Concurrent requests share one attempt to connect, which runs in a task and outlives them.
-pub struct Link<C>(Mutex<Vec<Arc<Slot<C>>>>);
+pub struct Link<C>(Mutex<Vec<Arc<LinkState<C>>>>);
 
 type Opened<C> = Option<Result<Arc<C>>>;
 
-struct Slot<C> {
+struct LinkState<C> {
     runtime: runtime::Id,
     /// `None` while the connection is being opened.
     opened: watch::Sender<Opened<C>>,
@@ -59,7 +59,7 @@ impl<C: Linked> Link<C> {
     {
         let (mut slot, mut current) = self.current(&open).await?;
         if current.health() == Health::Suspect {
-            let probe = || Slot::probe(&slot, Arc::clone(&current), open(Some(&current)));
+            let probe = || LinkState::probe(&slot, Arc::clone(&current), open(Some(&current)));
             Box::pin(slot.probes.run(|| current.health(), probe)).await;
             (slot, current) = self.current(&open).await?;
         }
@@ -78,7 +78,10 @@ impl<C: Linked> Link<C> {
         lock(&self.0).iter().find(|slot| slot.runtime == runtime)?.latest()
     }
 
-    async fn current<F>(&self, open: &impl Fn(Option<&C>) -> F) -> Result<(Arc<Slot<C>>, Arc<C>)>
+    async fn current<F>(
+        &self,
+        open: &impl Fn(Option<&C>) -> F,
+    ) -> Result<(Arc<LinkState<C>>, Arc<C>)>
     where
         F: Future<Output = Result<C>> + Send + 'static,
     {
@@ -88,7 +91,7 @@ impl<C: Linked> Link<C> {
         Ok((slot, opened.unwrap_or_else(|| Err(interrupted()))?))
     }
 
-    fn slot<F>(&self, open: &impl Fn(Option<&C>) -> F) -> Arc<Slot<C>>
+    fn slot<F>(&self, open: &impl Fn(Option<&C>) -> F) -> Arc<LinkState<C>>
     where
         F: Future<Output = Result<C>> + Send + 'static,
     {
@@ -104,7 +107,7 @@ impl<C: Linked> Link<C> {
             slots.remove(0);
         }
 
-        let slot = Arc::new(Slot {
+        let slot = Arc::new(LinkState {
             runtime,
             opened: watch::Sender::default(),
             probes: Probes::default(),
@@ -132,7 +135,7 @@ impl<C: Linked> Link<C> {
     }
 }
 
-impl<C: Linked> Slot<C> {
+impl<C: Linked> LinkState<C> {
     fn is_usable(&self) -> bool {
         let opened = self.opened.borrow();
         opened.as_ref().is_none_or(|opened| opened.as_ref().is_ok_and(|one| !one.is_retired()))
@@ -161,14 +164,14 @@ impl<C: Linked> Slot<C> {
     }
 }
 
-impl<C> Drop for Slot<C> {
+impl<C> Drop for LinkState<C> {
     fn drop(&mut self) {
         lock(&self.task).iter().for_each(AbortHandle::abort);
     }
 }
 
 /// Fails a slot whose task has panicked, or was dropped with its runtime.
-struct Ending<C>(std::sync::Weak<Slot<C>>);
+struct Ending<C>(std::sync::Weak<LinkState<C>>);
 
 impl<C> Drop for Ending<C> {
     fn drop(&mut self) {

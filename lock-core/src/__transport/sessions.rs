@@ -17,18 +17,18 @@ use crate::mutex::lock;
 #[derive(Debug)]
 pub struct Sessions {
     max: usize,
-    state: Mutex<State>,
+    state: Mutex<SessionTable>,
     freed: Notify,
 }
 
 #[derive(Debug, Default)]
-struct State {
-    busy: Vec<Entry>,
+struct SessionTable {
+    busy: Vec<Session>,
     last_id: u64,
 }
 
 #[derive(Debug)]
-struct Entry {
+struct Session {
     id: u64,
     row: Option<Arc<str>>,
     expires: Instant,
@@ -81,7 +81,12 @@ impl Sessions {
         }
     }
 
-    fn add(self: &Arc<Self>, state: &mut State, row: Option<&str>, limit: Duration) -> SessionSlot {
+    fn add(
+        self: &Arc<Self>,
+        state: &mut SessionTable,
+        row: Option<&str>,
+        limit: Duration,
+    ) -> SessionSlot {
         state.last_id += 1;
         let busy =
             SessionSlot { sessions: Arc::clone(self), id: state.last_id, row: row.map(Arc::from) };
@@ -90,7 +95,7 @@ impl Sessions {
     }
 }
 
-impl State {
+impl SessionTable {
     /// Returns when the next entry expires, unless there is room.
     fn full_until(&mut self, max: usize, row: Option<&str>) -> Option<Instant> {
         self.busy.retain(|entry| entry.expires > Instant::now());
@@ -130,8 +135,8 @@ impl SessionSlot {
         (!state.is_row_full(sessions.max, row)).then(|| sessions.add(&mut state, row, limit))
     }
 
-    fn entry(&self, limit: Duration) -> Entry {
-        Entry { id: self.id, row: self.row.clone(), expires: Instant::now() + limit }
+    fn entry(&self, limit: Duration) -> Session {
+        Session { id: self.id, row: self.row.clone(), expires: Instant::now() + limit }
     }
 }
 

@@ -46,10 +46,10 @@ pub enum Health {
 /// Only time in which a request was waiting counts. A cancelled request therefore adds little, but
 /// callers that all give up early still reveal a dead connection.
 #[derive(Debug, Default)]
-pub struct Silence(Mutex<State>);
+pub struct Silence(Mutex<SilenceState>);
 
 #[derive(Debug, Default)]
-struct State {
+struct SilenceState {
     /// Advances with each response. Requests from before the last one no longer count.
     round: u64,
     /// How many of this round's requests are waiting, and since when at least one has been.
@@ -115,7 +115,7 @@ impl Silence {
     }
 }
 
-impl State {
+impl SilenceState {
     fn duration(&self) -> Duration {
         self.waited + self.waiting.map_or(Duration::ZERO, |(_, since)| since.elapsed())
     }
@@ -227,12 +227,12 @@ impl Probes {
         }
     }
 
-    fn begin(&self) -> Option<Running> {
+    fn begin(&self) -> Option<RunningProbe> {
         let mut state = lock(&self.0);
         let has_just_failed = state.failed_at.is_some_and(|at| at.elapsed() < SUSPECT_AFTER);
         (state.running_since.is_none() && !has_just_failed).then(|| {
             state.running_since = Some(Instant::now());
-            Running(Arc::clone(&self.0))
+            RunningProbe(Arc::clone(&self.0))
         })
     }
 
@@ -244,15 +244,15 @@ impl Probes {
 }
 
 /// A running probe. It ends when dropped, even by the shutdown of its runtime.
-struct Running(Arc<Mutex<ProbeState>>);
+struct RunningProbe(Arc<Mutex<ProbeState>>);
 
-impl Running {
+impl RunningProbe {
     fn end(self, has_replaced: bool) {
         lock(&self.0).failed_at = (!has_replaced).then(Instant::now);
     }
 }
 
-impl Drop for Running {
+impl Drop for RunningProbe {
     fn drop(&mut self) {
         lock(&self.0).running_since = None;
     }

@@ -14,7 +14,7 @@ use crate::engine::wait_queue::Message;
 use crate::error::{Effect, Error, ErrorKind, Result};
 use crate::fairness::Fairness;
 use crate::holding::Hold;
-use crate::limiter::{Demand, Priority, Slot, Ticket};
+use crate::limiter::{Demand, Priority, QueuedRequest, Slot};
 
 /// The result of waiting for a request slot.
 enum Entered<'a> {
@@ -91,7 +91,7 @@ impl Acquisition {
         };
         let mut slot = match engine.try_enter(demand) {
             Ok(slot) => slot,
-            Err(ticket) => match Box::pin(self.wait_for_slot(engine, ticket)).await {
+            Err(queued) => match Box::pin(self.wait_for_slot(engine, queued)).await {
                 Ok(Entered::Admitted(slot)) => slot,
                 Ok(Entered::Granted(hold)) => return Ok(Some(hold)),
                 Err(error) if error.is_unavailable() => {
@@ -133,13 +133,13 @@ impl Acquisition {
     async fn wait_for_slot<'a>(
         &mut self,
         engine: &Engine,
-        ticket: Box<Ticket<'a>>,
+        queued: Box<QueuedRequest<'a>>,
     ) -> Result<Entered<'a>> {
         let began = self.now();
         let limit = self.timing.begin_slot_wait(began, &engine.latency);
         self.update_queue_state(|state| state.next_request = began.after(engine.request_timeout));
 
-        let mut entering = pin!(ticket.wait());
+        let mut entering = pin!(queued.wait());
         loop {
             let handed = async {
                 match &self.waiter {

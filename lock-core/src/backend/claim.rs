@@ -35,16 +35,16 @@ pub struct Claim {
     ttl: Ttl,
     mode: Mode,
     metadata: Metadata,
-    origin: Origin,
+    origin: OwnerOrigin,
 }
 
 /// Whether the client generated the owner token. This is not part of a claim's identity.
 #[derive(Clone, Copy, Debug, Default, Eq)]
-struct Origin {
+struct OwnerOrigin {
     is_client: bool,
 }
 
-impl PartialEq for Origin {
+impl PartialEq for OwnerOrigin {
     fn eq(&self, _: &Self) -> bool {
         true
     }
@@ -59,7 +59,7 @@ impl Claim {
             ttl,
             mode: Mode::Exclusive,
             metadata: Metadata::default(),
-            origin: Origin::default(),
+            origin: OwnerOrigin::default(),
         }
     }
 

@@ -95,7 +95,7 @@ pub struct Acquire {
     pub(super) owner: Option<OwnerToken>,
     pub(super) metadata: Result<Metadata>,
     pub(super) holding: HoldSettings,
-    pub(super) renewing: Renewing,
+    pub(super) renewing: AutoRenewal,
     pub(super) cancelled: Option<CancellationToken>,
     pub(super) grace: Duration,
     pub(super) standby: bool,
@@ -155,7 +155,7 @@ impl Acquire {
                 max_hold: None,
                 renewals: Default::default(),
             },
-            renewing: Renewing::Unset,
+            renewing: AutoRenewal::Unset,
             cancelled: None,
             grace: Duration::ZERO,
             standby: false,
@@ -314,7 +314,7 @@ impl Acquire {
 
 /// Whether a lease is renewed automatically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Renewing {
+pub(super) enum AutoRenewal {
     /// `run` renews, and `acquire` does not.
     Unset,
     Never,

@@ -33,7 +33,7 @@ impl LockClient {
     /// # }
     /// ```
     pub fn list(&self, prefix: impl Into<String>) -> Listing {
-        let next = Next::First;
+        let next = NextPage::First;
         let seen = HashSet::new();
         Listing { engine: Arc::clone(&self.engine), prefix: prefix.into(), next, seen }
     }
@@ -106,13 +106,13 @@ impl LockClient {
 pub struct Listing {
     engine: Arc<Engine>,
     prefix: String,
-    next: Next,
+    next: NextPage,
     /// The keys from all earlier pages, since a store may return a key twice.
     seen: HashSet<LockKey>,
 }
 
 #[derive(Debug)]
-enum Next {
+enum NextPage {
     First,
     Page(String),
     None,
@@ -132,12 +132,12 @@ impl Listing {
     /// This method is cancel safe. The next call requests the same page again.
     pub async fn next_page(&mut self) -> Result<Option<Vec<(LockKey, Occupancy)>>> {
         let page = match &self.next {
-            Next::First => None,
-            Next::Page(page) => Some(page.as_str()),
-            Next::None => return Ok(None),
+            NextPage::First => None,
+            NextPage::Page(page) => Some(page.as_str()),
+            NextPage::None => return Ok(None),
         };
         let mut found = self.engine.list(&self.prefix, page).await?;
-        self.next = found.next.map_or(Next::None, Next::Page);
+        self.next = found.next.map_or(NextPage::None, NextPage::Page);
         found.held.retain(|(key, occupancy)| !occupancy.is_free() && self.seen.insert(key.clone()));
         Ok(Some(found.held))
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 
-use super::acquire::{Acquire, Renewing};
+use super::acquire::{Acquire, AutoRenewal};
 use crate::acquiring::Wait;
 use crate::backend::Mode;
 use crate::error::{Error, ErrorKind};
@@ -306,7 +306,7 @@ impl Acquire {
     /// # }
     /// ```
     pub fn auto_renew(mut self) -> Self {
-        self.renewing = Renewing::Always;
+        self.renewing = AutoRenewal::Always;
         self
     }
 
@@ -337,7 +337,7 @@ impl Acquire {
     /// # }
     /// ```
     pub fn renew_every(mut self, interval: Duration) -> Self {
-        self.renewing = Renewing::Always;
+        self.renewing = AutoRenewal::Always;
         self.holding.renewals.every = Some(interval);
         self
     }
@@ -408,7 +408,7 @@ impl Acquire {
     /// # }
     /// ```
     pub fn no_renewal(mut self) -> Self {
-        self.renewing = Renewing::Never;
+        self.renewing = AutoRenewal::Never;
         self
     }
 

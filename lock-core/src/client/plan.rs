@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::runtime::Handle;
 
-use super::acquire::{Acquire, Renewing};
+use super::acquire::{Acquire, AutoRenewal};
 use super::guard::LockGuard;
 use crate::acquiring::{Acquisition, Purpose, WaitSettings};
 use crate::backend::{Capability, Claim};
@@ -42,9 +42,9 @@ impl Acquire {
         let ttl = engine.margins.usable_ttl(self.defaults.ttl)?;
         info.check_ttl(ttl)?;
         let renew = match self.renewing {
-            Renewing::Unset => renew_by_default,
-            Renewing::Never => false,
-            Renewing::Always => true,
+            AutoRenewal::Unset => renew_by_default,
+            AutoRenewal::Never => false,
+            AutoRenewal::Always => true,
         };
         check_times(ttl, engine.margins, &self.holding)?;
         let runtime = Handle::try_current().map_err(|source| {

@@ -72,11 +72,11 @@ pub struct Login {
     calls: Calls,
     files: TlsFiles,
     password_file: Option<Box<PasswordFile>>,
-    state: Mutex<State>,
+    state: Mutex<LoginState>,
 }
 
 #[derive(Default)]
-struct State {
+struct LoginState {
     /// The credentials that the source returned last.
     credentials: Option<Credentials>,
     /// The credentials of the last login that the server accepted.
@@ -261,7 +261,7 @@ impl Login {
 
     /// Limits the rate of logins while they are rejected, and returns whether they are.
     fn admit(&self) -> Result<bool> {
-        let State { rejection: Some(rejection), credentials, .. } = &mut *self.state() else {
+        let LoginState { rejection: Some(rejection), credentials, .. } = &mut *self.state() else {
             return Ok(false);
         };
         // A new password in the file is tried without delay.
@@ -419,7 +419,7 @@ impl Login {
         reported
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, LoginState> {
         lock(&self.state)
     }
 }

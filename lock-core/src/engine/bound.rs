@@ -10,7 +10,7 @@ use super::own::PendingRelease;
 use crate::__private::spawn_on;
 use crate::backend::{Claim, Lock};
 use crate::error::{Error, Operation};
-use crate::observe::{Event, EventKind, Identity};
+use crate::observe::{Event, EventKind, Subject};
 use crate::value::{LockKey, OwnerFingerprint};
 
 /// The next acquisition id in this process, used to correlate events.
@@ -49,8 +49,8 @@ impl Bound {
         self.claim.owner_token().fingerprint()
     }
 
-    pub(super) fn identity(&self) -> Identity {
-        Identity { id: self.id, owner: self.owner(), mode: self.claim.mode() }
+    pub(super) fn subject(&self) -> Subject {
+        Subject { id: self.id, owner: self.owner(), mode: self.claim.mode() }
     }
 
     /// Reports an event for this acquisition or its hold.
@@ -63,7 +63,7 @@ impl Bound {
 
     fn emit(&self, kind: EventKind) {
         let Engine { reporter, clock, source, .. } = &*self.engine;
-        reporter.report(Event::new(source, clock.now(), self.key(), Some(self.identity()), kind));
+        reporter.report(Event::new(source, clock.now(), self.key(), Some(self.subject()), kind));
     }
 
     /// Adds the operation, key and provider to a backend error.

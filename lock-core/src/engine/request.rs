@@ -10,9 +10,9 @@ use super::{Bound, Engine};
 use crate::backend::{Grant, Timeout, Verb, limited};
 use crate::clock::Moment;
 use crate::error::{Effect, Result, has_too_many_readers};
-use crate::limiter::{Demand, Priority, RequestLimiter, Slot, Ticket};
+use crate::limiter::{Demand, Priority, QueuedRequest, RequestLimiter, Slot};
 use crate::mutex::lock;
-use crate::observe::{Event, EventKind, Identity, RequestOutcome, Response};
+use crate::observe::{Event, EventKind, RequestOutcome, Response, Subject};
 use crate::value::LockKey;
 
 /// How many times a request is sent at most when its connection turns out to be closed.
@@ -37,7 +37,7 @@ impl Bound {
         send: impl FnMut(bool) -> F,
     ) -> Result<T> {
         self.release_orphans();
-        let pending = self.engine.pending(verb, self.key(), || Some(self.identity()));
+        let pending = self.engine.pending(verb, self.key(), || Some(self.subject()));
         let span = self.engine.span(verb, self.key());
         // Instrumenting copies the whole future, so skip it if the span is disabled.
         let response = if span.is_none() {
@@ -51,7 +51,7 @@ impl Bound {
 
     /// Reports this claim's share of a coalesced request.
     pub(super) fn report_request(&self, verb: Verb, sent: Moment, outcome: RequestOutcome) {
-        if let Some(mut pending) = self.engine.pending(verb, self.key(), || Some(self.identity())) {
+        if let Some(mut pending) = self.engine.pending(verb, self.key(), || Some(self.subject())) {
             pending.sent = sent;
             pending.outcome = outcome;
         }
@@ -72,13 +72,13 @@ impl Engine {
     pub(crate) async fn enter(&self, demand: Demand<'_>) -> Result<Slot<'_>> {
         match self.try_enter(demand) {
             Ok(slot) => Ok(slot),
-            Err(ticket) => ticket.wait().await,
+            Err(queued) => queued.wait().await,
         }
     }
 
     /// Takes a request slot if one is free, and otherwise joins the queue for one.
     #[inline]
-    pub(crate) fn try_enter(&self, demand: Demand<'_>) -> Result<Slot<'_>, Box<Ticket<'_>>> {
+    pub(crate) fn try_enter(&self, demand: Demand<'_>) -> Result<Slot<'_>, Box<QueuedRequest<'_>>> {
         match self.provider.info().limiter() {
             None => Ok(Slot::unlimited(self.request_timeout)),
             Some(limiter) => self.try_enter_shard(limiter, demand),
@@ -89,7 +89,7 @@ impl Engine {
         &'a self,
         limiter: &'a RequestLimiter,
         demand: Demand<'_>,
-    ) -> Result<Slot<'a>, Box<Ticket<'a>>> {
+    ) -> Result<Slot<'a>, Box<QueuedRequest<'a>>> {
         let shard = demand.key.and_then(|key| self.ask_batches(|batches| batches.shard(key)));
         limiter.enter(shard.unwrap_or_default(), demand, self.request_timeout, &*self.clock)
     }
@@ -119,10 +119,8 @@ impl Engine {
         if let Some(any) = batch.first() {
             any.release_orphans();
         }
-        let pending: Vec<_> = batch
-            .iter()
-            .map(|one| self.pending(verb, one.key(), || Some(one.identity())))
-            .collect();
+        let pending: Vec<_> =
+            batch.iter().map(|one| self.pending(verb, one.key(), || Some(one.subject()))).collect();
         let spans: Vec<_> = batch.iter().map(|one| self.span(verb, one.key())).collect();
         let responses = self.send_batch(verb.name(), batch.len(), spans.iter(), slot, send).await;
         for (index, mut pending) in pending.into_iter().enumerate() {
@@ -213,7 +211,7 @@ impl Engine {
         &'a self,
         verb: Verb,
         key: &'a LockKey,
-        identity: impl FnOnce() -> Option<Identity>,
+        subject: impl FnOnce() -> Option<Subject>,
     ) -> Option<Box<Pending<'a>>> {
         // Boxed to keep the request future small, since most clients have no observer.
         self.reporter.is_listening(Level::TRACE).then(|| {
@@ -221,7 +219,7 @@ impl Engine {
                 engine: self,
                 verb,
                 key,
-                identity: identity(),
+                subject: subject(),
                 sent: self.clock.now(),
                 outcome: RequestOutcome::Dropped,
             })
@@ -234,7 +232,7 @@ struct Pending<'a> {
     engine: &'a Engine,
     verb: Verb,
     key: &'a LockKey,
-    identity: Option<Identity>,
+    subject: Option<Subject>,
     sent: Moment,
     outcome: RequestOutcome,
 }
@@ -253,9 +251,9 @@ impl Pending<'_> {
 
 impl Drop for Pending<'_> {
     fn drop(&mut self) {
-        let Self { engine, verb, key, identity, sent, outcome } = *self;
+        let Self { engine, verb, key, subject, sent, outcome } = *self;
         let now = engine.clock.now();
         let kind = EventKind::Request { verb, took: now.since(sent), outcome };
-        engine.reporter.report(Event::new(&engine.source, now, key, identity, kind));
+        engine.reporter.report(Event::new(&engine.source, now, key, subject, kind));
     }
 }

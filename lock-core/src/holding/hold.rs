@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::renewal::RenewalQueues;
 use super::settlement::Settlement;
-use super::state::{ColdState, HoldSettings, State};
+use super::state::{ColdState, HoldSettings, HoldState};
 use super::validity::Validity;
 use crate::__private::spawn_on;
 use crate::clock::Moment;
@@ -32,7 +32,7 @@ pub(crate) struct Hold {
     /// The time just before the acquire request was sent.
     pub(super) since: Moment,
     pub(super) renewal_queues: Arc<RenewalQueues>,
-    pub(super) state: Mutex<State>,
+    pub(super) state: Mutex<HoldState>,
     /// Notified when the deadline, the risk or `over` changes, and when `busy` is cleared.
     pub(super) changed: Notify,
 }
@@ -74,7 +74,7 @@ impl Hold {
             seat: grant.seat,
             since: sent,
             renewal_queues: Arc::clone(renewal_queues),
-            state: Mutex::new(State {
+            state: Mutex::new(HoldState {
                 validity,
                 stray: matches!(obtained, Obtained::Acquired { stray: true, .. }),
                 bypasses: chain.bypasses,
@@ -93,7 +93,7 @@ impl Hold {
     }
 
     #[inline]
-    pub(super) fn state(&self) -> MutexGuard<'_, State> {
+    pub(super) fn state(&self) -> MutexGuard<'_, HoldState> {
         mutex::lock(&self.state)
     }
 

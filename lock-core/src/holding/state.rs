@@ -28,7 +28,7 @@ pub(crate) struct HoldSettings {
 
 /// The mutable state of a held lock.
 #[derive(Debug)]
-pub(super) struct State {
+pub(super) struct HoldState {
     pub(super) validity: Validity,
     /// An earlier attempt had an unknown outcome, so a late copy of it may still take the key.
     pub(super) stray: bool,
@@ -81,7 +81,7 @@ impl ColdState {
     }
 }
 
-impl State {
+impl HoldState {
     /// Returns the hand-over chain that led to this hold.
     pub(super) fn chain(&self) -> HandOverChain {
         let since = self.cold.as_ref().and_then(|cold| cold.unbroken_since);

@@ -24,12 +24,12 @@ pub(crate) struct Validity {
     deadline: Moment,
     /// The latest confirmed request, followed by the doubts. Empty if there are none, so that most
     /// locks allocate nothing between renewals.
-    account: Vec<Entry>,
+    account: Vec<Candidate>,
 }
 
 /// A request that may be the last to take effect.
 #[derive(Clone, Copy, Debug)]
-struct Entry {
+struct Candidate {
     sent: Sent,
     /// The shortest TTL among this request and the answered ones that may have overtaken it.
     vouches_for: Ttl,
@@ -100,7 +100,7 @@ impl Validity {
         if self.account.is_empty() {
             let sent = Sent { id: 0, at: self.start(margins), ttl: self.ttl };
             self.account.reserve_exact(2);
-            self.account.push(Entry {
+            self.account.push(Candidate {
                 sent,
                 vouches_for: self.ttl,
                 until: sent.at,
@@ -110,7 +110,12 @@ impl Validity {
 
         let id = self.account.iter().map(|entry| entry.sent.id).max().unwrap_or(0).wrapping_add(1);
         let sent = Sent { id, at, ttl };
-        self.account.push(Entry { sent, vouches_for: ttl, until: Moment::NEVER, sets_ttl: true });
+        self.account.push(Candidate {
+            sent,
+            vouches_for: ttl,
+            until: Moment::NEVER,
+            sets_ttl: true,
+        });
         self.deadline = self.deadline.min(at.after(margins.validity(ttl)));
         sent
     }
@@ -128,7 +133,7 @@ impl Validity {
                 self.ttl = sent.ttl;
             }
             let vouches_for = entry.vouches_for.min(vouched).min(self.ttl);
-            self.account[0] = Entry { vouches_for, until: sent.at, ..entry };
+            self.account[0] = Candidate { vouches_for, until: sent.at, ..entry };
             self.account.retain(|other| other.until >= sent.at);
         }
         self.update(margins);
@@ -153,7 +158,7 @@ impl Validity {
 
         // One entry per TTL is enough, however many renewals fail.
         let is_alike =
-            |other: &&mut Entry| other.until != Moment::NEVER && other.sent.ttl == sent.ttl;
+            |other: &&mut Candidate| other.until != Moment::NEVER && other.sent.ttl == sent.ttl;
         match self.account.iter_mut().skip(1).find(is_alike) {
             Some(other) => {
                 other.sent.at = other.sent.at.min(sent.at);
@@ -163,7 +168,7 @@ impl Validity {
         }
     }
 
-    fn take(&mut self, sent: Sent) -> Option<Entry> {
+    fn take(&mut self, sent: Sent) -> Option<Candidate> {
         let index = self.account.iter().position(|entry| entry.sent.id == sent.id)?;
         Some(self.account.remove(index))
     }
@@ -219,9 +224,9 @@ mod tests {
     }
 
     /// A lease whose renewals use the default margins.
-    struct Lease(Validity);
+    struct TestLease(Validity);
 
-    impl Lease {
+    impl TestLease {
         fn granted(millis: u64) -> Self {
             Self(Validity::granted(at(0), ttl(millis), Margins::default()))
         }
@@ -248,7 +253,7 @@ mod tests {
     /// Covers G1.
     #[test]
     fn dropped_short_renewal_limits_longer_ones_for_a_minute() {
-        let mut lease = Lease::granted(30_000);
+        let mut lease = TestLease::granted(30_000);
         let dropped = lease.send(0, 10_000);
         lease.0.abandon(dropped, at(1_000));
         lease.renew(2_000, 60_000);
@@ -266,7 +271,7 @@ mod tests {
     /// Covers T2.
     #[test]
     fn refuted_renewal_restores_validity() {
-        let mut lease = Lease::granted(30_000);
+        let mut lease = TestLease::granted(30_000);
         let rejected = lease.send(1_000, 10);
         lease.assert_lasts(1_000, 10);
         lease.0.refute(rejected, Margins::default());
@@ -277,7 +282,7 @@ mod tests {
     /// Covers G6.
     #[test]
     fn late_response_extends_the_lease_even_if_the_retry_is_refuted() {
-        let mut lease = Lease::granted(30_000);
+        let mut lease = TestLease::granted(30_000);
         let lingering = lease.send(10_000, 30_000);
         let retry = lease.send(13_500, 30_000);
         lease.confirm(lingering);
@@ -288,7 +293,7 @@ mod tests {
     /// Covers G1.
     #[test]
     fn late_response_limits_only_the_renewals_that_it_overlapped() {
-        let mut lease = Lease::granted(30_000);
+        let mut lease = TestLease::granted(30_000);
         let lingering = lease.send(10_000, 30_000);
         let longer = lease.send(13_000, 600_000);
         lease.confirm(lingering);
@@ -301,7 +306,7 @@ mod tests {
     /// Covers G1.
     #[test]
     fn late_response_allows_for_a_shorter_ttl_that_was_sent_since() {
-        let mut lease = Lease::granted(3_600_000);
+        let mut lease = TestLease::granted(3_600_000);
         let lingering = lease.send(1_000, 3_600_000);
         let dropped = lease.send(2_000, 100_000);
         lease.0.abandon(dropped, at(2_500));

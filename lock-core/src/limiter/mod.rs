@@ -26,7 +26,7 @@ use tokio::sync::oneshot;
 
 pub(crate) use self::budget::Budget;
 pub(crate) use self::shard::FULL_BATCH;
-use self::shard::{Admission, Entry, Lane, Position, Request, Shard};
+use self::shard::{Admission, Lane, Position, Request, Shard, SlotId};
 use crate::__private::spawn_on;
 use crate::clock::{Clock, Moment};
 use crate::error::{Effect, Error, ErrorKind, Result};
@@ -110,7 +110,7 @@ impl RequestLimiter {
         demand: Demand<'_>,
         timeout: Duration,
         clock: &'a dyn Clock,
-    ) -> Result<Slot<'a>, Box<Ticket<'a>>> {
+    ) -> Result<Slot<'a>, Box<QueuedRequest<'a>>> {
         let Demand { priority, is_batch, is_retry, since, .. } = demand;
         let operations =
             if matches!(priority, Priority::Renewal(_)) { 0 } else { demand.operations };
@@ -129,16 +129,16 @@ impl RequestLimiter {
         match entered {
             Ok(admission) => Ok(Slot::new(caller, admission, timeout, now)),
             Err((position, admitted)) => {
-                Err(Box::new(Ticket { caller, timeout, position, admitted }))
+                Err(Box::new(QueuedRequest { caller, timeout, position, admitted }))
             }
         }
     }
 
     /// Takes back a slot that has moved to another task.
     pub(crate) fn restore<'a>(&'a self, moved: MovedSlot, clock: &'a dyn Clock) -> Slot<'a> {
-        let MovedSlot { shard, entry } = moved;
+        let MovedSlot { shard, id } = moved;
         let caller = Caller { limiter: self, clock, shard, since: clock.now(), is_patient: true };
-        Slot::new(caller, (entry, Moment::NEVER), Duration::MAX, caller.since)
+        Slot::new(caller, (id, Moment::NEVER), Duration::MAX, caller.since)
     }
 
     fn lanes(&self, demand: Demand<'_>) -> [Option<Lane>; 2] {
@@ -158,7 +158,7 @@ impl fmt::Debug for RequestLimiter {
     }
 }
 
-/// The context that a ticket and its slot share.
+/// The context that a queued request and its slot share.
 #[derive(Clone, Copy)]
 struct Caller<'a> {
     limiter: &'a RequestLimiter,
@@ -178,14 +178,14 @@ impl Caller<'_> {
 }
 
 /// A request's position in the queue. Dropping it leaves the queue.
-pub(crate) struct Ticket<'a> {
+pub(crate) struct QueuedRequest<'a> {
     caller: Caller<'a>,
     timeout: Duration,
     position: Position,
     admitted: oneshot::Receiver<Admission>,
 }
 
-impl<'a> Ticket<'a> {
+impl<'a> QueuedRequest<'a> {
     /// Waits for a slot, for as long as the store keeps responding to the requests ahead.
     ///
     /// # Errors
@@ -222,13 +222,13 @@ impl<'a> Ticket<'a> {
     }
 }
 
-impl Drop for Ticket<'_> {
+impl Drop for QueuedRequest<'_> {
     fn drop(&mut self) {
         self.admitted.close();
         let unused = self.admitted.try_recv();
         let now = self.caller.clock.now();
         self.caller.with_shard(|shard| match unused {
-            Ok((entry, _)) => drop(shard.leave(entry, false, now)),
+            Ok((id, _)) => drop(shard.leave(id, false, now)),
             Err(_) => shard.cancel(self.position),
         });
     }
@@ -236,7 +236,7 @@ impl Drop for Ticket<'_> {
 
 /// The permission to send a request. Dropping it admits the next request.
 pub(crate) struct Slot<'a> {
-    taken: Option<(Caller<'a>, Entry)>,
+    taken: Option<(Caller<'a>, SlotId)>,
     /// The time for the request, less what it has waited for an unresponsive store.
     pub(crate) budget: Budget,
     last_response: Moment,
@@ -252,11 +252,11 @@ impl<'a> Slot<'a> {
     }
 
     fn new(caller: Caller<'a>, admission: Admission, timeout: Duration, now: Moment) -> Self {
-        let (entry, last_response) = admission;
+        let (id, last_response) = admission;
         let silence = now.since(last_response.max(caller.since));
         let waited = if caller.is_patient { Duration::ZERO } else { silence };
         let budget = Budget::new(timeout).after_waiting(waited);
-        Self { taken: Some((caller, entry)), budget, last_response, responded: false }
+        Self { taken: Some((caller, id)), budget, last_response, responded: false }
     }
 
     /// Returns when the store last responded to a request that this one had to wait for.
@@ -266,8 +266,8 @@ impl<'a> Slot<'a> {
 
     /// Records how many operations the request turns out to have.
     pub(crate) fn carry(&self, operations: usize) {
-        if let Some((caller, entry)) = self.taken {
-            caller.with_shard(|shard| shard.carry(entry, operations));
+        if let Some((caller, id)) = self.taken {
+            caller.with_shard(|shard| shard.carry(id, operations));
         }
     }
 
@@ -285,29 +285,29 @@ impl<'a> Slot<'a> {
     ///
     /// Returns whether so few others are lingering that it may stay for long.
     pub(crate) fn keep_lingering(&mut self) -> bool {
-        let Some((caller, entry)) = &mut self.taken else { return true };
+        let Some((caller, id)) = &mut self.taken else { return true };
         let now = caller.clock.now();
-        caller.with_shard(|shard| shard.keep_lingering(entry, now))
+        caller.with_shard(|shard| shard.keep_lingering(id, now))
     }
 
     /// Prepares to move the slot to another task, which must [restore](RequestLimiter::restore) it.
     pub(crate) fn into_moved(mut self) -> Option<MovedSlot> {
-        let (caller, entry) = self.taken.take()?;
-        Some(MovedSlot { shard: caller.shard, entry })
+        let (caller, id) = self.taken.take()?;
+        Some(MovedSlot { shard: caller.shard, id })
     }
 }
 
 /// A slot on its way to another task. If that never runs, the slot is abandoned in time.
 pub(crate) struct MovedSlot {
     shard: u64,
-    entry: Entry,
+    id: SlotId,
 }
 
 impl Drop for Slot<'_> {
     fn drop(&mut self) {
-        if let Some((caller, entry)) = self.taken {
+        if let Some((caller, id)) = self.taken {
             let now = caller.clock.now();
-            if caller.with_shard(|shard| shard.leave(entry, self.responded, now)) {
+            if caller.with_shard(|shard| shard.leave(id, self.responded, now)) {
                 share_woken_task();
             }
         }
@@ -337,7 +337,7 @@ mod tests {
         ) -> Result<Slot<'a>> {
             match self.enter(0, Demand::new(priority, None), timeout, clock) {
                 Ok(slot) => Ok(slot),
-                Err(ticket) => ticket.wait().await,
+                Err(queued) => queued.wait().await,
             }
         }
     }

@@ -53,16 +53,16 @@ pub(super) struct Request {
 }
 
 /// An in-flight request: the time at which it counts as abandoned, and its sequence number.
-pub(super) type Entry = (Moment, u64);
+pub(super) type SlotId = (Moment, u64);
 
 /// A waiting request: its priority and its sequence number.
 pub(super) type Position = (Priority, u64);
 
 /// A slot, and the time of the last response to the requests that it had to wait for.
-pub(super) type Admission = (Entry, Moment);
+pub(super) type Admission = (SlotId, Moment);
 
 #[derive(Default)]
-struct Queue {
+struct Backlog {
     waiting: BTreeMap<Position, (Request, oneshot::Sender<Admission>)>,
     /// When the store last responded to one of the requests that this queue waits for.
     last_response: Moment,
@@ -79,8 +79,8 @@ struct Usage {
 
 pub(super) struct Shard {
     max: usize,
-    /// Sorted by entry. Requests are mostly added at the back, and removed at the front.
-    in_flight: VecDeque<(Entry, Request)>,
+    /// Sorted by id. Requests are mostly added at the back, and removed at the front.
+    in_flight: VecDeque<(SlotId, Request)>,
     /// How many operations those requests have.
     operations: usize,
     /// How many of the requests are neither renewals nor releases.
@@ -89,9 +89,9 @@ pub(super) struct Shard {
     overtaken: usize,
     usage: HashMap<Lane, Usage>,
     /// The requests that wait for a slot.
-    queue: Queue,
+    queue: Backlog,
     /// The requests that wait for room in a lane. They never delay the requests in other lanes.
-    blocked: HashMap<Lane, Queue>,
+    blocked: HashMap<Lane, Backlog>,
     /// The sequence number of the latest request.
     last: u64,
 }
@@ -150,8 +150,8 @@ impl Shard {
     }
 
     /// Frees a slot. Returns whether a renewal or a batch was admitted in its place.
-    pub(super) fn leave(&mut self, entry: Entry, responded: bool, now: Moment) -> bool {
-        for lane in self.end(entry).iter().flatten() {
+    pub(super) fn leave(&mut self, id: SlotId, responded: bool, now: Moment) -> bool {
+        for lane in self.end(id).iter().flatten() {
             if let Some(queue) = self.blocked.get_mut(lane) {
                 queue.responses = if responded { queue.responses + 1 } else { 0 };
             }
@@ -176,10 +176,10 @@ impl Shard {
     /// Returns whether one of them was a renewal or a batch.
     pub(super) fn admit(&mut self, now: Moment) -> bool {
         let mut is_urgent = false;
-        while let Some(&(entry @ (abandoned, _), _)) = self.in_flight.front()
+        while let Some(&(id @ (abandoned, _), _)) = self.in_flight.front()
             && abandoned <= now
         {
-            self.end(entry);
+            self.end(id);
         }
         while let Some((from, position, request)) = self.next() {
             let full = self.full_lane(request);
@@ -189,12 +189,11 @@ impl Shard {
             let Some((admitted, last_response)) = self.take(from, position) else { break };
             if let Some(lane) = full {
                 let last_response = self.usage.get(&lane).map_or(now, |usage| usage.last_response);
-                let new = || Queue { last_response, ..Queue::default() };
+                let new = || Backlog { last_response, ..Backlog::default() };
                 let queue = self.blocked.entry(lane).or_insert_with(new);
                 queue.waiting.insert(position, (request, admitted));
-            } else if let Err((entry, _)) = admitted.send((self.begin(request, now), last_response))
-            {
-                self.end(entry);
+            } else if let Err((id, _)) = admitted.send((self.begin(request, now), last_response)) {
+                self.end(id);
             } else {
                 is_urgent |= request.is_batch || matches!(request.priority, Priority::Renewal(_));
             }
@@ -203,7 +202,7 @@ impl Shard {
     }
 
     /// Iterates over the lanes that have both waiting requests and room for one.
-    fn open_lanes(&self) -> impl Iterator<Item = (Lane, &Queue)> {
+    fn open_lanes(&self) -> impl Iterator<Item = (Lane, &Backlog)> {
         let lanes = self.blocked.iter().map(|(lane, queue)| (*lane, queue));
         lanes.filter(|(lane, _)| !self.is_full(*lane))
     }
@@ -262,8 +261,8 @@ impl Shard {
     }
 
     /// Corrects the number of operations of an in-flight request.
-    pub(super) fn carry(&mut self, entry: Entry, operations: usize) {
-        if let Some(index) = self.find(entry) {
+    pub(super) fn carry(&mut self, id: SlotId, operations: usize) {
+        if let Some(index) = self.find(id) {
             let (_, request) = &mut self.in_flight[index];
             self.operations += operations;
             self.operations -= std::mem::replace(&mut request.operations, operations);
@@ -272,14 +271,14 @@ impl Shard {
 
     /// Adds an in-flight request to the retries, even if their lane is full. Returns whether other
     /// lingering requests take up less than half of that lane. Ordinary retries soon leave it.
-    pub(super) fn keep_lingering(&mut self, entry: &mut Entry, now: Moment) -> bool {
-        let Some(index) = self.find(*entry) else { return false };
+    pub(super) fn keep_lingering(&mut self, id: &mut SlotId, now: Moment) -> bool {
+        let Some(index) = self.find(*id) else { return false };
         let (_, request) = self.in_flight[index];
-        let [of_key, _] = self.end(*entry);
+        let [of_key, _] = self.end(*id);
         let lingering =
             self.in_flight.iter().filter(|(_, one)| one.timeout == LINGERING_TIMEOUT).count();
         let lanes = [of_key, Some(Lane::Retries)];
-        *entry = self.begin(Request { lanes, timeout: LINGERING_TIMEOUT, ..request }, now);
+        *id = self.begin(Request { lanes, timeout: LINGERING_TIMEOUT, ..request }, now);
         lingering < self.widest_lane().div_ceil(2)
     }
 
@@ -305,11 +304,11 @@ impl Shard {
         self.max.saturating_sub(self.max.div_ceil(5) + 1).max(1)
     }
 
-    fn begin(&mut self, request: Request, now: Moment) -> Entry {
+    fn begin(&mut self, request: Request, now: Moment) -> SlotId {
         self.last += 1;
-        let entry = (now.after(request.timeout.saturating_mul(ABANDON_AFTER_TIMEOUTS)), self.last);
-        let index = self.in_flight.partition_point(|(other, _)| *other < entry);
-        self.in_flight.insert(index, (entry, request));
+        let id = (now.after(request.timeout.saturating_mul(ABANDON_AFTER_TIMEOUTS)), self.last);
+        let index = self.in_flight.partition_point(|(other, _)| *other < id);
+        self.in_flight.insert(index, (id, request));
         self.others += usize::from(request.priority == Priority::Other);
         self.overtaken = match request.priority {
             Priority::Renewal(_) if self.first_overtaken().is_some() => self.overtaken + 1,
@@ -320,12 +319,12 @@ impl Shard {
             let unused = Usage { in_flight: 0, last_response: request.since.unwrap_or(now) };
             self.usage.entry(lane).or_insert(unused).in_flight += 1;
         }
-        entry
+        id
     }
 
     /// Forgets an in-flight request and returns its lanes, or none if it was already abandoned.
-    fn end(&mut self, entry: Entry) -> [Option<Lane>; 2] {
-        let removed = self.find(entry).and_then(|index| self.in_flight.remove(index));
+    fn end(&mut self, id: SlotId) -> [Option<Lane>; 2] {
+        let removed = self.find(id).and_then(|index| self.in_flight.remove(index));
         let Some((_, Request { priority, lanes, operations, .. })) = removed else {
             return [None; 2];
         };
@@ -340,7 +339,7 @@ impl Shard {
         lanes
     }
 
-    fn find(&self, entry: Entry) -> Option<usize> {
-        self.in_flight.binary_search_by_key(&entry, |(entry, _)| *entry).ok()
+    fn find(&self, id: SlotId) -> Option<usize> {
+        self.in_flight.binary_search_by_key(&id, |(id, _)| *id).ok()
     }
 }

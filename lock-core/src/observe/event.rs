@@ -41,7 +41,7 @@ pub struct Event {
     source: Arc<Source>,
     at: Moment,
     key: LockKey,
-    identity: Option<Identity>,
+    subject: Option<Subject>,
     kind: EventKind,
 }
 
@@ -68,7 +68,7 @@ impl Source {
 
 /// Correlates the events of an acquisition and of the resulting hold.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Identity {
+pub(crate) struct Subject {
     pub(crate) id: u64,
     pub(crate) owner: OwnerFingerprint,
     pub(crate) mode: Mode,
@@ -79,10 +79,10 @@ impl Event {
         source: &Arc<Source>,
         at: Moment,
         key: &LockKey,
-        identity: Option<Identity>,
+        subject: Option<Subject>,
         kind: EventKind,
     ) -> Self {
-        Self { source: Arc::clone(source), at, key: key.clone(), identity, kind }
+        Self { source: Arc::clone(source), at, key: key.clone(), subject, kind }
     }
 
     /// Returns the provider's name.
@@ -128,17 +128,17 @@ impl Event {
     /// new owner token. Returns `None` for events that are not part of an acquisition, such as an
     /// inspect request.
     pub fn id(&self) -> Option<u64> {
-        self.identity.map(|identity| identity.id)
+        self.subject.map(|subject| subject.id)
     }
 
     /// Returns the owner token's fingerprint, which matches what inspecting the key reports.
     pub fn owner(&self) -> Option<OwnerFingerprint> {
-        self.identity.map(|identity| identity.owner)
+        self.subject.map(|subject| subject.owner)
     }
 
     /// Returns the claim's mode.
     pub fn mode(&self) -> Option<Mode> {
-        self.identity.map(|identity| identity.mode)
+        self.subject.map(|subject| subject.mode)
     }
 
     /// Returns what happened.

@@ -76,7 +76,7 @@ mod request;
 pub use crate::error::{Effort, Operation};
 pub use counts::Counts;
 pub use event::{AcquireOutcome, Event, EventKind, HoldOutcome};
-pub(crate) use event::{Identity, Source};
+pub(crate) use event::{Source, Subject};
 pub use observer::Observer;
 pub(crate) use observer::Reporter;
 pub(crate) use queue::Watched;

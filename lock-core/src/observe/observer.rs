@@ -7,7 +7,7 @@ use tracing::Level;
 use tracing::level_filters::LevelFilter;
 
 use super::event::Event;
-use super::queue::{Queue, QueueHandle, Watched};
+use super::queue::{EventQueue, QueueHandle, Watched};
 use crate::error::{Error, ErrorKind, Result};
 
 /// Receives lock events, typically to record metrics or write logs.
@@ -89,7 +89,7 @@ pub(crate) struct Reporter {
 impl Reporter {
     /// Starts the observer's thread, which exits when the last reporter is dropped.
     pub(crate) fn start(observer: Arc<dyn Observer>) -> Result<Self> {
-        let queue = Arc::<Queue>::default();
+        let queue = Arc::<EventQueue>::default();
         let handle = Arc::new(QueueHandle::new(&queue));
         std::thread::Builder::new()
             .name("lock-observer".into())

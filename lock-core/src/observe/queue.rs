@@ -27,8 +27,8 @@ pub(crate) trait Watched: Debug + Send + Sync {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Queue {
-    state: Mutex<State>,
+pub(super) struct EventQueue {
+    state: Mutex<EventQueueState>,
     /// Wakes the observer's thread.
     wake: Condvar,
     /// Notified after each batch.
@@ -36,7 +36,7 @@ pub(super) struct Queue {
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct EventQueueState {
     events: Vec<Event>,
     /// Holds that started since the thread last collected them.
     watched: Vec<Weak<dyn Watched>>,
@@ -54,7 +54,7 @@ struct State {
 
 /// The client's handle to the queue, which closes it when the last client is dropped.
 #[derive(Debug)]
-pub(super) struct QueueHandle(Arc<Queue>);
+pub(super) struct QueueHandle(Arc<EventQueue>);
 
 impl Drop for QueueHandle {
     fn drop(&mut self) {
@@ -64,7 +64,7 @@ impl Drop for QueueHandle {
 }
 
 impl QueueHandle {
-    pub(super) fn new(queue: &Arc<Queue>) -> Self {
+    pub(super) fn new(queue: &Arc<EventQueue>) -> Self {
         Self(Arc::clone(queue))
     }
 
@@ -123,7 +123,7 @@ impl QueueHandle {
     }
 }
 
-impl Queue {
+impl EventQueue {
     /// Passes events to `observe` until the queue is closed and empty.
     pub(super) fn serve(&self, observe: impl Fn(&Event)) {
         let mut batch = Vec::new();

@@ -80,7 +80,7 @@ impl Sender {
         let Some(key) = key else { return };
         let (slot, has_waited) = match engine.try_enter(demand(kind, &key)) {
             Ok(slot) => (Ok(slot), false),
-            Err(ticket) => (ticket.wait().await, true),
+            Err(queued) => (queued.wait().await, true),
         };
         let Ok(slot) = slot else { return };
         self.is_open = false;

@@ -6,7 +6,7 @@ use super::interval::{After, next_due};
 use crate::backend::{Grant, Renewal};
 use crate::error::{Effect, Error, Partial, Result};
 use crate::holding::hold::Hold;
-use crate::holding::state::{ColdState, State};
+use crate::holding::state::{ColdState, HoldState};
 use crate::holding::validity::{Sent, Validity};
 use crate::loss::Loss;
 use crate::observe::{EventKind, HoldOutcome};
@@ -106,7 +106,7 @@ impl<'a> RenewalInFlight<'a> {
     }
 
     /// Returns `None` if the response has arrived after the stop time, because a loss is final.
-    fn take(&mut self) -> Option<(Sent, MutexGuard<'a, State>)> {
+    fn take(&mut self) -> Option<(Sent, MutexGuard<'a, HoldState>)> {
         self.hold.stop_if_due();
         let state = self.hold.state();
         Some((self.sent.take_if(|_| state.over.is_none())?, state))
@@ -138,7 +138,7 @@ impl Drop for RenewalInFlight<'_> {
 /// Updates the validity and wakes the tasks whose timers depend on it.
 fn change_validity<T>(
     hold: &Hold,
-    mut state: MutexGuard<'_, State>,
+    mut state: MutexGuard<'_, HoldState>,
     change: impl FnOnce(&mut Validity) -> T,
 ) -> T {
     let before = state.validity.deadline();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::queue::{Due, IfSlow};
 use crate::holding::hold::Hold;
-use crate::holding::state::State;
+use crate::holding::state::HoldState;
 
 /// The minimum delay between renewals. Without it, halving the remaining time would produce ever
 /// shorter delays.
@@ -38,7 +38,7 @@ pub(super) enum After {
 ///   connections, it may do so at almost any time.
 /// * A lease that already outlasts the maximum hold time is not renewed, and becomes due when
 ///   that time is up.
-pub(super) fn next_due(hold: &Hold, state: &State, after: After) -> Due {
+pub(super) fn next_due(hold: &Hold, state: &HoldState, after: After) -> Due {
     let engine = &hold.bound.engine;
     let stop_at = state.validity.stop_at(engine.margins);
     let now = hold.now();
