@@ -2,6 +2,7 @@
 
 use super::acquisition::Acquisition;
 use super::listening::Listener;
+use crate::engine::Undo;
 use crate::engine::wait_queue::Waiter;
 use crate::error::Result;
 
@@ -46,7 +47,7 @@ impl Acquisition {
         let UndoState { in_flight, stray, in_store, granted } = self.undo_state;
         let uncertain = in_flight || stray || handed;
         if !granted && (uncertain || in_store) {
-            self.bound.undo(in_store, uncertain);
+            self.bound.undo(Undo { may_be_queued: in_store, is_reported: uncertain });
         }
     }
 }

@@ -95,7 +95,8 @@ pub struct Acquire {
     pub(super) owner: Option<OwnerToken>,
     pub(super) metadata: Result<Metadata>,
     pub(super) holding: HoldSettings,
-    pub(super) renewing: AutoRenewal,
+    /// If this is `None`, `run` renews and `acquire` does not.
+    pub(super) renewing: Option<AutoRenewal>,
     pub(super) cancelled: Option<CancellationToken>,
     pub(super) grace: Duration,
     pub(super) standby: bool,
@@ -155,7 +156,7 @@ impl Acquire {
                 max_hold: None,
                 renewals: Default::default(),
             },
-            renewing: AutoRenewal::Unset,
+            renewing: None,
             cancelled: None,
             grace: Duration::ZERO,
             standby: false,
@@ -209,7 +210,7 @@ impl Acquire {
     /// # }
     /// ```
     pub async fn acquire(self) -> Result<LockGuard> {
-        let plan = self.plan(false)?;
+        let plan = self.plan(AutoRenewal::Off)?;
         let span = tracing::debug_span!("acquire", key = %plan.key(), provider = %plan.provider());
         // Instrumenting copies the whole future, so skip it if the span is disabled.
         if span.is_none() {
@@ -304,7 +305,7 @@ impl Acquire {
                 engine.provider.info().name_arc(),
             ));
         }
-        let plan = self.plan(false)?;
+        let plan = self.plan(AutoRenewal::Off)?;
         let key = plan.key().clone();
         let span = tracing::debug_span!("resume", %key, provider = %plan.provider());
         let resumed = plan.resume().instrument(span).await;
@@ -315,10 +316,8 @@ impl Acquire {
 /// Whether a lease is renewed automatically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AutoRenewal {
-    /// `run` renews, and `acquire` does not.
-    Unset,
-    Never,
-    Always,
+    Off,
+    On,
 }
 
 /// The settings that an acquisition inherits from its client.

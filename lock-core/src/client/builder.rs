@@ -96,11 +96,13 @@ impl LockClient {
             .unwrap_or_else(|| Arc::new(SystemClock));
         let provider_name = Arc::clone(provider.info().name_arc());
         let source = Arc::new(Source::new(provider_name, name));
+
         let default_timeout = provider.info().request_timeout();
         let default_timeout = default_timeout.unwrap_or(Self::DEFAULT_REQUEST_TIMEOUT);
         let has_allowances = provider.info().has_allowances();
         // A lease is renewed three times in each TTL.
         let shortest_renewable_ttl = provider.info().write_interval().saturating_mul(3);
+
         Self {
             engine: Arc::new(Engine {
                 provider,

@@ -306,7 +306,7 @@ impl Acquire {
     /// # }
     /// ```
     pub fn auto_renew(mut self) -> Self {
-        self.renewing = AutoRenewal::Always;
+        self.renewing = Some(AutoRenewal::On);
         self
     }
 
@@ -337,7 +337,7 @@ impl Acquire {
     /// # }
     /// ```
     pub fn renew_every(mut self, interval: Duration) -> Self {
-        self.renewing = AutoRenewal::Always;
+        self.renewing = Some(AutoRenewal::On);
         self.holding.renewals.every = Some(interval);
         self
     }
@@ -408,7 +408,7 @@ impl Acquire {
     /// # }
     /// ```
     pub fn no_renewal(mut self) -> Self {
-        self.renewing = AutoRenewal::Never;
+        self.renewing = Some(AutoRenewal::Off);
         self
     }
 

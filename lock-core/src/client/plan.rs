@@ -15,21 +15,23 @@ use crate::holding::{Hold, HoldSettings, takeover};
 use crate::value::{LockKey, Ticket, Ttl};
 
 impl Acquire {
-    /// Validates all settings before any request is sent.
-    pub(super) fn plan(self, renew_by_default: bool) -> Result<Plan> {
+    /// Validates all settings before any request is sent. `if_unset` applies unless the caller has
+    /// turned renewals on or off.
+    pub(super) fn plan(self, if_unset: AutoRenewal) -> Result<Plan> {
         let name = Arc::clone(self.engine.provider.info().name_arc());
         let key = self.key.as_ref().ok().cloned();
-        let checked = self.checked(renew_by_default);
+        let checked = self.checked(if_unset);
         checked.map_err(|error| {
             error.in_operation(Operation::Acquire, key.as_ref().map(LockKey::as_arc), &name)
         })
     }
 
-    fn checked(self, renew_by_default: bool) -> Result<Plan> {
+    fn checked(self, if_unset: AutoRenewal) -> Result<Plan> {
         let engine = self.engine;
         let key = self.key?;
         let mode = self.mode?;
         let metadata = self.metadata?;
+
         let info = engine.provider.info();
         info.check_key(&key)?;
         if let Some(needed) = mode.capability() {
@@ -39,14 +41,12 @@ impl Acquire {
             info.declared().require(info.name(), [Capability::Metadata])?;
         }
         info.check_mode(mode)?;
+
         let ttl = engine.margins.usable_ttl(self.defaults.ttl)?;
         info.check_ttl(ttl)?;
-        let renew = match self.renewing {
-            AutoRenewal::Unset => renew_by_default,
-            AutoRenewal::Never => false,
-            AutoRenewal::Always => true,
-        };
+        let renew = self.renewing.unwrap_or(if_unset) == AutoRenewal::On;
         check_times(ttl, engine.margins, &self.holding)?;
+
         let runtime = Handle::try_current().map_err(|source| {
             Error::new(ErrorKind::Misconfigured, "there is no tokio runtime; acquire locks in one")
                 .with_source(source)
@@ -58,8 +58,11 @@ impl Acquire {
         };
         let claim = Claim::new(key, owner, ttl).with_mode(mode).with_metadata(metadata);
         let claim = if owner_is_minted { claim.with_new_owner(owner) } else { claim };
+
         let bound = Bound::new(engine, runtime, claim);
         bound.release_orphans();
+
+        // How to wait depends on what the backend's lock supports.
         let queues = bound.lock.as_queue().is_some();
         let fairness = self.defaults.fairness(queues, &*bound.engine.provider)?;
         let hints = bound.lock.as_hints().is_some();
@@ -86,6 +89,7 @@ fn check_times(ttl: Ttl, margins: Margins, holding: &HoldSettings) -> Result<()>
     let reject = |message: String| Err(Error::new(ErrorKind::Invalid, message));
     let usable = margins.usable_part(ttl)?;
     let renewals = holding.renewals;
+
     match renewals.every {
         Some(Duration::ZERO) => {
             return reject("the renewal interval must be greater than zero".into());
@@ -99,6 +103,7 @@ fn check_times(ttl: Ttl, margins: Margins, holding: &HoldSettings) -> Result<()>
         }
         _ => {}
     }
+
     if renewals.timeout.is_some_and(|limit| limit.is_zero()) {
         return reject("the renewal timeout must be greater than zero".into());
     }

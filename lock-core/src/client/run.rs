@@ -9,7 +9,7 @@ use tokio::task::JoinError;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
-use super::acquire::Acquire;
+use super::acquire::{Acquire, AutoRenewal};
 use super::guard::LockGuard;
 use super::lease::Lease;
 use super::work::{release_after_work, run_work};
@@ -141,7 +141,7 @@ impl Acquire {
     {
         let grace = self.grace;
         let cancelled = self.cancelled.clone();
-        let plan = self.plan(true)?;
+        let plan = self.plan(AutoRenewal::On)?;
         let span = tracing::debug_span!("run", key = %plan.key(), provider = %plan.provider());
         async { run_under(plan.acquire().await?, work, cancelled, grace).await }
             .instrument(span)
@@ -197,17 +197,19 @@ impl Acquire {
         W: FnOnce(Lease) -> T + Send + 'static,
         T: Send + 'static,
     {
-        let plan = self.plan(true)?;
+        let plan = self.plan(AutoRenewal::On)?;
         let span = tracing::debug_span!("run", key = %plan.key(), provider = %plan.provider());
         let guard = plan.acquire().instrument(span.clone()).await?;
         let lease = guard.lease();
         let work_span = span.clone();
+
         // The thread owns the guard, so that the lock outlives the work whatever the caller does.
         let task = tokio::task::spawn_blocking(move || {
             // The lock may have been lost while the work was waiting for a thread.
             let output = guard.is_held().then(|| work_span.in_scope(|| work(guard.lease())));
             (output.filter(|_| guard.is_held()), guard)
         });
+
         match task.await.map_err(JoinError::try_into_panic) {
             Ok((Some(output), guard)) => {
                 release_after_work(guard).instrument(span).await.map(|()| output)
@@ -304,6 +306,8 @@ async fn run_until_stopped<F: Future>(
     let mut work = pin!(run_work(slice::from_ref(lease), Moment::NEVER, || work(lease.clone())));
     let hold = &lease.hold;
     let clock = &lease.hold.bound.engine.clock;
+
+    // The grace period starts with the loss or the cancellation, whichever comes first.
     let (loss, limit) = tokio::select! {
         biased;
         // Work that never yields can outlive its lease, so check the clock.
@@ -319,6 +323,8 @@ async fn run_until_stopped<F: Future>(
             }
         }
     };
+
+    // Let the work finish until the lease's deadline, unless the key is known to be gone already.
     if !matches!(loss, Some(Loss::NotYours)) {
         tokio::select! {
             biased;

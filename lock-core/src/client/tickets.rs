@@ -2,6 +2,7 @@
 
 use tracing::Instrument as _;
 
+use super::acquire::AutoRenewal;
 use super::guard::LockGuard;
 use super::lock_client::LockClient;
 use super::release_error::ReleaseError;
@@ -21,7 +22,7 @@ impl LockGuard {
     ///
     /// | kind | when | the lock |
     /// |---|---|---|
-    /// | [`Unsupported`](crate::ErrorKind::Unsupported) | the store is etcd or a quorum, or another without [`HandOver`](crate::backend::HandOver) | is still held, and [in the error](ReleaseError::into_guard) |
+    /// | [`Unsupported`](crate::ErrorKind::Unsupported) | the store is etcd or a quorum, or another that does not implement the [`HandOver`](crate::backend::HandOver) trait | is still held, and [in the error](ReleaseError::into_guard) |
     /// | [`Invalid`](crate::ErrorKind::Invalid) | the lock is shared or a permit | the same |
     /// | [`Lost`](crate::ErrorKind::Lost) | the lock was lost, so another holder may have run concurrently, or it has reached its [`max_hold`](crate::Acquire::max_hold) | is gone |
     /// | any other | the store denied the request, or kept failing for the [configured time](crate::ClientBuilder::unavailable_after) | is released in the background |
@@ -100,7 +101,7 @@ impl LockClient {
     /// ```
     pub async fn redeem(&self, ticket: &Ticket) -> Result<LockGuard> {
         let key = ticket.key();
-        let plan = self.lock(key.clone()).ttl(ticket.ttl()).plan(false)?;
+        let plan = self.lock(key.clone()).ttl(ticket.ttl()).plan(AutoRenewal::Off)?;
         let span = tracing::debug_span!("redeem", %key, provider = %plan.provider());
         let redeemed = plan.redeem(ticket).instrument(span).await;
         redeemed.map_err(|error| self.engine.explain(error, Operation::Redeem, key))

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::acquire::Acquire;
+use super::acquire::{Acquire, AutoRenewal};
 use crate::backend::Mode;
 use crate::error::{Result, has_too_many_readers};
 
@@ -53,7 +53,7 @@ impl Acquire {
         // Each change of queue needs a fresh owner.
         self.owner = None;
         let engine = Arc::clone(&self.engine);
-        let plan = self.no_renewal().plan(false)?;
+        let plan = self.no_renewal().plan(AutoRenewal::Off)?;
         let key = plan.key().clone();
 
         match plan.watch().await {

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::runtime::Handle;
 
-use super::Engine;
 use super::own::PendingRelease;
+use super::{Engine, Undo};
 use crate::__private::spawn_on;
 use crate::backend::{Claim, Lock};
 use crate::error::{Error, Operation};
@@ -103,7 +103,8 @@ impl Bound {
         for claim in self.engine.own.take_orphans() {
             // Prefer the current runtime, since this lock's own may have shut down too.
             let runtime = Handle::try_current().unwrap_or_else(|_| self.runtime.clone());
-            Self::new(Arc::clone(&self.engine), runtime, claim).undo(true, false);
+            let orphan = Self::new(Arc::clone(&self.engine), runtime, claim);
+            orphan.undo(Undo { may_be_queued: true, is_reported: false });
         }
     }
 }

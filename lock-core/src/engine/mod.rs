@@ -21,6 +21,7 @@ pub(crate) use foreign::ForeignLockers;
 pub(crate) use latency::Latency;
 pub(crate) use margins::Margins;
 pub(crate) use own::OwnKeys;
+pub(crate) use undo::Undo;
 pub(crate) use wait_queue::WaitQueues;
 
 use crate::backend::{
@@ -133,25 +134,24 @@ impl Engine {
     pub(crate) async fn revoke(&self, key: &LockKey, fencing: FencingToken) -> Result<Release> {
         let explain = |error: Error| self.explain(error, Operation::Revoke, key);
         self.provider.info().check_key(key).map_err(explain)?;
-        match self.provider.as_revoke() {
-            Some(revoke) => {
-                let mut is_copy = false;
-                let send = |stray| {
-                    is_copy |= stray;
-                    revoke.revoke(key, fencing)
-                };
-                let response =
-                    self.request_for_key(key, Verb::Revoke, send).await.map_err(explain)?;
-                if response == Release::NotHeld && is_copy {
-                    let message = "the connection was closed during the request, which may have \
+        let Some(revoke) = self.provider.as_revoke() else {
+            return Err(explain(self.lacks(Capability::Revoke)));
+        };
+
+        let mut is_copy = false;
+        let send = |stray| {
+            is_copy |= stray;
+            revoke.revoke(key, fencing)
+        };
+        let response = self.request_for_key(key, Verb::Revoke, send).await.map_err(explain)?;
+
+        if response == Release::NotHeld && is_copy {
+            let message = "the connection was closed during the request, which may have \
                                    revoked the grant; inspect the key";
-                    let error = Error::new(ErrorKind::Unavailable, message);
-                    return Err(explain(error.with_effect(Effect::Unknown)));
-                }
-                Ok(response)
-            }
-            None => Err(explain(self.lacks(Capability::Revoke))),
+            let error = Error::new(ErrorKind::Unavailable, message);
+            return Err(explain(error.with_effect(Effect::Unknown)));
         }
+        Ok(response)
     }
 
     fn lacks(&self, capability: Capability) -> Error {

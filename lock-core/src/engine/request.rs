@@ -39,12 +39,14 @@ impl Bound {
         self.release_orphans();
         let pending = self.engine.pending(verb, self.key(), || Some(self.subject()));
         let span = self.engine.span(verb, self.key());
+
         // Instrumenting copies the whole future, so skip it if the span is disabled.
         let response = if span.is_none() {
             self.engine.send(slot, send).await
         } else {
             Box::pin(self.engine.send(slot, send).instrument(span)).await
         };
+
         Pending::end(pending, &response);
         response
     }
@@ -119,10 +121,12 @@ impl Engine {
         if let Some(any) = batch.first() {
             any.release_orphans();
         }
+
         let pending: Vec<_> =
             batch.iter().map(|one| self.pending(verb, one.key(), || Some(one.subject()))).collect();
         let spans: Vec<_> = batch.iter().map(|one| self.span(verb, one.key())).collect();
         let responses = self.send_batch(verb.name(), batch.len(), spans.iter(), slot, send).await;
+
         for (index, mut pending) in pending.into_iter().enumerate() {
             if let Some(pending) = &mut pending {
                 pending.outcome = request_outcome(&responses, index, |_| RequestOutcome::Renewed);
@@ -154,6 +158,7 @@ impl Engine {
         if self.has_allowances {
             timeout.share();
         }
+
         let mut stray = false;
         let mut copies = 1;
         let mut resent = None;
@@ -164,10 +169,12 @@ impl Engine {
             let Err(error) = response else { return response };
             let is_unsent = error.effect() == Effect::NotApplied;
             stray |= !is_unsent;
+
             if error.is_login_pending() {
                 let began = timeout.start().0;
                 let now = self.clock.now();
                 *lock(&self.login_pending_at) = Some(now);
+
                 // An open connection may become free, or the new password may arrive. Stopping
                 // early reports this error rather than a timeout.
                 let pause = (now.since(began) / 2).clamp(MIN_LOGIN_PAUSE, MAX_LOGIN_PAUSE);
@@ -176,12 +183,14 @@ impl Engine {
                     true => now.since(resent.unwrap_or(began)),
                     false => Duration::ZERO,
                 };
-                if is_unsent && now.since(began) + 2 * (pause + copy_takes) < slot.budget.limit() {
+                let needed = now.since(began) + 2 * (pause + copy_takes);
+                if is_unsent && needed < slot.budget.limit() {
                     resent = Some(now.after(pause));
                     self.clock.sleep(pause).await;
                     continue;
                 }
             }
+
             if error.is_disconnected() && copies < MAX_COPIES {
                 copies += 1;
                 continue;

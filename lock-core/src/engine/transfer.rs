@@ -3,8 +3,8 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use super::Bound;
 use super::wait_queue::Received;
+use super::{Bound, Undo};
 use crate::backend::{HandOver, Transfer, Verb};
 use crate::error::{Effect, Error, ErrorKind, Result};
 use crate::fairness::Fairness;
@@ -32,7 +32,7 @@ impl UndoOnDrop<'_> {
 impl Drop for UndoOnDrop<'_> {
     fn drop(&mut self) {
         if *self.may_hold.get_mut() {
-            self.bound.undo(false, true);
+            self.bound.undo(Undo { may_be_queued: false, is_reported: true });
         }
     }
 }
@@ -67,6 +67,7 @@ impl Bound {
             let demand = Demand { is_retry, ..Demand::new(priority, self.key()) };
             let mut slot = engine.enter(demand).await?;
             slot.budget = slot.budget.at_most(ttl.as_duration());
+
             let sent = engine.clock.now();
             let was_in_doubt = undo_ref.set_may_hold(true);
             let send = |_| hand_over.hand_over(&next.claim);
@@ -101,6 +102,7 @@ impl Bound {
                 Err(Error::new(ErrorKind::Unavailable, message))
             }
         };
+
         undo.cancel();
         result
     }
@@ -126,11 +128,14 @@ impl Bound {
         let backoff = Backoff::exponential(Duration::from_millis(20), Duration::from_millis(500));
         let mut delays = backoff.delays();
 
-        let mut result = request(false).await;
-        while result.as_ref().is_err_and(Error::is_unavailable) && clock.now() < give_up {
+        let mut is_retry = false;
+        loop {
+            match request(is_retry).await {
+                Err(error) if error.is_unavailable() && clock.now() < give_up => {}
+                result => return result,
+            }
             clock.sleep(delays.next().unwrap_or_default()).await;
-            result = request(true).await;
+            is_retry = true;
         }
-        result
     }
 }

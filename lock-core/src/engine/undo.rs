@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::Bound;
 use super::own::PendingRelease;
+use super::wait_queue::WakeHead;
 use crate::backend::{Release, Verb};
 use crate::clock::Moment;
 use crate::error::{Error, ErrorKind, Operation, Result};
@@ -22,22 +23,31 @@ const MAX_RETRY_TIME: Duration = Duration::from_secs(60);
 /// transient while permissions are being changed, but a permanent one must not be retried forever.
 const MAX_DENIALS: usize = 10;
 
+/// Describes an undo.
+#[derive(Clone, Copy)]
+pub(crate) struct Undo {
+    /// The owner may be in the store's queue.
+    pub(crate) may_be_queued: bool,
+    /// Observers are told. They are not if the owner is only leaving that queue.
+    pub(crate) is_reported: bool,
+}
+
 impl Bound {
     /// Undoes an acquisition whose outcome is unknown, in the background (guarantee U1).
     ///
-    /// `queued` says that the owner may be in the store's queue. `event` is false if the owner is
-    /// only leaving that queue, which is not worth reporting.
-    ///
     /// Backends check the owner on release, so this is harmless if the acquire request never
     /// arrived. If it arrives later, the tombstone left by the release blocks it.
-    pub(crate) fn undo(&self, queued: bool, event: bool) {
+    pub(crate) fn undo(&self, undo: Undo) {
+        let Undo { may_be_queued, is_reported } = undo;
         let bound = self.clone();
         let undoing = PendingRelease::undo(&self.engine, self.key());
+
         self.spawn_release(|pending_release| async move {
             let _undoing = undoing;
             // A lease expires with its TTL, but a queue entry does not and may block others.
-            let lasts = if queued { Duration::MAX } else { bound.claim.ttl().as_duration() };
+            let lasts = if may_be_queued { Duration::MAX } else { bound.claim.ttl().as_duration() };
             let give_up = bound.engine.clock.now().after(lasts);
+
             let bound = &bound;
             let release = |is_retry| async move {
                 let response = bound.release_until_not_held(is_retry).await;
@@ -45,12 +55,15 @@ impl Bound {
             };
             match bound.retry_until(give_up, pending_release, release).await {
                 Ok(()) => {
-                    bound.engine.wait_queues.record_release(bound.key(), true);
-                    if event {
+                    bound
+                        .engine
+                        .wait_queues
+                        .record_release(bound.key(), WakeHead::UnlessQueuedInStore);
+                    if is_reported {
                         bound.report(EventKind::Undone);
                     }
                 }
-                Err(cause) if event => bound.report(EventKind::ReleaseFailed { cause }),
+                Err(cause) if is_reported => bound.report(EventKind::ReleaseFailed { cause }),
                 Err(error) => tracing::debug!(%error, "a waiter did not leave the queue"),
             }
         });
@@ -83,27 +96,32 @@ impl Bound {
         let clock = &self.engine.clock;
         let give_up = give_up.min(clock.now().after(MAX_RETRY_TIME));
         let pause = Backoff::exponential(Duration::from_millis(20), Duration::from_secs(2));
-        let mut last = Error::new(ErrorKind::Unavailable, "ran out of time to release the key");
+
+        let mut last_error =
+            Error::new(ErrorKind::Unavailable, "ran out of time to release the key");
         let mut denials = 0;
         let mut pending_release = Some(pending_release);
         for delay in pause.delays() {
             let sent = clock.now();
-            let response = request(pending_release.is_none()).await;
+            let is_retry = pending_release.is_none();
+            let response = request(is_retry).await;
             drop(pending_release.take());
+
             match response {
-                Err(error) if error.is_unavailable() => last = error,
+                Err(error) if error.is_unavailable() => last_error = error,
                 Err(error) if error.is_denied() && denials < MAX_DENIALS => {
                     denials += 1;
-                    last = error;
+                    last_error = error;
                 }
                 response => return response,
             }
+
             // A process that was paused during its last try has not tried for long enough.
             if sent.after(delay) > give_up {
                 break;
             }
             clock.sleep(delay).await;
         }
-        Err(last)
+        Err(last_error)
     }
 }

@@ -36,6 +36,7 @@ impl Engine {
             is_copy |= stray;
             values.swap_value(key, expected, new, ttl)
         };
+
         match self.request_for_key(key, Verb::WriteValue, send).await? {
             ValueWrite::Written => Ok(()),
             ValueWrite::Conflict => {

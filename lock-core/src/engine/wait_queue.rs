@@ -145,6 +145,14 @@ pub(crate) enum Message {
     Redirected,
 }
 
+/// Whether a release wakes the head of the local queue.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum WakeHead {
+    Always,
+    /// The store notifies its own queue of this release.
+    UnlessQueuedInStore,
+}
+
 impl Mailbox {
     fn mail(&self) -> MutexGuard<'_, Mail> {
         mutex::lock(&self.mail)
@@ -188,17 +196,14 @@ impl WaitQueues {
     }
 
     /// Records that this client released the key, and wakes the head of the queue to try for it.
-    ///
-    /// If `store_reports` is true, the store notifies its own queue of the release, so a head that
-    /// is queued there is not woken.
-    pub(crate) fn record_release(&self, key: &LockKey, store_reports: bool) {
+    pub(crate) fn record_release(&self, key: &LockKey, wake: WakeHead) {
         if self.is_empty() {
             return;
         }
         if let Some(queue) = self.lock().get_mut(key) {
             queue.state.ours = false;
             if let Some(head) = queue.waiters.values().next()
-                && !(store_reports && head.mail().queued)
+                && (wake == WakeHead::Always || !head.mail().queued)
             {
                 head.put(|mail| mail.should_attempt = true);
             }
@@ -219,6 +224,7 @@ impl WaitQueues {
         }
         let queues = self.lock();
         let queue = queues.get(key).filter(|queue| queue.eligible > 0)?;
+
         let alike = |mailbox: &&Arc<Mailbox>| mailbox.claim.mode().is_kind_of(mode);
         let mailbox = queue.waiters.values().take_while(alike).find(|mailbox| {
             let mut mail = mailbox.mail();
@@ -250,7 +256,10 @@ impl Successor {
 
     /// Tells the waiter that it was not granted the key and should make its own attempt.
     pub(crate) fn reject(self) {
-        self.resolve(|mail| (mail.offer, mail.should_attempt) = (Offer::Possible, true));
+        self.resolve(|mail| {
+            mail.offer = Offer::Possible;
+            mail.should_attempt = true;
+        });
     }
 
     fn resolve(mut self, change: impl FnOnce(&mut Mail)) {
@@ -294,6 +303,7 @@ impl Waiter {
         let mail = Mutex::new(mail);
         let notify = Notify::new();
         let mailbox = Arc::new(Mailbox { claim, mail, notify });
+
         let mut all = queues.lock();
         let queue = all.entry(mailbox.claim.key().clone()).or_default();
         let number = queue.arrivals;
@@ -302,6 +312,7 @@ impl Waiter {
         queue.eligible += usize::from(is_eligible);
         queues.count.store(all.len(), Ordering::Release);
         drop(all);
+
         Self { queues: Arc::clone(queues), mailbox, number, is_eligible }
     }
 
@@ -421,11 +432,13 @@ impl Waiter {
             ttl.as_duration() >= request_timeout
                 || queue.waiters.values().all(|other| other.claim.ttl() <= ttl)
         };
+
         let mut queues = self.queues.lock();
         let fails = queues.get(key).is_some_and(|queue| self.is_in(queue) && is_shared(queue));
         let queue = fails.then(|| queues.remove(key));
         self.queues.count.store(queues.len(), Ordering::Release);
         drop(queues);
+
         for mailbox in queue.flatten().into_iter().flat_map(|queue| queue.waiters.into_values()) {
             mailbox.put(|mail| mail.failure = Some(error.clone()));
         }
@@ -443,6 +456,7 @@ impl Drop for Waiter {
         let mut queues = self.queues.lock();
         let key = self.mailbox.claim.key();
         let Some(queue) = queues.get_mut(key) else { return };
+
         match queue.waiters.remove(&self.number) {
             // Our queue failed, and a waiter in its replacement has the same number.
             Some(other) if !Arc::ptr_eq(&other, &self.mailbox) => {

@@ -26,6 +26,7 @@ use super::tasks;
 use crate::backend::Release;
 use crate::clock::Moment;
 use crate::engine::Bound;
+use crate::engine::wait_queue::WakeHead;
 use crate::error::{Error, ErrorKind, Operation, Result};
 use crate::limiter::Priority;
 use crate::loss::Loss;
@@ -156,7 +157,7 @@ impl Hold {
 
         // After a release, this client's waiters are woken when the store has responded.
         if !matches!(outcome, HoldOutcome::GivenBack) {
-            self.bound.engine.wait_queues.record_release(self.bound.key(), false);
+            self.bound.engine.wait_queues.record_release(self.bound.key(), WakeHead::Always);
         }
         if let (HoldOutcome::Lost(_), Some(cancellation)) = (&outcome, cancellation) {
             cancellation.cancel();

@@ -20,7 +20,7 @@ use crate::backend::{Busy, HandOver, Mode, Release, Transfer, Verb};
 use crate::clock::Moment;
 use crate::engine::Engine;
 use crate::engine::batch::{Outcome, Reply};
-use crate::engine::wait_queue::{HandOverChain, Received, Successor};
+use crate::engine::wait_queue::{HandOverChain, Received, Successor, WakeHead};
 use crate::error::{Error, Operation, Result};
 use crate::fairness::Fairness;
 use crate::limiter::{Demand, Priority, Slot};
@@ -242,7 +242,7 @@ impl<'a> Releaser<'a> {
         };
 
         successor.reject();
-        self.hold.bound.engine.wait_queues.record_release(self.hold.bound.key(), false);
+        self.hold.bound.engine.wait_queues.record_release(self.hold.bound.key(), WakeHead::Always);
         Ok(Some(ReleaseOutcome::new(response, if_not_held)))
     }
 
@@ -261,8 +261,12 @@ impl<'a> Releaser<'a> {
 
         // The store grants nothing to its queue while foreign lockers compete, so the head has to
         // make its own attempt.
-        wait_queues.record_release(key, response == Release::Released);
-        queues_aside.record_release(key, false);
+        let wake = match response {
+            Release::Released => WakeHead::UnlessQueuedInStore,
+            _ => WakeHead::Always,
+        };
+        wait_queues.record_release(key, wake);
+        queues_aside.record_release(key, WakeHead::Always);
     }
 
     /// Sends one request that gives up the key. Returns its response, and how to read "not held".

@@ -116,10 +116,12 @@ impl RequestLimiter {
             if matches!(priority, Priority::Renewal(_)) { 0 } else { demand.operations };
         let lanes = self.lanes(demand);
         let request = Request { priority, is_batch, operations, lanes, timeout, since };
+
         let now = clock.now();
         let is_patient = is_retry || since.is_none() && matches!(priority, Priority::Renewal(_));
         let since = since.unwrap_or(now);
         let caller = Caller { limiter: self, clock, shard, since, is_patient };
+
         let entered = caller.with_shard(|shard| {
             shard.try_enter(request, now).ok_or_else(|| {
                 let (sender, admitted) = oneshot::channel();
@@ -195,6 +197,7 @@ impl<'a> QueuedRequest<'a> {
         let Self { caller, timeout, position, .. } = *self;
         let Caller { clock, since, .. } = caller;
         let slot = |admission| Slot::new(caller, admission, timeout, clock.now());
+
         loop {
             let now = clock.now();
             let last_response = caller.with_shard(|shard| {
@@ -204,6 +207,7 @@ impl<'a> QueuedRequest<'a> {
             if let Ok(admission) = self.admitted.try_recv() {
                 return Ok(slot(admission));
             }
+
             let give_up = last_response.max(since).after(timeout);
             if now >= give_up {
                 let message = format!(
@@ -213,6 +217,7 @@ impl<'a> QueuedRequest<'a> {
                 let error = Error::new(ErrorKind::Unavailable, message);
                 return Err(error.with_effect(Effect::NotApplied));
             }
+
             tokio::select! {
                 biased;
                 Ok(admission) = &mut self.admitted => return Ok(slot(admission)),
@@ -228,7 +233,10 @@ impl Drop for QueuedRequest<'_> {
         let unused = self.admitted.try_recv();
         let now = self.caller.clock.now();
         self.caller.with_shard(|shard| match unused {
-            Ok((id, _)) => drop(shard.leave(id, false, now)),
+            Ok((id, _)) => {
+                let responded = false;
+                shard.leave(id, responded, now);
+            }
             Err(_) => shard.cancel(self.position),
         });
     }
@@ -347,6 +355,7 @@ mod tests {
         let limiter = Arc::new(RequestLimiter::new(max));
         let clock = Arc::new(TokioClock::new());
         let order = Arc::new(Mutex::new(Vec::new()));
+
         let mut tasks = tokio::task::JoinSet::new();
         for priority in requests.iter().copied() {
             let limiter = Arc::clone(&limiter);
@@ -359,6 +368,7 @@ mod tests {
                 slot.record(&Ok(()));
             });
         }
+
         tasks.join_all().await;
         let order = order.lock().unwrap();
         order.clone()

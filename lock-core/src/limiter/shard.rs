@@ -98,16 +98,15 @@ pub(super) struct Shard {
 
 impl Shard {
     pub(super) fn new(max: usize) -> Self {
-        let (in_flight, usage, queue, blocked) = Default::default();
         Self {
             max,
-            in_flight,
+            in_flight: VecDeque::new(),
             operations: 0,
             others: 0,
             overtaken: 0,
-            usage,
-            queue,
-            blocked,
+            usage: HashMap::default(),
+            queue: Backlog::default(),
+            blocked: HashMap::default(),
             last: 0,
         }
     }
@@ -159,6 +158,7 @@ impl Shard {
                 usage.last_response = now;
             }
         }
+
         if responded {
             self.queue.last_response = now;
             // A lane that has room got this response, or is only waiting for a slot.
@@ -169,33 +169,42 @@ impl Shard {
                 }
             }
         }
+
         self.admit(now)
     }
 
     /// Admits waiting requests in order of priority, passing over those whose lane is full.
     /// Returns whether one of them was a renewal or a batch.
     pub(super) fn admit(&mut self, now: Moment) -> bool {
-        let mut is_urgent = false;
+        // Reclaim the slots of requests that are no longer being polled.
         while let Some(&(id @ (abandoned, _), _)) = self.in_flight.front()
             && abandoned <= now
         {
             self.end(id);
         }
+
+        let mut is_urgent = false;
         while let Some((from, position, request)) = self.next() {
             let full = self.full_lane(request);
             if full.is_none() && !self.has_room(request) {
                 break;
             }
             let Some((admitted, last_response)) = self.take(from, position) else { break };
+
+            // A request whose lane is full moves aside, so that it delays no other.
             if let Some(lane) = full {
                 let last_response = self.usage.get(&lane).map_or(now, |usage| usage.last_response);
                 let new = || Backlog { last_response, ..Backlog::default() };
                 let queue = self.blocked.entry(lane).or_insert_with(new);
                 queue.waiting.insert(position, (request, admitted));
-            } else if let Err((id, _)) = admitted.send((self.begin(request, now), last_response)) {
-                self.end(id);
-            } else {
+                continue;
+            }
+
+            let id = self.begin(request, now);
+            if admitted.send((id, last_response)).is_ok() {
                 is_urgent |= request.is_batch || matches!(request.priority, Priority::Renewal(_));
+            } else {
+                self.end(id); // the caller has left
             }
         }
         is_urgent
@@ -215,6 +224,7 @@ impl Shard {
         {
             return Some((None, position, request));
         }
+
         let queues =
             self.open_lanes().map(|(lane, queue)| (Some(lane), queue)).chain([(None, &self.queue)]);
         let heads = queues.filter_map(|(lane, queue)| {
@@ -309,6 +319,7 @@ impl Shard {
         let id = (now.after(request.timeout.saturating_mul(ABANDON_AFTER_TIMEOUTS)), self.last);
         let index = self.in_flight.partition_point(|(other, _)| *other < id);
         self.in_flight.insert(index, (id, request));
+
         self.others += usize::from(request.priority == Priority::Other);
         self.overtaken = match request.priority {
             Priority::Renewal(_) if self.first_overtaken().is_some() => self.overtaken + 1,
@@ -328,6 +339,7 @@ impl Shard {
         let Some((_, Request { priority, lanes, operations, .. })) = removed else {
             return [None; 2];
         };
+
         self.operations -= operations;
         self.others -= usize::from(priority == Priority::Other);
         for lane in lanes.into_iter().flatten() {

@@ -90,6 +90,7 @@ impl Entry {
         if matches!(*progress, Progress::Withdrawn) || self.prepare.is_some_and(|ready| !ready()) {
             return None;
         }
+
         let waited = at.since(self.joined.max(slot.last_response()));
         let budget = slot.budget.after_waiting(waited);
         *progress = Progress::Sent { at, budget };
@@ -151,6 +152,7 @@ impl Bound {
         let id = engine.traffic_id(self.key())?;
         let joined = engine.clock.now();
         let span = engine.span(verb, self.key());
+
         let (kind, added, progress, report) = engine.coalescer.with(id, |traffic| {
             traffic.admits(self.key()).then(|| {
                 let (sender, report) = oneshot::channel();
@@ -166,6 +168,7 @@ impl Bound {
                 (entry.kind(), traffic.add(entry), progress, report)
             })
         })?;
+
         let member =
             Member { bound: self, id, verb, joined, progress, report, stray, has_left: false };
         sender::start(engine, id, kind, added);
@@ -186,10 +189,12 @@ impl Member<'_> {
         let received = loop {
             tokio::select! {
                 biased;
-                report = &mut self.report => break Some(report.ok()),
+                report = &mut self.report => break Some(report),
                 () = engine.clock.sleep_until(check_at) => {}
                 Some(_) = async { Some(departure.take()?.await) } => {}
             }
+
+            // The timeout counts from when the batch is sent, which may not have happened yet.
             check_at = match &mut *mutex::lock(&self.progress) {
                 Progress::Sent { at, budget } => {
                     at.after(budget.at_most(limit).limit()).min(deadline)
@@ -206,11 +211,13 @@ impl Member<'_> {
                 break None;
             }
         };
+
+        // Without a report, an operation that was sent may still take effect.
         let sent = self.leave();
         let now = engine.clock.now();
         let (outcome, event, stray) = match received {
-            Some(Some(Report { outcome, event, stray, .. })) => (outcome, event, stray),
-            Some(None) => (Outcome::Unconfirmed, RequestOutcome::Dropped, true),
+            Some(Ok(Report { outcome, event, stray, .. })) => (outcome, event, stray),
+            Some(Err(_batch_was_dropped)) => (Outcome::Unconfirmed, RequestOutcome::Dropped, true),
             None => {
                 let error = match sent {
                     Some(sent) => timed_out(now.since(sent)),
@@ -219,6 +226,7 @@ impl Member<'_> {
                 (Outcome::Failed(error), RequestOutcome::Failed(ErrorKind::Unavailable), true)
             }
         };
+
         self.record(sent, event, stray);
         Reply { outcome, since: sent.unwrap_or(self.joined) }
     }
@@ -244,7 +252,8 @@ impl Drop for Member<'_> {
     fn drop(&mut self) {
         if !self.has_left {
             let sent = self.leave();
-            self.record(sent, RequestOutcome::Dropped, true);
+            let stray = true; // nobody will see the response
+            self.record(sent, RequestOutcome::Dropped, stray);
         }
     }
 }

@@ -40,6 +40,7 @@ pub(super) fn start(engine: &Arc<Engine>, id: TrafficId, kind: Kind, added: Adde
             });
         }
     }
+
     share_woken_task();
 }
 
@@ -66,6 +67,8 @@ impl Sender {
         let engine = Arc::clone(&self.engine);
         let id = self.id;
         let kind = self.kind;
+
+        // Let operations gather while an earlier request is in flight.
         let until = engine.coalescer.with(id, |traffic| traffic.held_back_until());
         if engine.clock.now() < until {
             tokio::select! {
@@ -75,6 +78,8 @@ impl Sender {
             }
         }
         let_ready_tasks_run().await;
+
+        // The batch keeps growing while it waits for a slot.
         let key = engine.coalescer.with(id, |traffic| traffic.any_key_or_close(kind));
         self.is_open = key.is_some();
         let Some(key) = key else { return };
@@ -83,6 +88,7 @@ impl Sender {
             Err(queued) => (queued.wait().await, true),
         };
         let Ok(slot) = slot else { return };
+
         self.is_open = false;
         let may_mix = engine.provider.as_batch().is_some_and(|store| !store.has_slow_grants());
         let entries = engine.coalescer.with(id, |traffic| {
@@ -92,6 +98,7 @@ impl Sender {
             }
             entries
         });
+
         // A lone operation is cheaper on the single path, unless it would queue for a slot again.
         if entries.len() > 1 || has_waited {
             send(&engine, id, slot, entries).await;
@@ -128,6 +135,8 @@ async fn send(engine: &Engine, id: TrafficId, mut slot: Slot<'_>, entries: Vec<E
     let now = engine.clock.now();
     // Each member deducts its own wait.
     slot.budget = Budget::new(engine.request_timeout);
+
+    // Leave out the members whose callers have gone.
     let mut operations = Vec::with_capacity(entries.len());
     let mut members = Vec::with_capacity(entries.len());
     let mut presences = Vec::with_capacity(entries.len());
@@ -140,8 +149,10 @@ async fn send(engine: &Engine, id: TrafficId, mut slot: Slot<'_>, entries: Vec<E
     if operations.is_empty() {
         return;
     }
+
     let mut in_flight = engine.coalescer.begin(id, 0, now);
     slot.carry(operations.len());
+
     let mut is_repeated = false;
     let mut is_first = true;
     let operations = &*operations;
@@ -158,6 +169,7 @@ async fn send(engine: &Engine, id: TrafficId, mut slot: Slot<'_>, entries: Vec<E
             }
         }
     };
+
     let spans = presences.iter().map(|presence| &presence.span).collect::<Vec<_>>().into_iter();
     let limit = presences.iter().map(|presence| presence.limit).min().unwrap_or_default();
     let all_left = async {
@@ -172,6 +184,7 @@ async fn send(engine: &Engine, id: TrafficId, mut slot: Slot<'_>, entries: Vec<E
         () = all_left => return,
     };
     drop((slot, presences));
+
     let until = in_flight.hold_back(engine.clock.now());
     let unread = watch::Sender::new(());
     let may_resend = engine.provider.info().may_resend();
@@ -186,6 +199,8 @@ async fn send(engine: &Engine, id: TrafficId, mut slot: Slot<'_>, entries: Vec<E
         let outcome = Outcome::of(&responses, index);
         let _ = member.send(Report { outcome, event, stray, _unread: unread.subscribe() });
     }
+
+    // Hold the next batch back until the members have resumed, so that they can join it.
     tokio::select! {
         biased;
         () = unread.closed() => {}
