@@ -115,7 +115,8 @@ impl RequestLimiter {
         let operations =
             if matches!(priority, Priority::Renewal(_)) { 0 } else { demand.operations };
         let lanes = self.lanes(demand);
-        let request = Request { priority, is_batch, operations, lanes, timeout, since };
+        let request =
+            Request { priority, is_batch, is_lingering: false, operations, lanes, timeout, since };
 
         let now = clock.now();
         let is_patient = is_retry || since.is_none() && matches!(priority, Priority::Renewal(_));
@@ -326,7 +327,7 @@ impl Drop for Slot<'_> {
 mod tests {
     use std::sync::Arc;
 
-    use super::shard::ABANDON_AFTER_TIMEOUTS;
+    use super::shard::{ABANDON_AFTER_TIMEOUTS, LINGERING_TIMEOUT};
     use super::*;
     use crate::clock::TokioClock;
 
@@ -419,6 +420,20 @@ mod tests {
             requests[1] = other;
             assert_eq!(order(1, &requests).await[9], other);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn requests_do_not_count_as_lingering_because_of_their_timeout() {
+        let limiter = RequestLimiter::new(10);
+        let clock = TokioClock::new();
+        let mut slots = Vec::new();
+        for _ in 0..5 {
+            let priority = Priority::Renewal(Moment::NEVER);
+            slots.push(limiter.slot(priority, LINGERING_TIMEOUT, &clock).await.unwrap());
+        }
+
+        let may_stay: Vec<_> = slots.iter_mut().map(Slot::keep_lingering).collect();
+        assert_eq!(may_stay, [true, true, true, true, false]);
     }
 
     /// A burst of a thousand requests is delayed for as long as necessary, but none fails.

@@ -14,7 +14,7 @@ use crate::clock::Moment;
 pub(super) const ABANDON_AFTER_TIMEOUTS: u32 = 3;
 
 /// The timeout by which a lingering renewal counts as abandoned. None is awaited beyond a minute.
-const LINGERING_TIMEOUT: Duration = Duration::from_secs(20);
+pub(super) const LINGERING_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// After one renewal for each slot, but at least this many, one other request gets its turn.
 /// Holders that cannot finish their work or release would otherwise keep the renewals coming for
@@ -44,6 +44,8 @@ pub(super) enum Lane {
 pub(super) struct Request {
     pub(super) priority: Priority,
     pub(super) is_batch: bool,
+    /// A renewal that has timed out, but whose response is still awaited.
+    pub(super) is_lingering: bool,
     /// Zero for renewals, which no backlog of other operations may hold up.
     pub(super) operations: usize,
     pub(super) lanes: [Option<Lane>; 2],
@@ -285,10 +287,11 @@ impl Shard {
         let Some(index) = self.find(*id) else { return false };
         let (_, request) = self.in_flight[index];
         let [of_key, _] = self.end(*id);
-        let lingering =
-            self.in_flight.iter().filter(|(_, one)| one.timeout == LINGERING_TIMEOUT).count();
+        let lingering = self.in_flight.iter().filter(|(_, one)| one.is_lingering).count();
+
         let lanes = [of_key, Some(Lane::Retries)];
-        *id = self.begin(Request { lanes, timeout: LINGERING_TIMEOUT, ..request }, now);
+        let request = Request { is_lingering: true, lanes, timeout: LINGERING_TIMEOUT, ..request };
+        *id = self.begin(request, now);
         lingering < self.widest_lane().div_ceil(2)
     }
 
