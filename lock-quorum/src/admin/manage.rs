@@ -38,11 +38,12 @@ struct Cursor<'a> {
 }
 
 impl<'a> Cursor<'a> {
-    fn read(page: Option<&'a str>) -> Option<Self> {
+    /// Decodes a token of a listing that ends after `needed` nodes.
+    fn read(page: Option<&'a str>, needed: usize) -> Option<Self> {
         let Some(page) = page else { return Some(Self { node: 0, listed: 0, page: None }) };
         let mut parts = page.splitn(3, ' ');
         let node = parts.next()?.parse().ok()?;
-        let listed = parts.next()?.parse().ok()?;
+        let listed = parts.next()?.parse().ok().filter(|listed| *listed < needed)?;
         Some(Self { node, listed, page: parts.next() })
     }
 }
@@ -55,7 +56,7 @@ pub(crate) async fn list(members: &Members, prefix: &str, page: Option<&str>) ->
     let size = members.nodes.len();
     let needed = size - Campaign::<Error>::majority_of(size) + 1;
     let invalid = || Error::new(ErrorKind::Invalid, "invalid page token");
-    let mut cursor = Cursor::read(page).ok_or_else(invalid)?;
+    let mut cursor = Cursor::read(page, needed).ok_or_else(invalid)?;
 
     // Take a page from the first node that responds, starting at the cursor.
     let mut errors = Vec::new();
@@ -187,5 +188,17 @@ async fn revoke_on(node: &dyn LockProvider, key: &LockKey, owner: OwnerFingerpri
     match theirs.map(|holder| holder.fencing().ok_or_else(lacks)).transpose()? {
         Some(token) => node.as_revoke().ok_or_else(lacks)?.revoke(key, token).await.map(drop),
         None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rejects_a_page_token_from_beyond_the_end_of_the_listing() {
+        assert!(Cursor::read(Some("1 1"), 2).is_some());
+        assert!(Cursor::read(Some("2 2"), 2).is_none());
+        assert!(Cursor::read(Some("0 9"), 2).is_none());
     }
 }
