@@ -5,9 +5,6 @@
 #[doc = include_str!("../README.md")]
 mod readme {}
 
-#[doc = include_str!("comparison.md")]
-mod comparison {}
-
 #[doc = include_str!("configuration.md")]
 mod configuration {}
 
@@ -28,6 +25,9 @@ mod lockctl_jobs {}
 
 #[doc = include_str!("locking.md")]
 mod locking {}
+
+#[doc = include_str!("migrating.md")]
+mod migrating {}
 
 #[doc = include_str!("operations.md")]
 mod operations {}

@@ -18,6 +18,7 @@ mod sqlx08 {
     /// A suffix for the names of roles, which all databases on the server share.
     const VERSION: &str = "08";
 
+    mod advisory;
     mod sharing;
 }
 
@@ -31,6 +32,7 @@ mod sqlx09 {
     /// A suffix for the names of roles, which all databases on the server share.
     const VERSION: &str = "09";
 
+    mod advisory;
     mod sharing;
 }
 

@@ -1,4 +1,4 @@
-//! Sharing a lock with `etcdctl lock`.
+//! Sharing a lock with `etcdctl lock`, and an election with `etcdctl elect`.
 
 use lock_core::backend::{Attempt, Renewal};
 use lock_core::{LockClient, LockProvider as _};
@@ -10,14 +10,18 @@ use crate::support::{
     when_available,
 };
 
-/// A running `etcdctl lock`, which prints its key once it holds the lock.
+/// A running `etcdctl`, which prints its key once it holds the lock or leads.
 struct Theirs(Process, #[allow(dead_code, reason = "it holds the log")] tempfile::TempDir);
 
 impl Theirs {
     fn start(cluster: &Cluster, name: &str) -> Self {
+        Self::run(cluster, &["lock", "--ttl=3600", name])
+    }
+
+    fn run(cluster: &Cluster, args: &[&str]) -> Self {
         let files = directory();
         let mut command = cluster.etcdctl(0);
-        command.args(["lock", "--ttl=3600", name]);
+        command.args(args);
         Self(Process::server(&mut command, &files.path().join("log"), Signal::KILL), files)
     }
 
@@ -77,4 +81,30 @@ async fn name_with_slashes_is_shared_through_the_prefix() {
 
     // In the key, the slashes are escaped, so this is another lock.
     grant(&provider(&[port], &root).await, "apis/v0/core").await;
+}
+
+/// The manual's limits of a mixed election. Our candidates hold a lock with their name as metadata.
+#[tokio::test]
+async fn mixed_election_shares_the_lead_but_not_the_name() {
+    let cluster = Cluster::common();
+    let prefix = unique_prefix();
+    let name = format!("{prefix}leader");
+    let store = provider(&[cluster.members[0].port], &prefix).await;
+    let locks = LockClient::builder(store).request_timeout(TIMEOUT).unavailable_after(TIMEOUT);
+    let locks = locks.ttl(TTL).wait_at_most(TIMEOUT).build().unwrap();
+
+    // We see that they lead, but neither their name nor a term.
+    let theirs = Theirs::run(&cluster, &["elect", &name, "old-host"]);
+    until("`etcdctl` leads", async || theirs.holds(&name)).await;
+    let occupancy = when_available(async || locks.inspect("leader").await).await;
+    let leader = occupancy.holder().unwrap();
+    assert!(leader.metadata().is_empty() && leader.fencing().is_none(), "{leader:?}");
+
+    // They see our name only after a line of our own.
+    theirs.0.signal(Signal::INT);
+    let _ours = locks.lock("leader").metadata("new-host").acquire().await.unwrap();
+    let follower = Theirs::run(&cluster, &["elect", "--listen", &name]);
+    until("`etcdctl` sees our name", async || follower.0.log().contains("\nnew-host")).await;
+    let seen = follower.0.log();
+    assert!(seen.contains("\nleasehold/1 exclusive held "), "{seen}");
 }

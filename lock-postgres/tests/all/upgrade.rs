@@ -326,6 +326,32 @@ async fn schema_owner_can_install_and_upgrade() {
     assert_eq!(version(&admin).await, NEWEST);
 }
 
+/// The manual's other ways to install the schema: each grant is necessary, and is enough.
+#[tokio::test]
+async fn create_privilege_is_enough_to_install() {
+    let database = Database::create().await;
+    database.run("CREATE ROLE installer LOGIN; REVOKE ALL ON SCHEMA public FROM PUBLIC").await;
+    let user = database.config().user("installer").clone();
+
+    let on_database = format!("CREATE ON DATABASE {}", database.name);
+    for (schema, grant) in [("public", "USAGE, CREATE ON SCHEMA public"), ("locks", &on_database)] {
+        let config = PostgresConfig::new(user.clone()).schema(schema).migrate(true);
+        let error = PostgresProvider::connect(config.clone()).await.unwrap_err();
+        assert!(error.is_denied(), "{error}");
+
+        database.run(&format!("GRANT {grant} TO installer")).await;
+        works(config).await;
+    }
+
+    // An upgrade needs the owner of the tables and functions, who need not own the schema.
+    let session = connect(&user).await;
+    downgrade(&session).await;
+    database.run("ALTER SCHEMA locks OWNER TO postgres").await;
+    database.run("GRANT USAGE, CREATE ON SCHEMA locks TO installer").await;
+    works(PostgresConfig::new(user).migrate(true)).await;
+    assert_eq!(version(&session).await, NEWEST);
+}
+
 /// Some tools run one statement at a time, without a transaction around them.
 #[tokio::test]
 async fn statements_can_run_separately_and_repeatedly() {
