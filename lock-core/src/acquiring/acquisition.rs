@@ -220,6 +220,7 @@ impl Acquisition {
         self.not_acquired(ErrorKind::Contended, ", and the retry strategy is exhausted")
     }
 
+    /// Builds the final error. If the last attempt failed, its error takes precedence over `kind`.
     fn not_acquired(&self, kind: ErrorKind, why: &str) -> Error {
         // A permit is denied by all holders collectively, so holding one is not to blame.
         let is_permit = matches!(self.bound.claim.mode(), Mode::Permit { .. });

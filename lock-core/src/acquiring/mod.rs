@@ -4,7 +4,7 @@
 //! `timing.rs` decides how long each request may take, `response.rs` what follows from its result,
 //! and `owner.rs` cleans up after requests whose outcome is unknown.
 //!
-//! Each client has one local wait queue per key, and only its head talks to the store. If the
+//! Each client has one local wait queue per key, and normally only its head polls the store. If the
 //! head's future is no longer being polled, another waiter takes over.
 //!
 //! If the next waiter is in the same client as the holder, a *hand-over* releases the key and

@@ -10,7 +10,7 @@ use crate::error::{Error, ErrorKind};
 /// The findings of an acquisition's attempts, and of the other waiters in its queue.
 #[derive(Default)]
 pub(super) struct Observations {
-    /// Another owner was seen holding the key.
+    /// Another owner was seen holding the key, or competing for it.
     pub(super) held: bool,
     /// The last "held" response to this acquisition's own attempts, and when it arrived.
     holder: Option<(Moment, Busy)>,
@@ -70,10 +70,12 @@ impl Observations {
         now: Moment,
     ) -> Moment {
         let since = *self.failing_since.get_or_insert(now);
-        // An outage is never reported as contention (guarantee W3), but a single attempt cut short
-        // by the deadline is not evidence of an outage.
-        let only_cut = self.held && timing.cut_short_after().is_some() && since == now;
-        self.failure = (!only_cut).then_some(failure);
+
+        // An outage is never reported as contention (guarantee W3), but one attempt that was cut
+        // short by the deadline is not evidence of an outage.
+        let is_first_failure = since == now;
+        let is_excused = self.held && is_first_failure && timing.cut_short_after().is_some();
+        self.failure = (!is_excused).then_some(failure);
         since
     }
 

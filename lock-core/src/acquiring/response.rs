@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::acquisition::Acquisition;
 use super::schedule::Wait;
-use crate::backend::{Attempt, Busy, Mode, is_timed_out};
+use crate::backend::{Attempt, Busy, Mode, is_request_timeout};
 use crate::clock::Moment;
 use crate::engine::Engine;
 use crate::engine::wait_queue::Received;
@@ -34,10 +34,11 @@ impl Acquisition {
         if response.is_ok() {
             self.bound.engine.latency.record(responded.since(sent));
         } else if self.settings.wait != Wait::No
-            && response.as_ref().is_err_and(is_timed_out)
+            && response.as_ref().is_err_and(is_request_timeout)
             && self.bound.lock.has_met_rival()
         {
-            // A single attempt still fails as unavailable, because it has seen no holder.
+            // For a wait, a race with another owner counts as contention. A single attempt fails as
+            // unavailable instead, because it has seen no holder.
             self.observed.record_rival();
             self.timing.record_cut_short(responded.since(sent));
         }

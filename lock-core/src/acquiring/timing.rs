@@ -15,13 +15,15 @@
 //!
 //! 1. An early attempt gets the whole timeout.
 //! 2. A later one ends with the grace period. If it gets no response by then, it was *cut short*,
-//!    which is no evidence that the store is down.
+//!    which is no evidence that the store is down. The wait then fails with `TimedOut` if another
+//!    owner has been seen, and otherwise with `Unavailable`.
 //! 3. The steps of an attempt share one grace period: a batch that skips it, the wait for a request
 //!    slot, and the request itself.
 //! 4. If the final attempt starts late, for example because its task was not polled, its grace
 //!    period starts then.
 //!
-//! A single attempt and an unbounded wait have no grace period, so nothing shortens their requests.
+//! A single attempt and an unbounded wait have no grace period. A single attempt does deduct the
+//! time that it has waited for this client's own release of the key.
 
 use std::time::Duration;
 
@@ -38,7 +40,8 @@ pub(super) struct Timing {
     used: Used,
     /// When the current attempt must end, if it has had to wait for a slot, and otherwise `NEVER`.
     attempt_ends_by: Moment,
-    /// How long the last attempt was given, if it was cut short.
+    /// How long the last attempt was given, if it was cut short. An attempt to which the limiter
+    /// denies a slot leaves this unchanged.
     cut_short_after: Option<Duration>,
 }
 
@@ -229,7 +232,7 @@ mod tests {
 
     /// Covers W1.
     #[test]
-    fn only_a_bounded_wait_shortens_its_requests() {
+    fn only_a_bounded_wait_has_a_grace_period() {
         assert_eq!(limit(&bounded(), 0), TIMEOUT);
         assert_eq!(limit(&bounded(), 9_700), ms(800));
         assert_eq!(limit(&bounded(), 10_000), ms(500));

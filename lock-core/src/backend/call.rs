@@ -130,7 +130,7 @@ const TIMED_OUT: &str = "the backend did not respond within";
 const HELD_UP: &str = "the request timed out";
 
 /// Returns whether this is the error of a [`Timeout`].
-pub(crate) fn is_timed_out(error: &Error) -> bool {
+pub(crate) fn is_request_timeout(error: &Error) -> bool {
     let message = error.to_string();
     message.starts_with(TIMED_OUT) || message.starts_with(HELD_UP)
 }

@@ -96,7 +96,7 @@ mod values;
 mod verb;
 
 pub use batch::{Batch, BatchOperation, BatchResponse};
-pub(crate) use call::{Timeout, caught, is_timed_out, timed_out};
+pub(crate) use call::{Timeout, caught, is_request_timeout, timed_out};
 pub use call::{limited, require_runtime};
 pub(crate) use capability::{Capabilities, Capability};
 pub use claim::Claim;

@@ -3,8 +3,8 @@
 //! Each of them stops the renewals through [`Hold::end`], which also tells the leases and the
 //! observers. It then says whether the store is *settled*, meaning that nothing is left to send.
 //! Whatever is not settled when the guard goes away, because a request failed or was cancelled, is
-//! released in the background by [`Hold::drop_guard`]. That is the only code that retries a release,
-//! and only a release cleans up after failures and reports `Released`.
+//! released in the background by [`Hold::drop_guard`]. That is the only code that retries after
+//! its caller has gone, and only a release reports `Released`.
 //!
 //! | | `release` | drop | `pass_on` | `detach` | `forget` |
 //! |---|---|---|---|---|---|
@@ -12,9 +12,14 @@
 //! | a renewal in flight | is awaited | is awaited | is awaited, then dropped | is awaited, then dropped | goes on |
 //! | sends | a release | a release | a hand-over to the ticket | nothing | nothing |
 //! | blocks stray acquisitions with a tombstone | yes | yes | yes | no | no |
-//! | if it fails or is cancelled | drop | retries for the TTL, up to a minute | drop | drop | cannot fail |
+//! | if it fails or is cancelled | drop | retries until the lease has expired, up to a minute | drop | drop | cannot fail |
 //! | outcome for observers | `GivenBack` | `GivenBack` | `Detached` | `Detached` | `Forgotten` |
-//! | followed by `Released` | yes | yes | only if it fails | no | no |
+//! | followed by `Released` | yes | yes | if it fails or is cancelled | if it is cancelled | no |
+//!
+//! A renewal is awaited for up to a request timeout. If the deadline has passed, observers see
+//! `Lost` instead of the outcome in the table.
+//!
+//! A loss ends the hold too. It sends nothing and settles nothing, so the guard still releases.
 
 use std::sync::Arc;
 
@@ -67,20 +72,20 @@ impl Hold {
         if self.state().stray || !self.bound.claim.has_new_owner() {
             self.bound.leave_tombstone_for(ticket).await?;
         }
-        self.settle();
+        self.mark_settled();
         Ok(())
     }
 
     /// Leaves the lease in the store, for another process to resume.
     pub(crate) async fn detach(&self) {
         self.end_after_renewals().await;
-        self.settle();
+        self.mark_settled();
     }
 
     /// Leaves the lease in the store until it expires.
     pub(crate) fn forget(&self) {
         self.end(HoldOutcome::Forgotten);
-        self.settle();
+        self.mark_settled();
     }
 
     /// Releases in the background unless the store is settled, once the hold's tasks have ended.
@@ -122,7 +127,8 @@ impl Hold {
         self.now().after(longest.max(state.validity.ttl().as_duration()))
     }
 
-    /// Ends the hold as detached, such that none of its renewals is left in flight.
+    /// Ends the hold as detached, or as lost if it has reached `max_hold`. None of its renewals is
+    /// left in flight.
     async fn end_after_renewals(&self) {
         let last_renewal = LastRenewal::wait(self).await;
         let hold_until = self.state().hold_until();
@@ -136,8 +142,8 @@ impl Hold {
         if is_lost { Err(self.lost_error()) } else { Ok(()) }
     }
 
-    fn settle(&self) {
-        self.state().settlement.settle();
+    fn mark_settled(&self) {
+        self.state().settlement.mark_settled();
     }
 
     /// Ends the hold, unless it has already ended.
@@ -166,7 +172,8 @@ impl Hold {
     }
 
     /// Removes the hold from the client's counts and reports its end, at most once. A lock released
-    /// after its deadline is reported as lost, whatever the backend responds.
+    /// after its deadline is reported as lost, even if the store confirms the release and the
+    /// caller gets `Ok`.
     pub(super) fn report_end(&self, outcome: HoldOutcome) {
         let now = self.now();
         let mut state = self.state();

@@ -107,7 +107,7 @@ impl Hold {
         self.state().deadline()
     }
 
-    /// Returns whether the lock was resumed.
+    /// Returns whether the lock was resumed, or redeemed from a ticket.
     pub(crate) fn is_resumed(&self) -> bool {
         self.state().resumed
     }

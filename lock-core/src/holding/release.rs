@@ -154,7 +154,7 @@ impl<'a> Releaser<'a> {
 
         let is_new_loss = {
             let mut state = hold.state();
-            state.settlement.settle();
+            state.settlement.mark_settled();
             outcome.proves_loss && !std::mem::replace(&mut state.reported_lost, true)
         };
         hold.bound.report(EventKind::Released { answer: outcome.response, lost: is_new_loss });

@@ -44,7 +44,7 @@ impl Settlement {
     }
 
     /// Records that nothing is left to send, not even to block a late copy of a request.
-    pub(super) fn settle(&mut self) {
+    pub(super) fn mark_settled(&mut self) {
         self.is_settled = true;
     }
 

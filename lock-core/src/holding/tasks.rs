@@ -60,7 +60,7 @@ pub(crate) fn has_abandoned_tasks(hold: &Hold) -> bool {
 /// wait counts as background work.
 pub(super) fn postpone_release(hold: &Hold) -> bool {
     let mut state = hold.state();
-    // An explicit ending does not wait for tasks, and so neither does its clean-up.
+    // If the holder has ended the hold explicitly, the clean-up does not wait for tasks either.
     let may_wait = matches!(state.over, None | Some(HoldOutcome::Lost(_)));
     let Some(cold) = state.cold.as_mut().filter(|cold| may_wait && cold.tasks.running > 0) else {
         return false;
@@ -68,7 +68,8 @@ pub(super) fn postpone_release(hold: &Hold) -> bool {
 
     cold.tasks.is_release_postponed = true;
     hold.bound.engine.source.counters.begin_background();
-    // The limit applies only now, because the recipe needed the lock to record the run.
+    // The limit applies only now, because the guard's owner needed the lock until now. A job, for
+    // example, first records its run.
     cold.hold_until = cold.hold_until.into_iter().chain(cold.tasks.until).min();
     drop(state);
     hold.changed.notify_waiters();
