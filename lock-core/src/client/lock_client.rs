@@ -41,7 +41,7 @@ use crate::value::{LockKey, OwnerToken};
 /// # Background work
 ///
 /// The client spawns its tasks on your runtime, so **the runtime that acquired a lock must keep
-/// running for the lock to be renewed**. The front page of the `lock-core` crate lists the client's
+/// running for the lock to be renewed**. The front page of the `leasehold` crate lists the client's
 /// tasks, threads and tracing spans.
 ///
 /// # Examples

@@ -344,18 +344,22 @@ mod tests {
             let mut deadlines = vec![(0, validity.deadline())];
             let mut now = 0;
             let mut lingering: Vec<(u64, Sent)> = Vec::new();
+
             for (pause, millis, outcome, late) in steps {
                 let millis = millis.unwrap_or(validity.ttl().as_millis());
                 now += pause;
                 if at(now) >= validity.deadline() {
                     break; // the holder sends nothing after its deadline
                 }
+
                 let sent = validity.send(at(now), ttl(millis), Margins::default());
                 deadlines.push((now, validity.deadline()));
                 // These responses arrive while the new renewal is in flight.
                 for (_, sent) in lingering.extract_if(.., |(answered, _)| *answered <= now) {
                     validity.confirm(sent, sent.ttl, Margins::default());
                 }
+
+                // The renewal succeeds, is rejected, gets no response, or lingers.
                 match outcome {
                     0 | 1 => {
                         landings.push((now, millis));
@@ -377,6 +381,7 @@ mod tests {
                 }
                 deadlines.push((now, validity.deadline()));
             }
+
             // Compute the real expiry by applying requests in arrival order until there is a gap.
             // Of two simultaneous requests, the shorter TTL is applied last.
             landings.sort_unstable_by_key(|(landed, millis)| (*landed, u64::MAX - millis));
@@ -393,6 +398,7 @@ mod tests {
                 }
                 ends = landed + millis;
             }
+
             let held = deadlines.iter().take_while(|(when, _)| *when <= ends);
             let valid_until = held.map(|(_, deadline)| *deadline).last().unwrap();
             prop_assert!(valid_until <= at(ends), "valid until {valid_until:?}, ended at {ends}");

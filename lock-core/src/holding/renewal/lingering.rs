@@ -74,7 +74,7 @@ impl<T: Send + 'static> Unanswered<T> {
     /// Keeps the request running in the background, if it has timed out and could still help one of
     /// its locks. It records its own response.
     ///
-    /// The caller must still have the locks' [lease changes](crate::holding::lease_change::LeaseChange).
+    /// The caller must still have each lock's `LeaseChange`.
     pub(super) fn keep_waiting(self, mut slot: Slot<'_>, holds: Vec<Arc<Hold>>) {
         let Some((sent, request)) = mutex::lock(&self.0).take() else { return };
         let has_room = slot.keep_lingering();
