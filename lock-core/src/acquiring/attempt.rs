@@ -60,10 +60,10 @@ impl Acquisition {
     /// Makes the attempt as part of a batch. Returns `None` if it must be sent individually.
     async fn attempt_in_batch(&mut self) -> Option<Result<Option<Arc<Hold>>>> {
         let joined = self.now();
-        let time_left = self.timing.time_left(joined, &self.bound.engine.latency);
+        let ends_by = self.timing.attempt_ends_by(joined, &self.bound.engine.latency);
         let ttl = self.bound.claim.ttl().as_duration();
         let member = self.bound.acquire_in_batch(&mut self.undo_state.stray)?;
-        let Reply { outcome, since: sent } = member.reply(ttl, joined.after(time_left)).await;
+        let Reply { outcome, since: sent } = member.reply(ttl, ends_by).await;
 
         let response = match outcome {
             Outcome::Confirmed(BatchResponse::Granted(grant)) => Ok(Attempt::Granted(grant)),
@@ -78,7 +78,7 @@ impl Acquisition {
         let responded = self.now();
         self.attempts = 1;
         self.schedule.last_attempt = sent;
-        self.timing.record_batch_end(joined, time_left, responded);
+        self.timing.record_batch_end(joined, ends_by, responded);
         Some(self.conclude(response, sent, responded))
     }
 

@@ -38,8 +38,8 @@ pub(super) struct Timing {
     started: Moment,
     deadline: Moment,
     used: Used,
-    /// When the current attempt must end, if it has had to wait for a slot, and otherwise `NEVER`.
-    attempt_ends_by: Moment,
+    /// The limit of the current attempt's wait for a slot, or `NEVER`. It binds its request too.
+    slot_wait_ends_by: Moment,
     /// How long the last attempt was given, if it was cut short. An attempt to which the limiter
     /// denies a slot leaves this unchanged.
     cut_short_after: Option<Duration>,
@@ -65,6 +65,7 @@ pub(super) struct RequestLimit {
 }
 
 impl Timing {
+    #[inline]
     pub(super) fn new(started: Moment, wait: Wait) -> Self {
         let deadline = match wait {
             Wait::No => started,
@@ -76,7 +77,7 @@ impl Timing {
             started,
             deadline,
             used: Used::Nothing,
-            attempt_ends_by: Moment::NEVER,
+            slot_wait_ends_by: Moment::NEVER,
             cut_short_after: None,
         }
     }
@@ -109,12 +110,13 @@ impl Timing {
         self.cut_short_after
     }
 
-    /// Returns the time until the grace period ends, or `Duration::MAX` if there is none.
-    pub(super) fn time_left(&self, now: Moment, latency: &Latency) -> Duration {
-        let Wait::AtMost(_) = self.wait else { return Duration::MAX };
+    /// Returns when the current attempt must end, or `NEVER` if there is no grace period.
+    #[inline]
+    pub(super) fn attempt_ends_by(&self, now: Moment, latency: &Latency) -> Moment {
+        let Wait::AtMost(_) = self.wait else { return Moment::NEVER };
         let attempt_began = self.running_since().unwrap_or(now);
         let grace_began = self.deadline.max(attempt_began);
-        grace_began.after(latency.grace()).since(now)
+        grace_began.after(latency.grace()).min(self.slot_wait_ends_by).max(now)
     }
 
     /// Returns how long a request that is sent `now` may take, given the budget of its slot.
@@ -130,14 +132,12 @@ impl Timing {
             Used::OnOwnRelease(waited) => of_slot.after_waiting(waited).at_most(ttl),
             Used::Nothing | Used::Since(_) => of_slot.at_most(ttl),
         };
+        let usual_end = now.after(usual.limit());
 
-        let mut budget = usual.at_most(self.time_left(now, latency));
-        if self.attempt_ends_by != Moment::NEVER {
-            budget = budget.at_most(self.attempt_ends_by.since(now));
-        }
-
-        let is_shortened = budget.limit() < usual.limit();
-        RequestLimit { budget, ends_by: now.after(budget.limit()), is_shortened }
+        let ends_by = usual_end.min(self.attempt_ends_by(now, latency));
+        let is_shortened = ends_by < usual_end;
+        let budget = if is_shortened { usual.at_most(ends_by.since(now)) } else { usual };
+        RequestLimit { budget, ends_by, is_shortened }
     }
 
     /// Returns how long to wait for this client's own release of the key, before the first attempt.
@@ -167,17 +167,15 @@ impl Timing {
         });
     }
 
-    /// Records the end of a batch that the attempt `joined` with this much [time
-    /// left](Self::time_left).
-    pub(super) fn record_batch_end(&mut self, joined: Moment, time_left: Duration, now: Moment) {
-        self.cut_short_after = (now >= joined.after(time_left)).then_some(time_left);
+    /// Records the end of a batch, which the attempt would have left at `ends_by`.
+    pub(super) fn record_batch_end(&mut self, joined: Moment, ends_by: Moment, now: Moment) {
+        self.cut_short_after = (now >= ends_by).then(|| ends_by.since(joined));
     }
 
     /// Returns how long the attempt may wait for a slot. Its request gets only the rest of that.
     pub(super) fn begin_slot_wait(&mut self, now: Moment, latency: &Latency) -> Duration {
-        let time_left = self.time_left(now, latency);
-        self.attempt_ends_by = now.after(time_left);
-        time_left
+        self.slot_wait_ends_by = self.attempt_ends_by(now, latency);
+        self.slot_wait_ends_by.since(now)
     }
 
     /// Records that a request has ended, with or without a response.
@@ -198,7 +196,7 @@ impl Timing {
     pub(super) fn end_attempt(&mut self, failed_at: Option<Moment>) {
         let has_overrun = failed_at.is_some_and(|at| at > self.deadline);
         self.used = if has_overrun { Used::Since(self.deadline) } else { Used::Nothing };
-        self.attempt_ends_by = Moment::NEVER;
+        self.slot_wait_ends_by = Moment::NEVER;
     }
 }
 

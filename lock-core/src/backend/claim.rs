@@ -82,6 +82,7 @@ impl Claim {
 
     /// Sets the metadata, which `inspect` reports.
     #[must_use]
+    #[inline]
     pub fn with_metadata(mut self, metadata: Metadata) -> Self {
         self.metadata = metadata;
         self

@@ -34,6 +34,7 @@ impl Latency {
     ///
     /// This is twice the last latency, clamped to between 100 ms and 1 s, or 500 ms before the
     /// first response.
+    #[inline]
     pub(crate) fn grace(&self) -> Duration {
         match self.last.load(Ordering::Relaxed) {
             0 => Duration::from_millis(500),

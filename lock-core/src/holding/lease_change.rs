@@ -21,6 +21,7 @@ impl<'a> LeaseChange<'a> {
     }
 
     /// Reserves the next lease change, unless one is in flight.
+    #[inline]
     pub(super) fn try_begin(hold: &'a Hold) -> Option<Self> {
         let was_busy = std::mem::replace(&mut hold.state().busy, true);
         (!was_busy).then(|| Self(hold))

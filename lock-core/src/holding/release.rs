@@ -27,7 +27,6 @@ use crate::limiter::{Demand, Priority, Slot};
 use crate::observe::{EventKind, HoldOutcome, Response};
 
 /// Makes one try at releasing a hold.
-#[derive(Clone, Copy)]
 pub(super) struct Releaser<'a> {
     pub(super) hold: &'a Arc<Hold>,
     /// An earlier try in the background has failed.
@@ -91,7 +90,7 @@ impl<'a> Releaser<'a> {
     }
 
     /// Sends the first release request as part of a batch, unless there is none to join.
-    async fn release_in_batch(self) -> Option<Reply> {
+    async fn release_in_batch(&self) -> Option<Reply> {
         let prepare = || {
             let hold = Arc::clone(self.hold);
             Box::new(move || {
@@ -118,8 +117,8 @@ impl<'a> Releaser<'a> {
     }
 
     /// Sends whatever is still needed, until no request of this owner can hold or take the key.
-    async fn settle(self, mut slot: Slot<'a>) -> Result<ReleaseOutcome> {
-        let Self { hold, is_retry } = self;
+    async fn settle(&self, mut slot: Slot<'a>) -> Result<ReleaseOutcome> {
+        let Self { hold, is_retry } = *self;
         let mut change = LeaseChange::try_begin(hold);
         if change.is_none() {
             // A batch of renewals keeps running for its other locks and may hang, so a release must
@@ -163,7 +162,7 @@ impl<'a> Releaser<'a> {
 
     /// Releases once, using a hand-over if one of this client's waiters is next.
     async fn send_release(
-        self,
+        &self,
         stray: bool,
         chain: HandOverChain,
         slot: &mut Slot<'_>,
@@ -194,7 +193,7 @@ impl<'a> Releaser<'a> {
     ///
     /// Returns `None` if there is no suitable waiter, the store does not support hand-over, the
     /// lock is shared, this client's turn is over, or foreign lockers are competing for the key.
-    fn pick_successor(self, chain: HandOverChain) -> Option<(&'a dyn HandOver, Successor)> {
+    fn pick_successor(&self, chain: HandOverChain) -> Option<(&'a dyn HandOver, Successor)> {
         let Engine { foreign, wait_queues, .. } = &*self.hold.bound.engine;
         let key = self.hold.bound.key();
         let mode = self.hold.bound.claim.mode();
@@ -209,7 +208,7 @@ impl<'a> Releaser<'a> {
 
     /// Hands the key to `successor`. Returns `None` if the store denies permission.
     async fn hand_over_to(
-        self,
+        &self,
         hand_over: &dyn HandOver,
         successor: Successor,
         chain: HandOverChain,
@@ -247,7 +246,7 @@ impl<'a> Releaser<'a> {
     }
 
     /// Tells this client's waiters about a release.
-    fn notify_waiters(self, response: Release, retake: Retake) {
+    fn notify_waiters(&self, response: Release, retake: Retake) {
         let Engine { foreign, wait_queues, queues_aside, .. } = &*self.hold.bound.engine;
         let key = self.hold.bound.key();
         if response == Release::Contested {
@@ -271,7 +270,7 @@ impl<'a> Releaser<'a> {
 
     /// Sends one request that gives up the key. Returns its response, and how to read "not held".
     async fn request<T: Response, F: Future<Output = Result<T>>>(
-        self,
+        &self,
         verb: Verb,
         slot: &mut Slot<'_>,
         mut release: impl FnMut() -> F,
@@ -291,7 +290,7 @@ impl<'a> Releaser<'a> {
 
     /// The release is usually retried, but the process may exit first.
     #[cold]
-    fn warn_of_unconfirmed_release(self, error: &Error) {
+    fn warn_of_unconfirmed_release(&self, error: &Error) {
         let state = self.hold.state();
         let start = state.validity.start(self.hold.bound.engine.margins);
         let left = start.after(state.validity.ttl().as_duration()).since(self.hold.now());

@@ -39,6 +39,7 @@ impl Settlement {
     }
 
     /// Records a response, and returns the first one.
+    #[inline]
     pub(super) fn record_outcome(&mut self, outcome: ReleaseOutcome) -> ReleaseOutcome {
         *self.outcome.get_or_insert(outcome)
     }
@@ -64,6 +65,7 @@ pub(super) struct ReleaseRequest {
 
 impl ReleaseRequest {
     /// Records that a request is being sent. If the caller stops waiting, it stays unconfirmed.
+    #[inline]
     pub(super) fn begin(hold: &Hold) -> Self {
         let now = hold.now();
         let mut state = hold.state();
