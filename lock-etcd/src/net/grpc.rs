@@ -152,7 +152,8 @@ impl Connection {
         let waiting = silence.begin();
 
         let mut ready = self.requests.clone().ready().await.map_err(unsent)?;
-        let (response, mut sender) = ready.send_request(head, false).map_err(unsent)?;
+        let end_of_stream = false;
+        let (response, mut sender) = ready.send_request(head, end_of_stream).map_err(unsent)?;
         // If the server has already ended the stream, the response says why.
         let _ = sender.send_data(body, stream == RequestStream::Close);
         let (head, body) = response.await.map_err(broken)?.into_parts();

@@ -145,7 +145,8 @@ impl std::fmt::Debug for Glitchy {
 }
 
 fn run(name: &'static str, glitch: Glitch, stall: Duration) -> CaseReport {
-    let (glitched, stalled) = Default::default();
+    let glitched = AtomicBool::new(false);
+    let stalled = AtomicBool::new(false);
     let script = Arc::new(Script { glitch, stall, glitched, stalled });
     // The runner caches each suite's latency, so every case gets a separate suite name.
     check_in_detail(name, Pace::Real, case(name), move || {

@@ -32,7 +32,8 @@ pub(super) struct Server {
 
 impl Server {
     pub(super) fn new(setup: RegisterSetup) -> Arc<Self> {
-        let (records, changed) = Default::default();
+        let records = Mutex::default();
+        let changed = Notify::new();
         Arc::new(Self { setup, start: Instant::now(), records, changed })
     }
 

@@ -34,7 +34,8 @@ impl Remote {
             faults.always(verb, Fault::DelayAnswer(ROUND_TRIP));
         }
         let singles = faults.around(store.clone());
-        let (batches, batched_releases) = Default::default();
+        let batches = AtomicUsize::new(0);
+        let batched_releases = AtomicUsize::new(0);
         Arc::new(Self { store, singles, faults, batches, batched_releases })
     }
 

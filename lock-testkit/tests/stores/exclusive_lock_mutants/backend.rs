@@ -68,7 +68,8 @@ impl BuggyStore {
     fn bind(&self, claim: Claim) -> BuggyLock {
         let prefix = self.prefix;
         let shared = Arc::clone(&self.shared);
-        let (granted_here, enqueued_here) = Default::default();
+        let granted_here = AtomicBool::new(false);
+        let enqueued_here = AtomicBool::new(false);
         BuggyLock { claim, prefix, shared, granted_here, enqueued_here }
     }
 
