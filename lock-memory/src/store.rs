@@ -13,7 +13,7 @@ use lock_core::{FencingToken, LockKey, Occupancy, OwnerToken};
 
 use crate::holders::{Holders, Lease};
 use crate::values::ValueMap;
-use crate::waiters::{Waiters, Waiting};
+use crate::waiters::{ReproducibleMap, Waiters, Waiting};
 
 /// Fencing floors more than this far ahead of the clock are ignored.
 const MAX_FLOOR_LEAD: Duration = Duration::from_secs(1);
@@ -28,7 +28,7 @@ pub(crate) struct Store {
     holders: HashMap<LockKey, Holders>,
     /// Tombstones: the owners that may not acquire a key, and when that ends.
     tombstones: HashMap<(LockKey, OwnerToken), Moment>,
-    waiters: HashMap<LockKey, Waiters>,
+    waiters: ReproducibleMap<LockKey, Waiters>,
     pub(crate) values: ValueMap,
     fencing: LastFencing,
     /// The entry count that triggers the next sweep.
@@ -338,6 +338,26 @@ mod tests {
     fn claim(key: usize) -> Claim {
         let key = LockKey::new(format!("key-{key}")).unwrap();
         Claim::new(key, OwnerToken::mint().unwrap(), Ttl::MIN)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_dropped_store_closes_subscriptions_in_a_reproducible_order() {
+        let claims: Vec<_> = (0..100).map(|n| claim(n % 10)).collect();
+        let closing_order = async || {
+            let mut store = Store::default();
+            let mut listeners = tokio::task::JoinSet::new();
+            for (index, claim) in claims.iter().enumerate() {
+                let mut subscription = store.subscribe(claim, Moment::default());
+                listeners.spawn(async move { (index, subscription.next().await) });
+            }
+
+            // The paused clock advances only once every listener is waiting.
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            drop(store);
+            listeners.join_all().await
+        };
+
+        assert_eq!(closing_order().await, closing_order().await);
     }
 
     /// Covers G5.

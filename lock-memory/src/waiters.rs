@@ -2,14 +2,19 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use foldhash::fast::FixedState;
 use lock_core::OwnerToken;
 use lock_core::backend::{Claim, Mode, Signal, SignalSender};
+
+/// A map without a random seed. Dropping the store wakes its subscribers in the order of such maps,
+/// which must be the same in every run.
+pub(crate) type ReproducibleMap<K, V> = HashMap<K, V, FixedState>;
 
 /// The waiters of a key.
 #[derive(Debug, Default)]
 pub(crate) struct Waiters {
     /// All subscribed owners, including every owner in `queue` and `listeners`.
-    subscribed: HashMap<OwnerToken, Waiter>,
+    subscribed: ReproducibleMap<OwnerToken, Waiter>,
     /// The queued owners, in arrival order.
     queue: BTreeMap<u64, OwnerToken>,
     /// The owners to send a hint to on the next release, in arrival order.
