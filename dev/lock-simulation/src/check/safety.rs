@@ -171,7 +171,7 @@ fn release(facts: &Facts<'_>, verdict: &mut Verdict, call: &Call) {
             && !facts.requests(&hold.key).iter().any(|one| {
                 one.is_grant()
                     && one.owner != Some(owner)
-                    && (hold.received..=call.began).contains(&one.began)
+                    && (hold.received..call.began).contains(&one.began)
             });
         if nodes == Some(0) && !is_renewing || was_told {
             // If a request may have been sent twice, the client relies on the validity of its lease.
