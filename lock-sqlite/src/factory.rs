@@ -7,6 +7,7 @@ use lock_core::backend::{ProviderFactory, ProviderInfo, ProviderUrl};
 use lock_core::{Capabilities, Error, LockProvider, Result};
 use lock_register::RegisterFactory;
 
+use crate::host::require_supported_system;
 use crate::provider::{SqliteProvider, info, store_name};
 
 /// Returns the factory to register with a
@@ -83,6 +84,9 @@ async fn open(config: Config) -> Result<SqliteProvider> {
 }
 
 fn parse(url: &ProviderUrl) -> Result<Config> {
+    // This comes first, because advice about the URL would be of no use.
+    require_supported_system()?;
+
     let options = url.options_or(&["queue"], &[("mode", "mode")])?;
     let queue = options.switch("queue")?.unwrap_or(false);
     // sqlx needs this option to create the file.

@@ -27,6 +27,19 @@ const NETWORK: [(u32, &str); 10] = [
     (0x0116_1970, "GFS2"),
 ];
 
+/// Rejects an operating system whose boot ID this crate cannot read, such as Windows.
+pub(crate) fn require_supported_system() -> Result<()> {
+    if cfg!(any(target_os = "linux", target_os = "android", target_vendor = "apple")) {
+        return Ok(());
+    }
+    let message = format!(
+        "the SQLite store needs Unix (Linux or macOS), but this is {}; use a server such as Redis \
+         or PostgreSQL, or `memory://` within one process",
+        std::env::consts::OS
+    );
+    Err(Error::new(ErrorKind::Unsupported, message))
+}
+
 /// Rejects a path on a network file system, whose hosts share neither a clock nor the memory that
 /// SQLite needs.
 pub(crate) fn reject_network(path: &Path) -> Result<()> {
@@ -130,7 +143,7 @@ mod platform {
     }
 }
 
-/// Other platforms have no boot ID, so the provider fails to open before it reaches these.
+/// [`require_supported_system`] fails before the provider reaches these.
 #[cfg(not(unix))]
 mod platform {
     use super::{FileId, Path, Result, io};

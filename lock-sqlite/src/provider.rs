@@ -8,6 +8,7 @@ use lock_register::RegisterProvider;
 
 use crate::connection::blocking;
 use crate::file::{locate, resolve};
+use crate::host::require_supported_system;
 use crate::register::File;
 
 /// Caps in-flight requests, since extra ones would only queue for the file.
@@ -46,11 +47,14 @@ impl SqliteProvider {
     /// # Errors
     ///
     /// Returns [`ErrorKind::Misconfigured`] if the path is unsuitable, for example on a network
-    /// file system, and [`ErrorKind::Denied`] if this user cannot write to it.
+    /// file system, and [`ErrorKind::Denied`] if this user cannot write to it. Returns
+    /// [`ErrorKind::Unsupported`] on systems other than Linux and macOS, such as Windows.
     ///
     /// [`ErrorKind::Misconfigured`]: lock_core::ErrorKind::Misconfigured
     /// [`ErrorKind::Denied`]: lock_core::ErrorKind::Denied
+    /// [`ErrorKind::Unsupported`]: lock_core::ErrorKind::Unsupported
     pub async fn open(path: impl AsRef<Path>) -> Result<Self> {
+        require_supported_system()?;
         require_runtime()?;
         let path = path.as_ref().to_owned();
 
