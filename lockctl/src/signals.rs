@@ -11,7 +11,7 @@ use std::thread;
 
 use nix::libc::siginfo_t;
 use nix::sys::signal::SigSet;
-use rustix::process::{Signal, WaitOptions, wait};
+use rustix::process::Signal;
 use signal_hook::iterator::SignalsInfo;
 use signal_hook::iterator::exfiltrator::WithRawSiginfo;
 use tokio::sync::mpsc;
@@ -86,6 +86,7 @@ pub(crate) fn act_as_init() {
 ///
 /// The handler also replaces an inherited "ignore" for SIGCHLD, under which the guardian could not
 /// learn the command's exit status.
+#[cfg(target_os = "linux")]
 pub(crate) fn reap_children() -> io::Result<()> {
     static IS_REAPING: AtomicBool = AtomicBool::new(false);
     if IS_REAPING.load(Ordering::Relaxed) {
@@ -104,28 +105,40 @@ pub(crate) fn reap_children() -> io::Result<()> {
     Ok(())
 }
 
+/// Only replaces an inherited "ignore" for SIGCHLD.
+///
+/// Outside Linux this process adopts no orphans, so every child has an owner that waits for it.
+/// Reaping a credential helper would take its exit status from the library that started it.
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn reap_children() -> io::Result<()> {
+    // The handler stays installed after its last action is removed.
+    let action = signal_hook::flag::register(Signal::CHILD.as_raw(), Arc::default())?;
+    signal_hook::low_level::unregister(action);
+    Ok(())
+}
+
 /// Reaps a child that has exited, and returns whether there was one.
 ///
 /// A child in this process's group may be a library's, such as a Kubernetes credential plugin. The
 /// library then gets time to collect the exit status itself.
+#[cfg(target_os = "linux")]
 fn reap_one() -> bool {
-    #[cfg(target_os = "linux")]
-    {
-        use nix::sys::wait::{Id, WaitPidFlag as Flag, waitid, waitpid};
-        use nix::unistd::{getpgid, getpgrp};
+    use nix::sys::wait::{Id, WaitPidFlag as Flag, waitid, waitpid};
+    use nix::unistd::{getpgid, getpgrp};
+    use rustix::process::{WaitOptions, wait};
 
+    let peeked = waitid(Id::All, Flag::WEXITED | Flag::WNOHANG | Flag::WNOWAIT);
+    if peeked == Err(nix::errno::Errno::EINVAL) {
         // nix cannot describe the end of a process by a real-time signal.
-        let peeked = waitid(Id::All, Flag::WEXITED | Flag::WNOHANG | Flag::WNOWAIT);
-        if peeked != Err(nix::errno::Errno::EINVAL) {
-            let Some(child) = peeked.ok().and_then(|status| status.pid()) else { return false };
-            if getpgid(Some(child)) == Ok(getpgrp()) {
-                thread::sleep(std::time::Duration::from_secs(1));
-            }
-            let _ = waitpid(child, Some(Flag::WNOHANG));
-            return true;
-        }
+        return matches!(wait(WaitOptions::NOHANG), Ok(Some(_)));
     }
-    matches!(wait(WaitOptions::NOHANG), Ok(Some(_)))
+
+    let Some(child) = peeked.ok().and_then(|status| status.pid()) else { return false };
+    if getpgid(Some(child)) == Ok(getpgrp()) {
+        thread::sleep(std::time::Duration::from_secs(1));
+    }
+    let _ = waitpid(child, Some(Flag::WNOHANG));
+    true
 }
 
 /// A signal that has arrived.

@@ -134,6 +134,8 @@ impl Guardian {
                 // The guardian has died, and this process has adopted its children.
                 Err(_) => {
                     self.descendants.signal(Signal::SIGKILL, Scope::All, None);
+                    // Outside Linux nothing else reaps the guardian, and it would count as alive.
+                    let _ = waitpid(self.id, Some(WaitPidFlag::WNOHANG));
                     if !self.descendants.any_alive(Scope::All) {
                         return;
                     }

@@ -95,7 +95,7 @@ fn from_ps() -> Option<Vec<Process>> {
     let mut ps = ps.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().ok()?;
     let mut output = Vec::new();
     let read = ps.stdout.take()?.read_to_end(&mut output);
-    // This fails if the thread that reaps orphans was faster.
+    // This fails if the guardian's wait for its children was faster.
     let _ = ps.wait();
     read.ok()?;
     Some(String::from_utf8_lossy(&output).lines().filter_map(parse_ps).collect())
