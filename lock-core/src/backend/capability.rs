@@ -56,7 +56,7 @@ pub enum Capability {
 }
 
 impl Capability {
-    /// The ten capabilities that existed in version 0.1.0.
+    /// The ten capabilities of the first release.
     ///
     /// Despite its name, this list is incomplete. It never grows, so that a program that requires
     /// all of it keeps working with its store. New code should name the capabilities that it needs.

@@ -11,6 +11,13 @@ use crate::support::Home;
 const MANUAL: &str = include_str!("../../../docs/lockctl.md");
 
 #[test]
+fn version_is_that_of_the_crates() {
+    let home = Home::new();
+    let version = home.run("--version");
+    assert_eq!(version.assert(0, "").out, format!("lockctl {}\n", env!("CARGO_PKG_VERSION")));
+}
+
+#[test]
 fn flock_options_are_accepted() {
     let home = Home::new();
     home.run("acquire k --shared --ttl 10m --token-file token").assert(0, "");
