@@ -328,5 +328,10 @@ pub(crate) fn program(name: &str) -> Command {
     for variable in settings.filter(|variable| variable.as_encoded_bytes().starts_with(b"ETCD")) {
         command.env_remove(variable);
     }
+
+    // Without this, the older servers that distributions package refuse to start on Arm.
+    if cfg!(target_arch = "aarch64") {
+        command.env("ETCD_UNSUPPORTED_ARCH", "arm64");
+    }
     command
 }
