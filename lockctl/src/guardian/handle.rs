@@ -131,7 +131,7 @@ impl Guardian {
                     continue;
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                // The guardian has died, and this process has adopted its children.
+                // The guardian has died. On Linux, this process has adopted its children.
                 Err(_) => {
                     self.descendants.signal(Signal::SIGKILL, Scope::All, None);
                     // Outside Linux nothing else reaps the guardian, and it would count as alive.
