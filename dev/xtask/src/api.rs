@@ -44,7 +44,7 @@ pub(crate) fn check() -> Result<String> {
 
 /// Runs `cargo-semver-checks` on some crates.
 fn compare(tool: &Path, commit: &str, crates: &[String], features: &str) -> Result {
-    // The version number has not changed, so the tool cannot infer the release type.
+    // Several releases share a version number, so the tool cannot infer the release type.
     let mut check = Command::new(tool);
     check.args(["semver-checks", "--release-type", "minor", features, "--baseline-rev", commit]);
     check.args(crates.iter().flat_map(|name| ["--package", name]));

@@ -6,15 +6,15 @@ mod facade;
 mod files;
 mod includes;
 mod installed;
-mod links;
+pub(crate) mod links;
 mod order;
 
 use std::{fs, process::ExitCode, time::Instant};
 
 use crate::{
-    manifest, package,
+    manifest,
     run::{Result, cargo, output, run, show, try_all},
-    versions,
+    tools, versions,
 };
 
 /// Crates that `lock-core` must not depend on, because only backends need them.
@@ -103,7 +103,7 @@ fn outside() -> Result<String> {
         let manifest = format!("--manifest-path {directory}/Cargo.toml");
         run(cargo(&format!("fmt {manifest} --check")))?;
         let mut clippy = cargo(&format!("clippy {manifest} --all-targets --all-features"));
-        clippy.arg("--target-dir").arg(package::target()).args(["--", "-D", "warnings"]);
+        clippy.arg("--target-dir").arg(tools::target()).args(["--", "-D", "warnings"]);
         run(clippy)
     })?;
     Ok(String::new())
@@ -113,7 +113,7 @@ fn outside() -> Result<String> {
 fn benchmarks() -> Result<String> {
     run(cargo("fmt --manifest-path dev/bench/Cargo.toml --check"))?;
     let mut clippy = cargo("clippy --locked --manifest-path dev/bench/Cargo.toml --all-targets");
-    clippy.arg("--target-dir").arg(package::target()).args(["--", "-D", "warnings"]);
+    clippy.arg("--target-dir").arg(tools::target()).args(["--", "-D", "warnings"]);
     run(clippy).map(|()| String::new())
 }
 

@@ -8,10 +8,12 @@ mod builds;
 mod check;
 mod interop;
 mod manifest;
-mod package;
+mod platforms;
+mod prepare;
 mod report;
 mod run;
 mod simulate;
+mod sources;
 mod test;
 mod toolchain;
 mod tools;
@@ -29,7 +31,8 @@ usage: cargo xtask <command>
   test ci               every store and `check`; `.ci/run` runs `test` and then this
   test release [part…]  the slow tier: the suites at full size and with default timeouts,
                         compatibility, and the builds that users get; `soak` is another name for it
-  list                  describes those parts
+  list [--json]         describes those parts, or prints only their names
+  test portable         what runs on Windows and macOS: a build of the crates, and the suites in memory
 
   check [name]          formatting, lints, docs, links, imports and dependencies; changes no file
   fix                   applies clippy's fixes and formats the code
@@ -38,6 +41,10 @@ usage: cargo xtask <command>
   test -- <arguments>   `cargo test --all-features`, after installing missing servers
   conformance <directory> [-- <arguments>]
                         tests the crate in that directory, and groups its results by guarantee
+
+  prepare <version> <repository URL> <security contact>
+                        writes these into the manifests and the documentation, for `cargo publish`
+  dist <target>         builds a static `lockctl`, tests it on every store, and archives it
 
 The tests start their own servers. On Debian, missing ones are installed without a service if this
 runs as root, or with `sudo` if LOCK_TEST_SUDO=1 is set. Kubernetes and MinIO need `micromamba`,
@@ -72,12 +79,14 @@ fn dispatch(args: &[&str]) -> Result<ExitCode> {
         }
         ["test"] => test::quick(),
         ["test", "ci"] => test::ci(),
+        ["test", "portable"] => test::portable(),
         ["test", "release" | "all", ref parts @ ..] | ["soak", ref parts @ ..] => {
             test::release(parts)
         }
         ["test", "--", ref extra @ ..] => test::cargo_test(extra),
         ["test", ref names @ ..] => test::stores_or_parts(names),
         ["list"] => test::list(),
+        ["list", "--json"] => test::list_as_json(),
         ["check"] => check::check(""),
         ["check", name] => check::check(name),
         ["fix"] => fix(),
@@ -88,6 +97,11 @@ fn dispatch(args: &[&str]) -> Result<ExitCode> {
         ["conformance", directory, "--", ref extra @ ..] => {
             report::conformance(directory.as_ref(), extra)
         }
+        ["prepare", version, repository, contact] => prepare::prepare(version, repository, contact),
+        ["prepare", ..] => {
+            Err("usage: prepare <version> <repository URL> <security contact>".into())
+        }
+        ["dist", target] => test::dist(target),
         _ => {
             eprint!("unknown command: {}\n\n{USAGE}", args.join(" "));
             Ok(ExitCode::from(2))

@@ -61,6 +61,16 @@ pub(crate) fn features_in(checkout: &Path, member: &str) -> Result<Vec<String>> 
     Ok(find(&load(checkout)?, member)?.features())
 }
 
+/// Returns the arguments of `cargo rustdoc` that a member's settings for docs.rs stand for. They
+/// end with those for rustdoc itself.
+pub(crate) fn docs_rs_arguments(member: &str) -> Result<Vec<String>> {
+    let settings = &find(workspace()?, member)?.package["metadata"]["docs"]["rs"];
+    let words = |key| items(&settings[key]).filter_map(Value::as_str);
+    let features = (settings["all-features"] == true).then_some("--all-features");
+    let for_cargo = features.into_iter().chain(words("cargo-args"));
+    Ok(for_cargo.chain(["--"]).chain(words("rustdoc-args")).map(str::to_owned).collect())
+}
+
 /// Lists the test targets that `cargo test` skips by default, as `crate/target`.
 pub(crate) fn opt_in_tests() -> Result<Vec<String>> {
     let mut found = Vec::new();

@@ -8,8 +8,8 @@ use std::{
 };
 
 use crate::{
-    package,
     run::{Result, cargo, run},
+    tools,
 };
 
 /// The environment variable with the report's path. Each case appends one line to that file.
@@ -17,18 +17,22 @@ const VARIABLE: &str = "LOCK_TESTKIT_REPORT";
 
 /// Tests the crate in `directory` and prints its conformance results by guarantee.
 pub(crate) fn conformance(directory: &Path, extra: &[&str]) -> Result<ExitCode> {
-    let file = File::empty()?;
-    let manifest = directory.join("Cargo.toml");
     let mut test = cargo("test --all-features --no-fail-fast --manifest-path");
-    test.arg(&manifest).args(extra);
+    test.arg(directory.join("Cargo.toml")).args(extra);
+    run_conformance(test).map(|()| ExitCode::SUCCESS)
+}
+
+/// Runs a test command, and prints its conformance results by guarantee.
+pub(crate) fn run_conformance(mut test: Command) -> Result {
+    let file = File::empty()?;
     file.attach_to(&mut test);
     let tested = run(test);
     let report = file.read();
     if report.0.is_empty() {
-        return Err(format!("no conformance case ran in {}", manifest.display()));
+        return tested.and(Err("the crate's tests ran no conformance case".to_owned()));
     }
     print!("{report}");
-    tested.map(|()| ExitCode::SUCCESS)
+    tested
 }
 
 /// The report file that the suites append to.
@@ -40,7 +44,7 @@ impl File {
         let root = env::current_dir()
             .map_err(|error| format!("failed to get the current directory: {error}"))?;
         // Cargo has not created this directory if its configuration names another.
-        let directory = root.join(package::target());
+        let directory = root.join(tools::target());
         fs::create_dir_all(&directory)
             .map_err(|error| format!("failed to create {}: {error}", directory.display()))?;
         let path = directory.join("conformance.tsv");

@@ -4,6 +4,7 @@ mod background;
 mod binaries;
 mod budget;
 mod cases;
+mod dist;
 mod downloads;
 mod jobs;
 mod mysql;
@@ -23,7 +24,7 @@ use std::{
 };
 
 use crate::run::{Result, cargo};
-use crate::simulate;
+use crate::{platforms, simulate};
 use background::Background;
 use binaries::{Binary, Build, build, select};
 use budget::Counts;
@@ -67,10 +68,20 @@ pub(crate) fn list() -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
+/// Prints the names of the parts, for a workflow that gives each of them a machine.
+pub(crate) fn list_as_json() -> Result<ExitCode> {
+    let names = parts::described()?.into_iter().map(|(name, _)| name);
+    println!("{}", serde_json::Value::from_iter(names));
+    Ok(ExitCode::SUCCESS)
+}
+
 /// Runs the quick tier, without its tests on Redis if there is no server.
 pub(crate) fn quick() -> Result<ExitCode> {
     let mut session = Session::begin()?;
     let redis = servers::try_redis();
+    if let Err(why) = &redis {
+        println!("Redis will not be tested: {why}");
+    }
     session.step("quick", |session| {
         if is_strict() {
             redis.clone()?;
@@ -82,9 +93,26 @@ pub(crate) fn quick() -> Result<ExitCode> {
     });
     session.note("`cargo xtask` lists the commands that test the other stores".to_owned());
     if let Err(why) = redis {
-        session.note(format!("\nREDIS WAS NOT TESTED: {why}\nInstall Redis 7 or later, or Valkey, and run this again:"));
-        servers::HOW_TO_GET_REDIS.iter().for_each(|line| session.note(format!("  {line}")));
+        session.note(format!("\nREDIS WAS NOT TESTED: {why}"));
+        if cfg!(unix) {
+            session.note("Install Redis 7 or later, or Valkey, and run this again:".to_owned());
+            servers::HOW_TO_GET_REDIS.iter().for_each(|line| session.note(format!("  {line}")));
+        }
     }
+    Ok(session.end())
+}
+
+/// Runs what works on every operating system.
+pub(crate) fn portable() -> Result<ExitCode> {
+    let mut session = Session::begin()?;
+    session.step("portable", |_| platforms::portable());
+    Ok(session.end())
+}
+
+/// Builds, tests and archives a static `lockctl`.
+pub(crate) fn dist(target: &str) -> Result<ExitCode> {
+    let mut session = Session::begin()?;
+    session.step("dist", |session| dist::archive(session, target));
     Ok(session.end())
 }
 

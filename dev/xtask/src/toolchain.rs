@@ -17,6 +17,13 @@ pub(crate) const NEED_THE_AWS_SDK: [&str; 3] = ["aws", "dynamodb", "s3"];
 /// The crate that needs it too.
 pub(crate) const NEWER_CRATE: &str = "lock-dynamodb";
 
+/// A version for which conda-forge has the standard library of each of the following targets.
+pub(crate) const CROSS_COMPILER: &str = "1.94.0";
+
+pub(crate) const ARM: &str = "aarch64-unknown-linux-gnu";
+pub(crate) const MACOS: &str = "aarch64-apple-darwin";
+pub(crate) const WINDOWS: &str = "x86_64-pc-windows-msvc";
+
 /// A compiler, with a build directory of its own.
 pub(crate) struct Toolchain {
     /// The directory with `cargo` and `rustc`.
@@ -40,14 +47,19 @@ impl Toolchain {
         Ok(Self { programs, version: version.to_owned() })
     }
 
-    /// Installs conda-forge's toolchain of this version, with the standard libraries of `targets`.
-    pub(crate) fn with_targets(version: &str, targets: &[&str]) -> Result<Self> {
+    /// Installs the [`CROSS_COMPILER`], with the standard libraries of the other platforms.
+    pub(crate) fn cross() -> Result<Self> {
+        let version = CROSS_COMPILER;
         let mut packages = format!("rust={version}");
-        for target in targets {
+        for target in [ARM, MACOS, WINDOWS] {
             packages += &format!(" rust-std-{target}={version}");
         }
-        let prefix = tools::from_conda_forge(&format!("rust-{version}-cross"), &packages)?;
+        let prefix = tools::from_conda_forge(&format!("rust-{version}-targets"), &packages)?;
         Ok(Self { programs: prefix.join("bin"), version: version.to_owned() })
+    }
+
+    pub(crate) fn target_directory(&self) -> Result<PathBuf> {
+        tools::directory(&format!("target-{}", self.version))
     }
 
     /// Prepares a command of this toolchain's Cargo.
@@ -58,7 +70,7 @@ impl Toolchain {
 
         let mut cargo = cargo(words);
         cargo.env("PATH", path);
-        cargo.env("CARGO_TARGET_DIR", tools::directory(&format!("target-{}", self.version))?);
+        cargo.env("CARGO_TARGET_DIR", self.target_directory()?);
         // Rustup and Cargo have pointed these at the current toolchain.
         for name in ["CARGO", "LD_LIBRARY_PATH", "RUSTC", "RUSTUP_TOOLCHAIN"] {
             cargo.env_remove(name);

@@ -1,15 +1,20 @@
 //! Finds the tools that some tasks need, or installs them under the target directory.
 
-use std::path::{self, PathBuf};
-
-use crate::{
-    package,
-    run::{Result, cargo, command, output, run},
+use std::{
+    env,
+    path::{self, PathBuf},
 };
+
+use crate::run::{Result, cargo, command, output, run};
+
+/// Returns Cargo's target directory.
+pub(crate) fn target() -> PathBuf {
+    env::var_os("CARGO_TARGET_DIR").map_or_else(|| "target".into(), PathBuf::from)
+}
 
 /// Returns the absolute path of a tool's installation directory.
 pub(crate) fn directory(name: &str) -> Result<PathBuf> {
-    let directory = package::target().join("tools").join(name);
+    let directory = target().join("tools").join(name);
     path::absolute(&directory).map_err(|error| format!("{}: {error}", directory.display()))
 }
 

@@ -12,7 +12,8 @@ use pulldown_cmark::{CodeBlockKind, Event, LinkType, Options, Parser, Tag, TagEn
 use super::files;
 use crate::{
     manifest,
-    run::{Result, command, output},
+    run::{Result, command, output, try_all},
+    sources,
 };
 
 /// The crate root that includes the manual's pages as doctests.
@@ -20,19 +21,30 @@ const MANUAL: &str = "docs/lib.rs";
 
 /// Lists broken links, links that would be dead in rustdoc, and pages with uncompiled examples.
 pub(super) fn check() -> Result<Vec<String>> {
-    // New files count before they are staged. Ignored files never do, since a clone lacks them.
-    let listing = output(command("git ls-files -z --cached --others --exclude-standard"))?;
-    let paths: BTreeSet<_> = listing.split('\0').filter(|path| Path::new(path).exists()).collect();
-    let mut pages = BTreeMap::new();
-    for &path in paths.iter().filter(|path| path.ends_with(".md")) {
-        let text =
-            fs::read_to_string(path).map_err(|error| format!("failed to read {path}: {error}"))?;
-        pages.insert(path, Page::parse(&text));
-    }
+    let listing = sources::list()?;
+    let paths = listing.iter().map(String::as_str).collect();
+    let pages = read_pages(Path::new("."), &paths)?;
     let mut problems = broken_links(&pages, &paths);
     problems.extend(dead_in_rustdoc(&pages, &manifest::libraries()?));
     problems.extend(uncompiled(&pages, &fs::read_to_string(MANUAL).unwrap_or_default()));
     Ok(problems)
+}
+
+/// Fails if a page of an unpacked package has a relative link that leads nowhere in that package.
+pub(crate) fn check_package(directory: &Path) -> Result {
+    let mut find = command("find . -type f");
+    find.current_dir(directory);
+    let listing = output(find)?;
+    let paths = listing.lines().map(|path| path.trim_start_matches("./")).collect();
+
+    let problems = broken_links(&read_pages(directory, &paths)?, &paths);
+    try_all(problems, |problem| Err(format!("{}/{problem}", directory.display())))
+}
+
+/// Parses the Markdown files among `paths`, which are relative to `root`.
+fn read_pages<'a>(root: &Path, paths: &BTreeSet<&'a str>) -> Result<BTreeMap<&'a str, Page>> {
+    let pages = paths.iter().filter(|path| path.ends_with(".md"));
+    pages.map(|&path| Ok((path, Page::parse(&sources::read(root.join(path))?)))).collect()
 }
 
 /// What the checks need to know about a Markdown file.

@@ -6,7 +6,7 @@ use std::{
     process::{Child, Command, Stdio},
 };
 
-use crate::{package, run::Result};
+use crate::{run::Result, tools};
 
 /// The parts that have no deadlines in real time, so that a low priority cannot fail them.
 pub(super) const PARTS: [&str; 10] = [
@@ -31,7 +31,7 @@ pub(super) struct Background {
 impl Background {
     pub(super) fn start() -> Result<Self> {
         // Cargo locks its build directory, so this process needs its own.
-        let target = package::target().join("background");
+        let target = tools::target().join("background");
         let log = target.join("output.log");
         let spawn = || {
             fs::create_dir_all(&target)?;

@@ -63,7 +63,7 @@ mod tests {
         }
 
         if env::var_os("UPDATE_CASES").is_some() {
-            fs::write("cases.txt", expected).unwrap();
+            fs::write(concat!(env!("CARGO_MANIFEST_DIR"), "/cases.txt"), expected).unwrap();
         } else {
             let is_current = LISTED.lines().eq(expected.lines());
             assert!(is_current, "dev/xtask/cases.txt is out of date; run `{UPDATE}`");

@@ -1,6 +1,6 @@
 //! The parts of the release checks.
 
-use std::{fs, path::Path, process::Command};
+use std::{fs, process::Command};
 
 use super::{
     downloads, mysql, released, servers,
@@ -8,7 +8,7 @@ use super::{
     suites::{self, GROUPS},
 };
 use crate::{
-    api, builds, manifest, package, report,
+    api, builds, manifest, platforms,
     run::{self, Result, cargo, try_all},
     simulate, tools, versions,
 };
@@ -27,13 +27,17 @@ const QUIET_PARTS: [Part; 2] = [
 ];
 
 /// The other parts, except for test targets with `test = false`, which are named `crate/target`.
-const PARTS: [Part; 19] = [
+const PARTS: [Part; 20] = [
     ("workspace", "the tests that no other part has, and the examples", suites::workspace),
     ("supervision", "`lockctl` as PID 1 and under stress; needs user namespaces", supervision),
     ("tls", "the stores built alone, on servers that offer only TLS 1.2 or only 1.3", tls),
     (mysql::PART, "the tests of `lock-mysql` on MySQL instead of MariaDB", mysql::run),
     ("builds", "each published crate built alone", |_| builds::each_crate()),
-    ("platforms", "`cargo check` for Windows and macOS", |_| builds::platforms()),
+    ("platforms", "`cargo check` for Windows and macOS", |_| platforms::cross_check()),
+    ("arm", "the README's program and contended locks on Arm64, under qemu", |_| {
+        servers::ensure(&[&servers::ARM[..], &[servers::REDIS]].concat())?;
+        versions::arm(servers::redis()?)
+    }),
     ("new-application", "the manual's `cargo add` commands, without our lock file", |_| {
         servers::ensure(&[servers::REDIS])?;
         versions::new_application(servers::redis()?)
@@ -58,7 +62,10 @@ const PARTS: [Part; 19] = [
     }),
     ("year", "a simulated year of scheduled jobs", |_| year()),
     ("model", "the large models of the quorum and the register; needs 8 GB", |_| model()),
-    ("packages", "the output of `cargo package`, and a backend built on it", |_| packages()),
+    ("packages", "a rehearsal of publishing, and programs built from the packages alone", |_| {
+        servers::ensure(&[servers::REDIS])?;
+        versions::rehearsal(servers::redis()?)
+    }),
 ];
 
 /// The test target that the part `lockctl` runs on an installed binary.
@@ -191,11 +198,4 @@ fn year() -> Result<String> {
          --show-output",
     ))?;
     Ok(String::new())
-}
-
-/// Compiles the packages that users download, and tests the example backend against them.
-fn packages() -> Result<String> {
-    package::package()?;
-    let directory = package::with_packages(Path::new("examples/backend"))?;
-    report::conformance(&directory, &[]).map(|_| String::new())
 }

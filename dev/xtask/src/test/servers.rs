@@ -19,6 +19,7 @@ pub(super) struct Program {
     /// The variable that names its directory, if there is one.
     variable: Option<&'static str>,
     debian: &'static str,
+    /// Empty if Homebrew has no such package.
     homebrew: &'static str,
 }
 
@@ -49,6 +50,14 @@ pub(super) const PROMETHEUS: [Program; 2] = [
     program("promtool", "promtool", "prometheus"),
 ];
 
+/// What builds and runs programs for Arm64 Linux.
+pub(super) const ARM: [Program; 2] = [
+    program("qemu-aarch64", "qemu-user", ""),
+    program("aarch64-linux-gnu-gcc", "gcc-aarch64-linux-gnu libc6-dev-arm64-cross", ""),
+];
+pub(super) const MUSL_GCC: Program = program("musl-gcc", "musl-tools", "");
+pub(super) const FILE: Program = program("file", "file", "");
+
 /// What the tests of the whole workspace need, other than [what is downloaded](super::downloads).
 pub(super) const ALL: [Program; 9] =
     [REDIS, OPENSSL, CURL, POSTGRES, PGBOUNCER, MARIADB, MARIADB_CLIENT, ETCD, ETCDCTL];
@@ -76,8 +85,12 @@ const ENABLED_SERVICES: &str = "/etc/systemd/system/multi-user.target.wants";
 ///
 /// # Errors
 ///
-/// Fails if one cannot be installed, or if Redis is too old.
+/// Fails if one cannot be installed, if Redis is too old, or on Windows.
 pub(super) fn ensure(programs: &[Program]) -> Result {
+    if !cfg!(unix) {
+        return Err("the tests that start a server need Unix; on Windows, use WSL".to_owned());
+    }
+
     let missing: Vec<_> = programs.iter().copied().filter(|one| !one.is_installed()).collect();
     if !missing.is_empty() {
         install(&missing)?;
@@ -95,7 +108,7 @@ pub(super) fn ensure(programs: &[Program]) -> Result {
 
 /// Installs Redis if it is missing and that is possible. The error says only why there is none.
 pub(super) fn try_redis() -> Result {
-    if !REDIS.is_installed() && installer().is_none() {
+    if cfg!(unix) && !REDIS.is_installed() && installer().is_none() {
         return Err("neither `redis-server` nor `valkey-server` was found".to_owned());
     }
     ensure(&[REDIS])
@@ -163,13 +176,15 @@ fn install(programs: &[Program]) -> Result {
     };
     let packages = list(|program| program.debian);
     let Some(prefix) = installer() else {
-        return Err(format!(
+        let mut advice = format!(
             "not found: {}; the tests start their own servers, so only the programs are needed\n\
-             Debian, Ubuntu:  sudo apt-get install {packages}   # or set {SUDO}=1\n\
-             Homebrew:        brew install {}",
+             Debian, Ubuntu:  sudo apt-get install {packages}   # or set {SUDO}=1",
             list(|program| program.name),
-            list(|program| program.homebrew),
-        ));
+        );
+        if programs.iter().all(|program| !program.homebrew.is_empty()) {
+            advice += &format!("\nHomebrew:        brew install {}", list(|one| one.homebrew));
+        }
+        return Err(advice);
     };
     let before = enabled_services();
     run(command(&format!("{prefix} sh dev/xtask/install.sh {packages}")))?;

@@ -12,9 +12,9 @@ use std::{
 use super::downloads::{self, Download};
 use super::{jobs, mysql, schedule::Schedule, scratch::Scratch, servers};
 use crate::{
-    package,
     report::File,
     run::{Result, run, try_all},
+    tools,
 };
 
 /// The state of a test run, including the summary collected so far.
@@ -130,7 +130,7 @@ impl Session {
 
     /// Returns what the conformance suites have reported during this step.
     fn report_text(&self) -> String {
-        fs::read_to_string(package::target().join("conformance.tsv")).unwrap_or_default()
+        fs::read_to_string(tools::target().join("conformance.tsv")).unwrap_or_default()
     }
 
     fn keep_report(&self, step: &str) -> Result {
@@ -138,7 +138,7 @@ impl Session {
         if text.is_empty() {
             return Ok(());
         }
-        let directory = package::target().join("conformance");
+        let directory = tools::target().join("conformance");
         let file = directory.join(format!("{}.tsv", step.replace(['/', ' '], "-")));
         let written = fs::create_dir_all(directory).and_then(|()| fs::write(&file, text));
         written.map_err(|error| format!("failed to write {}: {error}", file.display()))

@@ -1,29 +1,22 @@
 //! Follows the manual as a new user would, in a directory outside the checkout.
 
-use std::{
-    fs, io,
-    net::{SocketAddr, TcpListener, TcpStream},
-    path::Path,
-    process::{Child, Command, Stdio},
-    thread,
-    time::{Duration, Instant},
-};
+use std::{fs, io, process::Command};
 
-use super::{install::check_lockctl_from_a_registry, program::Program};
+use super::{
+    install::check_lockctl_from_a_registry,
+    manual::{cargo_commands, first_example, readme_program, run_readme_program, split_off},
+    program::Program,
+    redis::Redis,
+};
 use crate::{
     manifest,
-    run::{Result, output, run, show, try_all},
+    run::{Result, run, try_all},
+    sources::read,
 };
 
 /// The page of the Kubernetes store, and the heading of its section for programs on `kube` 3.
 const KUBERNETES: &str = "docs/stores/kubernetes.md";
 const KUBE_3: &str = "### If your program uses `kube` 3\n";
-
-/// The URL in the README's first example, which the application takes from a variable instead.
-const README_URL: &str = "\"redis://localhost\"";
-
-/// How long Redis may take to start.
-const STARTUP: Duration = Duration::from_secs(30);
 
 /// Creates an application with the manual's `cargo add` commands and every feature, and runs the
 /// README's example on SQLite and Redis. Then checks `lockctl` without the lock file.
@@ -32,19 +25,14 @@ const STARTUP: Duration = Duration::from_secs(30);
 pub(crate) fn new_application(redis: Command) -> Result<String> {
     let application = Program::create("new-application")?;
     let commands = add_dependencies(&application)?;
-    write_sources(&application)?;
+    application.write("src/main.rs", &readme_program(&read("README.md")?)?)?;
+    application.write("tests/facade.rs", include_str!("../../application/facade.rs"))?;
     run(application.cargo("build")?)?;
 
     let redis = Redis::start(application.directory(), redis)?;
     let sqlite = format!("sqlite://{}/locks.db", application.directory().display());
-    try_all([sqlite, format!("redis://{}", redis.address)], |url| {
-        let mut example = application.cargo("run --quiet")?;
-        example.env("STORE_URL", &url);
-        show(&example);
-        match output(example)? {
-            printed if printed.contains("fencing token Some(") => Ok(()),
-            printed => Err(format!("the README's example printed {printed:?} on {url}")),
-        }
+    try_all([sqlite, redis.url()], |url| {
+        run_readme_program(application.cargo("run --quiet")?, &url)
     })?;
     run(application.cargo("test --quiet --test facade -- --skip compiled::")?)?;
 
@@ -98,88 +86,4 @@ fn add_dependencies(application: &Program) -> Result<usize> {
     let features = manifest::features("leasehold")?.join(",");
     application.follow(&format!("add leasehold --path path/to/clone/leasehold -F {features}"))?;
     Ok(commands.len())
-}
-
-fn write_sources(application: &Program) -> Result {
-    let readme = read("README.md")?;
-    let example = first_example(&readme).filter(|example| example.contains(README_URL));
-    let example = example.ok_or(format!("the README has no example with {README_URL}"))?;
-    let main = example.replace(README_URL, "&std::env::var(\"STORE_URL\").unwrap()");
-
-    application.write("src/main.rs", &main)?;
-    application.write("tests/facade.rs", include_str!("../../application/facade.rs"))
-}
-
-/// A Redis server, which is stopped on drop.
-struct Redis {
-    process: Child,
-    address: SocketAddr,
-}
-
-impl Redis {
-    fn start(directory: &Path, mut server: Command) -> Result<Self> {
-        let failed = |error: io::Error| format!("failed to start Redis: {error}");
-        let free = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
-        let address = free.map_err(failed)?;
-        server.args(["--bind", "127.0.0.1", "--port", &address.port().to_string()]);
-        server.current_dir(directory).stdout(Stdio::null());
-        let redis = Self { process: server.spawn().map_err(failed)?, address };
-        let start = Instant::now();
-        while let Err(error) = TcpStream::connect(address) {
-            if start.elapsed() > STARTUP {
-                return Err(failed(error));
-            }
-            thread::sleep(Duration::from_millis(20));
-        }
-        Ok(redis)
-    }
-}
-
-impl Drop for Redis {
-    fn drop(&mut self) {
-        let _ = self.process.kill().and_then(|()| self.process.wait());
-    }
-}
-
-fn read(file: impl AsRef<Path>) -> Result<String> {
-    let file = file.as_ref();
-    fs::read_to_string(file).map_err(|error| format!("failed to read {}: {error}", file.display()))
-}
-
-/// Returns the arguments of each line that is a `cargo` command, without its comment.
-fn cargo_commands(page: &str) -> Vec<&str> {
-    let commands = page.lines().filter_map(|line| line.strip_prefix("cargo "));
-    commands.filter_map(|words| words.split('#').next()).map(str::trim).collect()
-}
-
-/// Returns a page without the section under `heading`, and that section.
-fn split_off<'a>(page: &'a str, heading: &str) -> (String, &'a str) {
-    let (before, rest) = page.split_once(heading).unwrap_or((page, ""));
-    let (section, after) = rest.split_at(rest.find("\n##").unwrap_or(rest.len()));
-    (format!("{before}{after}"), section)
-}
-
-fn first_example(page: &str) -> Option<&str> {
-    let (_, rest) = page.split_once("```rust")?.1.split_once('\n')?;
-    Some(rest.split_once("```")?.0)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn extracts_commands_and_the_first_example() {
-        let page = "Run `cargo add a`.\n```rust,no_run\nfn main() {}\n```\n\
-                    ```sh\ncargo add b --features c   # or d\ncargo run\n```\n";
-        assert_eq!(cargo_commands(page), ["add b --features c", "run"]);
-        assert_eq!(first_example(page), Some("fn main() {}\n"));
-    }
-
-    #[test]
-    fn a_section_ends_at_the_next_heading() {
-        let page = "a\n### B\nb\n## C\nc\n";
-        assert_eq!(split_off(page, "### B\n"), ("a\n\n## C\nc\n".to_owned(), "b"));
-        assert_eq!(split_off(page, "### D\n"), (page.to_owned(), ""));
-    }
 }

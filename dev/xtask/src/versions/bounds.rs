@@ -4,7 +4,7 @@ use std::{fs, io, path};
 
 use super::copy;
 use crate::{
-    manifest, package,
+    manifest,
     run::{Result, cargo, run, try_all},
     tools,
 };
@@ -33,7 +33,7 @@ pub(crate) fn minimal_versions() -> Result<String> {
         run(resolve).map_err(advice)?;
 
         let mut check = cargo("check --locked --workspace --all-features --keep-going");
-        check.arg("--manifest-path").arg(&manifest).arg("--target-dir").arg(package::target());
+        check.arg("--manifest-path").arg(&manifest).arg("--target-dir").arg(tools::target());
         run(check).map_err(advice)
     })?;
     Ok(format!("{} crates without the cloud libraries, {} with them", others.len(), cloud.len()))
@@ -64,7 +64,7 @@ pub(crate) fn rusqlite_range() -> Result<String> {
         fs::write(root.join("Cargo.toml"), text).map_err(failed)?;
         fs::copy("Cargo.lock", root.join("Cargo.lock")).map_err(failed)?;
         let mut check = cargo("check --package lock-sqlite --manifest-path");
-        check.arg(root.join("Cargo.toml")).arg("--target-dir").arg(package::target());
+        check.arg(root.join("Cargo.toml")).arg("--target-dir").arg(tools::target());
         run(check).map_err(|error| format!("with rusqlite {version}: {error}"))
     })?;
     Ok(format!("rusqlite {}", ends.join(" and ")))

@@ -7,6 +7,7 @@ use std::{
 
 use crate::{
     run::{Result, command, run},
+    sources::without_tables,
     tools,
 };
 
@@ -63,26 +64,4 @@ pub(super) fn release(commit: &str) -> Result<PathBuf> {
     let mut tar = command("tar -xf");
     tar.arg(&archive).arg("-C").arg(&root);
     run(tar).map(|()| root)
-}
-
-/// Removes the tables of a manifest whose header line matches.
-fn without_tables(manifest: &str, is_unwanted: impl Fn(&str) -> bool) -> String {
-    let mut skips = false;
-    let kept = manifest.split_inclusive('\n').filter(|line| {
-        if line.starts_with('[') {
-            skips = is_unwanted(line);
-        }
-        !skips
-    });
-    kept.collect()
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn removes_whole_tables() {
-        let manifest = "[a]\nx = 1\n[b]\ny = [\n    2,\n]\n[c]\nz = 3\n";
-        let rest = super::without_tables(manifest, |header| header.starts_with("[b]"));
-        assert_eq!(rest, "[a]\nx = 1\n[c]\nz = 3\n");
-    }
 }

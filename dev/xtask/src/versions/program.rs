@@ -7,32 +7,55 @@ use std::{
 };
 
 use super::install::users_cargo;
-use crate::run::{Result, run};
+use crate::{
+    manifest,
+    run::{Result, run},
+};
 
-/// The program's directory is removed on drop.
-pub(super) struct Program(PathBuf);
+/// A directory outside the checkout, which is removed on drop.
+pub(super) struct TemporaryDirectory(PathBuf);
+
+impl TemporaryDirectory {
+    pub(super) fn create(name: &str) -> Result<Self> {
+        let path = env::temp_dir().join(format!("{name}-{}", process::id()));
+        fs::create_dir(&path).map_err(|error| format!("{}: {error}", path.display()))?;
+        Ok(Self(path))
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.0
+    }
+}
+
+impl Drop for TemporaryDirectory {
+    fn drop(&mut self) {
+        let _ = fs::remove_dir_all(&self.0);
+    }
+}
+
+pub(super) struct Program(TemporaryDirectory);
 
 impl Program {
     /// Creates a program without dependencies.
     pub(super) fn create(name: &str) -> Result<Self> {
-        let directory = env::temp_dir().join(format!("{name}-{}", process::id()));
-        let mut new = users_cargo("new --quiet --vcs none --name application")?;
-        new.arg(&directory);
-        run(new).map(|()| Self(directory))
+        let directory = TemporaryDirectory::create(name)?;
+        let mut init = users_cargo("init --quiet --vcs none --name application")?;
+        init.arg(directory.path());
+        run(init).map(|()| Self(directory))
     }
 
     pub(super) fn directory(&self) -> &Path {
-        &self.0
+        self.0.path()
     }
 
     /// Prepares a cargo command in the program's directory.
     pub(super) fn cargo(&self, words: &str) -> Result<Command> {
         let mut cargo = users_cargo(words)?;
-        cargo.current_dir(&self.0);
+        cargo.current_dir(self.directory());
         Ok(cargo)
     }
 
-    /// Runs a cargo command from the manual, in which `/path/to/clone` stands for this checkout.
+    /// Runs a cargo command from the manual, but takes our crates from this checkout.
     pub(super) fn follow(&self, words: &str) -> Result {
         let clone = path::absolute(".").map_err(|error| format!("invalid checkout: {error}"))?;
         let mut cargo = self.cargo("--quiet")?;
@@ -42,12 +65,21 @@ impl Program {
                 None => cargo.arg(word),
             };
         }
+
+        // Once the crates are published, the manual adds them from the registry instead.
+        let is_named = |name: &&String| words.split_whitespace().any(|word| word == *name);
+        if let Some(name) = manifest::published()?.iter().find(is_named)
+            && words.starts_with("add ")
+            && !words.contains("--path")
+        {
+            cargo.arg("--path").arg(clone.join(name));
+        }
         run(cargo)
     }
 
     /// Writes a file of the program.
     pub(super) fn write(&self, file: &str, text: &str) -> Result {
-        let file = self.0.join(file);
+        let file = self.directory().join(file);
         let failed = |error: io::Error| format!("failed to write {}: {error}", file.display());
         fs::create_dir_all(file.with_file_name("")).map_err(failed)?;
         fs::write(&file, text).map_err(failed)
@@ -63,16 +95,10 @@ impl Program {
 
     /// Returns the packages from a registry in the program's lock file, with their versions.
     pub(super) fn locked(&self) -> Result<Vec<(String, String)>> {
-        let file = self.0.join("Cargo.lock");
+        let file = self.directory().join("Cargo.lock");
         let text = fs::read_to_string(&file)
             .map_err(|error| format!("failed to read {}: {error}", file.display()))?;
         Ok(registry_packages(&text))
-    }
-}
-
-impl Drop for Program {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
     }
 }
 

@@ -1,0 +1,93 @@
+//! Compiles the crates for Windows and macOS, either from Linux or on those systems.
+
+use std::{process::Command, time::Duration};
+
+use crate::{
+    manifest,
+    run::{Result, cargo, run, show, stream, try_all},
+    sources,
+    toolchain::{CROSS_COMPILER, MACOS, NEED_THE_AWS_SDK, NEWER_CRATE, Toolchain, WINDOWS},
+};
+
+/// How long a build may take to find out that it needs Unix.
+const TIMEOUT: Duration = Duration::from_secs(30 * 60);
+
+/// Checks the libraries for both systems and `lockctl` for macOS, and names what it leaves out.
+pub(crate) fn cross_check() -> Result<String> {
+    let toolchain = Toolchain::cross()?;
+    let check = |target, selection: &str| {
+        let words = format!("check --locked --target {target} --no-default-features {selection}");
+        without_c_code(toolchain.cargo(&words)?, target)
+    };
+
+    let mut libraries = manifest::libraries()?;
+    libraries.retain(|name| name != NEWER_CRATE);
+    let libraries = with_features(&libraries)?;
+    let lockctl = with_features(&["lockctl".to_owned()])?;
+    try_all(
+        [
+            run(check(WINDOWS, &libraries)?),
+            // One build, so that they share their dependencies.
+            run(check(MACOS, &format!("{libraries} {lockctl}"))?),
+            needs_unix(check(WINDOWS, "-p lockctl")?),
+            needs_unix(check(WINDOWS, "-p lock-harness")?),
+        ],
+        |outcome| outcome,
+    )?;
+    Ok(format!(
+        "{WINDOWS} and {MACOS} with Rust {CROSS_COMPILER}; left out: `dynamodb` and `s3`, which \
+         need a newer Rust, and the C code of ring and SQLite"
+    ))
+}
+
+/// Runs what needs no server on this system: a check of every library, and the suites in memory.
+pub(crate) fn portable() -> Result<String> {
+    let crates = if cfg!(unix) { manifest::published()? } else { manifest::libraries()? };
+    run(cargo(&format!("check --locked --all-features -p {}", crates.join(" -p "))))?;
+    run(cargo(
+        "test --locked -p lock-tests --test memory --test register -- --skip memory_threads",
+    ))?;
+    Ok(format!("{} crates", crates.len()))
+}
+
+/// Returns Cargo's options that select some crates, with the features that the compiler can check.
+fn with_features(crates: &[String]) -> Result<String> {
+    let mut selection = String::new();
+    for name in crates {
+        selection += &format!(" -p {name}");
+        for feature in manifest::features(name)? {
+            if !NEED_THE_AWS_SDK.contains(&feature.as_str()) {
+                selection += &format!(" -F {name}/{feature}");
+            }
+        }
+    }
+    Ok(selection)
+}
+
+/// Keeps build scripts from compiling C code, for which there is no compiler. `cargo check` links
+/// nothing, so it does not miss the libraries.
+fn without_c_code(mut check: Command, target: &str) -> Result<Command> {
+    // Cargo skips a build script if its configuration describes the native library instead.
+    let lock_file = sources::read("Cargo.lock")?;
+    let version = lock_file.split_once("name = \"ring\"\nversion = \"");
+    let version = version.and_then(|(_, rest)| rest.split('"').next());
+    let version = version.ok_or("Cargo.lock has no ring")?.replace('.', "_");
+    check.args(["--config", &format!("target.{target}.ring_core_{version}_.rustc-link-lib=[]")]);
+
+    check.env("LIBSQLITE3_SYS_USE_PKG_CONFIG", "1").env("SQLITE3_LIB_DIR", ".");
+    Ok(check)
+}
+
+/// Checks that a build fails with an error that asks for Unix, and with none from the compiler.
+fn needs_unix(check: Command) -> Result {
+    show(&check);
+    let mut errors = Vec::new();
+    stream(check, TIMEOUT, |line| errors.extend(line.contains("error").then(|| line.to_owned())))?;
+
+    let asks_for_unix = errors.iter().any(|line| line.contains(" Unix;"));
+    let has_compiled = errors.iter().any(|line| line.contains("could not compile"));
+    if asks_for_unix && !has_compiled {
+        return Ok(());
+    }
+    Err(format!("a build for Windows did not just say that it needs Unix: {errors:?}"))
+}

@@ -1,0 +1,40 @@
+//! Lists and reads the repository's files.
+
+use std::{fs, path::Path};
+
+use crate::run::{Result, command, output};
+
+/// Lists the files of the repository.
+///
+/// New files count before they are staged. Ignored files never do, since a clone lacks them.
+pub(crate) fn list() -> Result<Vec<String>> {
+    let listing = output(command("git ls-files -z --cached --others --exclude-standard"))?;
+    Ok(listing.split('\0').filter(|path| Path::new(path).exists()).map(str::to_owned).collect())
+}
+
+pub(crate) fn read(file: impl AsRef<Path>) -> Result<String> {
+    let file = file.as_ref();
+    fs::read_to_string(file).map_err(|error| format!("failed to read {}: {error}", file.display()))
+}
+
+/// Removes the tables of a manifest whose header line matches.
+pub(crate) fn without_tables(manifest: &str, is_unwanted: impl Fn(&str) -> bool) -> String {
+    let mut skips = false;
+    let kept = manifest.split_inclusive('\n').filter(|line| {
+        if line.starts_with('[') {
+            skips = is_unwanted(line);
+        }
+        !skips
+    });
+    kept.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn removes_whole_tables() {
+        let manifest = "[a]\nx = 1\n[b]\ny = [\n    2,\n]\n[c]\nz = 3\n";
+        let rest = super::without_tables(manifest, |header| header.starts_with("[b]"));
+        assert_eq!(rest, "[a]\nx = 1\n[c]\nz = 3\n");
+    }
+}
