@@ -12,45 +12,33 @@ permissions:
 
 env:
   CARGO_INCREMENTAL: 0
-  CARGO_TERM_COLOR: always
+  CARGO_PROFILE_DEV_DEBUG: 0
   LOCK_TEST_SUDO: 1
 
 jobs:
   lockctl:
     strategy:
+      fail-fast: false
       matrix:
         include:
           - { os: ubuntu-24.04, target: x86_64-unknown-linux-musl }
           - { os: ubuntu-24.04-arm, target: aarch64-unknown-linux-musl }
     runs-on: ${{ matrix.os }}
-    timeout-minutes: 60
-    env:
-      TARGET: ${{ matrix.target }}
-      LOCK_TEST_LOCKCTL: ${{ github.workspace }}/target/${{ matrix.target }}/release/lockctl
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
-      - run: rustup toolchain install stable --profile minimal --target "$TARGET"
-      - run: rustup default stable
-      # SQLite and ring contain C code.
-      - run: sudo apt-get update && sudo apt-get install -y musl-tools
-      - run: TARGET_CC=musl-gcc cargo build --locked --release -p lockctl --all-features --target "$TARGET"
-      - name: check that the binary is static
-        run: file "$LOCK_TEST_LOCKCTL" | grep -E 'static(ally|-pie) linked'
-      - name: test the binary against every store
-        run: cargo xtask test -- -p lockctl --test stores --test commands
-      - name: package the binary
-        run: |
-          mkdir dist
-          tar -czf "dist/lockctl-$TARGET.tar.gz" LICENSE-* -C "$(dirname "$LOCK_TEST_LOCKCTL")" lockctl
+      - uses: ./.github/actions/setup
+      - run: rustup target add ${{ matrix.target }}
+      - run: cargo xtask dist ${{ matrix.target }}
       - uses: actions/upload-artifact@v4
         with:
           name: ${{ matrix.target }}
-          path: dist
+          path: target/dist
 
   publish:
     if: github.ref_type == 'tag'
     needs: lockctl
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 10
     permissions:
       contents: write
