@@ -56,9 +56,13 @@ impl Registry {
 
     /// Prepares a cargo command that takes all crates from this registry.
     pub(super) fn users_cargo(&self, directory: &Path, words: &str) -> Result<Command> {
-        let mut cargo = users_cargo("--config source.crates-io.replace-with='rehearsal' --config")?;
+        // Cargo ignores every `--config` before the subcommand if there is another after it.
+        let (subcommand, arguments) = words.split_once(' ').unwrap_or((words, ""));
+        let mut cargo = users_cargo(subcommand)?;
+        cargo.args(["--config", "source.crates-io.replace-with='rehearsal'", "--config"]);
         cargo.arg(format!("source.rehearsal.directory={:?}", self.directory));
-        cargo.args(words.split_whitespace());
+        cargo.args(arguments.split_whitespace());
+
         cargo.current_dir(directory).env("CARGO_TARGET_DIR", tools::directory("rehearsal/user")?);
         Ok(cargo)
     }
