@@ -329,7 +329,7 @@ pub(crate) fn program(name: &str) -> Command {
         command.env_remove(variable);
     }
 
-    // Without this, the older servers that distributions package refuse to start on Arm.
+    // Without this variable, etcd 3.4 exits at startup on Arm.
     if cfg!(target_arch = "aarch64") {
         command.env("ETCD_UNSUPPORTED_ARCH", "arm64");
     }

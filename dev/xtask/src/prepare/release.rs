@@ -1,4 +1,4 @@
-//! Validates what the owner says about a release.
+//! Validates the arguments of `prepare`.
 
 use crate::run::Result;
 
