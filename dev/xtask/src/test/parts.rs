@@ -26,6 +26,10 @@ const QUIET_PARTS: [Part; 2] = [
     ),
 ];
 
+/// The test target that needs a quiet machine. Its processes race for one record with the default
+/// timeouts, and on a slowed emulator of a cloud store, a release can lose until its time is up.
+const QUIET_TARGET: &str = "compat/rolling";
+
 /// The other parts, except for test targets with `test = false`, which are named `crate/target`.
 const PARTS: [Part; 20] = [
     ("workspace", "the tests that no other part has, and the examples", suites::workspace),
@@ -97,7 +101,9 @@ fn is_in_other_parts(target: &str) -> bool {
 
 /// Returns whether a part keeps the default timeouts, so that nothing else should run beside it.
 pub(super) fn needs_a_quiet_machine(name: &str) -> bool {
-    GROUPS.iter().any(|group| group.name == name) || QUIET_PARTS.iter().any(|part| part.0 == name)
+    GROUPS.iter().any(|group| group.name == name)
+        || QUIET_PARTS.iter().any(|part| part.0 == name)
+        || name == QUIET_TARGET
 }
 
 /// Returns the first sentence of the documentation of the test target `crate/target`.
