@@ -287,7 +287,8 @@ fn polling(verdict: &mut Verdict, key: &str, requests: &[Request], process: usiz
                 recent.pop();
             }
             recent.extend((*count > 6).then_some(request.began));
-            if recent.len() > WINDOW && request.began < recent[recent.len() - 1 - WINDOW] + SECOND {
+            recent.retain(|began| request.began < *began + SECOND);
+            if recent.len() > WINDOW && recent.len() > WINDOW + wake_ups(requests, request) {
                 verdict.charge(
                     Rule::Polling,
                     request.began,
@@ -298,4 +299,13 @@ fn polling(verdict: &mut Verdict, key: &str, requests: &[Request], process: usiz
             }
         }
     }
+}
+
+/// Counts the releases of an attempt's process that ended in the second before it.
+///
+/// Each of them wakes the first waiter, and a stalled store can answer many undos at once.
+fn wake_ups(requests: &[Request], attempt: &Request) -> usize {
+    let second = attempt.began.saturating_sub(SECOND)..=attempt.began;
+    let releases = requests.iter().filter(|one| one.verb == Verb::Release);
+    releases.filter(|one| one.process == attempt.process && second.contains(&one.ended)).count()
 }
