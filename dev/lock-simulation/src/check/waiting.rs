@@ -306,6 +306,9 @@ fn polling(verdict: &mut Verdict, key: &str, requests: &[Request], process: usiz
 /// Each of them wakes the first waiter, and a stalled store can answer many undos at once.
 fn wake_ups(requests: &[Request], attempt: &Request) -> usize {
     let second = attempt.began.saturating_sub(SECOND)..=attempt.began;
-    let releases = requests.iter().filter(|one| one.verb == Verb::Release);
-    releases.filter(|one| one.process == attempt.process && second.contains(&one.ended)).count()
+    requests
+        .iter()
+        .filter(|request| request.verb == Verb::Release && request.process == attempt.process)
+        .filter(|release| second.contains(&release.ended))
+        .count()
 }

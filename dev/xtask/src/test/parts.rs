@@ -26,8 +26,8 @@ const QUIET_PARTS: [Part; 2] = [
     ),
 ];
 
-/// The test target that needs a quiet machine. Its processes race for one record with the default
-/// timeouts, and on a slowed emulator of a cloud store, a release can lose until its time is up.
+/// The test target that needs a quiet machine. Its processes contend for one record with the
+/// default timeouts, so a release can time out if load slows down a cloud store's emulator.
 const QUIET_TARGET: &str = "compat/rolling";
 
 /// The other parts, except for test targets with `test = false`, which are named `crate/target`.
