@@ -270,12 +270,20 @@ fn owed(
         let end = *replica.serves.end().min(history.calls[replica.call].period().end());
         (limit < end.min(began)).then_some((limit, replica.process, "starts no attempt".to_owned()))
     });
-    let skipping = next.zip(scheduled).filter(|(next, last)| {
+    // After a loss of data, the job can come to an occurrence again that has already succeeded.
+    let is_done = |item| {
+        earlier.iter().any(|one| one.is_scheduled && one.run.item == item && one.run.succeeded)
+    };
+    let mut owed_item = if is_retry_owed { item } else { item + job.period };
+    while is_done(owed_item) {
+        owed_item += job.period;
+    }
+    let skipping = next.zip(scheduled).filter(|(next, _)| {
         job.catches_up_all
             && !has_halved
             && !next.is_requested
             && !next.run.takes.is_zero()
-            && next.run.item > last.run.item + if is_retry_owed { 0 } else { job.period }
+            && next.run.item > owed_item
     });
     let skipping = skipping.map(|(next, last)| {
         (began, next.run.process, format!("goes on to {} after {}", next.run.item, last.run.item))
