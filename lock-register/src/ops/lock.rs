@@ -341,7 +341,7 @@ impl<R: Register> Lock for RegisterLock<R> {
     async fn renew(&self, ttl: Ttl) -> Result<Renewal> {
         let mut is_retry = false;
         loop {
-            let stall_timeout = self.queues.renewal_stall_timeout();
+            let stall_timeout = self.queues.renewal_stall_timeout(ttl);
             // Concurrent renewals of one key share a write, which their leader makes.
             let member = self.queues.combiner.join(self.claim.clone(), ttl);
             if member.is_leader() {

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use lock_core::__private::locked;
+use lock_core::backend::Ttl;
 use tokio::sync::{Mutex as Turn, MutexGuard};
 use tokio::time::{Instant, timeout_at};
 
@@ -105,9 +106,13 @@ impl KeyQueues {
 
     /// Returns the stall timeout for renewals. It leaves time for one that loses a race, so that a
     /// slow store is not mistaken for a hanging request.
-    pub(crate) fn renewal_stall_timeout(&self) -> Duration {
+    ///
+    /// Guarantee G6 allows a renewal a third of the TTL. Waiting any longer for one could hold up
+    /// its retry until the lock is lost.
+    pub(crate) fn renewal_stall_timeout(&self, ttl: Ttl) -> Duration {
         let latency = Duration::from_micros(self.latency.load(Ordering::Relaxed));
-        (latency * 4).clamp(RENEWAL_STALL_TIMEOUT, STALL_TIMEOUT).max(latency * 3 / 2)
+        let expected = (latency * 4).min(STALL_TIMEOUT).max(latency * 3 / 2);
+        expected.min(ttl.as_duration() / 3).max(RENEWAL_STALL_TIMEOUT)
     }
 
     pub(crate) fn is_contended(&self) -> bool {
