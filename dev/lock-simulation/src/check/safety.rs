@@ -171,7 +171,8 @@ fn release(facts: &Facts<'_>, verdict: &mut Verdict, call: &Call) {
             && !facts.requests(&hold.key).iter().any(|one| {
                 one.is_grant()
                     && one.owner != Some(owner)
-                    && (hold.received..call.began).contains(&one.began)
+                    && hold.received <= one.began
+                    && one.ended < call.began
             });
         if nodes == Some(0) && !is_renewing || was_told {
             // If a request may have been sent twice, the client relies on the validity of its lease.
