@@ -118,7 +118,11 @@ fn spacing(facts: &Facts<'_>, verdict: &mut Verdict, run: &WorkRun, earlier: &[W
         .iter()
         .filter(|one| Some(one.owner) == grant.map(|grant| grant.owner));
     // The marker can be lost like any lock, until it is released or left with its final TTL.
-    let is_renewed = requests.clone().rfind(|one| one.verb == Verb::Renew).is_some_and(|one| {
+    let mut renewals = requests.clone().filter(|one| one.verb == Verb::Renew);
+    // It is not left while an unanswered renewal could still restore the short TTL.
+    let may_be_shortened =
+        renewals.clone().any(|one| one.answer == Answer::Unknown && one.ttl == ms(facts.setup.ttl));
+    let is_renewed = renewals.next_back().filter(|_| !may_be_shortened).is_some_and(|one| {
         one.answer == Answer::Yes
             && one.ttl != ms(facts.setup.ttl)
             && one.began + one.ttl > run.began
