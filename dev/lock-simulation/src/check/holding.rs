@@ -204,12 +204,34 @@ fn kept(facts: &Facts<'_>, verdict: &mut Verdict, hold: &Hold) {
         .unless(Excuse::SlowGrant, is_slow_grant)
         .unless(Excuse::Outage, is_out)
         .unless(Excuse::SlowLink, alone > ttl / 3 || response > LONGEST_RESPONSE)
+        .unless(Excuse::SlowLink, was_batched_with_a_short_ttl(facts, hold, alone, &last_lease))
         .unless(Excuse::Races, alone <= ttl / 3 && renewal > ttl / 3)
         .unless(Excuse::Chosen, is_chosen)
         .unless(
             Excuse::Overload,
             is_overloaded(facts, process, response * facts.setup.round_trips(), &last_lease),
         );
+}
+
+/// Whether a lock was in an unanswered batch with another, whose TTL is too short for renewals that
+/// take this long.
+fn was_batched_with_a_short_ttl(
+    facts: &Facts<'_>,
+    hold: &Hold,
+    renewal: Duration,
+    period: &Period,
+) -> bool {
+    let unanswered = |hold| {
+        renewals(facts, hold)
+            .filter(|one| one.answer == Answer::Unknown && period.contains(&one.began))
+            .map(Request::period)
+    };
+    facts.history.holds.iter().any(|other| {
+        other.process == hold.process
+            && other.owner != hold.owner
+            && other.ttls.iter().any(|&ttl| renewal > ttl / 3)
+            && unanswered(other).any(|theirs| unanswered(hold).any(|ours| ours == theirs))
+    })
 }
 
 /// Returns the time from the first to the last effect of these faults within a period. Responses
