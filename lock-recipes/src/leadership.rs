@@ -122,7 +122,7 @@ pub(crate) struct View {
     pub(crate) states: watch::Sender<Leadership>,
     /// When the store last reported the leader.
     known: watch::Sender<Moment>,
-    /// The largest term seen so far.
+    /// The largest term seen so far, including this candidate's own.
     latest: AtomicU64,
 }
 
@@ -171,9 +171,7 @@ impl View {
         };
         let term = now.term().map(FencingToken::as_u64);
         let now = match term {
-            Some(term) if self.latest.fetch_max(term, Ordering::Relaxed) > term => {
-                Leadership::Unknown
-            }
+            Some(term) if self.latest.load(Ordering::Relaxed) > term => Leadership::Unknown,
             _ => now,
         };
         if !matches!(now, Leadership::Unknown) {
@@ -184,6 +182,9 @@ impl View {
 
     /// Sets the state, and notifies watchers if it has changed.
     pub(crate) fn change(&self, now: Leadership) {
+        if let Some(term) = now.term() {
+            self.latest.fetch_max(term.as_u64(), Ordering::Relaxed);
+        }
         self.states.send_if_modified(|before| {
             let differs = before.differs(&now);
             *before = now;
