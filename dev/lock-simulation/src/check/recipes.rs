@@ -185,6 +185,23 @@ fn duration(facts: &Facts<'_>, verdict: &mut Verdict, run: &WorkRun) {
     }
 }
 
+/// Whether the call with this index competed with another call of its client, and one of them was
+/// granted the key. The other then knows that the key is held, without asking the store.
+fn had_a_local_rival(facts: &Facts<'_>, index: usize) -> bool {
+    let calls = &facts.history.calls;
+    let call = &calls[index];
+    let mut rivals = calls.iter().enumerate().filter(|(other_index, other)| {
+        *other_index != index
+            && (other.process, &other.keys) == (call.process, &call.keys)
+            && meet(&other.period(), &call.period())
+    });
+    rivals.any(|(_, rival)| {
+        let period = rival.began..=*rival.period().end().min(call.period().end());
+        let mut grants = facts.requests(&call.keys[0]).iter().filter(|one| one.is_grant());
+        grants.any(|one| one.process == call.process && period.contains(&one.ended))
+    })
+}
+
 /// Checks the result of a call that runs its work at most once.
 fn reported(facts: &Facts<'_>, verdict: &mut Verdict, index: usize, call: &Call) {
     let (CallKind::Work { recipe, item, payload }, Some(result), Some(ended)) =
@@ -212,7 +229,7 @@ fn reported(facts: &Facts<'_>, verdict: &mut Verdict, index: usize, call: &Call)
         })
     };
     let has_waited = |time| ended >= call.began + at_least(time);
-    let was_busy = was_rejected(&call.keys[0]);
+    let was_busy = was_rejected(&call.keys[0]) || had_a_local_rival(facts, index);
     let is_true = match (result, &own[..]) {
         (Ok(Returned::Done { is_recorded }), [run]) => {
             // Another run's marker counts too.
@@ -278,7 +295,7 @@ fn reported(facts: &Facts<'_>, verdict: &mut Verdict, index: usize, call: &Call)
     // An attempt on a quorum repeats a split vote, and each time also has to roll it back.
     let rounds = facts.setup.operation(process) * 8;
     let limit = ms(facts.setup.ttl).min(facts.setup.timeout(process));
-    let has_raced = facts.setup.nodes() > 1 && was_busy && rounds > limit
+    let has_raced = facts.setup.nodes() > 1 && was_rejected(&call.keys[0]) && rounds > limit
         || facts.conflicts(process, call.key_set(), &period) > 0;
     charge
         .unless(Excuse::Fault, is_failure && facts.is_disturbed(culprit, call.key_set(), &period))
