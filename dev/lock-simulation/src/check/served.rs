@@ -270,9 +270,12 @@ fn owed(
         let end = *replica.serves.end().min(history.calls[replica.call].period().end());
         (limit < end.min(began)).then_some((limit, replica.process, "starts no attempt".to_owned()))
     });
-    // After a loss of data, the job can come to an occurrence again that has already succeeded.
+    // After a loss of data, the job can come to an occurrence again that has already succeeded, or
+    // has used up its attempts.
     let is_done = |item| {
-        earlier.iter().any(|one| one.is_scheduled && one.run.item == item && one.run.succeeded)
+        let mut own = earlier.iter().filter(|one| one.is_scheduled && one.run.item == item);
+        own.clone().filter(|one| one.counts(facts)).count() >= job.attempts as usize
+            || own.any(|one| one.run.succeeded)
     };
     let mut owed_item = if is_retry_owed { item } else { item + job.period };
     while is_done(owed_item) {
