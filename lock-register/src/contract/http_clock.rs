@@ -186,11 +186,20 @@ mod tests {
 
     #[test]
     fn a_waiters_turn_goes_by_the_stores_clock() {
-        for ahead_ms in [-300_000, 0, 300_000] {
+        for ahead_ms in [-299_750, 250, 300_250] {
             let now = Duration::from_millis(DATE_MS.saturating_add_signed(ahead_ms));
             let time = HttpClock::new().read_at(Some(DATE), None, SystemTime::UNIX_EPOCH + now);
-            assert_eq!(time.unwrap().nominal_expiry(0), DATE_MS * 1_000, "{ahead_ms}");
+            assert_eq!(time.unwrap().nominal_expiry(0), (DATE_MS + 250) * 1_000, "{ahead_ms}");
         }
+    }
+
+    /// Covers M3.
+    #[test]
+    fn a_turn_that_begins_as_the_second_ends_outlasts_the_next_reading() {
+        let next_second = Duration::from_millis(DATE_MS) + SECOND;
+        let time = HttpClock::new().read_at(Some(DATE), None, SystemTime::UNIX_EPOCH + next_second);
+        let ends = Duration::from_micros(time.unwrap().nominal_expiry(1_000_000));
+        assert!(ends > next_second, "{ends:?}");
     }
 
     /// Covers W3.

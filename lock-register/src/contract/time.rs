@@ -112,7 +112,12 @@ impl Time {
     /// Like [`expiry`](Self::expiry), but without the allowance for skew, for something that nobody
     /// relies on.
     pub(crate) fn nominal_expiry(&self, duration: u64) -> u64 {
-        let lead = self.steps.map_or(self.error, |steps| steps.lag + steps.phase);
+        // The phase is also zero if the response arrived just as its step ended. Counting from the
+        // start of that step would end a waiter's turn at once.
+        let lead = match self.steps {
+            Some(Steps { lag, phase, .. }) => lag + phase.max(Duration::from_micros(1)),
+            None => self.error,
+        };
         micros(self.lease.saturating_add(lead)).saturating_add(duration)
     }
 
