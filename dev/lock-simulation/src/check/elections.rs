@@ -2,7 +2,7 @@
 
 use super::facts::{SECOND, at_most};
 use super::{Excuse, Facts, Rule, Scope, Verdict};
-use crate::history::{Answer, Call, CallKind, Hold, Period, Verb, View};
+use crate::history::{Answer, Call, CallKind, Hold, Period, Verb, View, meet};
 use crate::keys::Keys;
 use crate::scenario::Mode;
 
@@ -84,7 +84,15 @@ fn candidate(facts: &Facts<'_>, verdict: &mut Verdict, call: &Call, views: &[&Vi
                 && view.term.map_or(facts.setup.nodes() > 1, |term| term == leader.token)
         });
         let leads = holders(facts, "leader", &period).any(|hold| hold.owner == leader.owner);
-        if leads && *period.end() < end && !is_known {
+        // After a loss of data, a candidate goes on leading until its next renewal, and does not
+        // look for another leader meanwhile.
+        let still_leads = facts.history.holds.iter().any(|own| {
+            (own.process, &own.key) == (call.process, &leader.key)
+                && own.owner != leader.owner
+                && meet(&(own.received..=own.ended), &period)
+                && facts.was_wiped(own, leader.received)
+        });
+        if leads && *period.end() < end && !is_known && !still_leads {
             charge_missed(facts, verdict, call.process, leader, &period);
         }
     }
