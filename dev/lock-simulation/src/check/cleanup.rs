@@ -47,7 +47,7 @@ fn freed(facts: &Facts<'_>, verdict: &mut Verdict, key: &str, at: Time, lease: S
     let end = |call: &Call| {
         call.ended.filter(|_| call.kind != CallKind::UseAndLeave).unwrap_or(Time::MAX)
     };
-    let Some(ended) = uses.map(end).max().filter(|ended| *ended < at) else { return };
+    let Some(returned) = uses.map(end).max().filter(|ended| *ended < at) else { return };
     // Tasks outlive their call, including the one with which a recipe records its work.
     let holds =
         facts.history.holds.iter().filter(|hold| hold.owner == lease.owner).map(|hold| hold.ended);
@@ -58,7 +58,8 @@ fn freed(facts: &Facts<'_>, verdict: &mut Verdict, key: &str, at: Time, lease: S
         .flat_map(|(_, all)| all)
         .chain(values)
         .filter(|one| one.process == process && one.began <= at);
-    let ended = holds.chain(writes.map(|one| one.ended)).fold(ended, Time::max);
+    let left = holds.fold(returned, Time::max);
+    let ended = writes.map(|one| one.ended).fold(left, Time::max);
     let allowed = 3 * SECOND + 10 * facts.slowest();
     if at < ended.saturating_add(allowed) {
         return;
@@ -79,9 +80,10 @@ fn freed(facts: &Facts<'_>, verdict: &mut Verdict, key: &str, at: Time, lease: S
         };
     let queued =
         facts.setup.operation(process) * (ahead + 3 * facts.conflicts(process, keys, &period));
-    // A release is retried in the background, after pauses that may double each time.
+    // A release is retried in the background, after pauses that may double each time. A try that
+    // gets no slot is not in the history.
     let first_try = facts.requests_of(lease.owner).find(|one| one.verb == Verb::Release);
-    let first_try = first_try.map_or(ended, |one| one.began.min(ended));
+    let first_try = first_try.map_or(left, |one| one.began.min(ended));
     let last_retry = (first_try + (at - first_try) / 2).saturating_sub(allowed);
     let text = format!(
         "left {key} at {ended:.3?}, but n{} still has its lease as {:.6}",
