@@ -95,6 +95,8 @@ struct Waiter<'a> {
     period: Period,
     /// The number of the request that ended the wait.
     last: u64,
+    /// When the first request was sent that is known to have removed its place in the store.
+    left: Time,
 }
 
 fn waiters<'a>(facts: &Facts<'a>, requests: &'a [Request]) -> Vec<Waiter<'a>> {
@@ -103,12 +105,14 @@ fn waiters<'a>(facts: &Facts<'a>, requests: &'a [Request]) -> Vec<Waiter<'a>> {
     let first_joins =
         joins.filter(|one| one.answer != Answer::Yes && seen.insert(one.owner.unwrap().as_u64()));
     let waiter = |joined: &'a Request| {
-        let mut later =
-            facts.requests_of(joined.owner.unwrap()).filter(|one| one.number > joined.number);
-        let end = later.find(|one| one.is_grant() || one.verb == Verb::Release);
+        let mut ends = facts.requests_of(joined.owner.unwrap()).filter(|one| {
+            one.number > joined.number && (one.is_grant() || one.verb == Verb::Release)
+        });
+        let end = ends.clone().next();
         let period = joined.ended..=end.map_or(Time::MAX, |end| end.began);
         let last = end.map_or(u64::MAX, |end| end.number);
-        Waiter { joined, period, last }
+        let answered = ends.find(|one| matches!(one.answer, Answer::Yes | Answer::No));
+        Waiter { joined, period, last, left: answered.map_or(Time::MAX, |one| one.began) }
     };
     first_joins.map(waiter).collect()
 }
@@ -138,7 +142,7 @@ fn notified(facts: &Facts<'_>, verdict: &mut Verdict, key: &str, waiters: &[Wait
         }
         // The key is offered to a waiter for a second, even if it has just given up.
         let recently = release.began.saturating_sub(SECOND + 4 * facts.slowest())..=*period.end();
-        let recent = waiters.iter().filter(|one| one.period.end() >= recently.start());
+        let recent = waiters.iter().filter(|one| one.left >= *recently.start());
         let first = recent.map(|one| one.joined.began).min();
         let users: BTreeSet<_> = requests.iter().map(|one| one.process).collect();
         let is_register = matches!(facts.setup.store, Store::Register(_));
