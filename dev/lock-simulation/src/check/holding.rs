@@ -181,13 +181,6 @@ fn kept(facts: &Facts<'_>, verdict: &mut Verdict, hold: &Hold) {
             true
         }
         Renewals::Timeout(limit) if renewal >= at_least(ms(limit)) => true,
-        Renewals::Timeout(limit)
-            if outage.is_some()
-                && ms(limit) < longest * 2 / 5 + SECOND
-                && has_node_with_a_shorter_ttl(facts, hold, *noticed) =>
-        {
-            true
-        }
         _ => chosen
             .is_some_and(|limit| renewal >= at_least(limit) || outage.is_some() && limit > ttl / 8),
     };
@@ -218,17 +211,6 @@ fn kept(facts: &Facts<'_>, verdict: &mut Verdict, hold: &Hold) {
             Excuse::Overload,
             is_overloaded(facts, process, response * facts.setup.round_trips(), &last_lease),
         );
-}
-
-/// Whether a node of a quorum may still receive a renewal from before the lock's TTL was raised.
-/// Renewals then wait for the other nodes, even silent ones.
-fn has_node_with_a_shorter_ttl(facts: &Facts<'_>, hold: &Hold, at: Time) -> bool {
-    let longest = *hold.ttls.iter().max().unwrap();
-    facts.setup.nodes() > 1
-        && renewals(facts, hold).any(|one| {
-            let mut hits = facts.hits(hold.process, Keys::of(&hold.key), one.period());
-            one.ttl < longest && at < one.ended + DOUBT + longest && hits.next().is_some()
-        })
 }
 
 /// Whether a lock was in an unanswered batch with another, whose TTL is too short for renewals that
