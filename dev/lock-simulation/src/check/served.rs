@@ -99,8 +99,8 @@ fn limited(facts: &Facts<'_>, verdict: &mut Verdict, one: Attempt<'_>, earlier: 
         let period = other.until(facts, one.run.began);
         let mut grants = facts.requests("served").iter().filter(|request| request.is_grant());
         // A grant does not show which of a process's replicas got it, but an attempt does.
-        let mut foreign = earlier.iter().filter(|attempt| attempt.replica != one.replica);
-        let has_changed_hands = foreign.any(|attempt| period.contains(&attempt.run.began))
+        let mut others = earlier.iter().filter(|attempt| attempt.replica != one.replica);
+        let has_changed_hands = others.any(|attempt| period.contains(&attempt.run.began))
             || grants
                 .any(|grant| grant.process != one.run.process && period.contains(&grant.ended));
         facts.lost_data(&period) && has_changed_hands

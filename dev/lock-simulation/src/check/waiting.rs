@@ -95,7 +95,7 @@ struct Waiter<'a> {
     period: Period,
     /// The number of the request that ended the wait.
     last: u64,
-    /// When the first request was sent that is known to have removed its place in the store.
+    /// When it sent the first request that is known to have taken it out of the queue.
     left: Time,
 }
 
