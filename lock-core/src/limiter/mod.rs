@@ -31,7 +31,7 @@ use crate::__private::spawn_on;
 use crate::clock::{Clock, Moment};
 use crate::error::{Effect, Error, ErrorKind, Result};
 use crate::mutex;
-use crate::value::LockKey;
+use crate::value::{LockKey, Ttl};
 
 /// The order in which waiting requests are admitted. Renewals go first, most urgent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,6 +58,8 @@ pub(crate) struct Demand<'a> {
     pub(crate) is_retry: bool,
     /// When the caller started waiting, if that was before this request.
     pub(crate) since: Option<Moment>,
+    /// The TTL of the lock, for a renewal.
+    pub(crate) ttl: Option<Ttl>,
 }
 
 impl<'a> Demand<'a> {
@@ -71,6 +73,7 @@ impl<'a> Demand<'a> {
             is_release,
             is_retry: false,
             since: None,
+            ttl: None,
         }
     }
 }
@@ -111,12 +114,13 @@ impl RequestLimiter {
         timeout: Duration,
         clock: &'a dyn Clock,
     ) -> Result<Slot<'a>, Box<QueuedRequest<'a>>> {
-        let Demand { priority, is_batch, is_retry, since, .. } = demand;
+        let Demand { priority, is_batch, is_retry, since, ttl, .. } = demand;
         let operations =
             if matches!(priority, Priority::Renewal(_)) { 0 } else { demand.operations };
         let lanes = self.lanes(demand);
+        let is_lingering = false;
         let request =
-            Request { priority, is_batch, is_lingering: false, operations, lanes, timeout, since };
+            Request { priority, is_batch, is_lingering, operations, lanes, timeout, ttl, since };
 
         let now = clock.now();
         let is_patient = is_retry || since.is_none() && matches!(priority, Priority::Renewal(_));
@@ -402,6 +406,31 @@ mod tests {
             slots.push(limiter.slot(Priority::Release, LIMIT, &clock).await.unwrap());
         }
         assert_eq!(clock.now().since(began), LIMIT, "they did not wait");
+    }
+
+    /// The readers of a key can have different TTLs.
+    ///
+    /// Covers G3.
+    #[tokio::test(start_paused = true)]
+    async fn renewal_does_not_wait_for_those_of_longer_leases() {
+        let limiter = RequestLimiter::new(10);
+        let clock = TokioClock::new();
+        let key = LockKey::new("shared").unwrap();
+        let renew = |ttl| {
+            let demand = Demand::new(Priority::Renewal(Moment::from_start(ms(ttl))), &key);
+            let demand = Demand { ttl: Some(Ttl::new(ms(ttl)).unwrap()), ..demand };
+            limiter.enter(0, demand, LIMIT, &clock)
+        };
+        let _unanswered = [renew(5_000).ok().unwrap(), renew(5_000).ok().unwrap()];
+        assert!(renew(5_000).is_err(), "the key has used its share");
+
+        let urgent = renew(600).ok().unwrap();
+        let next = renew(600).err().unwrap();
+        drop(urgent);
+        let _next = next.wait().await.unwrap();
+
+        let admitted: Vec<_> = (100..110).rev().map_while(|ttl| renew(ttl).ok()).collect();
+        assert_eq!(admitted.len(), 4, "a key can have seven of the ten slots at most");
     }
 
     /// Holders could otherwise never finish their work, and would renew for ever.

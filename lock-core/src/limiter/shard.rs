@@ -8,6 +8,7 @@ use tokio::sync::oneshot;
 
 use super::Priority;
 use crate::clock::Moment;
+use crate::value::Ttl;
 
 /// A request still in flight after this many timeouts belongs to a task that is not being polled,
 /// so its slot is given to another request.
@@ -50,6 +51,8 @@ pub(super) struct Request {
     pub(super) operations: usize,
     pub(super) lanes: [Option<Lane>; 2],
     pub(super) timeout: Duration,
+    /// The TTL of the lock, for a renewal.
+    pub(super) ttl: Option<Ttl>,
     /// When the caller started waiting for an earlier request for the same key, if it did.
     pub(super) since: Option<Moment>,
 }
@@ -212,10 +215,12 @@ impl Shard {
         is_urgent
     }
 
-    /// Iterates over the lanes that have both waiting requests and room for one.
+    /// Iterates over the lanes that have room for their first waiting request.
     fn open_lanes(&self) -> impl Iterator<Item = (Lane, &Backlog)> {
         let lanes = self.blocked.iter().map(|(lane, queue)| (*lane, queue));
-        lanes.filter(|(lane, _)| !self.is_full(*lane))
+        lanes.filter(|(lane, queue)| {
+            queue.waiting.values().next().is_some_and(|(first, _)| !self.is_full(*lane, *first))
+        })
     }
 
     /// Finds the first waiting request, ignoring the queues of full lanes.
@@ -296,12 +301,12 @@ impl Shard {
     }
 
     fn full_lane(&self, request: Request) -> Option<Lane> {
-        request.lanes.into_iter().flatten().find(|lane| self.is_full(*lane))
+        request.lanes.into_iter().flatten().find(|lane| self.is_full(*lane, request))
     }
 
     /// A key starts with a fifth of the slots, and gains one with each response until a request
     /// fails. Its renewals start with at least two, for a lingering one and its retry.
-    fn is_full(&self, lane: Lane) -> bool {
+    fn is_full(&self, lane: Lane, request: Request) -> bool {
         let Some(Usage { in_flight, .. }) = self.usage.get(&lane) else { return false };
         let share = match lane {
             Lane::Retries => self.max,
@@ -309,7 +314,15 @@ impl Shard {
             Lane::Releases(_) | Lane::Others(_) => (self.max / 5).max(1),
         };
         let responses = self.blocked.get(&lane).map_or(0, |queue| queue.responses);
-        *in_flight >= self.widest_lane().min(share.saturating_add(responses))
+        *in_flight >= self.widest_lane()
+            || *in_flight >= share.saturating_add(responses) && !self.cannot_wait(lane, request)
+    }
+
+    /// Returns whether a renewal has a shorter TTL than all those of its key that are in flight. If
+    /// their responses are lost, they may keep their slots for longer than its lock lasts.
+    fn cannot_wait(&self, lane: Lane, request: Request) -> bool {
+        let mut in_lane = self.in_flight.iter().filter(|(_, one)| one.lanes.contains(&Some(lane)));
+        matches!(lane, Lane::Renewals(_)) && in_lane.all(|(_, one)| request.ttl < one.ttl)
     }
 
     /// Every lane leaves one slot that is not reserved.

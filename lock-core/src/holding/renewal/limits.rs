@@ -12,7 +12,8 @@ pub(super) const MIN_RENEWAL_TIMEOUT: Duration = Duration::from_millis(1);
 /// Describes a lock's renewal to the request limiter. A caller's request is never a retry.
 pub(crate) fn demand(hold: &Hold, since: Option<Moment>) -> Demand<'_> {
     let is_retry = since.is_none() && hold.state().renewal().at_risk().is_some();
-    Demand { is_retry, since, ..Demand::new(Priority::Renewal(hold.stop_at()), hold.bound.key()) }
+    let demand = Demand::new(Priority::Renewal(hold.stop_at()), hold.bound.key());
+    Demand { is_retry, since, ttl: Some(hold.ttl()), ..demand }
 }
 
 /// Limits the budget of a renewal that is sent now, so that there is time to retry it.
