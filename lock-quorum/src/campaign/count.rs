@@ -137,11 +137,16 @@ impl<E: Clone> Campaign<E> {
             return if is_split { Outcome::Split(free_in) } else { Outcome::Rejected(free_in) };
         }
 
+        Outcome::Failed(self.errors())
+    }
+
+    /// Returns the errors that the current operation has met, each with the index of its node.
+    pub(super) fn errors(&self) -> Vec<(usize, E)> {
         let errors = self.peers.iter().enumerate().filter_map(|(node, peer)| match &peer.vote {
             Vote::Failed(Some(error)) => Some((node, error.clone())),
             _ => None,
         });
-        Outcome::Failed(errors.collect())
+        errors.collect()
     }
 
     /// Returns the time until other owners' leases have expired on a majority, if it is known.

@@ -261,6 +261,11 @@ impl<E: Clone> Campaign<E> {
         Some(outcome)
     }
 
+    /// Returns the nodes' errors once, if the last operation was dropped before it had an outcome.
+    pub(crate) fn take_errors_if_dropped(&mut self) -> Vec<(usize, E)> {
+        if std::mem::replace(&mut self.reported, true) { Vec::new() } else { self.errors() }
+    }
+
     /// Whether the next attempt should wait for earlier responses, because too few healthy nodes
     /// are ready without them.
     pub(crate) fn must_wait(&self, is_healthy: impl Fn(usize) -> bool) -> bool {

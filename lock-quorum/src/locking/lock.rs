@@ -176,6 +176,11 @@ impl QuorumLock {
     }
 }
 
+/// Whether a node has renewed the lease, but vouches only for a shorter TTL.
+fn has_partial_success(errors: &[(usize, Error)]) -> bool {
+    errors.iter().any(|(_, error)| is_partial(error))
+}
+
 impl Drop for QuorumLock {
     /// Releases any grant that a failed acquisition may have left on an unresponsive node.
     fn drop(&mut self) {
@@ -204,9 +209,10 @@ impl Lock for QuorumLock {
         self.coordinator.record_renewal(ttl);
 
         // A lingering renewal may be waiting on dead connections, so its retry must not wait for
-        // it.
+        // it. Nor must it repeat the wait of one that timed out with a partial success in reach.
         let serial = self.serial.try_lock().ok();
-        let is_beside = serial.is_none();
+        let is_beside = serial.is_none()
+            || has_partial_success(&self.coordinator.campaign().take_errors_if_dropped());
         if is_beside && let Some(result) = Box::pin(renewal::beside(&self.coordinator, ttl)).await {
             return result;
         }
@@ -226,7 +232,7 @@ impl Lock for QuorumLock {
             }
             Outcome::Failed(errors) => {
                 // A majority may still be able to vouch for a shorter TTL.
-                if errors.iter().any(|(_, error)| is_partial(error))
+                if has_partial_success(&errors)
                     && let Some(result) = Box::pin(renewal::beside(&self.coordinator, ttl)).await
                 {
                     return result;

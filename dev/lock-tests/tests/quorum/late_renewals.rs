@@ -53,6 +53,26 @@ async fn node_with_a_lost_response_still_counts_for_a_longer_ttl() {
     guard.check(10 * SECOND).unwrap();
 }
 
+/// The first node vouches only for the old TTL, and each wait for the silent one times out.
+///
+/// Covers G3, Q1.
+#[tokio::test(start_paused = true)]
+async fn short_renewal_timeout_settles_for_the_old_ttl() {
+    let faults = [(); 3].map(|()| Faults::new());
+    let nodes = faults.iter().map(|faults| faults.around(MemoryProvider::new()));
+    let locks = LockClient::new(Quorum::new(nodes).unwrap());
+    let lock = locks.lock("k").ttl(6 * SECOND).auto_renew().renewal_timeout(SECOND / 2);
+    let guard = lock.acquire().await.unwrap();
+    sleep(SECOND / 10).await; // the last node responds
+
+    faults[0].next(Verb::Renew, 1, Fault::LoseAnswer);
+    guard.renew().await.unwrap();
+    guard.renew_to(12 * SECOND).await.unwrap();
+    faults[1].always(Verb::Renew, Fault::DelayAnswer(60 * SECOND));
+    sleep(120 * SECOND).await;
+    guard.check(SECOND).unwrap();
+}
+
 /// Those releases may still arrive, so no renewal is sent to their nodes.
 ///
 /// Covers E3, Q1.
