@@ -3,8 +3,11 @@
 //! A waiter writes when it joins the queue, and again when it gives up. Patient waiters do that
 //! once each, but impatient ones keep coming back. Each departure leaves a tombstone, so the record
 //! already shows how often that happens.
+//!
+//! The same writes can keep a free key from everybody. Waiters then join the queue faster than
+//! they manage to leave it, and every grant goes to one that has already given up.
 
-use lock_core::backend::{Mode, Release};
+use lock_core::backend::{Mode, Release, Signal};
 
 use crate::contract::limits::Limits;
 use crate::contract::time::{Time, micros};
@@ -14,18 +17,65 @@ use crate::record::Record;
 /// the time that a renewal may take (guarantee G6).
 const MAX_DEPARTURES: usize = 4;
 
+/// How long departures count while a grant is unconfirmed, since its lease does not show the TTL.
+/// One confirmation window is too short on a slow store, where each departure takes several tries.
+const WINDOWS_WHILE_OFFERED: u64 = 3;
+
 impl Record {
     /// Returns whether a waiter may join the queue now. The record must have been advanced to
     /// `time`.
     pub(crate) fn takes_waiters(&self, limits: Limits, time: &Time) -> bool {
         let [lease] = &*self.holders else { return true };
-        if limits.has_record_locks() || lease.mode() != Mode::Exclusive || lease.offered.is_some() {
+        if limits.has_record_locks() || lease.mode() != Mode::Exclusive {
             return true;
         }
-        let recently = time.expiry(micros(Release::TOMBSTONE).saturating_sub(lease.ttl / 3));
-        let departures = self.undone.values().filter(|ends| **ends > recently).count();
+        if lease.offered.is_some() {
+            let period = micros(Signal::CONFIRM_WINDOW) * WINDOWS_WHILE_OFFERED;
+            return self.departures(period, time) < MAX_DEPARTURES;
+        }
         // An automatic renewal should have succeeded by now, so it may be losing its races.
         let is_late = lease.ends <= time.expiry(lease.ttl / 20 * 11);
-        departures < if is_late { 1 } else { MAX_DEPARTURES }
+        self.departures(lease.ttl / 3, time) < if is_late { 1 } else { MAX_DEPARTURES }
+    }
+
+    /// Counts the waiters that have left within this many microseconds.
+    fn departures(&self, period: u64, time: &Time) -> usize {
+        let recently = time.expiry(micros(Release::TOMBSTONE).saturating_sub(period));
+        self.undone.values().filter(|ends| **ends > recently).count()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use lock_core::backend::Claim;
+
+    use super::*;
+    use crate::record::transition::Request;
+    use crate::record::wait_queue::Joiner;
+
+    /// Covers G5.
+    #[test]
+    fn queue_stays_closed_while_it_grants_the_key_to_impatient_waiters() {
+        let limits = Limits::default().with_record_locks(false);
+        let at = |millis| Time::of_day(Duration::from_millis(millis));
+        let claim = || Claim::mint("k", Duration::from_secs(10)).unwrap();
+        let request = Request { floor: 0, queues_as: Some(Joiner { client: 1, limits }) };
+        let holder = claim();
+        let mut record = Record::new(holder.key(), &at(0));
+        for claim in [&holder, &claim()] {
+            record.attempt(claim, request, limits.holders(), &at(0)).unwrap();
+        }
+        for _ in 1..MAX_DEPARTURES {
+            record.release(&claim(), limits.holders(), &at(0));
+        }
+
+        record.release(&holder, limits.holders(), &at(2_500));
+        assert!(record.holders[0].offered.is_some());
+        assert!(record.takes_waiters(limits, &at(2_500)));
+        record.release(&claim(), limits.holders(), &at(2_500));
+        assert!(!record.takes_waiters(limits, &at(2_500)));
+        assert!(record.takes_waiters(limits, &at(3_000)), "the first departures no longer count");
     }
 }
