@@ -163,18 +163,7 @@ fn release(facts: &Facts<'_>, verdict: &mut Verdict, call: &Call) {
     let hold = facts.history.holds.iter().rfind(|hold| hold.owner == owner).unwrap();
     let Err(error) = result else {
         let was_told = matches!(hold.loss, Some((_, Some(_))));
-        // A register's renewal counts from its read, provided that nobody has written since.
-        let is_renewing = matches!(facts.setup.store, Store::Register(_))
-            && facts
-                .requests_of(owner)
-                .any(|one| one.verb == Verb::Renew && one.period().contains(&call.began))
-            && !facts.requests(&hold.key).iter().any(|one| {
-                one.is_grant()
-                    && one.owner != Some(owner)
-                    && hold.received <= one.began
-                    && one.ended < call.began
-            });
-        if nodes == Some(0) && !is_renewing || was_told {
+        if nodes == Some(0) && !is_kept_by_renewal(facts, hold, call.began) || was_told {
             // If a request may have been sent twice, the client relies on the validity of its lease.
             let mut releases = facts.requests_of(owner).filter(|one| one.verb == Verb::Release);
             let is_resent = releases.any(|one| one.answer == Answer::Unknown && one.ended <= ended)
@@ -206,6 +195,23 @@ fn release(facts: &Facts<'_>, verdict: &mut Verdict, call: &Call) {
     {
         charge_false_loss(facts, verdict, hold, ended);
     }
+}
+
+/// Whether a renewal that is in flight at this time can still keep an expired lease. On a register,
+/// it counts from its read, provided that nobody has written since.
+fn is_kept_by_renewal(facts: &Facts<'_>, hold: &Hold, at: Time) -> bool {
+    let mut renewals = facts.requests_of(hold.owner).filter(|one| one.verb == Verb::Renew);
+    let Some(renewal) = renewals.find(|one| one.period().contains(&at)) else { return false };
+
+    let mut grants = facts.requests(&hold.key).iter().filter(|one| {
+        one.is_grant() && one.owner != Some(hold.owner) && hold.received <= one.began
+    });
+    // Other readers and permit holders may have come and gone before the renewal.
+    let may_share = hold.mode != Mode::Exclusive;
+    matches!(facts.setup.store, Store::Register(_))
+        && grants.all(|one| {
+            at <= one.ended || may_share && !one.is_exclusive && one.ended < renewal.began
+        })
 }
 
 fn values(facts: &Facts<'_>, verdict: &mut Verdict) {
