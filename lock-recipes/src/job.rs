@@ -78,7 +78,7 @@ pub struct Job {
     pub(crate) name: LockKey,
     remember: Duration,
     wait: Duration,
-    at_least: Duration,
+    pub(crate) at_least: Duration,
     at_most: Option<Duration>,
     pub(crate) shutdown: Option<CancellationToken>,
     pub(crate) grace: Duration,

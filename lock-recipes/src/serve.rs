@@ -296,7 +296,8 @@ impl<'a> Server<'a> {
 
     fn step(&self, view: &View) -> Step {
         let record = &view.record;
-        let step = self.plan.step(record, &self.inbox.control, self.deference(record), self.now());
+        let deference = self.spacing_beyond_backoff(record).saturating_add(self.deference(record));
+        let step = self.plan.step(record, &self.inbox.control, deference, self.now());
         // The schedule must not overtake a request, so a replica with an attempt due defers to
         // none.
         let is_due = matches!(step, Step::Start(_) | Step::Retry);

@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::Server;
 use super::operators::LISTEN_INTERVAL;
 use crate::control::Request;
-use crate::record::{Entry, Record};
+use crate::record::{Entry, Record, millis};
 
 impl Server<'_> {
     /// Returns how long this replica waits with a retry of the current occurrence, beyond the
@@ -18,6 +18,17 @@ impl Server<'_> {
         let name = current.run.occurrence.as_deref().unwrap_or_default();
         let for_any = record.attempts_of(name).map(|run| self.deference_after(run)).max();
         for_any.unwrap_or_default().max(2 * self.deference_after(&current.run))
+    }
+
+    /// Returns how long the `at_least` of this replica's last attempt outlasts the backoff. The
+    /// others cannot retry before it ends, so their head start only begins then.
+    pub(super) fn spacing_beyond_backoff(&self, record: &Record) -> Duration {
+        let beyond = || {
+            let current = record.current.as_ref()?;
+            let own = self.attempted.as_ref().filter(|own| own.is_same_attempt(&current.run))?;
+            own.started?.saturating_add(millis(self.job.at_least)).checked_sub(current.retry_at?)
+        };
+        Duration::from_millis(beyond().unwrap_or(0))
     }
 
     /// Returns how much longer this replica leaves a request to the others.
