@@ -23,6 +23,15 @@ const OUTAGE_AFTER: u32 = 6;
 /// The time that a repeat may take if the request's timeout is not known.
 const DEFAULT_TIME_LEFT: Duration = Duration::from_secs(2);
 
+tokio::task_local! {
+    static IS_WAITING: ();
+}
+
+/// Runs a request on behalf of waiters. It is not repeated while the store is throttling.
+pub(crate) fn as_waiter<F: Future>(request: F) -> impl Future<Output = F::Output> {
+    IS_WAITING.scope((), request)
+}
+
 /// Counts the failures since the last success. Reads and writes are throttled separately.
 #[derive(Debug, Default)]
 pub(crate) struct Failures {
@@ -75,6 +84,9 @@ impl Repeats<'_> {
         // The client itself resends a request while its login is pending.
         let is_safe = self.is_read || error.effect() == Effect::NotApplied;
         if is_outage || !is_safe || error.is_login_pending() {
+            return None;
+        }
+        if IS_WAITING.try_with(|()| ()).is_ok() && !self.throttle.remaining().is_zero() {
             return None;
         }
 
@@ -130,6 +142,15 @@ mod tests {
         assert_eq!(reads(&throttle).await, 1);
         assert!(!throttle.begin_read().wait_after(None).await);
         assert_eq!(reads(&throttle).await, 3);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_waiter_repeats_nothing_while_the_store_is_throttling() {
+        for (status, expected) in [(500, 3), (429, 1)] {
+            let throttle = Throttle::default();
+            throttle.record(status, None, None);
+            assert_eq!(as_waiter(reads(&throttle)).await, expected);
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -14,6 +14,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::contract::register::Register;
+use crate::contract::repeats::as_waiter;
 use crate::contract::time::Time;
 use crate::contract::watch::{Changes, State};
 use crate::ops::lock::{Priority, RegisterLock};
@@ -59,7 +60,7 @@ impl Following {
     async fn request<T>(&self, request: impl Future<Output = lock_core::Result<T>>) -> Option<T> {
         let _slot = self.slots.acquire().await.ok()?;
         let limit = self.info.request_timeout().unwrap_or(LockClient::DEFAULT_REQUEST_TIMEOUT);
-        let result = timeout(limit, request).await.ok()?;
+        let result = timeout(limit, as_waiter(request)).await.ok()?;
         result.inspect_err(|error| tracing::debug!(%error, "failed to follow a key")).ok()
     }
 
