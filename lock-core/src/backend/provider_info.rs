@@ -266,7 +266,7 @@ impl ProviderInfo {
     /// A renewal that times out is *lingering*, and keeps its slot until it is dropped. A key may
     /// therefore always use two slots for renewals, the second for the retry. When half of the
     /// retries' share is in use, further lingering renewals are dropped after five seconds. A
-    /// renewal may exceed its key's share if all those in flight have longer TTLs.
+    /// renewal may exceed its key's share if that key's in-flight renewals all have longer TTLs.
     ///
     /// A [batch](super::Batch) takes one slot, and also counts by its operations against the limit
     /// or 128, whichever is larger.

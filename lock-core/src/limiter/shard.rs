@@ -318,8 +318,8 @@ impl Shard {
             || *in_flight >= share.saturating_add(responses) && !self.cannot_wait(lane, request)
     }
 
-    /// Returns whether a renewal has a shorter TTL than all those of its key that are in flight. If
-    /// their responses are lost, they may keep their slots for longer than its lock lasts.
+    /// Returns whether a renewal has a shorter TTL than every in-flight renewal for the same key.
+    /// If their responses are lost, its lease could expire before they free their slots.
     fn cannot_wait(&self, lane: Lane, request: Request) -> bool {
         let mut in_lane = self.in_flight.iter().filter(|(_, one)| one.lanes.contains(&Some(lane)));
         matches!(lane, Lane::Renewals(_)) && in_lane.all(|(_, one)| request.ttl < one.ttl)

@@ -140,7 +140,7 @@ impl<E: Clone> Campaign<E> {
         Outcome::Failed(self.errors())
     }
 
-    /// Returns the errors that the current operation has met, each with the index of its node.
+    /// Returns the errors of the current operation, each with the index of its node.
     pub(super) fn errors(&self) -> Vec<(usize, E)> {
         let errors = self.peers.iter().enumerate().filter_map(|(node, peer)| match &peer.vote {
             Vote::Failed(Some(error)) => Some((node, error.clone())),

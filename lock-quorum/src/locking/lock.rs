@@ -176,7 +176,7 @@ impl QuorumLock {
     }
 }
 
-/// Whether a node has renewed the lease, but vouches only for a shorter TTL.
+/// Whether a node has renewed the lease, but can guarantee only a shorter TTL.
 fn has_partial_success(errors: &[(usize, Error)]) -> bool {
     errors.iter().any(|(_, error)| is_partial(error))
 }
@@ -209,7 +209,8 @@ impl Lock for QuorumLock {
         self.coordinator.record_renewal(ttl);
 
         // A lingering renewal may be waiting on dead connections, so its retry must not wait for
-        // it. Nor must it repeat the wait of one that timed out with a partial success in reach.
+        // it. If a renewal timed out after a node had confirmed a shorter TTL, the retry accepts
+        // that TTL instead of waiting for the silent nodes again.
         let serial = self.serial.try_lock().ok();
         let is_beside = serial.is_none()
             || has_partial_success(&self.coordinator.campaign().take_errors_if_dropped());

@@ -20,8 +20,8 @@ impl Server<'_> {
         for_any.unwrap_or_default().max(2 * self.deference_after(&current.run))
     }
 
-    /// Returns how long the `at_least` of this replica's last attempt outlasts the backoff. The
-    /// others cannot retry before it ends, so their head start only begins then.
+    /// Returns how much longer than the backoff `at_least` blocks a retry of this replica's last
+    /// attempt. Other replicas cannot retry before then, so that is when their head start begins.
     pub(super) fn spacing_beyond_backoff(&self, record: &Record) -> Duration {
         let beyond = || {
             let current = record.current.as_ref()?;

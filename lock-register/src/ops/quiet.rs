@@ -4,8 +4,8 @@
 //! once each, but impatient ones keep coming back. Each departure leaves a tombstone, so the record
 //! already shows how often that happens.
 //!
-//! The same writes can keep a free key from everybody. Waiters then join the queue faster than
-//! they manage to leave it, and every grant goes to one that has already given up.
+//! The same writes can stop anyone from acquiring a free key. Waiters join the queue faster than
+//! they can leave it, so every grant goes to one that has already given up.
 
 use lock_core::backend::{Mode, Release, Signal};
 
@@ -17,8 +17,8 @@ use crate::record::Record;
 /// the time that a renewal may take (guarantee G6).
 const MAX_DEPARTURES: usize = 4;
 
-/// How long departures count while a grant is unconfirmed, since its lease does not show the TTL.
-/// One confirmation window is too short on a slow store, where each departure takes several tries.
+/// For how many confirmation windows a departure counts while a grant is unconfirmed. Such a lease
+/// does not store the holder's TTL, and on a slow store few departures fit into a single window.
 const WINDOWS_WHILE_OFFERED: u64 = 3;
 
 impl Record {

@@ -53,7 +53,7 @@ async fn node_with_a_lost_response_still_counts_for_a_longer_ttl() {
     guard.check(10 * SECOND).unwrap();
 }
 
-/// The first node vouches only for the old TTL, and each wait for the silent one times out.
+/// The first node can guarantee only the old TTL, and each wait for the silent node times out.
 ///
 /// Covers G3, Q1.
 #[tokio::test(start_paused = true)]
