@@ -218,6 +218,9 @@ impl WaitQueues {
 
     /// Picks the waiter to hand the key to. That waiter, and every waiter ahead of it, must want
     /// the same kind of mode as the holder (guarantee M3).
+    ///
+    /// A waiter whose hand-over has an unknown outcome is not passed over. That request may still
+    /// be in flight, and one for a later waiter could overtake it.
     pub(crate) fn pick_successor(&self, key: &LockKey, mode: Mode) -> Option<Successor> {
         if self.is_empty() {
             return None;
@@ -226,15 +229,18 @@ impl WaitQueues {
         let queue = queues.get(key).filter(|queue| queue.eligible > 0)?;
 
         let alike = |mailbox: &&Arc<Mailbox>| mailbox.claim.mode().is_kind_of(mode);
-        let mailbox = queue.waiters.values().take_while(alike).find(|mailbox| {
+        for mailbox in queue.waiters.values().take_while(alike) {
             let mut mail = mailbox.mail();
-            let possible = mail.offer == Offer::Possible;
-            if possible {
-                mail.offer = Offer::Sent;
+            match mail.offer {
+                Offer::Possible => {
+                    mail.offer = Offer::Sent;
+                    return Some(Successor { mailbox: Arc::clone(mailbox), resolved: false });
+                }
+                Offer::Unknown => return None,
+                Offer::Declined | Offer::Sent | Offer::Granted(_) => {}
             }
-            possible
-        })?;
-        Some(Successor { mailbox: Arc::clone(mailbox), resolved: false })
+        }
+        None
     }
 }
 
