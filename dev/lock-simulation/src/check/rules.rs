@@ -95,7 +95,7 @@ pub(crate) enum Excuse {
     Paused,
     /// The process died before it could finish.
     Crashed,
-    /// Requests queued for a slot.
+    /// Requests queued for a slot, or for their turn at a register's record.
     Crowded,
     /// The link is too slow for the TTL or the timeout.
     SlowLink,

@@ -250,6 +250,13 @@ fn order(
     };
     let mut revocations = facts.history.revocations.iter();
     let is_revoked = revocations.any(|one| one.key == first.keys[0] && period.contains(&one.at));
+    let timeout = facts.setup.timeout(first.process).mul_f64(0.98);
+    let has_timed_out = facts.requests(&first.keys[0]).iter().any(|one| {
+        (one.process, one.answer) == (first.process, Answer::Unknown)
+            && one.is_attempt()
+            && period.contains(&one.began)
+            && one.ended.saturating_sub(one.began) >= timeout
+    });
 
     verdict
         .charge(
@@ -265,6 +272,8 @@ fn order(
         .unless(Excuse::Lapsed, is_too_slow_to_confirm(facts, first.process))
         // An operator can revoke a grant before its owner has it.
         .unless(Excuse::Revoked, is_revoked)
+        // On a register, a client's attempts for one key take turns, so the last can time out.
+        .unless(Excuse::Crowded, has_timed_out)
         // Joining a register's queue takes a write. Without record locks, the queue also closes
         // while many waiters give up.
         .unless(
