@@ -204,7 +204,8 @@ impl JobBuilder {
     /// and doubles up to `max`. The defaults are 10 seconds and 6 minutes.
     ///
     /// The replica whose attempt failed waits a fifth of `min` longer, between one and five
-    /// seconds, so that any other goes first.
+    /// seconds, so that any other goes first. It times the attempt on its own clock, so clock drift
+    /// during a long attempt makes the retry that much earlier or later.
     ///
     /// After an outage, `min` is also the time that a replica has to record work that it finished
     /// in the meantime, before another one repeats it.

@@ -250,16 +250,22 @@ fn owed(
     };
     let may_retry = made > 0 && successes.all(is_forgotten);
     let ended = last.map_or(Time::ZERO, |one| facts.left_at(one.run));
+    // A replica times its attempt on its own clock, so one that runs fast records a later end.
+    let recorded_end = last.map_or(ended, |one| {
+        let drift = facts.setup.processes[one.run.process].drift.max(0);
+        ended + (ended - one.run.began) * u32::try_from(drift).unwrap() / 1_000_000
+    });
     // Another replica gets a head start, and a crashed attempt is waited for.
     let backoff = BACKOFF * (1 << made.min(3)) + SECOND;
     if may_retry {
-        due = if is_retry_owed && job.catches_up_all { ended } else { due.max(ended) } + backoff;
+        let is_next = is_retry_owed && job.catches_up_all;
+        due = if is_next { recorded_end } else { due.max(recorded_end) } + backoff;
     }
     let spaced = last
         .map_or(Time::ZERO, |one| one.run.began + at_most(ms(job.at_least).mul_f64(1.01)) + SECOND);
     let spaced = spaced + if may_retry { backoff } else { Duration::ZERO };
     // A new schedule takes over once the old one's replicas have been inactive for five seconds.
-    let idle = ended + if has_halved { 5 * SECOND } else { Duration::ZERO };
+    let idle = if has_halved { recorded_end + 5 * SECOND } else { ended };
     let due = due.max(idle).max(if job.at_least > 0 { spaced } else { Time::ZERO });
     let allowed = if facts.has_whole_seconds() { 3 * SECOND } else { SECOND + ms(300) }
         + 40 * facts.slowest();
