@@ -295,7 +295,9 @@ fn reported(facts: &Facts<'_>, verdict: &mut Verdict, index: usize, call: &Call)
     // An attempt on a quorum repeats a split vote, and each time also has to roll it back.
     let rounds = facts.setup.operation(process) * 8;
     let limit = ms(facts.setup.ttl).min(facts.setup.timeout(process));
-    let has_raced = facts.setup.nodes() > 1 && was_rejected(&call.keys[0]) && rounds > limit
+    // A marker that one node lacks splits the vote too.
+    let mut keys = history.requests.keys().filter(|key| Keys::of(key).meets(call.key_set()));
+    let has_raced = facts.setup.nodes() > 1 && rounds > limit && keys.any(|key| was_rejected(key))
         || facts.conflicts(process, call.key_set(), &period) > 0;
     charge
         .unless(Excuse::Fault, is_failure && facts.is_disturbed(culprit, call.key_set(), &period))
