@@ -226,6 +226,14 @@ impl<E: Clone> Campaign<E> {
         vec![self.request(request.node, request.command)]
     }
 
+    /// Records the token of a node that has renewed the lease, but can guarantee only a shorter
+    /// TTL. That is no vote, but a resumed claim may have no other way to learn the token, and
+    /// needs it to count the node towards a majority for the shorter TTL.
+    pub(crate) fn on_partial_renewal(&mut self, node: usize, token: Option<FencingToken>) {
+        let peer = &mut self.peers[node];
+        peer.token = peer.token.or(token);
+    }
+
     /// Records that a request timed out. The others may now decide without this node, but the
     /// request stays in flight and its response is processed if it arrives.
     pub(crate) fn on_timeout(&mut self, request: Request, error: E) -> Vec<Request> {

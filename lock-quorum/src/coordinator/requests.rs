@@ -207,10 +207,11 @@ impl Coordinator {
             Command::Renew(ttl) => {
                 match self.members.renew_on(request.node, &self.claim, ttl, sent).await? {
                     (Renewal::Lost, _) => Response::No(None),
-                    (Renewal::Renewed(_), vouched) if vouched < ttl => Response::Failed {
-                        error: renewed_only_for(vouched.as_duration()),
-                        applied: true,
-                    },
+                    (Renewal::Renewed(grant), vouched) if vouched < ttl => {
+                        self.campaign().on_partial_renewal(request.node, grant.fencing);
+                        let error = renewed_only_for(vouched.as_duration());
+                        Response::Failed { error, applied: true }
+                    }
                     (Renewal::Renewed(grant), _) => Response::Yes(grant.fencing),
                 }
             }
