@@ -6,6 +6,7 @@
 use std::hash::{DefaultHasher, Hasher as _};
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use lock_core::backend::{Claim, Grant, limited};
 use lock_core::clock::Moment;
@@ -39,7 +40,12 @@ pub(crate) async fn renew(members: &Arc<Members>, claims: &[Claim]) -> Result<Gr
 
     let (replies, mut responses) = unbounded_channel();
     let confirmed = watch::Sender::new(None);
-    let batch = Arc::new(Batch { members: Arc::clone(members), claims: claims.into(), replies });
+    let batch = Arc::new(Batch {
+        members: Arc::clone(members),
+        claims: claims.into(),
+        replies,
+        has_partial_renewal: AtomicBool::new(false),
+    });
     let mut tasks = JoinSet::new();
     let mut ask = |nodes: Vec<usize>| {
         for &node in &nodes {
@@ -85,8 +91,11 @@ pub(crate) async fn renew(members: &Arc<Members>, claims: &[Claim]) -> Result<Gr
         }
 
         pending += ask(std::mem::take(&mut reserve));
-        // A node that hangs must not hold up the claims that do not need it.
-        if give_up == Moment::NEVER && grants.iter().any(Option::is_some) {
+        // A node that hangs must not hold up the claims that do not need it. That includes one
+        // which can settle for a shorter TTL when it is renewed by itself.
+        let is_holding_up =
+            grants.iter().any(Option::is_some) || batch.has_partial_renewal.load(Ordering::Relaxed);
+        if give_up == Moment::NEVER && is_holding_up {
             let now = members.clock.now();
             give_up = now.after(members.node_timeout.max(2 * now.since(began)));
         }
@@ -117,6 +126,8 @@ struct Batch {
     members: Arc<Members>,
     claims: Box<[Claim]>,
     replies: UnboundedSender<(usize, Result<Grants>)>,
+    /// Whether a node has renewed a lease, but can guarantee only a shorter TTL.
+    has_partial_renewal: AtomicBool,
 }
 
 impl Batch {
@@ -203,7 +214,9 @@ impl Batch {
         // A renewal that cannot vouch for the whole TTL does not count, but needs no repair either.
         let missing = (0..claims.len()).filter(|index| grants[*index].is_none()).collect();
         for ((grant, sent), claim) in grants.iter_mut().zip(sent).zip(claims) {
-            grant.take_if(|_| sent.vouches_for < claim.ttl());
+            if grant.take_if(|_| sent.vouches_for < claim.ttl()).is_some() {
+                self.has_partial_renewal.store(true, Ordering::Relaxed);
+            }
         }
         Ok((grants, missing))
     }

@@ -49,7 +49,8 @@ pub(crate) async fn beside(coordinator: &Arc<Coordinator>, ttl: Ttl) -> Option<R
         (node, limited(&*members.clock, members.renewal_limit(ttl), renewal).await)
     };
     let nodes = (0..members.nodes.len()).filter(|node| !coordinator.campaign().is_barred(*node));
-    let mut responses: FuturesUnordered<_> = nodes.map(renew).collect();
+    let mut awaited: Vec<_> = nodes.collect();
+    let mut responses: FuturesUnordered<_> = awaited.iter().copied().map(renew).collect();
 
     let mut votes = Vec::new();
     let mut shortest = ttl;
@@ -61,15 +62,20 @@ pub(crate) async fn beside(coordinator: &Arc<Coordinator>, ttl: Ttl) -> Option<R
             () = members.clock.sleep_until(give_up), if give_up != Moment::NEVER => None,
         };
         let Some((node, response)) = response else { break };
-        let Ok((Renewal::Renewed(grant), vouched)) = response else { continue };
-        votes.push((node, grant.fencing, vouched));
-        shortest = shortest.min(vouched);
+        awaited.retain(|other| *other != node);
+        if let Ok((Renewal::Renewed(grant), vouched)) = response {
+            votes.push((node, grant.fencing, vouched));
+            shortest = shortest.min(vouched);
+        }
 
         if let Some(grant) = kept_by(coordinator, &votes, ttl) {
             members.strays.confirm(claim, ttl);
             return Some(Ok(Renewal::Renewed(grant)));
         } else if kept_by(coordinator, &votes, shortest).is_some() {
-            // Another node may still vouch for the whole TTL, but a short lease cannot wait long.
+            // A healthy node may still vouch for the whole TTL, but a short lease cannot wait long.
+            if !awaited.iter().any(|node| members.nodes[*node].is_healthy()) {
+                break;
+            }
             let patience = members.node_timeout.min(shortest.as_duration() / 20);
             give_up = give_up.min(members.clock.now().after(patience));
         }
