@@ -266,7 +266,13 @@ fn owed(
     let spaced = spaced + if may_retry { backoff } else { Duration::ZERO };
     // A new schedule takes over once the old one's replicas have been inactive for five seconds.
     let idle = if has_halved { recorded_end + 5 * SECOND } else { ended };
-    let due = due.max(idle).max(if job.at_least > 0 { spaced } else { Time::ZERO });
+    let spaced = if job.at_least > 0 { spaced } else { Time::ZERO };
+    // A new schedule continues with its next occurrence, even if `at_least` was holding one back.
+    let changes = history.replicas.iter().filter(|one| one.times == Times::Halved);
+    let held_back =
+        changes.map(|one| *one.serves.start()).filter(|at| (ended..=spaced).contains(at));
+    let continues = held_back.max().map_or(Time::ZERO, |at| at + interval);
+    let due = due.max(idle).max(spaced).max(continues);
     let allowed = if facts.has_whole_seconds() { 3 * SECOND } else { SECOND + ms(300) }
         + 40 * facts.slowest();
     let began = next.map_or(Time::MAX, |one| one.run.began);
