@@ -164,10 +164,18 @@ impl Lingering {
         }
 
         let stop_at = validity.stop_at(engine.margins);
-        let last_part = stop_at.before(stop_at.since(validity.start(engine.margins)) / LAST_PART);
+        let part = stop_at.since(validity.start(engine.margins)) / LAST_PART;
+        let last_part = stop_at.before(part);
         // If the store is known to be this slow, no retry could do better.
-        let expected = sent.after(engine.latency.of_renewals().saturating_mul(3) / 2);
-        let until = last_part.min(sent.after(*patience)).max(expected);
+        let round_trip = engine.latency.of_renewals().saturating_mul(3) / 2;
+        let expected = sent.after(round_trip);
+        // Dropping a late retry only helps if there is time for another one.
+        let is_last_retry = sent.after(part) > last_part && expected.after(round_trip) > stop_at;
+        let until = if is_last_retry {
+            stop_at
+        } else {
+            last_part.min(sent.after(*patience)).max(expected)
+        };
         Some(until.min(stop_at).min(sent.after(longest)))
     }
 }
