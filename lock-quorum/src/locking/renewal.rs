@@ -7,7 +7,6 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use lock_core::__private::renewed_only_for;
 use lock_core::backend::{Claim, Grant, Renewal, Ttl, limited};
-use lock_core::clock::Moment;
 use lock_core::{FencingToken, Result};
 
 use crate::coordinator::{Coordinator, late_renewal_timeout};
@@ -49,42 +48,26 @@ pub(crate) async fn beside(coordinator: &Arc<Coordinator>, ttl: Ttl) -> Option<R
         (node, limited(&*members.clock, members.renewal_limit(ttl), renewal).await)
     };
     let nodes = (0..members.nodes.len()).filter(|node| !coordinator.campaign().is_barred(*node));
-    let mut awaited: Vec<_> = nodes.collect();
-    let mut responses: FuturesUnordered<_> = awaited.iter().copied().map(renew).collect();
+    let mut responses: FuturesUnordered<_> = nodes.map(renew).collect();
 
     let mut votes = Vec::new();
     let mut shortest = ttl;
-    let mut give_up = Moment::NEVER;
-    loop {
-        let response = tokio::select! {
-            biased;
-            response = responses.next() => response,
-            () = members.clock.sleep_until(give_up), if give_up != Moment::NEVER => None,
-        };
-        let Some((node, response)) = response else { break };
-        awaited.retain(|other| *other != node);
-        if let Ok((Renewal::Renewed(grant), vouched)) = response {
-            votes.push((node, grant.fencing, vouched));
-            shortest = shortest.min(vouched);
-        }
+    while let Some((node, response)) = responses.next().await {
+        let Ok((Renewal::Renewed(grant), vouched)) = response else { continue };
+        votes.push((node, grant.fencing, vouched));
+        shortest = shortest.min(vouched);
 
         if let Some(grant) = kept_by(coordinator, &votes, ttl) {
             members.strays.confirm(claim, ttl);
             return Some(Ok(Renewal::Renewed(grant)));
-        } else if kept_by(coordinator, &votes, shortest).is_some() {
-            // A healthy node may still vouch for the whole TTL, but a short lease cannot wait long.
-            if !awaited.iter().any(|node| members.nodes[*node].is_healthy()) {
-                break;
-            }
-            let patience = members.node_timeout.min(shortest.as_duration() / 20);
-            give_up = give_up.min(members.clock.now().after(patience));
+        }
+        // Another node may yet vouch for the whole TTL, but waiting could use up a short lease.
+        if kept_by(coordinator, &votes, shortest).is_some() {
+            members.strays.confirm(claim, ttl);
+            return Some(Err(renewed_only_for(shortest.as_duration())));
         }
     }
-
-    // No majority vouches for the whole TTL, but there may be one for the shortest.
-    kept_by(coordinator, &votes, shortest)?;
-    members.strays.confirm(claim, ttl);
-    Some(Err(renewed_only_for(shortest.as_duration())))
+    None
 }
 
 /// Returns the claim's grant if a majority has renewed it, and vouches for this TTL.
