@@ -262,6 +262,7 @@ pub(crate) struct Sample {
 pub(crate) struct Stored {
     pub(crate) node: usize,
     pub(crate) owner: OwnerFingerprint,
+    pub(crate) token: Option<FencingToken>,
     pub(crate) is_permit: bool,
     pub(crate) until: Time,
 }

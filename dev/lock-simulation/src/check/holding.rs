@@ -291,11 +291,22 @@ fn is_overloaded(facts: &Facts<'_>, process: usize, renewal: Duration, period: &
 /// lease or could have been given it.
 fn has_healthy_majority(facts: &Facts<'_>, hold: &Hold, at: Time, ttl: Duration) -> bool {
     let since = at.saturating_sub(2 * ttl);
-    let is_spared = |node: usize, since: Time| {
-        let mut hits = facts.hits(hold.process, Keys::ALL, since..=at);
+    let is_spared = |node: usize, period: Period| {
+        let mut hits = facts.hits(hold.process, Keys::ALL, period);
         hits.all(|hit| hit.node.is_some_and(|one| one != node))
     };
+    let is_detach = |call: &Call| call.kind == CallKind::Detach(hold.owner);
+    let is_resumed =
+        facts.history.calls.iter().any(|one| is_detach(one) && one.began <= hold.received);
     let is_healthy = |node: &usize| {
+        // A late request from before `detach` may have restored the lease with an unknown token.
+        let stored = hold.samples.iter().flat_map(|sample| &sample.stored);
+        let mut tokens = stored.filter(|one| one.node == *node).map(|one| one.token);
+        let has_new_token = tokens.next().is_some_and(|first| tokens.any(|token| token != first));
+        if is_resumed && has_new_token && !is_spared(*node, facts.asked(hold)..=hold.received) {
+            return false;
+        }
+
         let mut samples = hold.samples.iter().filter(|sample| sample.at >= since);
         let has_it = samples.all(|sample| sample.stored.iter().any(|one| one.node == *node));
         let audits = facts.history.audits.get(&hold.key).into_iter().flatten();
@@ -304,7 +315,8 @@ fn has_healthy_majority(facts: &Facts<'_>, hold: &Hold, at: Time, ttl: Duration)
         let was_free = since > hold.received + SECOND
             && !leases.any(|one| one.node == *node && one.owner != hold.owner);
         // A lost rollback keeps a claim away from its node for good.
-        is_spared(*node, since) && (has_it || was_free && is_spared(*node, facts.asked(hold)))
+        is_spared(*node, since..=at)
+            && (has_it || was_free && is_spared(*node, facts.asked(hold)..=at))
     };
     (0..facts.setup.nodes()).filter(is_healthy).count() >= facts.setup.majority()
 }

@@ -121,6 +121,7 @@ pub(crate) fn stored(world: &World, key: &str) -> (Vec<Stored>, bool) {
         leases.extend(occupancy.holders().iter().map(|holder| Stored {
             node,
             owner: holder.owner(),
+            token: holder.fencing(),
             is_permit: holder.mode().limit().is_some(),
             until: world.now() + holder.remaining().unwrap(),
         }));
