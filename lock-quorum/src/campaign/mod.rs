@@ -227,8 +227,8 @@ impl<E: Clone> Campaign<E> {
     }
 
     /// Records the token of a node that has renewed the lease, but can guarantee only a shorter
-    /// TTL. That is no vote, but a resumed claim may have no other way to learn the token, and
-    /// needs it to count the node towards a majority for the shorter TTL.
+    /// TTL. Such a response does not count as a vote. A resumed claim still needs the token, to
+    /// count the node towards a majority for the shorter TTL.
     pub(crate) fn on_partial_renewal(&mut self, node: usize, token: Option<FencingToken>) {
         let peer = &mut self.peers[node];
         peer.token = peer.token.or(token);

@@ -91,8 +91,8 @@ pub(crate) async fn renew(members: &Arc<Members>, claims: &[Claim]) -> Result<Gr
         }
 
         pending += ask(std::mem::take(&mut reserve));
-        // A node that hangs must not hold up the claims that do not need it. That includes one
-        // which can settle for a shorter TTL when it is renewed by itself.
+        // A node that hangs must not hold up the claims that do not need it, including those that
+        // an individual renewal could keep for a shorter TTL.
         let is_holding_up =
             grants.iter().any(Option::is_some) || batch.has_partial_renewal.load(Ordering::Relaxed);
         if give_up == Moment::NEVER && is_holding_up {

@@ -61,7 +61,7 @@ pub(crate) async fn beside(coordinator: &Arc<Coordinator>, ttl: Ttl) -> Option<R
             members.strays.confirm(claim, ttl);
             return Some(Ok(Renewal::Renewed(grant)));
         }
-        // Another node may yet vouch for the whole TTL, but waiting could use up a short lease.
+        // Another node may still confirm the whole TTL, but waiting could use up a short lease.
         if kept_by(coordinator, &votes, shortest).is_some() {
             members.strays.confirm(claim, ttl);
             return Some(Err(renewed_only_for(shortest.as_duration())));
