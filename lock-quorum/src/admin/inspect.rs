@@ -40,11 +40,14 @@ pub(crate) async fn inspect_within(
     key: &LockKey,
     patience: Duration,
 ) -> Result<Occupancy> {
+    // Slow nodes get no retry. It could use up the request timeout, and the tokens differ for good
+    // once some nodes have lost the grant and made it again.
+    let retry_until = members.clock.now().after(members.node_timeout);
     let mut last = Vec::new();
     let mut unlisted = None;
     for _ in 0..=INSPECT_RETRIES {
         (last, unlisted) = query_patiently(members, key, patience).await?;
-        if last.iter().all(|seen| seen.agreed) {
+        if last.iter().all(|seen| seen.agreed) || members.clock.now() >= retry_until {
             break;
         }
     }
