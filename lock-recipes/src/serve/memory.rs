@@ -90,8 +90,17 @@ impl Memory {
         let has_started_afresh = stored.written >= own.written
             && stored.schedules.iter().all(|served| served.since >= own.closed)
             && stored.current.as_ref().is_none_or(|current| current.scheduled > own.closed);
-        let is_behind = (stored.closed, stored.answered) < (own.closed, own.answered)
-            || token < self.token && stored.written < own.written;
+        let is_behind =
+            progress(stored) < progress(own) || token < self.token && stored.written < own.written;
         is_behind && !is_from_the_future && !has_started_afresh
     }
+}
+
+/// Returns a key that orders records by how far they have got.
+///
+/// The current occurrence comes first, because a new schedule can close later ones while it is
+/// still being retried.
+fn progress(record: &Record) -> (Millis, Millis, u64) {
+    let reached = record.current.as_ref().map_or(record.closed, |current| current.scheduled);
+    (reached, record.closed, record.answered)
 }
