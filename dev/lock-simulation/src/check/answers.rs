@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
+use lock_core::__private::has_too_many_readers;
 use lock_core::Error;
+use lock_register::Limits;
 
 use super::facts::{SECOND, TICK, at_least, at_most};
 use super::{Excuse, Facts, Rule, Scope, Verdict};
 use crate::history::{Answer, Call, CallKind, Period, Request, Revocation, Time, meet};
-use crate::scenario::{FaultKind, LockUse, Retry, Store, Wait, ms};
+use crate::scenario::{FaultKind, LockUse, Mode, Retry, Store, Wait, ms};
 
 /// The shortest grace period for the final attempt of a wait.
 const MIN_GRACE: Duration = ms(100);
@@ -22,6 +24,8 @@ pub(super) fn check(facts: &Facts<'_>, verdict: &mut Verdict) {
             {
                 rejected(facts, verdict, call, usage, error);
             }
+            (CallKind::Acquire(_), Some(error))
+                if has_too_many_readers(error) && may_be_full_of_readers(facts, call) => {}
             (CallKind::Acquire(usage) | CallKind::UntilFree(usage), Some(error)) => {
                 unanswered(facts, verdict, call, error, patience(facts, call, usage));
             }
@@ -70,6 +74,16 @@ fn own_requests<'a>(
 ) -> impl Iterator<Item = &'a Request> {
     let all = facts.requests(&call.keys[0]).iter();
     all.filter(move |one| one.process == call.process && meet(&one.period(), &period))
+}
+
+/// Returns whether as many readers as a register allows have been granted the key of a call.
+fn may_be_full_of_readers(facts: &Facts<'_>, call: &Call) -> bool {
+    let readers = facts.history.holds.iter().filter(|hold| {
+        hold.key == call.keys[0]
+            && hold.mode == Mode::Shared
+            && hold.received <= *call.period().end()
+    });
+    readers.count() >= Limits::default().holders().get() as usize
 }
 
 /// Checks an error that says that another owner holds the key.
