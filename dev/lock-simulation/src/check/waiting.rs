@@ -48,11 +48,15 @@ fn served(facts: &Facts<'_>, verdict: &mut Verdict, index: usize, call: &Call) {
         _ => return,
     };
     let key = &call.keys[0];
-    let is_behind_slower = facts.history.calls[..index].iter().any(|other| {
+    // `until_free` steps aside while permits hold the key, and returns to the end of the queue.
+    let may_requeue = matches!(call.kind, CallKind::UntilFree(_)) && facts.is_semaphore(key);
+    let is_behind_slower = facts.history.calls.iter().enumerate().any(|(number, other)| {
         let CallKind::Acquire(usage) = other.kind else { return false };
+        let is_ahead = number < index && other.period().contains(&call.began)
+            || may_requeue && call.period().contains(&other.began);
         matches!(usage.retry, Retry::Fixed(theirs) if ms(theirs) > delay)
             && (other.process, &other.keys) == (call.process, &call.keys)
-            && other.period().contains(&call.began)
+            && is_ahead
     });
     // A waiter behind the head checks the queue after three delays. It lets a slower head skip one
     // such check.
