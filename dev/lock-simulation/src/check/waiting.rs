@@ -110,7 +110,10 @@ fn waiters<'a>(facts: &Facts<'a>, requests: &'a [Request]) -> Vec<Waiter<'a>> {
         joins.filter(|one| one.answer != Answer::Yes && seen.insert(one.owner.unwrap().as_u64()));
     let waiter = |joined: &'a Request| {
         let mut ends = facts.requests_of(joined.owner.unwrap()).filter(|one| {
-            one.number > joined.number && (one.is_grant() || one.verb == Verb::Release)
+            // The request to join can overtake a hand-over that is already on its way.
+            let is_overtaken = one.is_grant() && one.ended > joined.began;
+            is_overtaken
+                || one.number > joined.number && (one.is_grant() || one.verb == Verb::Release)
         });
         let end = ends.clone().next();
         let period = joined.ended..=end.map_or(Time::MAX, |end| end.began);
