@@ -163,6 +163,7 @@ fn unanswered(
     ) && limit < facts.setup.timeout(process).min(ms(580));
     // A quorum repeats a split vote for most of a second, and a register backs off after each race.
     let with_races = if facts.setup.nodes() > 1 { alone * 4 } else { alone * (1 + 3 * conflicts) };
+    let is_outraced = !is_bounded && alone < at_least(limit) && with_races >= at_least(limit);
     let is_revoked = |one: &Revocation| {
         call.keys.contains(&one.key)
             && one.at <= *period.end()
@@ -176,12 +177,23 @@ fn unanswered(
         .within_envelope(facts, &Scope::of_call(facts, call))
         .unless(Excuse::Crowded, is_key_full)
         .unless(Excuse::SlowLink, alone >= at_least(limit))
-        .unless(
-            Excuse::Races,
-            !is_bounded && alone < at_least(limit) && with_races >= at_least(limit),
-        )
+        .unless(Excuse::Races, is_outraced || is_behind_a_backoff(facts, call))
         // An operator can revoke a grant before its owner has it.
         .unless(Excuse::Revoked, !is_release && facts.history.revocations.iter().any(is_revoked));
+}
+
+/// Returns whether an acquisition spent all its time behind an attempt of its process that had lost
+/// a race before the call began, and none since.
+fn is_behind_a_backoff(facts: &Facts<'_>, call: &Call) -> bool {
+    let conflicts = |period: Period| facts.conflicts(call.process, call.key_set(), &period);
+    let backs_off = |one: &Request| {
+        one.is_attempt()
+            && one.ended > *call.period().end()
+            && conflicts(one.began..=call.began) > 0
+    };
+    !matches!(call.kind, CallKind::Release { .. })
+        && conflicts(call.period()) == 0
+        && own_requests(facts, call, call.period()).any(backs_off)
 }
 
 fn deadline(facts: &Facts<'_>, verdict: &mut Verdict, call: &Call, wait: Duration, ended: Time) {
