@@ -30,9 +30,9 @@ pub(super) struct Peer<E> {
     /// Whether an acquisition was outstanding when the last request was sent. It could be processed
     /// after that request, so a rejection does not prove that the node holds nothing.
     overlaps: bool,
-    /// Whether the last release raced with two possible grants. If it frees only the first, the
-    /// second needs another release.
-    may_miss: bool,
+    /// How many possible grants the last release raced with, besides the one that it can free. Any
+    /// of them needs another release.
+    extra_grants: u8,
     /// The last operation whose release freed a still unconfirmed grant, or zero. Responses to
     /// earlier acquisitions refer to that grant and are ignored.
     freed_by: u32,
@@ -110,7 +110,7 @@ impl<E> Peer<E> {
             granted: false,
             token: None,
             overlaps: false,
-            may_miss: false,
+            extra_grants: 0,
             freed_by: 0,
             rolled_back: false,
             is_blocked: false,
@@ -123,8 +123,8 @@ impl<E> Peer<E> {
         let pending_acquisitions = self.acquisitions.may_land;
         match request.command {
             Command::Release => {
-                self.may_miss =
-                    pending_acquisitions > 1 || self.granted && pending_acquisitions > 0;
+                let possible_grants = pending_acquisitions.saturating_add(self.granted.into());
+                self.extra_grants = possible_grants.saturating_sub(1);
                 self.releases.send();
                 self.releasing = Some(request.number);
             }
@@ -158,8 +158,15 @@ impl<E> Peer<E> {
             }
             Command::Acquire { .. } => {
                 self.acquisitions.on_response(in_doubt);
+                // A needless second release would leave a tombstone, and the claim would lose this
+                // node for its later attempts.
+                if self.is_known_grant(response) {
+                    self.extra_grants = self.extra_grants.saturating_sub(1);
+                }
                 // A second copy may have been processed after the release that is in flight.
-                self.may_miss |= may_resend && self.is_releasing();
+                if may_resend && self.is_releasing() {
+                    self.extra_grants = self.extra_grants.max(1);
+                }
                 // The release may have freed only the first copy's grant.
                 if !in_doubt && !may_resend && request.number < self.freed_by {
                     return None;
@@ -185,16 +192,23 @@ impl<E> Peer<E> {
         Some(granted || release_missed)
     }
 
+    /// Whether a response repeats the grant that the node has already reported. A new grant would
+    /// have a larger token.
+    fn is_known_grant(&self, response: &Response<E>) -> bool {
+        self.granted && matches!(response, Response::Yes(token @ Some(_)) if *token == self.token)
+    }
+
     /// Records the response to a release, and returns whether the release may have missed a grant.
     fn record_release(&mut self, number: u32, response: &Response<E>) -> bool {
         self.releasing = self.releasing.filter(|other| *other != number);
         match response {
             Response::Yes(_) => {
-                if !self.may_miss && !self.granted && self.acquisitions.may_land == 1 {
+                let may_miss = self.extra_grants > 0;
+                if !may_miss && !self.granted && self.acquisitions.may_land == 1 {
                     self.freed_by = number;
                 }
-                self.granted = self.may_miss;
-                self.may_miss
+                self.granted = may_miss;
+                may_miss
             }
             Response::No(_) => {
                 // The release left a tombstone, which rejects any acquisition that arrives later.

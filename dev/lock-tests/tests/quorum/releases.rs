@@ -197,6 +197,35 @@ async fn attempt_waits_for_the_release_of_an_earlier_attempt() {
     assert!(began.elapsed() >= milliseconds(160), "{:?}", began.elapsed());
 }
 
+/// Two attempts get the same grant from a slow node. A second release would leave a tombstone.
+///
+/// Covers G3, Q1.
+#[tokio::test(start_paused = true)]
+async fn grant_to_two_attempts_is_released_once() {
+    let milliseconds = Duration::from_millis;
+    let ([first, second, third], [slow, _, _], quorum) = three();
+    let others = [second, third].map(|store| store.lock(claim(Duration::from_secs(60))));
+    for other in &others {
+        assert!(granted(&other.try_acquire().await));
+    }
+    slow.always(Verb::TryAcquire, Fault::DelayAnswer(milliseconds(50)));
+    slow.always(Verb::Release, Fault::DelayAnswer(milliseconds(50)));
+
+    let waiter = claim(Duration::from_secs(60));
+    let lock = quorum.lock(waiter.clone());
+    for _ in 0..2 {
+        let result = lock.try_acquire().await;
+        assert!(held(&result), "{result:?}");
+        tokio::time::sleep(milliseconds(10)).await;
+    }
+    tokio::time::sleep(Duration::from_secs(1)).await;
+
+    assert_eq!(slow.count(Verb::TryAcquire), 2);
+    assert_eq!(slow.count(Verb::Release), 1);
+    let result = first.lock(waiter).try_acquire().await;
+    assert!(granted(&result), "{result:?}");
+}
+
 /// One node is unreachable, so both others are needed, and one of them is retrying a release.
 ///
 /// Covers W3, Q1.
