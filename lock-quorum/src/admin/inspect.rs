@@ -10,7 +10,7 @@ use lock_core::{Error, ErrorKind, Holder, LockKey, Occupancy, OwnerFingerprint, 
 use crate::campaign::Campaign;
 use crate::coordinator::LATE_RESPONSE_TIMEOUT;
 use crate::nodes::members::Members;
-use crate::nodes::node::{Pending, Requests};
+use crate::nodes::node::{Node, Pending, Requests};
 
 /// How many times to retry while the nodes' tokens differ, before reporting the holder without a
 /// token.
@@ -40,11 +40,14 @@ pub(crate) async fn inspect_within(
     key: &LockKey,
     patience: Duration,
 ) -> Result<Occupancy> {
+    // Slow nodes get no retry. It could use up the request timeout, and the tokens differ for good
+    // once some nodes have lost the grant and made it again.
+    let retry_until = members.clock.now().after(members.node_timeout);
     let mut last = Vec::new();
     let mut unlisted = None;
     for _ in 0..=INSPECT_RETRIES {
         (last, unlisted) = query_patiently(members, key, patience).await?;
-        if last.iter().all(|seen| seen.agreed) {
+        if last.iter().all(|seen| seen.agreed) || members.clock.now() >= retry_until {
             break;
         }
     }
@@ -55,7 +58,7 @@ pub(crate) async fn inspect_within(
     })
 }
 
-/// Queries the nodes, and gives the slow ones more time if the others cannot decide.
+/// Queries the nodes. If the fast ones cannot decide, asks all of them at once with more time.
 async fn query_patiently(
     members: &Members,
     key: &LockKey,
@@ -63,15 +66,15 @@ async fn query_patiently(
 ) -> Result<(Vec<Seen>, Option<usize>)> {
     let Members { clock, node_timeout, .. } = members;
     let timed_out_at = clock.now().after(*node_timeout);
-    match query(members, key, *node_timeout).await {
+    match query(members, key, *node_timeout, Node::is_healthy).await {
         Err(_) if clock.now() >= timed_out_at && *node_timeout < patience => {
-            query(members, key, patience).await
+            query(members, key, patience, |_| true).await
         }
         found => found,
     }
 }
 
-/// Queries the healthy nodes, and the rest only if that is inconclusive.
+/// Queries the preferred nodes, and the rest only if that is inconclusive.
 ///
 /// Several holders are returned only for readers. If the nodes' reader lists are truncated, the
 /// second value is the reader count that a majority confirms.
@@ -79,13 +82,14 @@ async fn query(
     members: &Members,
     key: &LockKey,
     limit: Duration,
+    is_preferred: fn(&Node) -> bool,
 ) -> Result<(Vec<Seen>, Option<usize>)> {
     let Members { nodes, clock, .. } = members;
     let ask = |node: usize| query_node(members, key, node, limit);
     let majority = Campaign::<Error>::majority_of(nodes.len());
-    let (healthy, mut others): (Vec<_>, Vec<_>) =
-        (0..nodes.len()).partition(|number| nodes[*number].is_healthy());
-    let mut requests: Requests<_> = healthy.into_iter().map(ask).collect();
+    let (preferred, mut others): (Vec<_>, Vec<_>) =
+        (0..nodes.len()).partition(|number| is_preferred(&nodes[*number]));
+    let mut requests: Requests<_> = preferred.into_iter().map(ask).collect();
 
     let mut holders = Vec::new();
     let mut errors = Vec::new();
