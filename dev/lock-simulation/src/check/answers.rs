@@ -169,9 +169,14 @@ fn unanswered(
             && one.at <= *period.end()
             && one.at + SECOND + 4 * facts.slowest() >= call.began
     };
-    // One key gets only a fifth of the slots.
+    // One key gets only a fifth of the slots. A request that had one throughout the call may get its
+    // response at the very instant at which the call gives up.
+    let has_kept_a_slot = |one: &&Request| {
+        one.ended > *period.end()
+            || one.began <= call.began && matches!(one.answer, Answer::Yes | Answer::No)
+    };
     let in_flight = own_requests(facts, call, *period.end()..=*period.end());
-    let in_flight = in_flight.filter(|one| one.ended > *period.end()).count();
+    let in_flight = in_flight.filter(has_kept_a_slot).count();
     let is_key_full = facts.setup.max_requests.is_some_and(|slots| in_flight >= (slots / 5).max(1));
     charge
         .within_envelope(facts, &Scope::of_call(facts, call))
