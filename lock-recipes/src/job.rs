@@ -7,6 +7,7 @@ use std::any::Any;
 use std::fmt::Display;
 use std::future::Future;
 use std::panic::{AssertUnwindSafe, resume_unwind};
+use std::pin::{Pin, pin};
 use std::slice;
 use std::time::Duration;
 
@@ -103,6 +104,8 @@ struct Call<T, W> {
     began: Option<Moment>,
     /// How long the work took, if it was not interrupted.
     took: Option<Duration>,
+    /// When the shutdown began, if it did so while this call waited for the lock or held it.
+    cancelled_at: Option<Moment>,
     success: Success<T>,
 }
 
@@ -113,6 +116,7 @@ impl<T, W> Call<T, W> {
             unfinished_at: None,
             began: None,
             took: None,
+            cancelled_at: None,
             success: Success::none(),
         }
     }
@@ -164,7 +168,8 @@ impl Job {
     /// Like [`run`](Self::run), but always returns the output of work that succeeded.
     ///
     /// Recording a success is retried for a minute, even if the lock is lost in the meantime.
-    /// [`Finished`] says whether it worked.
+    /// [`Finished`] says whether it worked. After a shutdown, this call waits for that only until
+    /// the grace period ends.
     ///
     /// # Errors
     ///
@@ -204,7 +209,11 @@ impl Job {
             let look_again = call.unfinished_at.map_or(Duration::MAX, |_| self.remember / 3);
             let wait = end.since(clock.now()).min(look_again);
             let lock = self.cancellable_lock().standby().wait_at_most(wait);
-            let run = lock.run(|lease| self.work(lease, Some(&occurrence), end, &mut call)).await;
+            let (run, cancelled_at) = {
+                let run = lock.run(|lease| self.work(lease, Some(&occurrence), end, &mut call));
+                self.note_shutdown(pin!(run)).await
+            };
+            call.cancelled_at = cancelled_at;
 
             // The wait ended only because it is time to look for the marker.
             if wait == look_again && run.as_ref().is_err_and(Error::is_held_by_another) {
@@ -270,6 +279,23 @@ impl Job {
 
     fn cancellable_lock(&self) -> Acquire {
         self.shutdown.iter().cloned().fold(self.lock.clone(), Acquire::cancelled_by)
+    }
+
+    /// Awaits a run, and also returns when the shutdown began, if it did so in the meantime.
+    async fn note_shutdown<F: Future>(&self, mut run: Pin<&mut F>) -> (F::Output, Option<Moment>) {
+        let shutdown = self.shutdown.clone().unwrap_or_default();
+        if let Some(output) = shutdown.run_until_cancelled(&mut run).await {
+            return (output, None);
+        }
+        let cancelled_at = self.locks.clock().now();
+        (run.await, Some(cancelled_at))
+    }
+
+    /// Waits for a shutdown, which may have begun at `cancelled_at`, and for its grace period.
+    async fn end_of_grace(&self, cancelled_at: Option<Moment>) {
+        self.shutdown.clone().unwrap_or_default().cancelled().await;
+        let clock = self.locks.clock();
+        clock.sleep_until(cancelled_at.unwrap_or_else(|| clock.now()).after(self.grace)).await;
     }
 
     /// Returns the marker of an occurrence, which outlasts the time `left` until the next one.
@@ -343,10 +369,10 @@ impl Job {
     /// Builds the result of a call, and reports it.
     async fn conclude<T, E: From<Error>, W>(
         &self,
-        Call { began, took, success, .. }: Call<T, W>,
+        Call { began, took, cancelled_at, success, .. }: Call<T, W>,
         run: Result<Ended<E>>,
     ) -> Result<Run<Finished<T>>, E> {
-        let result = success.conclude(run).await;
+        let result = success.conclude(run, self.end_of_grace(cancelled_at)).await;
         let outcome = match &result {
             Ok(Run::Done(finished)) if finished.recorded.is_ok() => RunOutcome::Succeeded,
             Ok(Run::Done(_)) => RunOutcome::Unrecorded,

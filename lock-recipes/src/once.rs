@@ -207,7 +207,7 @@ impl Once {
         });
 
         let run = running.await;
-        success.conclude(run).await
+        success.conclude(run, std::future::pending()).await
     }
 
     fn report(&self, outcome: RunOutcome, took: Option<Duration>) {

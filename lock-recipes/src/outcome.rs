@@ -105,9 +105,12 @@ impl<T> Success<T> {
     }
 
     /// Combines the success, if there was one, with the result of running under the lock.
+    ///
+    /// If the lease was lost, this waits for the marker until `end_of_grace` resolves.
     pub(crate) async fn conclude<E: From<Error>>(
         self,
         run: Result<Ended<E>>,
+        end_of_grace: impl Future<Output = ()>,
     ) -> Result<Run<Finished<T>>, E> {
         let Some(mut recording) = self.0 else {
             return match run {
@@ -120,11 +123,8 @@ impl<T> Success<T> {
         };
 
         match run.err() {
-            // Do not delay a shutdown. The task keeps trying for as long as the runtime lives.
             Some(error) if error.is_cancelled() && recording.task.is_some() => {
-                let message = "the work succeeded, but was cancelled before that was recorded";
-                let error = Error::new(ErrorKind::Cancelled, message).with_source(error);
-                recording.finished.recorded = Err(error);
+                recording.finished.recorded = Err(cancelled().with_source(error));
                 return Ok(Run::Done(recording.finished));
             }
             // Expiry after the work is harmless, but a key that was taken away may have been gone
@@ -138,9 +138,19 @@ impl<T> Success<T> {
             _ => {}
         }
 
-        recording.wait().await;
+        tokio::select! {
+            biased;
+            () = recording.wait() => {}
+            () = end_of_grace => recording.finished.recorded = Err(cancelled()),
+        }
         Ok(Run::Done(recording.finished))
     }
+}
+
+/// A shutdown does not wait for a marker. Its task keeps trying for as long as the runtime lives.
+fn cancelled() -> Error {
+    let message = "the work succeeded, but was cancelled before that was recorded";
+    Error::new(ErrorKind::Cancelled, message)
 }
 
 impl<T> Recording<T> {

@@ -155,9 +155,6 @@ fn returned(facts: &Facts<'_>, verdict: &mut Verdict, call: &Call, work: &[&Hold
         );
     if ended > limit {
         let period = shutdown..=ended;
-        // Work that has succeeded is recorded even if its lock was lost.
-        let is_recording = work.iter().any(|hold| hold.loss.is_some())
-            && facts.is_disturbed(process, call.key_set(), &period);
         verdict
             .charge(
                 Rule::Stopped,
@@ -166,7 +163,6 @@ fn returned(facts: &Facts<'_>, verdict: &mut Verdict, call: &Call, work: &[&Hold
                 format!("has not returned from {:?} since {shutdown:.3?}", call.kind),
             )
             .unless(Excuse::Paused, facts.was_paused(process, &period))
-            .unless(Excuse::Unrecorded, is_recording)
             .unless(Excuse::Crowded, facts.is_crowded(process, &period));
     }
 }

@@ -188,3 +188,38 @@ async fn shutdown_ends_the_wait_for_an_unavailable_store_at_once() {
         assert_eq!(began.elapsed(), after);
     }
 }
+
+/// The lock expires while the success is being recorded, before or during the grace period.
+///
+/// Covers J4.
+#[tokio::test(start_paused = true)]
+async fn shutdown_ends_the_wait_for_a_marker_after_a_loss() {
+    let grace = 10 * SECOND;
+    for after in [5 * SECOND, 20 * SECOND] {
+        let faults = Faults::new();
+        let shutdown = CancellationToken::new();
+        let locks = LockClient::new(faults.around(MemoryProvider::new()));
+        let job = Job::builder(&locks, "job").ttl(12 * SECOND);
+        let job = job.cancelled_by(shutdown.clone(), grace).build().unwrap();
+
+        let began = Instant::now();
+        let shut_down = async {
+            sleep(after).await;
+            shutdown.cancel();
+        };
+        let run = job.run_detailed(Occurrence::named("1"), |_| {
+            faults.set_down(true);
+            work(SECOND)
+        });
+        let finished = tokio::join!(run, shut_down).0.unwrap().output().unwrap();
+        assert!(finished.recorded.unwrap_err().is_cancelled());
+        assert_eq!(began.elapsed(), after + grace);
+
+        // The marker is still written once the store is back.
+        faults.set_down(false);
+        sleep(10 * SECOND).await;
+        let other = Job::builder(&locks, "job").build().unwrap();
+        let run = other.run(Occurrence::named("1"), |_| work(SECOND)).await;
+        assert_eq!(run.unwrap(), Run::Skipped(Skipped::DoneAlready));
+    }
+}
