@@ -192,7 +192,7 @@ impl LockGuard {
     ///
     /// | loss already detected | backend response | result |
     /// |---|---|---|
-    /// | no | this owner held the key | `Ok` |
+    /// | no | this owner held the key | `Ok`, except as described below |
     /// | no | this owner did not hold the key | [`ErrorKind::Lost`](crate::ErrorKind::Lost), except as described below |
     /// | no | an error or a timeout | that error |
     /// | yes | anything | [`ErrorKind::Lost`](crate::ErrorKind::Lost) |
@@ -202,6 +202,10 @@ impl LockGuard {
     /// then have freed the key, so "not held" does not prove a loss. In that case the release
     /// succeeds as long as the lease was still valid when the first copy was sent. This does not
     /// apply if the server had closed the connection beforehand, as after a failover.
+    ///
+    /// If an attempt to acquire this lock got no response, it may have taken the key again after
+    /// the lease expired. A release after the end of the lease's validity then reports a loss,
+    /// whatever the backend responds.
     ///
     /// # Cancel safety
     ///

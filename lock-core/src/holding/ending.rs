@@ -53,6 +53,11 @@ impl Hold {
     pub(crate) async fn pass_on(&self, ticket: &Bound) -> Result<()> {
         self.end_after_renewals().await;
         self.check_not_lost()?;
+        // After the expiry, the store may have granted the key again to a stray attempt.
+        let stray = self.state().stray;
+        if stray && self.now() >= self.deadline() {
+            return Err(lost_before("it could be passed on"));
+        }
 
         // A hand-over is this owner's release too, so the release after a failed one may find the
         // key gone.
@@ -69,7 +74,7 @@ impl Hold {
 
         // If this owner got the key again, through a late request or a reused token, a late copy of
         // the hand-over would revive the ticket.
-        if self.state().stray || !self.bound.claim.has_new_owner() {
+        if stray || !self.bound.claim.has_new_owner() {
             self.bound.leave_tombstone_for(ticket).await?;
         }
         self.mark_settled();

@@ -140,8 +140,11 @@ impl<'a> Releaser<'a> {
         let outcome = match earlier_outcome {
             Some(outcome) => outcome,
             None => {
-                let outcome = self.send_release(stray, chain, &mut slot).await?;
-                hold.state().settlement.record_outcome(outcome)
+                let mut outcome = self.send_release(stray, chain, &mut slot).await?;
+                let settlement = &mut hold.state().settlement;
+                // After the expiry, what was released may have been a stray attempt's new grant.
+                outcome.proves_loss |= stray && settlement.began_late();
+                settlement.record_outcome(outcome)
             }
         };
         drop(slot);

@@ -34,6 +34,11 @@ impl Settlement {
         self.has_unconfirmed = stray;
     }
 
+    /// Whether the lease had run out before the first request was sent.
+    pub(super) fn began_late(&self) -> bool {
+        self.began_late == Some(true)
+    }
+
     pub(super) fn outcome(&self) -> Option<ReleaseOutcome> {
         self.outcome
     }

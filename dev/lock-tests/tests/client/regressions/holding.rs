@@ -399,3 +399,30 @@ async fn a_renewal_task_ends_with_its_guard_at_any_moment() {
     let alive = tokio::runtime::Handle::current().metrics().num_alive_tasks();
     assert_eq!(alive, 0, "the renewal task outlives its guard");
 }
+
+/// The first attempt arrives after the lease has expired and another owner has held the key.
+///
+/// Covers G4, H1.
+#[tokio::test(start_paused = true)]
+async fn late_attempt_does_not_hide_an_expiry() {
+    for passes_on in [false, true] {
+        let (store, faults, client) = setup();
+        let other = LockClient::new(store);
+        faults.next(Verb::TryAcquire, 1, Fault::Late(s(10)));
+        let lock = client.lock("k").ttl(s(5)).no_renewal().wait_at_most(s(5));
+        let guard = lock.acquire().await.unwrap(); // by the second attempt, after 2 s
+
+        sleep(s(6)).await;
+        other.lock("k").try_acquire().await.unwrap().release().await.unwrap();
+        sleep(s(3)).await;
+        assert!(!other.inspect("k").await.unwrap().is_free());
+
+        let error = match passes_on {
+            true => guard.pass_on().await.unwrap_err().into(),
+            false => guard.release().await.unwrap_err(),
+        };
+        assert!(error.is_lost(), "{error}");
+        client.drain().await;
+        assert!(other.inspect("k").await.unwrap().is_free());
+    }
+}
