@@ -169,8 +169,8 @@ fn unanswered(
             && one.at <= *period.end()
             && one.at + SECOND + 4 * facts.slowest() >= call.began
     };
-    // One key gets only a fifth of the slots. A request that had one throughout the call may get its
-    // response at the very instant at which the call gives up.
+    // One key gets only a fifth of the slots. A request that had one throughout the call may get
+    // its response at the very instant at which the call gives up.
     let has_kept_a_slot = |one: &&Request| {
         one.ended > *period.end()
             || one.began <= call.began && matches!(one.answer, Answer::Yes | Answer::No)
