@@ -147,7 +147,7 @@ impl<T> Success<T> {
     }
 }
 
-/// A shutdown does not wait for a marker. Its task keeps trying for as long as the runtime lives.
+/// Builds the error for a marker that a shutdown has left to be written in the background.
 fn cancelled() -> Error {
     let message = "the work succeeded, but was cancelled before that was recorded";
     Error::new(ErrorKind::Cancelled, message)

@@ -142,7 +142,7 @@ impl<'a> Releaser<'a> {
             None => {
                 let mut outcome = self.send_release(stray, chain, &mut slot).await?;
                 let settlement = &mut hold.state().settlement;
-                // After the expiry, what was released may have been a stray attempt's new grant.
+                // A stray attempt may have acquired the key again after the lease expired.
                 outcome.proves_loss |= stray && settlement.began_late();
                 settlement.record_outcome(outcome)
             }

@@ -40,8 +40,8 @@ pub(crate) async fn inspect_within(
     key: &LockKey,
     patience: Duration,
 ) -> Result<Occupancy> {
-    // Slow nodes get no retry. It could use up the request timeout, and the tokens differ for good
-    // once some nodes have lost the grant and made it again.
+    // Retrying on slow nodes could use up the request timeout. It may also be futile, because the
+    // tokens never agree again once some nodes have lost the lease and granted it anew.
     let retry_until = members.clock.now().after(members.node_timeout);
     let mut last = Vec::new();
     let mut unlisted = None;
