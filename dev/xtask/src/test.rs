@@ -125,8 +125,9 @@ pub(crate) fn ci() -> Result<ExitCode> {
         let build = build(&tiers::ci_targets(None))?;
         tiers::check_names(&build.binaries)?;
         let in_ci = tiers::in_ci();
-        let tests =
-            select(&build.binaries, |binary, test| in_ci(test) && !tiers::is_quick(binary, test));
+        let tests = select(&build.binaries, |binary, test| {
+            in_ci(binary, test) && !tiers::is_quick(binary, test)
+        });
         let mut schedule = Schedule::new(&tests, Pace::CI).with_examples(&build.examples);
         let queue = &mut schedule.background.jobs;
         queue.insert(0, Job::new("simulation", simulate::fixed_seeds()).in_background());
@@ -159,10 +160,7 @@ fn stores(stores: Vec<Store>) -> Result<ExitCode> {
             session.download(others)?;
             let package = format!("lock-{name}");
             let build = build(&tiers::ci_targets(Some(&package)))?;
-            let in_ci = tiers::in_ci();
-            let tests = select(&build.binaries, |binary, test| {
-                in_ci(test) || tiers::is_quick(binary, test)
-            });
+            let tests = select(&build.binaries, tiers::in_ci());
             let mut schedule = Schedule::new(&tests, Pace::CI);
             schedule
                 .background

@@ -9,21 +9,14 @@ use crate::run::{Result, try_all};
 /// The binary with the suites on a single Redis server.
 pub(super) const ONE_REDIS: &str = "lock-redis/one_server";
 
-/// The quick tier: binaries, with [filters](matches()) for their tests. None of them may depend on
-/// the facade, because that would compile every store.
-const QUICK: [(&str, &[&str]); 5] = [
+/// The quick tier: binaries, with [filters](matches()) for their tests. It also has the
+/// [`BASIC_FAMILIES`] on Redis. None of the binaries may depend on the facade, because that would
+/// compile every store.
+const QUICK: [(&str, &[&str]); 4] = [
     ("lock-tests/client", &[""]),
     ("lock-tests/logs", &[""]),
     ("lock-tests/memory", &["memory_paused::", "memory_clients::", "memory_factory::"]),
-    (
-        "lock-simulation/simulation",
-        &[
-            "fixed_bugs_stay_fixed",
-            "checker_detects_a_clock_that_is_too_slow",
-            "the_same_seed_gives_the_same_timeline",
-        ],
-    ),
-    (ONE_REDIS, &[""]),
+    (ONE_REDIS, &["commands::", "wire::"]),
 ];
 
 /// The test targets that CI runs although `cargo test` does not.
@@ -110,8 +103,9 @@ const COVERED_ELSEWHERE: [(&str, &[&str]); 2] = [
 /// The lock suites on the cloud stores, which are registers like SQLite and Kubernetes.
 const CLOUD_SUITES: [&str; 3] = ["dynamodb", "minio_locks", "azurite_locks"];
 
-/// The only families that CI runs on those. They depend on the store's requests, names and clock.
-const CLOUD_FAMILIES: [&str; 9] = [
+/// The families of lock cases that depend on the store's requests, names and clock. CI runs no
+/// others on the cloud stores.
+const BASIC_FAMILIES: [&str; 9] = [
     "exclusion",
     "fencing",
     "keys",
@@ -170,14 +164,16 @@ pub(super) fn is_listed(list: &[(&str, &[&str])], binary: &str, test: &str) -> b
 }
 
 pub(super) fn is_quick(binary: &str, test: &str) -> bool {
+    let on_redis = || tests(&[REDIS_LOCK_SUITE], LOCK_CASES, &BASIC_FAMILIES);
     is_listed(&QUICK, binary, test)
+        || (binary == ONE_REDIS && on_redis().iter().any(|case| matches(test, case)))
 }
 
-/// Returns a function that tells whether a test runs for every change, rather than only in the slow
-/// tier.
-pub(super) fn in_ci() -> impl Fn(&str) -> bool {
+/// Returns a function that tells whether a binary's test runs for every change, rather than only in
+/// the slow tier.
+pub(super) fn in_ci() -> impl Fn(&str, &str) -> bool {
     let deferred = slow_only();
-    move |test| !deferred.iter().any(|filter| matches(test, filter))
+    move |binary, test| binary == ONE_REDIS || !deferred.iter().any(|filter| matches(test, filter))
 }
 
 /// Returns Cargo's options for building the quick tier. `--workspace` resolves the same features as
@@ -221,12 +217,12 @@ pub(super) fn check_filters(binaries: &[Binary], filters: &[impl AsRef<str>]) ->
     })
 }
 
-/// Lists the tests that `test ci` leaves to the slow tier. The quick tier has some of them.
+/// Lists the tests that `test ci` leaves to the slow tier, unless they are in [`ONE_REDIS`].
 fn slow_only() -> Vec<String> {
     let client_only = tests(&LOCK_SUITES, LOCK_CASES, &CLIENT_ONLY);
     let covered = COVERED_ELSEWHERE.map(|(suite, families)| tests(&[suite], LOCK_CASES, families));
     let mut others = LOCK_CASES.families();
-    others.retain(|family| !CLOUD_FAMILIES.contains(family));
+    others.retain(|family| !BASIC_FAMILIES.contains(family));
     let cloud = tests(&CLOUD_SUITES, LOCK_CASES, &others);
     let recipes = tests(&CLIENT_SUITES, CLIENT_CASES, &RECIPES);
     let crowds = tests(&CLIENT_SUITES, CLIENT_CASES, &[CROWDS]);
@@ -282,7 +278,7 @@ mod tests {
     #[test]
     fn every_family_has_cases() {
         let covered = COVERED_ELSEWHERE.iter().flat_map(|(_, families)| *families);
-        for family in CLIENT_ONLY.iter().chain(&["many"]).chain(&CLOUD_FAMILIES).chain(covered) {
+        for family in CLIENT_ONLY.iter().chain(&["many"]).chain(&BASIC_FAMILIES).chain(covered) {
             assert!(LOCK_CASES.in_family(family).count() > 0, "{family}");
         }
         assert!(LINK_CASES.in_family("link variations").count() > 0);
