@@ -282,7 +282,10 @@ impl Link {
                 if secrets.password() == Some(&password(world, Fault::start)) {
                     return Ok(());
                 }
-                self.hit(FaultKind::Rotation, Keys::ALL, now, end);
+                // The request keeps its slot between logins, and none works until the fault ends.
+                let rotations = self.faults().filter(|fault| fault.kind == FaultKind::Rotation);
+                let ends = rotations.filter(|fault| fault.is_active(end)).map(|fault| fault.end());
+                self.hit(FaultKind::Rotation, Keys::ALL, now, ends.max().unwrap_or(end));
                 Err(Error::new(ErrorKind::Denied, "wrong password"))
             };
             self.login.open(handshake).await?;
