@@ -75,11 +75,16 @@ fn trusted(facts: &Facts<'_>, verdict: &mut Verdict, hold: &Hold) {
     }
 }
 
-fn warned(facts: &Facts<'_>, verdict: &mut Verdict, hold: &Hold) {
-    // While a renewal from before `detach` may still arrive, a quorum vouches only for its TTL.
+/// Returns the shortest TTL that a holder can count on. While a renewal from before `detach` may
+/// still arrive, a quorum vouches only for the TTL of that renewal.
+fn shortest_ttl(facts: &Facts<'_>, hold: &Hold) -> Duration {
     let is_late = facts.has_late_renewal(hold);
     let earlier = renewals(facts, hold).filter(|_| is_late).map(|one| one.ttl);
-    let margin = hold.ttls.iter().copied().chain(earlier).min().unwrap() / 10;
+    hold.ttls.iter().copied().chain(earlier).min().unwrap()
+}
+
+fn warned(facts: &Facts<'_>, verdict: &mut Verdict, hold: &Hold) {
+    let margin = shortest_ttl(facts, hold) / 10;
     let is_watched = hold.terms.attention != Attention::Blind && hold.terms.max_hold.is_none();
     let mut later = hold.samples.iter().filter(|sample| is_watched && sample.at > hold.received);
     if let Some(late) = later.find(|sample| sample.trusted_until < sample.at + at_least(margin)) {
@@ -130,7 +135,7 @@ fn kept(facts: &Facts<'_>, verdict: &mut Verdict, hold: &Hold) {
     {
         return;
     }
-    let ttl = *hold.ttls.iter().min().unwrap();
+    let ttl = shortest_ttl(facts, hold);
     let longest = *hold.ttls.iter().max().unwrap();
     // A blind holder notices only after the stop margin, and at its next step.
     let delay = if loss.is_none() { longest / 4 } else { Duration::ZERO };
