@@ -24,11 +24,12 @@ pub(super) fn check(facts: &Facts<'_>, verdict: &mut Verdict) {
 
 /// Returns when a run's marker was written, if it was.
 fn recorded_at(facts: &Facts<'_>, run: &WorkRun) -> Option<Time> {
-    let mut writes =
+    let writes =
         facts.requests(&run.marker).iter().filter(|one| one.is_exclusive && one.began >= run.ended);
     // A grant that is released again was undone.
     let is_kept = |owner| !facts.requests_of(owner).any(|one| one.verb == Verb::Release);
-    writes.find(|one| one.is_grant() && is_kept(one.owner.unwrap())).map(|one| one.ended)
+    // A repeated write can be answered before the original.
+    writes.filter(|one| one.is_grant() && is_kept(one.owner.unwrap())).map(|one| one.ended).min()
 }
 
 /// Whether an unanswered write of a run's marker may still be there, because no undo was sent.
