@@ -34,6 +34,23 @@ async fn successful_renewal_resets_the_failure_count() {
     assert!(guard.release().await.unwrap_err().is_lost());
 }
 
+/// Covers G3.
+#[tokio::test(start_paused = true)]
+async fn renewal_shortly_before_max_hold_does_not_end_the_hold_early() {
+    let faults = Faults::new();
+    let locks = LockClient::new(faults.around(MemoryProvider::new()));
+    let acquire = locks.lock("k").max_hold(secs(1)).max_renewal_failures(NonZeroU32::MIN);
+    let guard = acquire.acquire().await.unwrap();
+    let began = Instant::now();
+    faults.always(Verb::Renew, Fault::DelayAnswer(Duration::from_millis(600)));
+
+    guard.renew().await.unwrap();
+    assert!(guard.renew().await.unwrap_err().is_lost());
+    assert_eq!(began.elapsed(), secs(1));
+    let loss = guard.lost().await.unwrap();
+    assert!(matches!(loss, Loss::MaxHold), "{loss:?}");
+}
+
 #[tokio::test(start_paused = true)]
 async fn renewal_respects_its_timeout() {
     let faults = Faults::new();

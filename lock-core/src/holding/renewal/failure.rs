@@ -37,6 +37,7 @@ pub(super) fn record(hold: &Hold, mut error: Error, began: Moment) -> Error {
     if renewal.settings.max_failures.is_some_and(|max| failures >= max.get()) {
         let cause = failing.cause(now);
         drop(state);
+        hold.stop_if_due(); // the maximum hold time may be what cut the renewal short
         hold.end(HoldOutcome::Lost(Loss::GaveUp { failures, cause }));
         return hold.lost_error();
     }

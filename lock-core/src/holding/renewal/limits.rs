@@ -17,10 +17,15 @@ pub(crate) fn demand(hold: &Hold, since: Option<Moment>) -> Demand<'_> {
 }
 
 /// Limits the budget of a renewal that is sent now, so that there is time to retry it.
+///
+/// No retry can extend the maximum hold time, so a renewal may use all that is left of that.
 pub(super) fn budget(hold: &Hold, budget: Budget) -> Budget {
-    let half = hold.stop_at().since(hold.now()) / 2;
-    let chosen = hold.state().renewal().settings.timeout.unwrap_or(Duration::MAX);
-    budget.at_most(chosen).at_most(half.max(MIN_RENEWAL_TIMEOUT))
+    let now = hold.now();
+    let state = hold.state();
+    let half = state.validity.stop_at(hold.bound.engine.margins).since(now) / 2;
+    let left = half.min(state.hold_until().since(now));
+    let chosen = state.renewal().settings.timeout.unwrap_or(Duration::MAX);
+    budget.at_most(chosen).at_most(left.max(MIN_RENEWAL_TIMEOUT))
 }
 
 /// Returns whether the store limits the writes of a key so much that renewals fall behind.
