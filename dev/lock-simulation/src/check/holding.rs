@@ -78,7 +78,7 @@ fn trusted(facts: &Facts<'_>, verdict: &mut Verdict, hold: &Hold) {
 /// Returns the shortest TTL that a holder can count on. While a renewal from before `detach` may
 /// still arrive, a quorum vouches only for the TTL of that renewal.
 fn shortest_ttl(facts: &Facts<'_>, hold: &Hold) -> Duration {
-    let is_late = facts.has_late_renewal(hold);
+    let is_late = facts.setup.nodes() > 1 && facts.has_late_renewal(hold);
     let earlier = renewals(facts, hold).filter(|_| is_late).map(|one| one.ttl);
     hold.ttls.iter().copied().chain(earlier).min().unwrap()
 }
