@@ -281,7 +281,13 @@ fn is_overloaded(facts: &Facts<'_>, process: usize, renewal: Duration, period: &
             ttl / 3
         }
     };
-    let demand: f64 = holds.map(|hold| renewal.div_duration_f64(interval(hold))).sum();
+    // On a register, a renewal keeps its slot while it waits for another holder's write.
+    let turns = |hold: &Hold| {
+        let is_shared = holds.clone().any(|one| one.key == hold.key && one.owner != hold.owner);
+        1 + u32::from(is_shared && matches!(facts.setup.store, Store::Register(_)))
+    };
+    let usage = |hold| (renewal * turns(hold)).div_duration_f64(interval(hold));
+    let demand: f64 = holds.clone().map(usage).sum();
     let has_batches = match &facts.setup.store {
         Store::Memory(features) => features.renew_batch,
         Store::Quorum { batches, .. } => *batches,
