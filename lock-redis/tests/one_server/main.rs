@@ -1,5 +1,5 @@
 //! The lock and client suites on a single Redis server, with its stored format and its cost in
-//! commands. `cargo xtask test` runs this binary, so it has to stay quick to compile and to run.
+//! commands. `cargo xtask test` runs some of these tests, so the binary must stay quick to compile.
 
 #![allow(
     clippy::unwrap_used,
