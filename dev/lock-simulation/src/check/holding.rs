@@ -161,7 +161,8 @@ fn kept(facts: &Facts<'_>, verdict: &mut Verdict, hold: &Hold) {
     let has_waited = is_behind || facts.is_crowded(process, &last_lease);
     let turns = 1 + u32::from(has_waited) + u32::from(was_skipped);
     let alone = response * facts.setup.round_trips() * turns;
-    let renewal = alone * (1 + facts.conflicts(process, keys, &last_lease));
+    let read_back = response * u32::from(was_batched_with_a_race(facts, hold, &last_lease));
+    let renewal = alone * (1 + facts.conflicts(process, keys, &last_lease)) + read_back;
     // The last quarter of a lease is for stopping, and for replacing a dead connection.
     let trusted = hold.samples.first().map_or(hold.received, |sample| sample.trusted_until);
     let is_slow_grant =
@@ -216,6 +217,19 @@ fn kept(facts: &Facts<'_>, verdict: &mut Verdict, hold: &Hold) {
             Excuse::Overload,
             is_overloaded(facts, process, response * facts.setup.round_trips(), &last_lease),
         );
+}
+
+/// Whether a lock was in a batch in which another key lost a race. A register then reads the
+/// records back to see which of them it has written.
+fn was_batched_with_a_race(facts: &Facts<'_>, hold: &Hold, period: &Period) -> bool {
+    let holds = facts.history.holds.iter();
+    let others = holds.filter(|other| other.process == hold.process && other.key != hold.key);
+    renewals(facts, hold).map(Request::period).filter(|ours| meet(ours, period)).any(|ours| {
+        others.clone().any(|other| {
+            renewals(facts, other).any(|theirs| theirs.period() == ours)
+                && facts.conflicts(hold.process, Keys::of(&other.key), &ours) > 0
+        })
+    })
 }
 
 /// Whether a lock was in an unanswered batch with another, whose TTL is too short for renewals that
