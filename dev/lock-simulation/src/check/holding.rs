@@ -162,7 +162,8 @@ fn kept(facts: &Facts<'_>, verdict: &mut Verdict, hold: &Hold) {
     let turns = 1 + u32::from(has_waited) + u32::from(was_skipped);
     let alone = response * facts.setup.round_trips() * turns;
     let read_back = response * u32::from(was_batched_with_a_race(facts, hold, &last_lease));
-    let renewal = alone * (1 + facts.conflicts(process, keys, &last_lease)) + read_back;
+    let pauses = backoff(facts, hold, response * facts.setup.round_trips(), &last_lease);
+    let renewal = alone * (1 + facts.conflicts(process, keys, &last_lease)) + read_back + pauses;
     // The last quarter of a lease is for stopping, and for replacing a dead connection.
     let trusted = hold.samples.first().map_or(hold.received, |sample| sample.trusted_until);
     let is_slow_grant =
@@ -217,6 +218,14 @@ fn kept(facts: &Facts<'_>, verdict: &mut Verdict, hold: &Hold) {
             Excuse::Overload,
             is_overloaded(facts, process, response * facts.setup.round_trips(), &last_lease),
         );
+}
+
+/// Returns how long one of a lock's renewals may have paused between the races that it lost. The
+/// pause starts after the second race, and doubles from half an attempt to eight attempts.
+fn backoff(facts: &Facts<'_>, hold: &Hold, attempt: Duration, period: &Period) -> Duration {
+    let periods = renewals(facts, hold).map(Request::period).filter(|one| meet(one, period));
+    let races = periods.map(|one| facts.conflicts(hold.process, Keys::of(&hold.key), &one)).max();
+    (1..races.unwrap_or(0)).map(|race| attempt * 2_u32.pow(race.min(5)) / 4).sum()
 }
 
 /// Whether a lock was in a batch in which another key lost a race. A register then reads the
