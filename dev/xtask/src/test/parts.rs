@@ -26,9 +26,14 @@ const QUIET_PARTS: [Part; 2] = [
     ),
 ];
 
-/// The test target that needs a quiet machine. Its processes contend for one record with the
-/// default timeouts, so a release can time out if load slows down a cloud store's emulator.
-const QUIET_TARGET: &str = "compat/rolling";
+/// The test targets that need a quiet machine.
+const QUIET_TARGETS: [&str; 2] = [
+    // Its processes contend for one record with the default timeouts, so a release can time out if
+    // load slows down a cloud store's emulator.
+    "compat/rolling",
+    // It expects 10,000 locks to be renewed without a write, which takes prompt keep-alives.
+    "lock-etcd/campaigns",
+];
 
 /// The other parts, except for test targets with `test = false`, which are named `crate/target`.
 const PARTS: [Part; 20] = [
@@ -103,7 +108,7 @@ fn is_in_other_parts(target: &str) -> bool {
 pub(super) fn needs_a_quiet_machine(name: &str) -> bool {
     GROUPS.iter().any(|group| group.name == name)
         || QUIET_PARTS.iter().any(|part| part.0 == name)
-        || name == QUIET_TARGET
+        || QUIET_TARGETS.contains(&name)
 }
 
 /// Returns the first sentence of the documentation of the test target `crate/target`.
