@@ -36,12 +36,14 @@ impl Server {
         let reserved = Port::reserve();
         let port = reserved.number();
         let package = tool("LOCK_TEST_AZURITE", "azurite-3.35.0/node_modules/azurite");
-        let flags = "--blobHost 127.0.0.1 --blobKeepAliveTimeout 600 --inMemoryPersistence \
-                     --disableTelemetry --skipApiVersionCheck --silent --blobPort";
+        // Idle connections must stay open, because a busy Node.js accepts only a few new ones per
+        // second. The entry point for blobs alone ignores `--blobKeepAliveTimeout`, so this one
+        // also starts the unused services for queues and tables.
+        let flags = "--queueHost 127.0.0.1 --queuePort 0 --tableHost 127.0.0.1 --tablePort 0 \
+                     --inMemoryPersistence --disableTelemetry --skipApiVersionCheck --silent \
+                     --blobKeepAliveTimeout 600 --blobHost 127.0.0.1 --blobPort";
         let mut node = Command::new("node");
-        node.arg(package.join("dist/src/blob/main.js"))
-            .args(flags.split(' '))
-            .arg(port.to_string());
+        node.arg(package.join("dist/src/azurite.js")).args(flags.split(' ')).arg(port.to_string());
         node.env("AZURITE_ACCOUNTS", format!("{ACCOUNT}:{KEY}")).current_dir(directory.path());
         let mut process = Process::server(&mut node, &directory.path().join("log"), Signal::KILL);
         process.wait_until_ready(|| TcpStream::connect(loopback(port)).is_ok());
