@@ -316,6 +316,11 @@ impl RedisLock {
                 _ => Err(unexpected(&reply)),
             },
             Value::Int(1) => Ok(Transfer::Refused),
+            // As after a release, more readers or permits may fit beside the first.
+            Value::Int(2) => {
+                let _ = Box::pin(self.bound.admit_others()).await;
+                Ok(Transfer::Refused)
+            }
             Value::Int(0) => Ok(Transfer::NotHeld),
             _ => Err(unexpected(&reply)),
         }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use lock_core::backend::{Attempt, Claim, Mode};
+use lock_core::backend::{Attempt, Claim, Limit, Mode, Release, Transfer};
 use lock_core::{LockClient, LockProvider as _};
 use lock_harness::redis::Server;
 use lock_testkit::internals::hand_overs::assert_repeats_are_marked;
@@ -222,6 +222,37 @@ async fn an_exclusive_release_wakes_the_readers_of_all_clients() {
     }
     assert!(freed.elapsed() < Duration::from_secs(5), "{:?}", freed.elapsed());
     assert_eq!(locks.inspect("k").await.unwrap().live(), 4);
+}
+
+/// The waiters never confirm their grants, which would admit the others too.
+///
+/// Covers M3.
+#[tokio::test]
+async fn refused_hand_over_admits_every_waiter_that_fits() {
+    let server = Server::start();
+    let provider = server.provider().await;
+    let permit = Mode::Permit { of: Limit::new(3).unwrap() };
+    for (key, mode) in [("readers", Mode::Shared), ("permits", permit)] {
+        let claim = || Claim::mint(key, MINUTE).unwrap();
+        let holder = provider.lock(claim());
+        assert!(matches!(holder.try_acquire().await.unwrap(), Attempt::Granted(_)));
+        let undone = claim();
+        assert_eq!(provider.lock(undone.clone()).release().await.unwrap(), Release::NotHeld);
+
+        let mut subscriptions = Vec::new();
+        for _ in 0..3 {
+            let waiter = provider.lock(claim().with_mode(mode));
+            subscriptions.push(waiter.as_hints().unwrap().subscribe().await.unwrap());
+            let attempt = waiter.as_queue().unwrap().try_acquire_or_enqueue().await.unwrap();
+            assert!(matches!(attempt, Attempt::Held(_)), "{attempt:?}");
+        }
+        let queued = || server.send(&["ZCARD", &format!("{key}\u{1f}queue{{{key}}}")]);
+        assert_eq!(queued(), ":3\r\n");
+
+        let transfer = holder.as_hand_over().unwrap().hand_over(&undone).await.unwrap();
+        assert_eq!(transfer, Transfer::Refused);
+        assert_eq!(queued(), ":0\r\n", "some {key} are still waiting");
+    }
 }
 
 /// Covers G4.

@@ -6,7 +6,9 @@
 --       6 '1' if a prepared acquisition for this owner may be in flight; see `follow.rs`
 -- Returns {token, number of other waiters}, followed by 1 if only the next owner held the key
 --   | 1 if the key was freed instead, as after an undo of the next owner
+--   | 2 if it was freed, and the queue has granted it to a reader or permit
 --   | 0 if this owner did not hold the key
+-- After 2, call `joint_release.lua`, which grants the key to the other waiters that fit.
 
 local stored = call('MGET', KEYS[1], KEYS[2], KEYS[5])
 local held, fence = stored[1], stored[2]
@@ -44,4 +46,4 @@ end
 if ARGV[6] then
   queue.call('SET', KEYS[3], '', 'PX', TOMBSTONE)
 end
-return granted and {token, others} or 1
+return granted and {token, others} or queue.joint and 2 or 1
