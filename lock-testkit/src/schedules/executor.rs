@@ -141,17 +141,15 @@ impl<'a> Executor<'a> {
             Step::RenewAll(key) => self.renew_all(key).await,
             Step::Inspect(key) => self.inspect(key).await,
             Step::Pass(millis) => {
-                // The guarantees do not specify what happens after a grant by the queue lapses.
                 for key in 0..self.generator.keys {
-                    if self.model.is_unconfirmed(key) {
-                        self.renew_all(key).await?;
-                    }
+                    self.prevent_lapse(key).await?;
                 }
                 let time = self.model.skip_uncertain_expiries(Duration::from_millis(millis));
                 self.pass(time).await;
                 Ok(())
             }
             Step::Expire(key) => {
+                self.prevent_lapse(key).await?;
                 // A store may keep a separate lease for each of several holders.
                 if key < 2 && self.model.is_exclusive(key) {
                     self.subject.expire(&self.key(key), Duration::ZERO).await;
@@ -170,6 +168,12 @@ impl<'a> Executor<'a> {
                 Ok(())
             }
         }
+    }
+
+    /// Confirms any grants by the queue. If one lapsed, the provider's other waiters could lose
+    /// their subscriptions and their places, which the model cannot predict.
+    async fn prevent_lapse(&mut self, key: usize) -> Outcome {
+        if self.model.is_unconfirmed(key) { self.renew_all(key).await } else { Ok(()) }
     }
 
     /// Renews a key for every owner, which confirms any grants by the queue.
