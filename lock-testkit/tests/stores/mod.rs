@@ -26,12 +26,17 @@ fn assert_caught<F>(bug: F, by: &str, subject: fn(Option<F>) -> Subject)
 where
     F: Copy + Debug + Send + 'static,
 {
-    match verdict::run_mutant(PACE, case(by), bug, subject) {
+    let assert = || match verdict::run_mutant(PACE, case(by), bug, subject) {
         Some((Verdict::Assertion, _)) => {}
         // Cases that take minutes run only in virtual time, unless they are explicitly enabled.
         Some((Verdict::Skipped, why)) if PACE == Pace::Real && why.contains("real time") => {}
         Some((how, why)) => panic!("{by} does not catch {bug:?} with an assertion: {how:?}, {why}"),
         None => panic!("{by} does not catch {bug:?}"),
+    };
+    if by == "random_schedules_match_the_model" {
+        verdict::with_fixed_schedules(PACE, assert);
+    } else {
+        assert();
     }
 }
 

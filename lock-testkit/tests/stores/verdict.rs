@@ -1,6 +1,8 @@
 //! Runs a conformance case against a mutant.
 
+use std::process::Command;
 use std::time::Duration;
+use std::{env, thread};
 
 use lock_testkit::{Case, Outcome, Pace, Subject, check};
 use tokio::runtime::{Handle, RuntimeFlavor};
@@ -45,4 +47,24 @@ pub(crate) fn run_mutant<F: Copy + Send + 'static>(
     };
     let hangs = text.contains("` hangs: ");
     Some((if hangs { Verdict::Watchdog } else { Verdict::Assertion }, text))
+}
+
+/// Runs the body of a test that expects the random schedules to catch a mutant.
+///
+/// Some mutants survive hundreds of schedules, so the verdict must not depend on a fresh seed, or
+/// on how many schedules fit in ten seconds of real time. Only the environment selects the
+/// schedules, so in those cases the test runs in a child process, with the default seed and count.
+pub(crate) fn with_fixed_schedules(pace: Pace, body: impl FnOnce()) {
+    const SEED: &str = "LOCK_TESTKIT_SEED";
+    const COUNT: &str = "LOCK_TESTKIT_SCHEDULES";
+
+    let is_set = |name| env::var_os(name).is_some_and(|value| !value.is_empty());
+    if !is_set(SEED) && (pace == Pace::Paused || is_set(COUNT)) {
+        return body();
+    }
+    let mut child = Command::new(env::current_exe().unwrap());
+    child.args(["--exact", thread::current().name().unwrap()]);
+    let output = child.env_remove(SEED).env(COUNT, "1000").output().unwrap();
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && printed.contains(" 1 passed;"), "{printed}");
 }

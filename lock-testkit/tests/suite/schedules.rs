@@ -23,6 +23,10 @@ const BUGS: [Bug; 12] = [
 
 #[test]
 fn random_schedules_catch_mutants_in_a_few_steps() {
+    verdict::with_fixed_schedules(Pace::Paused, assert_each_is_caught_in_a_few_steps);
+}
+
+fn assert_each_is_caught_in_a_few_steps() {
     let all = cases::all();
     let case = *all.iter().find(|case| case.name.starts_with("random_schedules")).unwrap();
     for bug in BUGS {
