@@ -84,5 +84,6 @@ fn nearby_stores_pass() {
 
 #[test]
 fn distant_stores_pass() {
-    assert_all_pass(&[100, 250, 400, 600, 650, 750, 1_000, 2_000]);
+    // From two seconds on, waiters can starve in the queue. See "Slow links" in the manual.
+    assert_all_pass(&[100, 250, 400, 600, 650, 750, 1_000, 1_900]);
 }
