@@ -16,8 +16,8 @@ use tokio::runtime::Handle;
 use crate::error::{is_busy, translate};
 use crate::file::{self, BUSY_TIMEOUT, Database};
 
-/// Every connection in this process.
-static CONNECTIONS: Mutex<Vec<Weak<Connection>>> = Mutex::new(Vec::new());
+/// Every connection in this process, with its resolved path.
+static CONNECTIONS: Mutex<Vec<(PathBuf, Weak<Connection>)>> = Mutex::new(Vec::new());
 
 /// A connection to whichever database is at a path.
 #[derive(Debug)]
@@ -45,8 +45,8 @@ impl Connection {
         });
 
         let mut all = locked(&CONNECTIONS);
-        all.retain(|other| other.strong_count() > 0);
-        all.push(Arc::downgrade(&connection));
+        all.retain(|(_, other)| other.strong_count() > 0);
+        all.push((connection.resolved.clone(), Arc::downgrade(&connection)));
         drop(all);
 
         match connection.reopen(timeout) {
@@ -109,8 +109,13 @@ impl Connection {
     /// its `-shm` file, and closing any descriptor of that later would drop all of the process's
     /// POSIX locks on it, including the new connection's.
     fn reopen(&self, timeout: Duration) -> Result<Database> {
-        let all: Vec<_> = locked(&CONNECTIONS).iter().filter_map(Weak::upgrade).collect();
-        for other in all.into_iter().filter(|other| other.resolved == self.resolved) {
+        // Upgrading a connection to another file would keep it open after its provider is dropped.
+        let others: Vec<_> = locked(&CONNECTIONS)
+            .iter()
+            .filter(|(resolved, _)| *resolved == self.resolved)
+            .filter_map(|(_, other)| other.upgrade())
+            .collect();
+        for other in others {
             locked(&other.database).take_if(|database| !database.is_current());
         }
         file::open(&self.path, timeout)
@@ -138,4 +143,38 @@ where
 
 fn interrupted() -> Error {
     Error::new(ErrorKind::Unavailable, "a SQLite call panicked, or the runtime is shutting down")
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use std::thread;
+    use std::time::Instant;
+
+    use super::*;
+
+    #[test]
+    fn opening_one_file_does_not_keep_another_open() {
+        let directory = tempfile::tempdir().unwrap();
+        let open = |name| Connection::open(&directory.path().join(name), BUSY_TIMEOUT).unwrap();
+        let busy = open("busy.db");
+        let other = open("other.db");
+        let log = directory.path().join("other.db-wal");
+        assert!(log.exists());
+
+        thread::scope(|scope| {
+            // A second connection to the busy file has to wait for this operation.
+            let _operation = locked(&busy.database);
+            scope.spawn(|| open("busy.db"));
+            let started = Instant::now();
+            while Arc::strong_count(&busy) == 1 {
+                assert!(started.elapsed() < Duration::from_secs(60), "the thread never got there");
+                thread::yield_now();
+            }
+            // The thread has collected its connections once the list is unlocked.
+            drop(locked(&CONNECTIONS));
+
+            drop(other);
+            assert!(!log.exists(), "the last connection to close deletes the log");
+        });
+    }
 }
