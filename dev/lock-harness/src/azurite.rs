@@ -19,6 +19,16 @@ pub const KEY: &str = "bm90LWEtczNjcmV0LWtleQ==";
 pub const SAS: &str = "sv=2019-12-12&ss=b&srt=sco&sp=rwdlac&se=2099-01-01T00%3A00%3A00Z\
                        &sig=zENc9rpME3g1ADFPmDp9H72V8lDs9aQmgOOb3acNYec%3D";
 
+/// Runs the entry point that follows it, with the garbage collector postponed for a day.
+///
+/// Azurite has no flag for that. Every ten minutes it deletes the overwritten contents of blobs,
+/// and sorts its whole index after each one. After a busy suite, it then stops responding for more
+/// than half an hour.
+const WITHOUT_GARBAGE_COLLECTION: &str = "
+    const main = require('path').resolve(process.argv[1]);
+    require(require('path').join(main, '../blob/utils/constants')).DEFAULT_GC_INTERVAL_MS = 864e5;
+    require(main);";
+
 /// A running server, with the container `locks`.
 #[derive(Debug)]
 pub struct Server {
@@ -43,6 +53,7 @@ impl Server {
                      --inMemoryPersistence --disableTelemetry --skipApiVersionCheck --silent \
                      --blobKeepAliveTimeout 600 --blobHost 127.0.0.1 --blobPort";
         let mut node = Command::new("node");
+        node.args(["--eval", WITHOUT_GARBAGE_COLLECTION]);
         node.arg(package.join("dist/src/azurite.js")).args(flags.split(' ')).arg(port.to_string());
         node.env("AZURITE_ACCOUNTS", format!("{ACCOUNT}:{KEY}")).current_dir(directory.path());
         let mut process = Process::server(&mut node, &directory.path().join("log"), Signal::KILL);
