@@ -278,11 +278,11 @@ pub async fn k1_n1_a_release_is_reported_to_those_who_listen_for_that_key(subjec
     let right = all_wait(right, Wait::ForHint).await;
 
     for (holders, waiters) in holders.into_iter().zip([left, right]).rev() {
-        let timeouts: Vec<_> = waiters.iter().map(|_| subject.signal_timeout()).collect();
+        let timeouts: Vec<_> = waiters.iter().map(|_| subject.deferred_signal_timeout()).collect();
         let all = holders.into_iter().zip(waiters).zip(timeouts);
-        each(all, |((holder, (waiter, mut subscription)), timeout)| async move {
+        each(all, |((holder, (waiter, mut subscription)), start_timeout)| async move {
             release(&holder).await;
-            expect_hint(timeout, &waiter, &mut subscription).await;
+            expect_hint(start_timeout(), &waiter, &mut subscription).await;
             grant(&waiter).await;
         })
         .await;
@@ -303,12 +303,12 @@ pub async fn k1_m3_every_key_has_its_own_queue_whatever_it_looks_like(subject: &
 
     // Serve the later arrivals first, which would fail if both keys shared a queue.
     for (holders, waiters) in holders.into_iter().zip([left, right]).rev() {
-        let timeouts: Vec<_> = waiters.iter().map(|_| subject.signal_timeout()).collect();
+        let timeouts: Vec<_> = waiters.iter().map(|_| subject.deferred_signal_timeout()).collect();
         let all = holders.into_iter().zip(waiters).zip(timeouts);
-        each(all, |((holder, (waiter, mut subscription)), timeout)| async move {
+        each(all, |((holder, (waiter, mut subscription)), start_timeout)| async move {
             expect_held(&waiter).await;
             release(&holder).await;
-            expect_served(timeout, &waiter, &mut subscription).await;
+            expect_served(start_timeout(), &waiter, &mut subscription).await;
             release(&waiter).await;
         })
         .await;

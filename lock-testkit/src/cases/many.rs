@@ -1,5 +1,6 @@
 //! Large numbers of leases, tombstones, renewals, queued waiters and subscribers.
 
+use std::panic::resume_unwind;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -136,23 +137,24 @@ pub async fn m3_100_waiters_are_served_in_the_order_of_arrival(subject: &Subject
     let order = Arc::new(Mutex::new(Vec::new()));
     let mut turns = Vec::new();
     for (number, (lock, mut subscription)) in waiters.into_iter().enumerate() {
-        // Each waiter ahead of this one needs a few round trips for its turn.
-        let ahead = subject.latency() * 4 * u32::try_from(number).unwrap();
         let order = Arc::clone(&order);
-        let timeout = subject.clock().sleep(subject.units(30) + ahead);
-        turns.push(tokio::spawn(async move {
-            let turn = await_turn(&lock, &mut subscription);
-            tokio::select! {
-                () = turn => order.lock().unwrap().push(number),
-                () = timeout => lock.failure().of("a grant by the queue", "no signal"),
-            }
+        let waiter = lock.clone();
+        let turn = tokio::spawn(async move {
+            await_turn(&lock, &mut subscription).await;
+            order.lock().unwrap().push(number);
             release(&lock).await;
-        }));
+        });
+        turns.push((waiter, turn));
     }
 
     release(&holder).await;
-    for turn in turns {
-        turn.await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
+    for (waiter, turn) in turns {
+        // Each turn has its own timeout, because the turns before it take longer under load.
+        let timeout = subject.clock().sleep(subject.units(30));
+        tokio::select! {
+            ended = turn => ended.unwrap_or_else(|error| resume_unwind(error.into_panic())),
+            () = timeout => waiter.failure().of("a grant by the queue", "no signal"),
+        }
     }
 
     let order = Arc::into_inner(order).unwrap().into_inner().unwrap();

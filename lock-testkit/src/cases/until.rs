@@ -79,7 +79,14 @@ impl Subject {
 
     /// Returns the timeout to use when waiting for a signal.
     pub(super) fn signal_timeout(&self) -> Sleep {
-        self.clock().sleep(self.units(10))
+        self.deferred_signal_timeout()()
+    }
+
+    /// Returns a function that starts a [`signal_timeout`](Self::signal_timeout), for a task that
+    /// must wait for its turn before it can expect a signal.
+    pub(super) fn deferred_signal_timeout(&self) -> impl FnOnce() -> Sleep + Send + use<> {
+        let (clock, limit) = (Arc::clone(self.clock()), self.units(10));
+        move || clock.sleep(limit)
     }
 
     /// Waits until a condition holds, and panics on a timeout.
