@@ -85,7 +85,8 @@ impl Subject {
     /// Returns a function that starts a [`signal_timeout`](Self::signal_timeout), for a task that
     /// must wait for its turn before it can expect a signal.
     pub(super) fn deferred_signal_timeout(&self) -> impl FnOnce() -> Sleep + Send + use<> {
-        let (clock, limit) = (Arc::clone(self.clock()), self.units(10));
+        let clock = Arc::clone(self.clock());
+        let limit = self.units(10);
         move || clock.sleep(limit)
     }
 
