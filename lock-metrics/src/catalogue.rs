@@ -3,7 +3,7 @@
 use std::time::SystemTime;
 
 use lock_core::observe::Event;
-use metrics::{Label, Unit, describe_counter, describe_gauge, describe_histogram};
+use metrics::Label;
 
 /// The type of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,20 +88,6 @@ catalogue! {
     TERMS "lock_election_terms_total" Counter ["name"] "Times this process became the leader";
     RETRIES "lock_recipe_retries_total" Counter ["name", "reason"]
         "Errors after which a background recipe tried again";
-}
-
-/// Registers each metric's unit and description with the recorder.
-pub(crate) fn describe() {
-    for Metric { name, kind, help, .. } in CATALOGUE {
-        match kind {
-            Kind::Counter => describe_counter!(*name, Unit::Count, *help),
-            Kind::Gauge if name.ends_with("_seconds") => {
-                describe_gauge!(*name, Unit::Seconds, *help);
-            }
-            Kind::Gauge => describe_gauge!(*name, Unit::Count, *help),
-            Kind::Histogram => describe_histogram!(*name, Unit::Seconds, *help),
-        }
-    }
 }
 
 /// Returns the labels that every metric has.

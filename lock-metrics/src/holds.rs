@@ -6,9 +6,10 @@ use std::time::SystemTime;
 
 use lock_core::__private::locked;
 use lock_core::observe::{AcquireOutcome, Event, EventKind};
-use metrics::{Label, gauge};
+use metrics::Label;
 
 use crate::catalogue::{OLDEST_HOLD, common_labels, timestamp};
+use crate::recorders::Gauge;
 
 /// One entry for each provider and client name. Clients with separate observers can have the same
 /// labels, and would overwrite each other's values if the observers did not share this.
@@ -118,6 +119,6 @@ fn find_or_add(all: &mut Vec<Series>, event: &Event) -> usize {
 impl Series {
     fn publish(&self) {
         let oldest = self.starts.values().next().copied().map_or(0.0, timestamp);
-        gauge!(OLDEST_HOLD, self.labels.clone()).set(oldest);
+        Gauge::register(OLDEST_HOLD, self.labels.clone()).set(oldest);
     }
 }

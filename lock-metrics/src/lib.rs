@@ -5,6 +5,7 @@ mod catalogue;
 mod holds;
 mod observer;
 mod recipes;
+mod recorders;
 
 pub use catalogue::{CATALOGUE, Kind, Metric};
 pub use observer::MetricsObserver;

@@ -8,18 +8,22 @@ use std::time::Duration;
 use lock_core::__private::locked;
 use lock_core::LockKey;
 use lock_core::observe::{Counts, Event, EventKind, HoldOutcome, Observer};
-use metrics::{Counter, Histogram, Key, Label, Level, Metadata, counter, gauge};
+use metrics::Label;
 
 use crate::catalogue::{
     ACQUIRE, ACQUIRING, DROPPED, HELD, HOLD, LOSSES, RELEASES_FAILED, RENEWALS, REQUEST, STANDBY,
-    STANDBY_TIME, UNDONE, common_labels, describe,
+    STANDBY_TIME, UNDONE, common_labels,
 };
 use crate::holds::Holds;
 use crate::recipes::Recipes;
+use crate::recorders::{Counter, Gauge, Histogram, describe};
 
 /// An [`Observer`] that records lock metrics with the process's `metrics` recorder.
 ///
-/// Wrap it in an `Arc` to share it between clients.
+/// It reports to version 0.24 of `metrics`, and with the feature `metrics025` to 0.25 as well. A
+/// recorder for any other version receives nothing. Install the recorder first.
+///
+/// Wrap the observer in an `Arc` to share it between clients.
 ///
 /// # Examples
 ///
@@ -122,7 +126,7 @@ impl MetricsObserver {
         event: &Event,
         name: &'static str,
         own: [(&'static str, &'static str); N],
-        make: fn(Key) -> Handle,
+        make: fn(&'static str, Vec<Label>) -> Handle,
     ) -> Handle {
         // The cache key has room for the values of two labels, followed by the class.
         let mut values = [""; 3];
@@ -138,7 +142,7 @@ impl MetricsObserver {
             let mut labels = common_labels(event);
             let own = own.into_iter().chain(class.map(|class| ("class", class)));
             labels.extend(own.map(|(name, value)| Label::from_static_parts(name, value)));
-            make(Key::from_parts(name, labels))
+            make(name, labels)
         };
 
         if state.metrics.len() >= MAX_HANDLES {
@@ -164,9 +168,7 @@ impl MetricsObserver {
         own: [(&'static str, &'static str); N],
         number: u64,
     ) {
-        let make = |key| {
-            Handle::Counter(metrics::with_recorder(|all| all.register_counter(&key, &METADATA)))
-        };
+        let make = |name, labels| Handle::Counter(Counter::register(name, labels));
         if let Handle::Counter(counter) = self.handle(event, name, own, make) {
             counter.increment(number);
         }
@@ -179,11 +181,9 @@ impl MetricsObserver {
         own: [(&'static str, &'static str); N],
         time: Duration,
     ) {
-        let make = |key| {
-            Handle::Histogram(metrics::with_recorder(|all| all.register_histogram(&key, &METADATA)))
-        };
+        let make = |name, labels| Handle::Histogram(Histogram::register(name, labels));
         if let Handle::Histogram(histogram) = self.handle(event, name, own, make) {
-            histogram.record(time.as_secs_f64());
+            histogram.record(time);
         }
     }
 
@@ -204,7 +204,7 @@ impl MetricsObserver {
         self.add(event, RENEWALS, [("outcome", "failed")], 0);
         self.add(event, RELEASES_FAILED, [], 0);
         self.add(event, UNDONE, [], 0);
-        counter!(DROPPED, common_labels(event)).increment(0);
+        Counter::register(DROPPED, common_labels(event)).increment(0);
     }
 
     fn publish_counts(&self, event: &Event) {
@@ -218,13 +218,13 @@ impl MetricsObserver {
         ] {
             if before != now {
                 // Apply the difference, so that clients with the same labels are summed.
-                gauge!(name, common_labels(event)).increment(now as f64 - before as f64);
+                Gauge::register(name, common_labels(event)).increment(now as f64 - before as f64);
             }
         }
 
         if now.events_dropped > before.events_dropped {
             let dropped = now.events_dropped - before.events_dropped;
-            counter!(DROPPED, common_labels(event)).increment(dropped);
+            Counter::register(DROPPED, common_labels(event)).increment(dropped);
         }
     }
 
@@ -243,10 +243,6 @@ impl MetricsObserver {
         Some(before.unwrap_or_default())
     }
 }
-
-/// Identifies this module to recorders that filter by target or level.
-const METADATA: Metadata<'static> =
-    Metadata::new(module_path!(), Level::INFO, Some(module_path!()));
 
 fn mode(event: &Event) -> &'static str {
     match event.mode() {

@@ -5,13 +5,14 @@ use std::time::SystemTime;
 
 use lock_core::LockKey;
 use lock_core::observe::{Event, RecipeEvent, Role, RunOutcome};
-use metrics::{Label, counter, gauge, histogram};
+use metrics::Label;
 
 use crate::catalogue::{
     CANDIDATES, JOB_DEADLINE, JOB_DURATION, JOB_LAST_SUCCESS, JOB_MISSED, JOB_PAUSED,
     JOB_PAUSED_OCCURRENCES, JOB_RUNS, LEADER, ONCE_DURATION, ONCE_REQUESTS, RETRIES, TERMS,
     common_labels, timestamp,
 };
+use crate::recorders::{Counter, Gauge, Histogram};
 
 /// Bounds the number of series in an application that has a recipe for each of its customers.
 const MAX_NAMES: usize = 500;
@@ -55,44 +56,45 @@ impl Recipes {
             RecipeEvent::JobRun { outcome, took } => {
                 self.init_job(&labels);
                 let by_outcome = with(&labels, "outcome", outcome.name());
-                counter!(JOB_RUNS, by_outcome.clone()).increment(1);
+                Counter::register(JOB_RUNS, by_outcome.clone()).increment(1);
                 if let Some(took) = took {
-                    histogram!(JOB_DURATION, by_outcome).record(*took);
+                    Histogram::register(JOB_DURATION, by_outcome).record(*took);
                 }
 
                 // A job that is run rather than served reports no state.
                 if is_named && *outcome == RunOutcome::Succeeded {
-                    gauge!(JOB_LAST_SUCCESS, labels).set(timestamp(SystemTime::now()));
+                    Gauge::register(JOB_LAST_SUCCESS, labels).set(timestamp(SystemTime::now()));
                 }
             }
             RecipeEvent::JobMissed { count } => {
                 self.init_job(&labels);
-                counter!(JOB_MISSED, labels).increment(*count);
+                Counter::register(JOB_MISSED, labels).increment(*count);
             }
             RecipeEvent::JobState { last_success, deadline } if is_named => {
                 self.init_job(&labels);
                 if let Some(time) = last_success {
-                    gauge!(JOB_LAST_SUCCESS, labels.clone()).set(timestamp(*time));
+                    Gauge::register(JOB_LAST_SUCCESS, labels.clone()).set(timestamp(*time));
                 }
-                gauge!(JOB_DEADLINE, labels).set(deadline.map_or(0.0, timestamp));
+                Gauge::register(JOB_DEADLINE, labels).set(deadline.map_or(0.0, timestamp));
             }
             RecipeEvent::JobPause { is_paused, skipped } => {
                 if is_named {
-                    gauge!(JOB_PAUSED, labels.clone()).set(f64::from(*is_paused));
+                    Gauge::register(JOB_PAUSED, labels.clone()).set(f64::from(*is_paused));
                 }
-                counter!(JOB_PAUSED_OCCURRENCES, labels).increment(*skipped);
+                Counter::register(JOB_PAUSED_OCCURRENCES, labels).increment(*skipped);
             }
             RecipeEvent::OnceRun { outcome, took } => {
                 self.init(ONCE_REQUESTS, &labels, &ONCE_OUTCOMES);
                 let by_outcome = with(&labels, "outcome", outcome.name());
-                counter!(ONCE_REQUESTS, by_outcome.clone()).increment(1);
+                Counter::register(ONCE_REQUESTS, by_outcome.clone()).increment(1);
                 if let Some(took) = took {
-                    histogram!(ONCE_DURATION, by_outcome).record(*took);
+                    Histogram::register(ONCE_DURATION, by_outcome).record(*took);
                 }
             }
             RecipeEvent::Election(role) if is_named => self.change_role(event, *role, labels),
             RecipeEvent::Retrying(cause) => {
-                counter!(RETRIES, with(&labels, "reason", cause.kind().name())).increment(1);
+                Counter::register(RETRIES, with(&labels, "reason", cause.kind().name()))
+                    .increment(1);
             }
             _ => {}
         }
@@ -103,14 +105,14 @@ impl Recipes {
     fn init(&mut self, name: &'static str, labels: &[Label], outcomes: &[RunOutcome]) -> bool {
         let is_new = self.initialized.insert((name, labels.to_vec()));
         for outcome in outcomes.iter().filter(|_| is_new) {
-            counter!(name, with(labels, "outcome", outcome.name())).increment(0);
+            Counter::register(name, with(labels, "outcome", outcome.name())).increment(0);
         }
         is_new
     }
 
     fn init_job(&mut self, labels: &[Label]) {
         if self.init(JOB_RUNS, labels, &JOB_OUTCOMES) {
-            counter!(JOB_MISSED, labels.to_vec()).increment(0);
+            Counter::register(JOB_MISSED, labels.to_vec()).increment(0);
         }
     }
 
@@ -123,9 +125,9 @@ impl Recipes {
         let before = before.unwrap_or(Role::Stopped);
         // Apply the difference, so that clients with the same labels are summed.
         let change = |is: fn(Role) -> bool| f64::from(is(role)) - f64::from(is(before));
-        gauge!(LEADER, labels.clone()).increment(change(|role| role == Role::Leader));
-        gauge!(CANDIDATES, labels.clone()).increment(change(|role| role != Role::Stopped));
-        counter!(TERMS, labels).increment(u64::from(role == Role::Leader));
+        Gauge::register(LEADER, labels.clone()).increment(change(|role| role == Role::Leader));
+        Gauge::register(CANDIDATES, labels.clone()).increment(change(|role| role != Role::Stopped));
+        Counter::register(TERMS, labels).increment(u64::from(role == Role::Leader));
     }
 }
 

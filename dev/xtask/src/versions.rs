@@ -8,6 +8,7 @@ mod arm;
 mod bounds;
 mod compiler;
 mod copy;
+mod exporters;
 mod install;
 mod manual;
 mod pins;

@@ -3,6 +3,7 @@
 use std::{fs, io, process::Command};
 
 use super::{
+    exporters,
     install::check_lockctl_from_a_registry,
     manual::{cargo_commands, first_example, readme_program, run_readme_program, split_off},
     program::Program,
@@ -19,7 +20,8 @@ const KUBERNETES: &str = "docs/stores/kubernetes.md";
 const KUBE_3: &str = "### If your program uses `kube` 3\n";
 
 /// Creates an application with the manual's `cargo add` commands and every feature, and runs the
-/// README's example on SQLite and Redis. Then checks `lockctl` without the lock file.
+/// README's example on SQLite and Redis. Then checks `lockctl` without the lock file, and
+/// scrapes the lock metrics from each Prometheus exporter.
 ///
 /// `redis` is the server's program.
 pub(crate) fn new_application(redis: Command) -> Result<String> {
@@ -37,7 +39,8 @@ pub(crate) fn new_application(redis: Command) -> Result<String> {
     run(application.cargo("test --quiet --test facade -- --skip compiled::")?)?;
 
     check_lockctl_from_a_registry()?;
-    Ok(format!("{commands} commands from the manual"))
+    let exporters = exporters::scrape_each()?.join(" and ");
+    Ok(format!("{commands} commands from the manual; metrics from exporter {exporters}"))
 }
 
 /// Follows each of the manual's sets of commands for a program that already uses `kube` 3, and

@@ -2,6 +2,9 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+#[cfg(feature = "metrics025")]
+mod bridge;
+
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
@@ -19,12 +22,21 @@ fn ms(millis: u64) -> Duration {
 /// the observer runs on a separate thread.
 fn recorder() -> &'static PrometheusHandle {
     static RECORDER: std::sync::OnceLock<PrometheusHandle> = std::sync::OnceLock::new();
+    #[cfg(feature = "metrics025")]
+    bridge::recorder();
     RECORDER.get_or_init(|| PrometheusBuilder::new().install_recorder().unwrap())
 }
 
-/// Sums the series of `name` that have all of `labels`. Returns zero if there are none.
+/// Sums the series of `name` that have all of `labels`, and checks that every version of `metrics`
+/// has the same total. Returns zero if there are none.
 fn sum(name: &str, labels: &[&str]) -> f64 {
-    let text = recorder().render();
+    let total = sum_in(&recorder().render(), name, labels);
+    #[cfg(feature = "metrics025")]
+    assert_eq!(sum_in(&bridge::recorder().render(), name, labels), total, "{name} in 0.25");
+    total
+}
+
+fn sum_in(text: &str, name: &str, labels: &[&str]) -> f64 {
     let is_match = |line: &&str| {
         line.strip_prefix(name).is_some_and(|rest| rest.starts_with('{'))
             && labels.iter().all(|label| line.contains(label))
@@ -240,11 +252,11 @@ fn is_known(name: &str) -> bool {
 
 #[test]
 fn dashboard_alerts_and_manual_use_the_catalogue() {
-    let dashboard = include_str!("../grafana/dashboard.json");
+    let dashboard = include_str!("../../grafana/dashboard.json");
     serde_json::from_str::<serde_json::Value>(dashboard).unwrap();
-    let alerts = include_str!("../grafana/alerts.yaml");
-    let manual = include_str!("../../docs/operations.md");
-    let readme = include_str!("../README.md");
+    let alerts = include_str!("../../grafana/alerts.yaml");
+    let manual = include_str!("../../../docs/operations.md");
+    let readme = include_str!("../../README.md");
     for text in [dashboard, alerts, manual, readme] {
         for name in metric_names(text) {
             assert!(is_known(name), "{name} is not in the catalogue");
@@ -256,6 +268,19 @@ fn dashboard_alerts_and_manual_use_the_catalogue() {
     }
     for alert in alerts.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")) {
         assert!(manual.contains(&format!("| `{alert}`")), "the manual lacks {alert}");
+    }
+}
+
+#[cfg(feature = "metrics025")]
+#[tokio::test]
+async fn metrics_are_described_to_version_025() {
+    let locks = observed("described");
+    locks.lock("k").run(async |_| ()).await.unwrap();
+    locks.flush().await;
+
+    let page = bridge::recorder().render();
+    for name in ["lock_losses_total", "lock_held", "lock_hold_duration_seconds"] {
+        assert!(page.contains(&format!("# HELP {name} ")), "{page}");
     }
 }
 
