@@ -381,15 +381,18 @@ impl Lease {
     /// not overtake. If the guard is dropped, or the work of [`run`](crate::Acquire::run) or of a
     /// recipe is dropped or panics, the lock stays held until the task ends. Any automatic renewal
     /// continues, and [`drain`](crate::LockClient::drain) waits for the task and the release.
+    ///
     /// **The task must therefore not wait for that release**, whether through [`lost`](Self::lost),
-    /// `drain` or an acquisition of the same key.
+    /// `drain`, an acquisition of the same key, or a loop such as `while lease.is_held() { .. }`.
+    /// The task would keep the lock and the lock would keep the task, so no other process could ever
+    /// get it. The client logs a warning once tasks have postponed a release for a whole TTL.
     ///
     /// An explicit release does not wait for the task, nor does work that returns, even with an
     /// error, so await the handle.
     ///
     /// The task keeps running if the lock is lost. That also happens when the lock reaches its
     /// [`max_hold`](crate::Acquire::max_hold), or a job's run its `at_most`, so a long task should
-    /// check [`is_held`](Self::is_held) between its steps.
+    /// check [`is_held`](Self::is_held) between its steps. It must still end by itself.
     ///
     /// # Panics
     ///
@@ -410,6 +413,32 @@ impl Lease {
     ///     lease.spawn(mark_as_sent()).await
     /// });
     /// billing.await?.expect("the task does not panic");
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// Start a task that runs for as long as the lock is held, such as a heartbeat, with
+    /// `tokio::spawn` instead. It does not delay the release, and ends soon afterwards:
+    ///
+    /// ```
+    /// # use lock_core::LockClient;
+    /// # use lock_memory::MemoryProvider;
+    /// # use std::time::Duration;
+    /// # async fn send_heartbeat() {}
+    /// # async fn import_orders() {}
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> lock_core::Result<()> {
+    /// # let locks = LockClient::new(MemoryProvider::new());
+    /// let import = locks.lock("import").run(async |lease| {
+    ///     tokio::spawn(async move {
+    ///         while lease.is_held() {
+    ///             send_heartbeat().await;
+    ///             tokio::time::sleep(Duration::from_secs(1)).await;
+    ///         }
+    ///     });
+    ///     import_orders().await;
+    /// });
+    /// import.await?;
     /// # Ok(())
     /// # }
     /// ```

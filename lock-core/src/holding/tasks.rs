@@ -14,6 +14,8 @@ pub(super) struct Tasks {
     until: Option<Moment>,
     /// The guard has been dropped, so the last task releases the lock.
     is_release_postponed: bool,
+    /// When the tasks will have kept the lock for a TTL on their own. Cleared by the warning.
+    warn_at: Option<Moment>,
 }
 
 /// Keeps a dropped guard's lock held for as long as it exists.
@@ -62,11 +64,13 @@ pub(super) fn postpone_release(hold: &Hold) -> bool {
     let mut state = hold.state();
     // If the holder has ended the hold explicitly, the clean-up does not wait for tasks either.
     let may_wait = matches!(state.over, None | Some(HoldOutcome::Lost(_)));
+    let ttl = state.validity.ttl();
     let Some(cold) = state.cold.as_mut().filter(|cold| may_wait && cold.tasks.running > 0) else {
         return false;
     };
 
     cold.tasks.is_release_postponed = true;
+    cold.tasks.warn_at = Some(hold.now().after(ttl.as_duration()));
     hold.bound.engine.source.counters.begin_background();
     // The limit applies only now, because the guard's owner needed the lock until now. A job, for
     // example, first records its run.
@@ -74,4 +78,25 @@ pub(super) fn postpone_release(hold: &Hold) -> bool {
     drop(state);
     hold.changed.notify_waiters();
     true
+}
+
+/// Warns once if tasks have postponed the release for a whole TTL, because they may be waiting for
+/// it. Only renewals can keep a lock that long, so they call this, and no timer is needed.
+pub(super) fn warn_if_overdue(hold: &Hold) {
+    let mut state = hold.state();
+    let Some(cold) = &mut state.cold else { return };
+    let is_overdue = cold.tasks.warn_at.take_if(|at| *at <= hold.now()).is_some();
+    let tasks = cold.tasks.running;
+    let is_held = state.over.is_none();
+    drop(state);
+
+    if is_overdue && is_held && tasks > 0 {
+        tracing::warn!(
+            key = %hold.bound.key(),
+            tasks,
+            "tasks from `Lease::spawn` have kept the lock for a whole TTL after its holder stopped, \
+             and it stays held until they end; start a task that runs for as long as the lock is \
+             held with `tokio::spawn` instead"
+        );
+    }
 }

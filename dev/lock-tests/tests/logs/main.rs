@@ -12,6 +12,7 @@
 #[allow(dead_code, reason = "its faults are for other tests")]
 mod batching;
 mod configuration;
+mod tasks;
 
 use std::io::Write;
 use std::sync::{Arc, Mutex};

@@ -14,6 +14,7 @@ use crate::__private::{spawn, spawn_on};
 use crate::backend::MAX_BATCH;
 use crate::engine::batch::Route;
 use crate::holding::hold::Hold;
+use crate::holding::tasks;
 use crate::limiter::Budget;
 
 /// Starts renewing a hold, unless it is already being renewed (bug B-W16).
@@ -53,6 +54,7 @@ fn dispatch(due: Vec<Arc<Hold>>) {
     for hold in due {
         // Checked first, so that a lease that expired while the runtime was blocked says so.
         hold.stop_if_due();
+        tasks::warn_if_overdue(&hold);
         hold.state().renewal_started = true;
         classes.entry(class(&hold)).or_default().push(hold);
     }
