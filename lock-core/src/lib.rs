@@ -17,6 +17,7 @@ mod error;
 mod fairness;
 pub mod fencing;
 mod holding;
+mod jitter;
 mod limiter;
 pub mod loss;
 mod mutex;

@@ -21,6 +21,9 @@ use lock_core::{
 use crate::store::Store;
 use crate::waiters::Waiting;
 
+/// Any value would do, but changing it changes the timing of users' tests.
+const JITTER_SEED: u64 = 0;
+
 /// A provider that keeps locks in this process's memory.
 ///
 /// **It excludes only tasks within one process**, so it lacks
@@ -364,6 +367,7 @@ impl MemoryBuilder {
             .with_process_local(!self.is_stand_in)
             .with_poll_interval(self.poll_interval)
             .with_clock(Arc::clone(&clock))
+            .with_jitter_seed(JITTER_SEED)
             .with_store_id(format!("memory {}", BUILT.fetch_add(1, Ordering::Relaxed)));
         MemoryProvider {
             inner: Arc::new(Inner { info, clock, store: Mutex::new(Store::default()) }),

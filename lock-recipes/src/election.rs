@@ -6,6 +6,7 @@ use std::ops::Deref;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use lock_core::__client::jitter;
 use lock_core::__private::locked;
 use lock_core::observe::{RecipeEvent, Role};
 use lock_core::{
@@ -310,7 +311,7 @@ impl Candidate {
 
             // Campaign again after a random pause, so that the candidates do not retry in step.
             role.set(Role::Standby);
-            let pause = MAX_PAUSE.mul_f64(fastrand::f64());
+            let pause = MAX_PAUSE.mul_f64(jitter(&self.locks));
             let until = self.locks.clock().now().after(pause);
             tokio::select! {
                 biased;

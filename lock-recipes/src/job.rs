@@ -12,7 +12,7 @@ use std::slice;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use lock_core::__client::run_work;
+use lock_core::__client::{jitter, run_work};
 use lock_core::clock::Moment;
 use lock_core::observe::{RecipeEvent, RunOutcome};
 use lock_core::{Acquire, CancellationToken, Error, ErrorKind, Lease, LockClient, LockKey, Result};
@@ -242,7 +242,7 @@ impl Job {
             drop(run);
 
             // After a shutdown, the next acquisition reports the cancellation.
-            let pause = clock.sleep(Duration::from_secs(1).mul_f64(fastrand::f64()));
+            let pause = clock.sleep(Duration::from_secs(1).mul_f64(jitter(&self.locks)));
             self.shutdown.clone().unwrap_or_default().run_until_cancelled(pause).await;
         }
     }

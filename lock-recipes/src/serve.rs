@@ -21,6 +21,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
+use lock_core::__client::jitter;
 use lock_core::clock::{Clock, Moment};
 use lock_core::{CancellationToken, Capability, Error, ErrorKind, Result, ValueSnapshot};
 
@@ -349,6 +350,6 @@ impl<'a> Server<'a> {
     fn poll_interval(&self) -> Duration {
         let interval = self.plan.policy.min_backoff / 2;
         let interval = interval.clamp(Duration::from_millis(100), Duration::from_secs(5));
-        interval.mul_f64(0.5 + fastrand::f64() / 2.0)
+        interval.mul_f64(0.5 + jitter(&self.job.locks) / 2.0)
     }
 }

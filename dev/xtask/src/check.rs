@@ -6,6 +6,7 @@ mod facade;
 mod files;
 mod includes;
 mod installed;
+mod jitter;
 pub(crate) mod links;
 mod order;
 
@@ -31,7 +32,7 @@ const OUTSIDE: [&str; 2] = ["examples/backend", "dev/compat/peer"];
 /// A check: its name in the summary, and a function that returns a remark for the summary.
 type Step = (&'static str, fn() -> Result<String>);
 
-const STEPS: [Step; 16] = [
+const STEPS: [Step; 17] = [
     ("format", || run_cargo("fmt --all --check")),
     ("lints", lints),
     ("lints, no features", no_features),
@@ -42,6 +43,7 @@ const STEPS: [Step; 16] = [
     ("the facade is complete", || report(&facade::check()?)),
     ("lock-harness is a dev-dependency", || report(&crates::harness_dependents()?)),
     ("#[path] stays in its crate", || report(&includes::foreign_paths()?)),
+    ("jitter has one source", || report(&jitter::other_sources()?)),
     ("links", || report(&links::check()?)),
     ("citations", || report(&citations::check()?)),
     ("dependencies of lock-core", core_dependencies),

@@ -115,7 +115,8 @@ impl Acquisition {
             let head = self.waiter.as_ref().is_some_and(Waiter::is_head);
             // There may be ten thousand waiters behind the head, so they check less often.
             let delays = if head { 1 } else { DELAYS_BEHIND_HEAD };
-            let due = self.schedule.advance(began, delays, &self.settings, poll_interval);
+            let advance = || self.schedule.advance(began, delays, &self.settings, poll_interval);
+            let due = self.bound.engine.jitter.scope(advance);
             let Some(due) = due else {
                 return Ok(if attempted { Next::GiveUp } else { Next::Attempt { last: true } });
             };
@@ -146,7 +147,9 @@ impl Acquisition {
         if ours || !self.is_contested(now) {
             return Moment::NEVER;
         }
-        let delay = foreign::poll_delay(self.observed.foreign_for(now), self.bound.owner(), now);
+        let held_for = self.observed.foreign_for(now);
+        let delay =
+            foreign::poll_delay(held_for, self.bound.owner(), now, &self.bound.engine.jitter);
         now.after(delay.max(self.poll_interval()))
     }
 

@@ -9,6 +9,7 @@ use super::pace::Pace;
 use super::{Capabilities, Capability, Limit, Mode};
 use crate::clock::Clock;
 use crate::error::{Error, ErrorKind, Result};
+use crate::jitter::Jitter;
 use crate::limiter::RequestLimiter;
 use crate::value::{LockKey, Ttl};
 
@@ -46,6 +47,7 @@ pub struct ProviderInfo {
     max_holders: Option<Limit>,
     pub(super) pace: Pace,
     clock: Option<Arc<dyn Clock>>,
+    pub(crate) jitter: Jitter,
     pub(super) store: Identity,
     /// Shared by all of the provider's clients, because they share its connections.
     limiter: Option<Arc<RequestLimiter>>,
@@ -72,6 +74,7 @@ impl ProviderInfo {
             max_holders: None,
             pace: Pace::default(),
             clock: None,
+            jitter: Jitter::default(),
             store: Identity::default(),
             limiter: None,
         }
@@ -160,6 +163,15 @@ impl ProviderInfo {
     #[must_use]
     pub fn with_clock(mut self, clock: Arc<dyn Clock>) -> Self {
         self.clock = Some(clock);
+        self
+    }
+
+    /// Makes the jitter of the provider's clients the same in every run. Only the memory store does
+    /// this, because processes that share a real store would renew and retry in step.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_jitter_seed(mut self, seed: u64) -> Self {
+        self.jitter = Jitter::seeded(seed);
         self
     }
 

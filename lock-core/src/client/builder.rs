@@ -94,6 +94,7 @@ impl LockClient {
         let clock = clock
             .or_else(|| provider.info().clock().cloned())
             .unwrap_or_else(|| Arc::new(SystemClock));
+        let jitter = provider.info().jitter.for_new_client();
         let provider_name = Arc::clone(provider.info().name_arc());
         let source = Arc::new(Source::new(provider_name, name));
 
@@ -108,6 +109,7 @@ impl LockClient {
                 provider,
                 clock,
                 mint,
+                jitter,
                 reporter,
                 source,
                 wait_queues: Arc::default(),

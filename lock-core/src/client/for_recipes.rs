@@ -1,4 +1,4 @@
-//! What `lock-recipes` needs in order to protect the end of a run. It is not public API.
+//! What `lock-recipes` needs from the client's internals. It is not public API.
 
 use std::sync::Arc;
 
@@ -9,6 +9,11 @@ use super::lock_client::LockClient;
 use crate::__private::spawn_on;
 use crate::engine::Engine;
 use crate::value::LockKey;
+
+/// Returns a number between zero and one from the client's jitter.
+pub fn jitter(locks: &LockClient) -> f64 {
+    locks.engine.jitter.fraction()
+}
 
 /// Returns whether the lease lasts for its whole TTL, because no shorter renewal can still arrive.
 pub fn is_fully_renewed(lease: &Lease) -> bool {

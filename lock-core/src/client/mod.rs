@@ -18,7 +18,7 @@ mod work;
 
 pub use acquire::Acquire;
 pub use builder::ClientBuilder;
-pub use for_recipes::{is_fully_renewed, spawn_before_drain, wait_for_undos};
+pub use for_recipes::{is_fully_renewed, jitter, spawn_before_drain, wait_for_undos};
 pub use guard::LockGuard;
 pub use lease::Lease;
 pub use listing::Listing;

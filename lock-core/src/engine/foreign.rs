@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use crate::backend::Claim;
 use crate::clock::Moment;
+use crate::jitter::Jitter;
 use crate::mutex;
 use crate::value::{LockKey, OwnerFingerprint};
 
@@ -81,10 +82,10 @@ impl ForeignLockers {
     }
 
     /// Starts a quiet period after this client releases the key, so that other libraries go first.
-    pub(crate) fn record_release(&self, claim: &Claim, now: Moment) {
+    pub(crate) fn record_release(&self, claim: &Claim, now: Moment, jitter: &Jitter) {
         if let Some(contest) = self.keys().get_mut(claim.key()) {
             let owner = claim.owner_token().fingerprint();
-            contest.quiet_until = now.after(poll_delay(Duration::ZERO, owner, now));
+            contest.quiet_until = now.after(poll_delay(Duration::ZERO, owner, now, jitter));
         }
     }
 
@@ -96,12 +97,15 @@ impl ForeignLockers {
 
 /// Returns a random delay before the next attempt: 10 to 50 ms, or 2 to 10% of the holder's known
 /// hold time if that is longer.
-///
-/// The jitter is seeded from the owner and the time, so tests that control both are reproducible.
-pub(crate) fn poll_delay(held_for: Duration, owner: OwnerFingerprint, now: Moment) -> Duration {
+pub(crate) fn poll_delay(
+    held_for: Duration,
+    owner: OwnerFingerprint,
+    now: Moment,
+    jitter: &Jitter,
+) -> Duration {
     let shortest = MIN_POLL_DELAY.max(held_for / HOLD_TIME_DIVISOR);
     let time = u64::try_from(now.since_start().as_nanos()).unwrap_or(u64::MAX);
-    shortest.mul_f64(1.0 + 4.0 * fastrand::Rng::with_seed(owner.as_u64() ^ time).f64())
+    shortest.mul_f64(1.0 + 4.0 * jitter.generator(owner.as_u64() ^ time).f64())
 }
 
 #[cfg(test)]
@@ -121,7 +125,9 @@ mod tests {
     fn poll_delay_grows_with_foreign_hold_time() {
         let owner = OwnerFingerprint::from_bytes(b"somebody");
         let all = |held_for| {
-            (0..1_000).map(move |now| poll_delay(Duration::from_millis(held_for), owner, at(now)))
+            (0..1_000).map(move |now| {
+                poll_delay(Duration::from_millis(held_for), owner, at(now), &Jitter::default())
+            })
         };
         let within = |min, max| move |pause: &Duration| (min..=max).contains(&pause.as_millis());
         assert!(all(0).all(|pause| within(10, 50)(&pause)));
@@ -137,10 +143,10 @@ mod tests {
         let key = LockKey::new("k").unwrap();
         let claim = Claim::new(key.clone(), OwnerToken::from_bits([1; 16]), Ttl::MIN);
         assert!(!foreign.is_contested(&key, at(0)));
-        foreign.record_release(&claim, at(0));
+        foreign.record_release(&claim, at(0), &Jitter::default());
         assert_eq!(foreign.quiet_until(&key, at(0)), None, "no foreign locker was seen");
         foreign.record_seen(&key, at(0), Busy::CONTESTED);
-        foreign.record_release(&claim, at(100));
+        foreign.record_release(&claim, at(100), &Jitter::default());
         assert!(foreign.quiet_until(&key, at(100)) >= Some(at(110)));
         assert_eq!(foreign.quiet_until(&key, at(150)), None);
         assert!(foreign.is_contested(&key, at(999)) && !foreign.is_contested(&key, at(1_000)));

@@ -29,6 +29,7 @@ use crate::backend::{
 };
 use crate::clock::Clock;
 use crate::error::{Effect, Error, ErrorKind, Operation, Result};
+use crate::jitter::Jitter;
 use crate::limiter::{Budget, Demand, Priority};
 use crate::observe::{Reporter, Source};
 use crate::value::{FencingToken, LockKey, OwnerToken};
@@ -42,6 +43,7 @@ pub(crate) struct Engine {
     pub(crate) clock: Arc<dyn Clock>,
     /// Generates unique owner tokens (guarantee E4).
     pub(crate) mint: Arc<Mint>,
+    pub(crate) jitter: Jitter,
     pub(crate) reporter: Reporter,
     /// The names that label the client's events, and its lock counters.
     pub(crate) source: Arc<Source>,

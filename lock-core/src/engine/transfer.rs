@@ -126,7 +126,7 @@ impl Bound {
         let patience = self.engine.unavailable_after.min(self.claim.ttl().as_duration());
         let give_up = clock.now().after(patience);
         let backoff = Backoff::exponential(Duration::from_millis(20), Duration::from_millis(500));
-        let mut delays = backoff.delays();
+        let mut delays = self.engine.jitter.scope(|| backoff.delays());
 
         let mut is_retry = false;
         loop {

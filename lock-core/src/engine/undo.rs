@@ -101,7 +101,7 @@ impl Bound {
             Error::new(ErrorKind::Unavailable, "ran out of time to release the key");
         let mut denials = 0;
         let mut pending_release = Some(pending_release);
-        for delay in pause.delays() {
+        for delay in self.engine.jitter.scope(|| pause.delays()) {
             let sent = clock.now();
             let is_retry = pending_release.is_none();
             let response = request(is_retry).await;

@@ -250,7 +250,7 @@ impl<'a> Releaser<'a> {
 
     /// Tells this client's waiters about a release.
     fn notify_waiters(&self, response: Release, retake: Retake) {
-        let Engine { foreign, wait_queues, queues_aside, .. } = &*self.hold.bound.engine;
+        let Engine { foreign, jitter, wait_queues, queues_aside, .. } = &*self.hold.bound.engine;
         let key = self.hold.bound.key();
         if response == Release::Contested {
             foreign.record_seen(key, self.hold.now(), Busy::CONTESTED);
@@ -258,7 +258,7 @@ impl<'a> Releaser<'a> {
             foreign.record_seen(key, self.hold.now(), Transfer::BREAK);
         }
         if !foreign.is_empty() {
-            foreign.record_release(&self.hold.bound.claim, self.hold.now());
+            foreign.record_release(&self.hold.bound.claim, self.hold.now(), jitter);
         }
 
         // The store grants nothing to its queue while foreign lockers compete, so the head has to

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::{FromFn, Limits, RetryStrategy};
+use crate::jitter;
 
 /// The built-in retry strategies, with optional jitter and limits.
 ///
@@ -205,7 +206,8 @@ impl Backoff {
 
     /// Seeds the jitter to make it reproducible.
     ///
-    /// Every acquisition then gets the same delays, so use this only in tests.
+    /// Every acquisition then gets the same delays, so use this only in tests. A test on the memory
+    /// store repeats without it (guarantee D1).
     pub fn seed(mut self, seed: u64) -> Self {
         self.seed = Some(seed);
         self
@@ -220,7 +222,7 @@ impl Default for Backoff {
 
 impl RetryStrategy for Backoff {
     fn delays(&self) -> Box<dyn Iterator<Item = Duration> + Send> {
-        let rng = self.seed.map_or_else(fastrand::Rng::new, fastrand::Rng::with_seed);
+        let rng = jitter::for_backoff(self.seed);
         let Self { shape, full_jitter, .. } = self.clone();
         self.limits.apply(Delays { shape, full_jitter, rng, last: None })
     }
@@ -229,7 +231,7 @@ impl RetryStrategy for Backoff {
 struct Delays {
     shape: Shape,
     full_jitter: bool,
-    rng: fastrand::Rng,
+    rng: jitter::Rng,
     /// The previous delay, before jitter.
     last: Option<Duration>,
 }

@@ -13,6 +13,7 @@ mod interruptions;
 mod large_sets;
 mod permits;
 mod regressions;
+mod repeatability;
 mod responses;
 mod serve;
 mod shutdown;

@@ -11,6 +11,7 @@ const ORDERS: [(&str, &[&str]); 3] = [
         "lock-core",
         &[
             "mutex",
+            "jitter",
             "error",
             "__private",
             "__transport",

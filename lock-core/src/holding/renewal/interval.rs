@@ -48,9 +48,8 @@ pub(super) fn next_due(hold: &Hold, state: &HoldState, after: After) -> Due {
         return Due { at, pause: at.since(now), earliest: at, if_slow: IfSlow::StaysApart };
     }
 
-    // Seeded so that tests that control the tokens and the clock are reproducible.
     let age = u64::try_from(now.since(hold.since).as_nanos()).unwrap_or_default();
-    let mut rng = fastrand::Rng::with_seed(hold.bound.owner().as_u64() ^ age);
+    let mut rng = engine.jitter.generator(hold.bound.owner().as_u64() ^ age);
 
     let every = state.renewal().settings.every;
     let start = state.validity.start(engine.margins);

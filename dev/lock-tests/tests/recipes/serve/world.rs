@@ -5,12 +5,12 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
 use futures_util::future::BoxFuture;
-use lock_core::backend::{Ttl, ValueWrite};
+use lock_core::backend::{Claim, ProviderInfo, Ttl, ValueWrite};
 use lock_core::clock::{Clock, Moment, Sleep, TokioClock};
 use lock_core::observe::{Event, EventKind, Observer, RecipeEvent};
 use lock_core::{
-    CancellationToken, Error, ErrorKind, FencedValue, FencingToken, LockClient, LockKey,
-    LockProvider as _, OwnerToken, ValueVersion,
+    CancellationToken, Error, ErrorKind, FencedValue, FencingToken, Lock, LockClient, LockKey,
+    LockProvider, ValueVersion, forward,
 };
 use lock_memory::{Fault, Faults, MemoryProvider, Verb};
 use lock_recipes::{Job, JobBuilder, JobRun, JobStatus, Schedule};
@@ -34,6 +34,8 @@ pub(crate) fn date(time: Duration) -> SystemTime {
 #[derive(Clone, Debug)]
 pub(crate) struct World {
     pub(crate) store: MemoryProvider,
+    /// How the store describes itself to the replicas.
+    info: ProviderInfo,
     clock: TokioClock,
     /// The scheduled hour and the starting time of each attempt made by `Replica::hourly`.
     starts: Arc<Mutex<Vec<(u64, Duration)>>>,
@@ -47,11 +49,14 @@ impl World {
 
     pub(crate) fn starting_at(time: Duration) -> Self {
         let clock = TokioClock::starting_at(date(time));
-        Self {
-            store: MemoryProvider::builder().clock(clock).build(),
-            clock,
-            starts: Arc::default(),
-        }
+        let store = MemoryProvider::builder().clock(clock).build();
+        Self { info: store.info().clone(), store, clock, starts: Arc::default() }
+    }
+
+    /// Gives the replicas other jitter than the memory store's own.
+    pub(crate) fn with_jitter_seed(mut self, seed: u64) -> Self {
+        self.info = self.info.with_jitter_seed(seed);
+        self
     }
 
     pub(crate) fn now(&self) -> Duration {
@@ -98,9 +103,8 @@ impl World {
         let faults = Faults::new();
         let skew = Arc::<AtomicI64>::default();
         let clock = Skewed(self.clock, Arc::clone(&skew));
-        let client = LockClient::builder(faults.around(self.store.clone())).clock(clock);
-        let client =
-            client.owner_tokens(|| Ok(OwnerToken::from_bits(fastrand::u128(..).to_le_bytes())));
+        let store = Reseeded { store: self.store.clone(), info: self.info.clone() };
+        let client = LockClient::builder(faults.around(store)).clock(clock);
         let client = events.iter().cloned().fold(client, |client, one| client.observer(one));
         Replica {
             locks: client.build().unwrap(),
@@ -112,6 +116,24 @@ impl World {
             tasks: Arc::default(),
         }
     }
+}
+
+#[derive(Debug)]
+struct Reseeded {
+    store: MemoryProvider,
+    info: ProviderInfo,
+}
+
+impl LockProvider for Reseeded {
+    fn info(&self) -> &ProviderInfo {
+        &self.info
+    }
+
+    fn lock(&self, claim: Claim) -> Arc<dyn Lock> {
+        self.store.lock(claim)
+    }
+
+    forward!(|this| this.store => Inspect, List, Revoke, Values, Examine, RenewBatch, Batch);
 }
 
 #[derive(Debug)]

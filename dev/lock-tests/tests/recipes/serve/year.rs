@@ -208,11 +208,11 @@ async fn disturb(
 
 #[allow(clippy::print_stdout, reason = "the figures are part of the result")]
 async fn simulate(seed: u64, days: Range<u32>) {
-    fastrand::seed(seed);
     let mut rng = Rng::with_seed(seed);
     let start = days.start * DAY + SECOND;
     let end = days.end * DAY + 25 * MINUTE;
-    let simulation = Simulation { world: World::starting_at(start), ledger: Arc::default() };
+    let world = World::starting_at(start).with_jitter_seed(seed);
+    let simulation = Simulation { world, ledger: Arc::default() };
     let world = &simulation.world;
     let mut replicas = [0, 1, 2].map(|id| simulation.start(id, &mut rng));
 
