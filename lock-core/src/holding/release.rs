@@ -19,7 +19,7 @@ use super::settlement::{NotHeld, ReleaseOutcome, ReleaseRequest};
 use crate::backend::{Busy, HandOver, Mode, Release, Transfer, Verb};
 use crate::clock::Moment;
 use crate::engine::Engine;
-use crate::engine::batch::{Outcome, Reply};
+use crate::engine::batch::Outcome;
 use crate::engine::wait_queue::{HandOverChain, Received, Successor, WakeHead};
 use crate::error::{Error, Operation, Result};
 use crate::fairness::Fairness;
@@ -31,6 +31,16 @@ pub(super) struct Releaser<'a> {
     pub(super) hold: &'a Arc<Hold>,
     /// An earlier try in the background has failed.
     pub(super) is_retry: bool,
+}
+
+/// What has become of the first release request in a batch.
+enum Batched {
+    /// It has not joined one.
+    No,
+    /// The batch has released the lock, or has failed.
+    Done(Result<()>),
+    /// The batch has not confirmed it. The release has been waiting since this time.
+    Skipped { since: Moment },
 }
 
 /// When this client may take the key again.
@@ -50,36 +60,14 @@ impl<'a> Releaser<'a> {
 
         // A local waiter may want a hand-over, which a batch cannot make.
         let may_batch = hold.state().settlement.take_may_batch() && !engine.wait_queues.has(key);
-        let mut since = None;
-        let mut batch_result = None;
-        if may_batch
-            && hold.bound.has_company()
-            && let Some(reply) = Box::pin(self.release_in_batch()).await
-        {
-            match reply.outcome {
-                Outcome::Confirmed(_) => batch_result = Some(Ok(())),
-                Outcome::Failed(error) => batch_result = Some(Err(error)),
-                Outcome::Unconfirmed => since = Some(reply.since),
-            }
-        }
+        let batched = match may_batch && hold.bound.has_company() {
+            true => Box::pin(self.release_in_batch()).await,
+            false => Batched::No,
+        };
 
         // While this release is sent alone, later operations gather for a batch behind it.
-        let outstanding = (may_batch && batch_result.is_none()).then_some(key);
-        let rest = pin!(async {
-            let slot = match batch_result {
-                // Nothing is left to send, so no real slot is needed.
-                Some(result) => result.map(|()| Slot::unlimited(engine.request_timeout)),
-                None => {
-                    let demand = Demand { is_retry, since, ..Demand::new(Priority::Release, key) };
-                    engine.enter(demand).await
-                }
-            };
-
-            // The hold ends even if the batch has failed, or there is no slot.
-            hold.end(HoldOutcome::GivenBack);
-            self.settle(slot?).await
-        });
-
+        let outstanding = (may_batch && !matches!(batched, Batched::Done(_))).then_some(key);
+        let rest = pin!(self.settle(batched));
         engine.unbatched(outstanding, rest).await.map_err(|error| {
             let error = hold.bound.explain(error, Operation::Release);
             if !is_retry {
@@ -90,7 +78,7 @@ impl<'a> Releaser<'a> {
     }
 
     /// Sends the first release request as part of a batch, unless there is none to join.
-    async fn release_in_batch(&self) -> Option<Reply> {
+    async fn release_in_batch(&self) -> Batched {
         let prepare = || {
             let hold = Arc::clone(self.hold);
             Box::new(move || {
@@ -104,21 +92,48 @@ impl<'a> Releaser<'a> {
         };
 
         let mut stray = false;
-        let member = self.hold.bound.release_in_batch(prepare, &mut stray)?;
+        let Some(member) = self.hold.bound.release_in_batch(prepare, &mut stray) else {
+            return Batched::No;
+        };
         let reply = member.reply(Duration::MAX, Moment::NEVER).await;
 
         self.hold.state().settlement.record_batch(stray);
-        if let Outcome::Confirmed(_) = reply.outcome {
-            let outcome = ReleaseOutcome { response: Release::Released, proves_loss: false };
-            self.hold.state().settlement.record_outcome(outcome);
-            self.notify_waiters(Release::Released, Retake::AtOnce);
+        match reply.outcome {
+            Outcome::Confirmed(_) => {
+                let outcome = ReleaseOutcome { response: Release::Released, proves_loss: false };
+                self.hold.state().settlement.record_outcome(outcome);
+                self.notify_waiters(Release::Released, Retake::AtOnce);
+                Batched::Done(Ok(()))
+            }
+            Outcome::Failed(error) => Batched::Done(Err(error)),
+            Outcome::Unconfirmed => Batched::Skipped { since: reply.since },
         }
-        Some(reply)
+    }
+
+    /// Waits for a request slot, unless the batch has left nothing to send.
+    async fn enter(&self, batched: Batched) -> Result<Slot<'a>> {
+        let Self { hold, is_retry } = *self;
+        let engine = &*hold.bound.engine;
+        let since = match batched {
+            Batched::No => None,
+            Batched::Done(result) => {
+                return result.map(|()| Slot::unlimited(engine.request_timeout));
+            }
+            Batched::Skipped { since } => Some(since),
+        };
+        let demand = Demand { is_retry, since, ..Demand::new(Priority::Release, hold.bound.key()) };
+        engine.enter(demand).await
     }
 
     /// Sends whatever is still needed, until no request of this owner can hold or take the key.
-    async fn settle(&self, mut slot: Slot<'a>) -> Result<ReleaseOutcome> {
+    async fn settle(&self, batched: Batched) -> Result<ReleaseOutcome> {
         let Self { hold, is_retry } = *self;
+
+        // The hold ends even if the batch has failed, or there is no slot.
+        let slot = self.enter(batched).await;
+        hold.end(HoldOutcome::GivenBack);
+        let mut slot = slot?;
+
         let mut change = LeaseChange::try_begin(hold);
         if change.is_none() {
             // A batch of renewals keeps running for its other locks and may hang, so a release must
