@@ -345,7 +345,8 @@ impl Job {
 
         let began = *call.began.insert(clock.now());
         let spacing = Spacing::begin(self, pause);
-        let output = self.supervise(&lease, || work(lease.clone())).await;
+        // Boxed, so that the work's depth does not add to ours against the user's recursion limit.
+        let output = self.supervise(&lease, || Box::pin(work(lease.clone()))).await;
         let took = *call.took.insert(clock.now().since(began));
 
         let (ended, outcome) = match output {

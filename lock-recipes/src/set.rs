@@ -9,6 +9,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use lock_core::__client::{release_after_work, run_work};
 use lock_core::clock::Moment;
@@ -186,7 +187,8 @@ impl LockSet {
             Some((index, semaphore)) => {
                 let earlier = plain(&parts[..index]);
                 let later = plain(&parts[index + 1..]);
-                acquiring.take_around(earlier, semaphore, later).await
+                // Boxed, because this future is several times as large and as deep as the other.
+                acquiring.take_around(earlier, semaphore, later).boxed().await
             }
         };
         acquiring.finish(result).await
@@ -213,10 +215,11 @@ impl LockSet {
         let cancelled = self.cancelled.clone().unwrap_or_default();
         let held = self.acquire().await?;
 
-        // This drops the work before the keys are released.
+        // This drops the work before the keys are released. The work is boxed, so that its depth
+        // does not add to ours against the user's recursion limit.
         let ended = tokio::select! {
             biased;
-            output = run_work(held.leases(), Moment::NEVER, || work(held.leases.clone())),
+            output = run_work(held.leases(), Moment::NEVER, || Box::pin(work(held.leases.clone()))),
                 if !cancelled.is_cancelled() =>
             {
                 // Work that never yields can outlive its leases, so check the clock.

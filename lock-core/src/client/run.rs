@@ -1,7 +1,7 @@
 //! Running work while a lock is held.
 
 use std::future::Future;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::slice;
 use std::time::Duration;
 
@@ -143,9 +143,8 @@ impl Acquire {
         let cancelled = self.cancelled.clone();
         let plan = self.plan(AutoRenewal::On)?;
         let span = tracing::debug_span!("run", key = %plan.key(), provider = %plan.provider());
-        async { run_under(plan.acquire().await?, work, cancelled, grace).await }
-            .instrument(span)
-            .await
+        let guard = plan.acquire().instrument(span.clone()).await?;
+        run_under(guard, work, cancelled, grace).instrument(span).await
     }
 
     /// Like [`run`](Acquire::run), for work that blocks its thread.
@@ -282,7 +281,8 @@ where
     // The grant may have arrived together with the cancellation.
     let stopped = match cancelled {
         Some(token) if token.is_cancelled() => None,
-        _ => run_until_stopped(work, &lease, cancelled, grace).await,
+        // Pinned here, so that the functions below add nothing to the depth of the caller's future.
+        _ => run_until_stopped(pin!(work(lease.clone())), &lease, cancelled, grace).await,
     };
     let Some(output) = stopped else {
         if !lease.is_held() {
@@ -298,12 +298,12 @@ where
 /// Polls the work until it finishes, or until it must stop and its grace period has elapsed.
 /// Returns the output only if the lock was still held when the work finished.
 async fn run_until_stopped<F: Future>(
-    work: impl FnOnce(Lease) -> F,
+    work: Pin<&mut F>,
     lease: &Lease,
     cancelled: Option<CancellationToken>,
     grace: Duration,
 ) -> Option<F::Output> {
-    let mut work = pin!(run_work(slice::from_ref(lease), Moment::NEVER, || work(lease.clone())));
+    let mut work = pin!(run_work(slice::from_ref(lease), Moment::NEVER, || work));
     let hold = &lease.hold;
     let clock = &lease.hold.bound.engine.clock;
 

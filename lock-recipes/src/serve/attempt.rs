@@ -2,6 +2,7 @@
 
 use std::any::Any;
 use std::fmt::Display;
+use std::pin::pin;
 use std::time::{Duration, SystemTime};
 
 use lock_core::observe::{RecipeEvent, RunOutcome};
@@ -260,10 +261,11 @@ where
     }
 
     let lease = run.lease.clone();
-    let work = || async { work(run).await.map(drop).map_err(|error| format!("{error:#}")) };
+    // Pinned here, so that `Job::supervise` adds nothing to the depth of the caller's future.
+    let work = pin!(async { work(run).await.map(drop).map_err(|error| format!("{error:#}")) });
     let ending = tokio::select! {
         biased;
-        output = job.supervise(&lease, work) => match output {
+        output = job.supervise(&lease, || work) => match output {
             Ok(Ok(())) => Ending::Succeeded,
             // Work that is told to stop does so by failing.
             Ok(Err(error)) if shutdown.is_cancelled() => Ending::Stopped(error),
