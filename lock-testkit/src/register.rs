@@ -12,6 +12,7 @@ use crate::failure::Cause;
 mod cycles;
 mod optional;
 mod requests;
+mod retention;
 mod runner;
 mod versions;
 
@@ -20,6 +21,7 @@ use requests::{
     create_to_keep, expect_record, expect_released, expect_written, fresh_name, own_name, read,
     record_name, write,
 };
+pub use retention::a_record_lasts_for_all_of_its_keep;
 pub use runner::{connect, report, run, skip};
 use runner::{record_progress, send};
 pub use versions::no_version_comes_again;
@@ -37,8 +39,8 @@ const RETENTION: Duration = Duration::from_secs(60);
 /// same records. The suite takes a few seconds. Once it passes, run
 /// [`conformance!`](crate::conformance) on a [`RegisterProvider`].
 ///
-/// If the register has its own [`Names`](lock_register::Names), the records get those names. One
-/// case appends a lower-case letter to the name of a 40-byte key.
+/// If the register has its own [`Names`](lock_register::Names), the records get those names. Two
+/// cases append a lower-case letter to the name of a 40-byte key.
 ///
 /// An optional third argument, `pin_skips = "…"`, lists the cases that are expected to be skipped,
 /// like [`Subject::pin_skips`](crate::Subject::pin_skips).
@@ -71,6 +73,7 @@ macro_rules! register_conformance {
                 a_record_is_created_only_if_there_is_none,
                 a_record_is_replaced_only_if_it_is_unchanged,
                 no_version_comes_again,
+                a_record_lasts_for_all_of_its_keep,
                 the_largest_record_comes_back_byte_by_byte,
                 the_longest_names_are_told_apart,
                 one_of_many_writers_wins,

@@ -10,7 +10,8 @@ pub enum SkipKind {
     /// list of pins is strict.
     Unsupported,
     /// The case runs only on request: it takes minutes and `LOCK_TESTKIT_SLOW` is not set, or it
-    /// tests optional behaviour that a hook or the `Batch` trait declares.
+    /// tests optional behaviour that a hook or the `Batch` trait declares. Newer cases also use this
+    /// for a missing capability, so that older lists of skips keep passing.
     OptIn,
     /// The machine or the store was too slow for the case to prove anything.
     Slow,

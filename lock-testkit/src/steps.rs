@@ -46,6 +46,8 @@ pub(crate) enum Action {
     Request(&'static str, Arc<Claim>),
     /// A request for a key's value, with the name of the operation.
     Value(&'static str, LockKey),
+    /// A request for a page of the keys with a prefix.
+    List(String),
     Pass(Duration),
 }
 
@@ -162,6 +164,7 @@ impl fmt::Display for Action {
         match self {
             Self::Request(operation, claim) => write!(f, "`{operation}` by {}", Owner(claim)),
             Self::Value(operation, key) => write!(f, "`{operation}` for `{key}`"),
+            Self::List(prefix) => write!(f, "`list` for `{prefix}`"),
             Self::Pass(time) => write!(f, "sleeping for {time:?}"),
         }
     }

@@ -19,8 +19,8 @@ const SHORTEST_COUNTED_SLEEP: Duration = Duration::from_millis(50);
 /// A level of effort.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Tier {
-    /// Loops in real time run for as long as they may, and every case runs on one provider and then
-    /// on two. This is what third parties and the slow tier get.
+    /// Loops in real time run for as long as they may, and nearly every case runs on one provider
+    /// and then on two. This is what third parties and the slow tier get.
     Full,
     /// Loops have fixed counts, so that a busy machine tests as much as a quiet one.
     Quick,

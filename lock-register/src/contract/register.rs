@@ -329,6 +329,14 @@ pub struct Write<'a> {
     pub nonce: u64,
     /// How long the store must keep the record, measured by the lease clock. If that time passes
     /// without another write, the store may delete it.
+    ///
+    /// **A record that is deleted earlier can let a second holder in**, so round up, and set the
+    /// expiry again on every write.
+    ///
+    /// This is one day more than the record's longest lease or value has left, so it ranges from a
+    /// day to just over a year. After a fencing token has been raised far ahead of the clock, it can
+    /// reach into the year 2255. If the store cannot express so long an expiry, set none. The register
+    /// suite also writes records with a `keep` of a few seconds or less.
     pub keep: Duration,
     /// Who holds the key after this write, for a store with [`ForeignLocks`]. `None` if nobody does,
     /// if another library does, or if the record is a fenced value.

@@ -106,6 +106,9 @@ macro_rules! __cases {
                 k1_bl31_two_prefixes_share_nothing,
                 k1_m3_two_prefixes_share_no_queue,
             }
+            names {
+                k1_i2_similar_keys_are_never_confused,
+            }
             each_key {
                 k1_bl30_renewing_one_key_leaves_all_others_alone,
                 k1_f1_a_grant_of_one_key_changes_the_token_of_no_other,
@@ -180,6 +183,9 @@ macro_rules! __cases {
                 a1_e3_a_late_revocation_never_hits_a_successor,
                 w3_bl38_listing_and_revoking_are_refused_where_they_are_missing,
             }
+            paging {
+                i2_a_listing_of_many_pages_is_complete,
+            }
             values {
                 v1_a_swap_needs_the_stored_version,
                 v1_a_repeated_swap_is_recognized_by_its_version,
@@ -198,6 +204,10 @@ macro_rules! __cases {
                 v3_each_write_sets_the_ttl,
                 v3_a_read_reports_the_wall_clock_time_or_none,
                 v3_contents_are_never_shown,
+            }
+            lifetimes {
+                t1_a_long_lease_lasts_for_all_of_its_ttl,
+                v3_a_value_lasts_for_all_of_its_ttl,
             }
             hints {
                 n1_a_release_wakes_a_waiter_that_listens,
@@ -287,6 +297,7 @@ macro_rules! __cases {
                 u1_m3_bp5_an_undone_grant_goes_to_the_next_in_the_queue,
                 m3_bp5_only_an_attempt_that_queues_and_listens_takes_a_place,
                 t1_m3_a_waiter_keeps_its_place_for_longer_than_its_ttl,
+                m3_waiters_keep_their_places_during_a_long_wait,
                 m3_every_key_has_its_own_queue,
                 e2_a_place_in_the_queue_belongs_to_the_owner,
             }

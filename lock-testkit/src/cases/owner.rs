@@ -40,17 +40,20 @@ pub async fn e3_bl4_owners_that_look_alike_are_strangers(subject: &Subject) {
         let ttl = Ttl::new(subject.long()).unwrap();
         subject.bind(Claim::new(key.clone(), token.parse::<OwnerToken>().unwrap(), ttl))
     };
-    let holder = lock("AbCdEfGhIjKlMnOpQrStUw");
+
+    // The tokens include the key's salt, because a store may remember an undone owner on any key.
+    let (left, right) = key.as_str()[..16].split_at(8);
+    let holder = lock(&format!("Ab{left}K{right}tUw"));
     grant(&holder).await;
 
     for alike in [
-        "BbCdEfGhIjKlMnOpQrStUw",
-        "AbCdEfGhIjXlMnOpQrStUw",
-        "AbCdEfGhIjKlMnOpQrStUg",
-        "aBcDeFgHiJkLmNoPqRsTuw",
-        "A_CdEfGhIjKlMnOpQrStUw",
+        format!("Bb{left}K{right}tUw"),
+        format!("Ab{left}X{right}tUw"),
+        format!("Ab{left}K{right}tUg"),
+        format!("aB{left}k{right}Tuw"),
+        format!("A_{left}K{right}tUw"),
     ] {
-        let stranger = lock(alike);
+        let stranger = lock(&alike);
         expect_held(&stranger).await;
         expect_lost(&stranger).await;
         expect_not_held(&stranger).await;

@@ -321,6 +321,46 @@ pub async fn t1_m3_a_waiter_keeps_its_place_for_longer_than_its_ttl(subject: &Su
     waiter.await_grant(subject).await;
 }
 
+/// Waiters keep their order for as long as the holder renews, without sending anything themselves.
+/// The first waits for over an hour in virtual time, and for over a minute in real time.
+pub async fn m3_waiters_keep_their_places_during_a_long_wait(subject: &Subject) {
+    if subject.lacks_optional(Capability::Queue) || subject.takes_minutes() {
+        return;
+    }
+
+    let key = subject.key("k");
+    let mut holder = subject.lock(&key, subject.long());
+    grant(&holder).await;
+
+    let gap = Duration::from_secs(if subject.is_virtual() { 25 * 60 } else { 25 });
+    let mut waiters = Vec::new();
+    for _ in 0..3 {
+        waiters.push(queue_up(subject, &key).await);
+        let joined = subject.clock().now();
+        while elapsed(subject.clock(), joined) < gap {
+            subject.pass((subject.long() / 4).min(gap / 5)).await;
+            renew(&holder).await;
+        }
+    }
+
+    // Had the others lost their places, this one would now be the first.
+    waiters.push(queue_up(subject, &key).await);
+    for mut waiter in waiters {
+        release(&holder).await;
+        let released = subject.clock().now();
+        waiter.await_grant(subject).await;
+        holder = waiter.lock;
+
+        let waited = elapsed(subject.clock(), released);
+        assert!(
+            !subject.is_exact() || waited < Signal::CONFIRM_WINDOW,
+            "guarantee M3: {holder} had waited longest, but was served only {waited:?} after the \
+             release, when a grant to a later waiter had lapsed"
+        );
+    }
+    release(&holder).await;
+}
+
 /// Each key has an independent queue.
 pub async fn m3_every_key_has_its_own_queue(subject: &Subject) {
     if subject.lacks(Capability::Queue) {

@@ -23,14 +23,25 @@ pub async fn u1_an_undone_owner_can_never_acquire(subject: &Subject) {
     expect_undone(&lock).await;
 }
 
-/// A tombstone lasts for at least a minute, however short the claim's TTL.
+/// A tombstone lasts for at least a minute, however short the claim's TTL. It ends neither with an
+/// earlier tombstone on its key nor with a later lease.
 pub async fn u1_a_tombstone_lasts_for_a_minute(subject: &Subject) {
-    let locks = [subject.long(), subject.units(1)]
-        .map(|ttl| subject.lock(&subject.key(&format!("{ttl:?}")), ttl));
+    let shared = subject.key("shared");
+    if subject.is_virtual() {
+        expect_not_held(&subject.lock(&shared, subject.long())).await;
+        subject.pass(Release::TOMBSTONE * 3 / 4).await;
+    }
+
+    let locks = [
+        subject.lock(&subject.key("long"), subject.long()),
+        subject.lock(&subject.key("short"), subject.units(1)),
+        subject.lock(&shared, subject.long()),
+    ];
     let before = subject.clock().now();
     for lock in &locks {
         expect_not_held(lock).await;
     }
+    grant(&subject.lock(&shared, subject.units(1))).await;
 
     // Wait out the TTL, in case the store expires the tombstone along with it.
     subject.outlast(subject.units(1)).await;

@@ -9,6 +9,7 @@ pub(crate) enum Cause {
     HiddenRetry,
     LostWrite,
     LateExpiry,
+    EarlyDeletion,
     ClosedConnection,
     NoReconnect,
 }
@@ -33,6 +34,11 @@ impl fmt::Display for Cause {
                 "leases that end later than declared; if the store rounds TTLs or expires leases \
                  late by design, say so with `ProviderInfo::with_ttl_granularity` and \
                  `ProviderInfo::with_expiry_delay`"
+            }
+            Self::EarlyDeletion => {
+                "a record that the store removed too early; check that its expiry (on a register, \
+                 `Write::keep`) has the right unit, is rounded up and is set by every write, and \
+                 that a long one does not overflow, get capped or get read as a date"
             }
             Self::ClosedConnection => {
                 "a connection that the store closed while it was idle; mark such errors with \

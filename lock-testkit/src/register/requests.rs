@@ -47,7 +47,7 @@ pub(super) async fn write<R: Register>(
     write_to_keep(register, name, expected, text, RETENTION).await
 }
 
-async fn write_to_keep<R: Register>(
+pub(super) async fn write_to_keep<R: Register>(
     register: &R,
     name: &str,
     expected: Option<&R::Version>,

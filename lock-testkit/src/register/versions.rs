@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 use lock_register::Register;
 
-use super::requests::{create_to_keep, expect_record, expect_written, read, record_name, write};
+use super::requests::{expect_record, expect_written, read, record_name, write};
+use super::retention::Kept;
 use super::runner::{record_inconclusive, send};
 
 /// The writes go on for this long, within the limits below, so that a rare stale read shows too.
@@ -63,15 +64,15 @@ async fn across_a_deletion<R: Register>(one: &R, other: &R, unrelated: &R::Versi
     );
 }
 
-/// Creates a record and waits until it may be deleted. Returns its version, unless the store has
-/// expired it before that could be read.
+/// Creates a record and waits until it may be deleted. Returns its version, unless a stall let it
+/// expire before that could be read.
 async fn create_idle<R: Register>(register: &R, name: &str) -> Option<R::Version> {
     let started = Instant::now();
     let error = read(register, name).await.time.error();
     // Long enough to write the record and read it back.
-    let keep = Duration::from_millis(200) + started.elapsed() * 4;
-    create_to_keep(register, name, "old", keep).await;
-    let Some((version, _)) = read(register, name).await.record else {
+    let keep = Duration::from_millis(200) + error + started.elapsed() * 4;
+    let record = Kept::create(register, name.to_owned(), keep, error).await;
+    let Some(version) = record.version(register).await else {
         record_inconclusive("a record expired before its version could be read".to_owned());
         return None;
     };

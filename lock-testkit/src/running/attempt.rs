@@ -90,6 +90,7 @@ impl Runner<'_> {
 
     async fn prepare(&self, subject: Subject, across: bool, needed: Option<Duration>) -> Subject {
         let pace = self.pace;
+        let across = across && subject.has_another();
         self.watchdog().enter(Stage::Measuring);
         let latency = match pace {
             Pace::Real => speed::latency(self.suite, &subject).await,

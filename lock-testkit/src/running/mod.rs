@@ -29,6 +29,10 @@ const WATCHDOG_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of reruns after timing failures.
 const MAX_RERUNS: usize = 3;
 
+/// The families of cases that test how the store treats data. They run only across both providers,
+/// because a run on one would just repeat their many requests.
+const ABOUT_DATA: [&str; 3] = ["lifetimes", "names", "paging"];
+
 /// Runs one case of a suite on fresh subjects, with a watchdog, and records the outcome.
 ///
 /// The [`conformance!`](crate::conformance) macro calls this in the test of every case.
@@ -136,8 +140,10 @@ fn supervise(suite: &'static str, pace: Pace, case: Case, subject: SubjectFactor
     };
 
     let watchdog = watchdog.lock().unwrap_or_else(PoisonError::into_inner);
+    let lacked_another = finished.as_ref().is_ok_and(|finished| !finished.has_another);
     let report = |result| CaseReport {
         result,
+        lacked_another,
         reruns,
         resent: watchdog.resends().count(),
         repeated_setups: watchdog.repeated_setups().to_vec(),
@@ -163,7 +169,8 @@ enum Providers {
 fn alone_and_across(runner: &Runner<'_>, progress: &Sender<Progress>) -> Result<Finished, String> {
     let family = NAMES.iter().find(|(_, name)| *name == runner.case.name);
     let runs_alone = family.is_none_or(|(family, _)| Tier::current().runs_alone(family));
-    if runner.pace == Pace::Real && !runs_alone {
+    let is_about_data = family.is_some_and(|(family, _)| ABOUT_DATA.contains(family));
+    if is_about_data || runner.pace == Pace::Real && !runs_alone {
         return with_reruns(runner, Providers::Both, progress);
     }
 

@@ -35,12 +35,20 @@ pub struct CaseReport {
     pub resent: usize,
     /// The message of each failure after which the setup was repeated, oldest first.
     pub repeated_setups: Vec<String>,
+    /// Whether the case is one of the lock suite whose subject had no second provider.
+    pub(crate) lacked_another: bool,
 }
 
 impl CaseReport {
     /// Creates the report of a case that ran once.
     pub(crate) fn new(result: std::thread::Result<Option<Skip>>) -> Self {
-        Self { result, reruns: Vec::new(), resent: 0, repeated_setups: Vec::new() }
+        Self {
+            result,
+            reruns: Vec::new(),
+            resent: 0,
+            repeated_setups: Vec::new(),
+            lacked_another: false,
+        }
     }
 
     /// Turns a result that contradicts the pins into a failure. `all` names the suite's cases.
@@ -128,6 +136,7 @@ struct Summary {
     reruns: Vec<(&'static str, String)>,
     resent: usize,
     repeated_setups: usize,
+    lacked_another: usize,
 }
 
 impl Summary {
@@ -137,6 +146,7 @@ impl Summary {
             Ok(Some(skip)) => self.skips.entry(skip.clone()).or_default().push(case),
             Err(_) => self.failed += 1,
         }
+        self.lacked_another += usize::from(report.lacked_another);
         self.resent += report.resent;
         self.repeated_setups += report.repeated_setups.len();
         self.reruns.extend(report.reruns.iter().map(|message| (case, one_line(message))));
@@ -154,6 +164,12 @@ impl Summary {
             "{suite} (lock-testkit {}): {passed} passed, {skipped} skipped, {failed} failed\n",
             env!("CARGO_PKG_VERSION")
         );
+
+        // A failed case does not report on its subject.
+        if self.lacked_another > 0 && self.lacked_another >= passed + skipped {
+            text += "    every case ran on a single provider, so none shows that two processes \
+                     exclude each other; add `Subject::another`\n";
+        }
 
         for (Skip { kind, reason }, cases) in &self.skips {
             let count = cases.len();
@@ -242,7 +258,7 @@ mod tests {
     fn passed_after_a_rerun() -> CaseReport {
         let reruns = vec!["no signal\n\tin step 3".to_owned()];
         let repeated_setups = vec!["refused".to_owned(); 2];
-        CaseReport { result: Ok(None), reruns, resent: 7, repeated_setups }
+        CaseReport { result: Ok(None), reruns, resent: 7, repeated_setups, lacked_another: false }
     }
 
     #[test]
@@ -267,6 +283,18 @@ mod tests {
                 "setups repeated: 2",
             ]
         );
+    }
+
+    #[test]
+    fn summary_says_if_no_case_had_a_second_provider() {
+        let alone = || CaseReport { lacked_another: true, ..CaseReport::new(Ok(None)) };
+        let mut summary = Summary::default();
+        summary.add("e1_one", &alone());
+        summary.add("f1_grows", &CaseReport::new(Err(Box::new("no"))));
+        assert!(summary.text("mine").contains("every case ran on a single provider"));
+
+        summary.add("e1_two", &CaseReport::new(Ok(None)));
+        assert!(!summary.text("mine").contains("single provider"));
     }
 
     #[test]

@@ -15,6 +15,9 @@ use lock_core::{FencingToken, OwnerToken};
 use super::vacancy::Vacancy;
 use crate::failure::Cause;
 
+/// Only the cases for extreme TTLs use leases that are longer than this.
+const LONG_TTL: Duration = Duration::from_secs(2 * 60 * 60);
+
 /// What a request asks for.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Op {
@@ -94,6 +97,7 @@ pub(super) struct Ledger {
     disturbed: u64,
     raised: bool,
     lapsed: bool,
+    longest_ttl: Duration,
     vacancy: Vacancy,
 }
 
@@ -131,6 +135,7 @@ impl Ledger {
             }
             Op::Raise | Op::Release => {}
         }
+        self.longest_ttl = self.longest_ttl.max(ttl);
         let lease = if op == Op::Release || owner.mode.is_none() { self.doubt(id) } else { None };
 
         // The floor is the largest token of any other owner in a conflicting mode.
@@ -209,7 +214,13 @@ impl Ledger {
             (_, Reply::DoesNotHold) => self.vacancy.does_not_hold(sent.owner),
         }
 
-        if !matches!(reply, Reply::DoesNotHold) || self.disturbed > 0 {
+        if self.disturbed > 0 {
+            return None;
+        }
+        if self.needed_a_long_expiry() && self.denies_a_lease(sent, reply) {
+            return Some(Cause::EarlyDeletion);
+        }
+        if !matches!(reply, Reply::DoesNotHold) {
             return None;
         }
 
@@ -220,6 +231,25 @@ impl Ledger {
             _ if self.own_lease(sent).is_some_and(is_young) => Some(Cause::StaleRead),
             Op::Acquire => self.vacancy.explain_rejection(sent.at),
             _ => None,
+        }
+    }
+
+    /// Returns whether the key's record has needed an unusually long expiry. A store is more likely
+    /// to have mishandled that than to have read stale data.
+    fn needed_a_long_expiry(&self) -> bool {
+        // A record must also outlast its token, which counts microseconds.
+        self.longest_ttl > LONG_TTL
+            || self.largest.values().any(|(token, _)| *token >= FencingToken::MAX_RAISE)
+    }
+
+    /// Returns whether a response contradicts a lease that is certainly live.
+    fn denies_a_lease(&self, sent: &Sent, reply: Reply) -> bool {
+        let is_rival = |one: &Lease| one.owner != sent.owner && clash(one.mode, sent.mode);
+        match reply {
+            Reply::DoesNotHold => sent.lease.is_some() || self.own_lease(sent).is_some(),
+            Reply::Holds(_) => self.leases.iter().any(is_rival),
+            Reply::Inconclusive => sent.op == Op::Raise && self.own_lease(sent).is_some(),
+            Reply::Released | Reply::None => false,
         }
     }
 

@@ -71,8 +71,13 @@ impl Plan {
         if let Some(count) = number_in("LOCK_TESTKIT_SCHEDULES") {
             plan = Self { count, is_limited: false, ..plan };
         }
-        Self { first_seed: number_in("LOCK_TESTKIT_SEED").unwrap_or(plan.first_seed), ..plan }
+        Self { first_seed: chosen_seed().unwrap_or(plan.first_seed), ..plan }
     }
+}
+
+/// Returns the first seed of the property tests, if the environment selects one.
+pub(crate) fn chosen_seed() -> Option<u64> {
+    number_in("LOCK_TESTKIT_SEED")
 }
 
 /// Reads a number from the environment. CI systems often pass an unset input as an empty string.

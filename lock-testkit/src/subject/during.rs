@@ -99,6 +99,16 @@ impl Subject {
         true
     }
 
+    /// Like [`lacks`](Self::lacks), but a missing capability needs no entry in a list of skips unless
+    /// that list is strict. New cases use this, so that existing lists keep passing.
+    pub(crate) fn lacks_optional(&self, capability: Capability) -> bool {
+        if self.has(capability) {
+            return self.lacks(capability);
+        }
+        self.skip(SkipKind::OptIn, format!("the provider does not have {capability}"));
+        true
+    }
+
     /// Returns whether the store has a queue and is fast enough for a waiter to confirm its grant.
     /// The confirmation window is fixed, so a longer unit does not help.
     pub(crate) fn can_queue(&self) -> bool {

@@ -88,7 +88,7 @@ impl Subject {
 
     /// Adds a second provider for the same keys on the same store, as a second process would have.
     ///
-    /// Every case then runs twice: once on the first provider alone, and once with locks and
+    /// Nearly every case then runs twice: once on the first provider alone, and once with locks and
     /// clients from both. The second run fails if the provider keeps tokens, expiries, tombstones
     /// or queues in its own memory instead of in the store.
     ///

@@ -4,6 +4,7 @@
 pub(crate) mod batch_mutants;
 pub mod blind_mutants;
 pub(crate) mod coalescing_mutants;
+pub(crate) mod data_mutants;
 pub(crate) mod exclusive_lock_mutants;
 pub(crate) mod shared_lock_mutants;
 pub(crate) mod unusual;

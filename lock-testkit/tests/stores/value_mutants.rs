@@ -35,6 +35,8 @@ const CLEANUP: &str = "v3_a_value_outlives_the_cleanup_of_its_key";
 const NO_LOCK: &str = "v3_i1_i2_a_value_is_not_a_lock";
 const EXPIRES: &str = "v3_a_value_expires_after_its_ttl";
 const TTL: &str = "v3_each_write_sets_the_ttl";
+const LASTS: &str = "v3_a_value_lasts_for_all_of_its_ttl";
+const NAMES: &str = "k1_i2_similar_keys_are_never_confused";
 const TIME: &str = "v3_a_read_reports_the_wall_clock_time_or_none";
 const PRIVATE: &str = "v3_contents_are_never_shown";
 
@@ -68,6 +70,7 @@ bugs! {
     KeysIgnoreCase => KEYS,
     LongKeysAreTruncated => KEYS,
     PrefixesShareValues => KEYS,
+    SlashBecomesUnderscore => NAMES,
     InsertIsNotAtomic => RACE,
     UpdateIsNotAtomic => RACE,
     ReplacingAnExpiredValueIsNotAtomic => RACE,
@@ -90,6 +93,7 @@ bugs! {
     ConflictSetsTheTtl => EXPIRES,
     KeepsTheFirstTtl => TTL,
     NeverShortens => TTL,
+    TtlIsRoundedDown => LASTS,
     TimeIsUptime => TIME,
     TimeIsLocal => TIME,
     TimeOnlyWithAValue => TIME,
@@ -157,6 +161,7 @@ impl Mutant {
 
     fn name(&self, key: &LockKey) -> String {
         match self.bug {
+            Some(Bug::SlashBecomesUnderscore) => key.as_str().replace('/', "_"),
             Some(Bug::KeysIgnoreCase) => key.as_str().to_lowercase(),
             Some(Bug::LongKeysAreTruncated) => key.as_str().chars().take(250).collect(),
             _ => key.to_string(),
@@ -240,6 +245,9 @@ impl Mutant {
             (Some(Bug::ExpiresEarly), _) => expiry = now.after(ttl / 2),
             (Some(Bug::TtlOverflows32Bits), _) if i32::try_from(ttl.as_millis()).is_err() => {
                 expiry = now;
+            }
+            (Some(Bug::TtlIsRoundedDown), _) => {
+                expiry = now.after(Duration::from_secs(ttl.as_secs()));
             }
             (Some(Bug::KeepsTheFirstTtl), Some(old)) => expiry = old.expiry,
             (Some(Bug::NeverShortens), Some(old)) => expiry = expiry.max(old.expiry),

@@ -9,6 +9,7 @@
 )]
 
 mod disconnects;
+mod documented_lock;
 mod factories;
 mod output;
 mod registers;

@@ -44,6 +44,14 @@ enum Quirk {
     CreateOverwrites,
     /// `read_unlocked` reports missing records as locked.
     MissingIsLocked,
+    /// Records expire after the whole seconds of their `keep`.
+    KeepIsRoundedDown,
+    /// A `keep` of over 30 days is read as a date in 1970, as memcached does.
+    LongKeepIsADate,
+    /// An overwrite does not change the record's expiry.
+    KeepsTheFirstExpiry,
+    /// `scan` reports every record as idle.
+    ScanIgnoresKeep,
 }
 
 type Record = (u64, Vec<u8>);
@@ -76,8 +84,13 @@ impl Store {
     }
 
     fn request<T>(&self, execute: impl FnOnce(&mut Table) -> T) -> Result<T> {
+        use Quirk::{CounterWithExpiry, KeepIsRoundedDown, KeepsTheFirstExpiry, LongKeepIsADate};
+
         let mut table = self.table.lock().unwrap();
-        if self.quirk == Quirk::CounterWithExpiry {
+        if matches!(
+            self.quirk,
+            CounterWithExpiry | KeepIsRoundedDown | LongKeepIsADate | KeepsTheFirstExpiry
+        ) {
             table.records.retain(|_, (_, expires)| Instant::now() < *expires);
         }
         let response = execute(&mut table);
@@ -118,7 +131,15 @@ impl Register for Store {
             if self.quirk == Quirk::IgnoresErrors && expected.is_some() {
                 return true;
             }
-            let record = ((version, new.record.to_vec()), Instant::now() + new.keep);
+
+            let now = Instant::now();
+            let expires = match (self.quirk, table.records.get(name)) {
+                (Quirk::KeepIsRoundedDown, _) => now + Duration::from_secs(new.keep.as_secs()),
+                (Quirk::LongKeepIsADate, _) if new.keep.as_secs() > 30 * 24 * 60 * 60 => now,
+                (Quirk::KeepsTheFirstExpiry, Some((_, expires))) => *expires,
+                _ => now + new.keep,
+            };
+            let record = ((version, new.record.to_vec()), expires);
             let Some((old, _)) = table.records.insert(name.to_owned(), record) else { return true };
             table.replica.insert(name.to_owned(), old);
             self.quirk != Quirk::Retries
@@ -126,7 +147,8 @@ impl Register for Store {
     }
 
     fn as_sweep(&self) -> Option<&dyn Sweep<u64>> {
-        matches!(self.quirk, Quirk::CounterWithSweep | Quirk::Disconnects).then_some(self)
+        use Quirk::{CounterWithSweep, Disconnects, ScanIgnoresKeep};
+        matches!(self.quirk, CounterWithSweep | Disconnects | ScanIgnoresKeep).then_some(self)
     }
 
     fn version_of(&self, write: Write<'_>) -> Option<u64> {
@@ -189,7 +211,11 @@ impl Coalesce<u64> for Store {
 #[async_trait]
 impl Sweep<u64> for Store {
     async fn scan(&self, _: &str, _: usize) -> Result<Scanned<u64>> {
-        Ok(Scanned { idle: Vec::new(), next: None, time: Time::of_day(Duration::ZERO) })
+        let table = self.table.lock().unwrap();
+        let idle = table.records.iter().filter(|_| self.quirk == Quirk::ScanIgnoresKeep);
+        let idle =
+            idle.map(|(name, ((version, bytes), _))| (name.clone(), *version, bytes.clone()));
+        Ok(Scanned { idle: idle.collect(), next: None, time: Time::of_day(Duration::ZERO) })
     }
 
     async fn delete(&self, records: Vec<(String, u64)>) -> Result<()> {
@@ -215,6 +241,42 @@ fn versions_that_restart_after_a_deletion_are_caught() {
     for quirk in [Quirk::CounterWithSweep, Quirk::CounterWithExpiry] {
         let message = failure(quirk, register::no_version_comes_again);
         assert!(message.starts_with("versions restart after a deletion"), "{message}");
+    }
+}
+
+#[test]
+fn records_that_vanish_before_their_time_are_caught() {
+    for quirk in [
+        Quirk::KeepIsRoundedDown,
+        Quirk::LongKeepIsADate,
+        Quirk::KeepsTheFirstExpiry,
+        Quirk::ScanIgnoresKeep,
+    ] {
+        let message = failure(quirk, register::a_record_lasts_for_all_of_its_keep);
+        assert!(message.contains("likely cause: a record that the store removed"), "{message}");
+    }
+}
+
+#[test]
+fn register_that_expires_records_on_time_passes() {
+    let [one, other] = Store::connect_twice(Quirk::CounterWithExpiry);
+    register::run(register::a_record_lasts_for_all_of_its_keep(one, other));
+}
+
+#[test]
+fn lock_suite_does_not_blame_a_long_keep_on_a_stale_read() {
+    let subject = || async {
+        let [store, _] = Store::connect_twice(Quirk::LongKeepIsADate);
+        Subject::new(RegisterProvider::new(store, ProviderInfo::new("memcached")))
+    };
+    for name in [
+        "t1_the_longest_ttl_is_kept",
+        "t2_bl6_renewing_replaces_the_longest_ttl_by_a_short_one",
+        "f1_q1_a_raise_to_the_largest_leaves_a_number",
+    ] {
+        let panic = check("memcached", Pace::Real, case(name), subject).unwrap_err();
+        let message = panic.downcast::<String>().unwrap();
+        assert!(message.contains("`Write::keep`") && !message.contains("stale"), "{message}");
     }
 }
 

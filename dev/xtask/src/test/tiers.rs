@@ -105,12 +105,15 @@ const CLOUD_SUITES: [&str; 3] = ["dynamodb", "minio_locks", "azurite_locks"];
 
 /// The families of lock cases that depend on the store's requests, names and clock. CI runs no
 /// others on the cloud stores.
-const BASIC_FAMILIES: [&str; 9] = [
+const BASIC_FAMILIES: [&str; 12] = [
     "exclusion",
     "fencing",
     "keys",
+    "names",
     "manage",
+    "paging",
     "values",
+    "lifetimes",
     "foreign",
     "identity",
     "connections",
@@ -144,8 +147,11 @@ pub(super) const LATENCY_BOUNDS: [&str; 7] = [
 ];
 
 /// The lock cases that sleep for minutes in the slow tier, and are skipped in the others.
-const LONG_SLEEPS: [&str; 2] =
-    ["u1_a_tombstone_lasts_for_a_minute", "u1_r14_a_cut_request_does_not_outlive_its_tombstone"];
+const LONG_SLEEPS: [&str; 3] = [
+    "m3_waiters_keep_their_places_during_a_long_wait",
+    "u1_a_tombstone_lasts_for_a_minute",
+    "u1_r14_a_cut_request_does_not_outlive_its_tombstone",
+];
 
 pub(super) fn sleeps_for_minutes(test: &str) -> bool {
     LONG_SLEEPS.iter().any(|filter| matches(test, filter))

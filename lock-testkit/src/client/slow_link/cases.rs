@@ -51,7 +51,13 @@ impl<'a> Holder<'a> {
             if let Err(error) = guard.check(Duration::ZERO) {
                 // The slow link leaves a lease little slack.
                 self.store.stalls.excuse(self.ttl / 4)?;
-                panic!("guarantee G6: a lock with a TTL of {:?} was lost: {error:#}", self.ttl);
+                panic!(
+                    "guarantee G6: a lock with a TTL of {:?} was lost: {error:#}\nthat TTL assumes \
+                     `ClientSubject::renewal_round_trips({})`; raise the number if a renewal takes \
+                     more, as it does on a compare-and-swap store, which needs at least two",
+                    self.ttl,
+                    self.store.server.renewal_round_trips()
+                );
             }
         }
         Ok(())
