@@ -69,8 +69,8 @@ pub(crate) async fn check_privileges(driver: &dyn Driver, schema: &str) -> Resul
     let row = driver.checkout().await?.query_one(&sql).await?;
     let Some(missing) = column::<Option<&str>>(&row, "missing")? else { return Ok(()) };
     let message = format!(
-        "the user lacks privileges on tables in the schema `{schema}` ({missing}); as its owner, \
-         run `GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA {schema} TO …`"
+        "the user lacks privileges on tables in the schema `{schema}` ({missing}); as their \
+         owner, run `GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA {schema} TO …`"
     );
     Err(Error::new(ErrorKind::Denied, message))
 }

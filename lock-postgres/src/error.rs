@@ -157,10 +157,10 @@ fn remedy(error: &DbError) -> &'static str {
     } else if text.contains("for database") {
         "`migrate=on` needs `GRANT CREATE ON DATABASE … TO …`, because the schema is missing"
     } else if text.contains("for function") {
-        "as the owner of the schema, run `GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA … TO …`"
+        "as the functions' owner, run `GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA … TO …`"
     } else {
         "users need USAGE on the lock schema and all privileges on its tables, and `migrate=on` \
-         must run as the schema's owner"
+         also needs CREATE on the schema"
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use lock_core::{Error, ErrorKind, Result};
 use tokio::time::timeout;
 
-use crate::driver::{Driver, column};
+use crate::driver::{Driver, column, is_lock_timeout, report};
 
 const SQL: &str = include_str!("schema.sql");
 
@@ -33,12 +33,22 @@ pub(crate) const FIRST_WITH_APPLY_BATCH: usize = 7;
 /// The version of the schema that this crate creates.
 const VERSION: usize = 1 + DEFECTS.len();
 
+/// How to upgrade a schema, for messages.
+pub(crate) const HOW_TO_UPGRADE: &str = "connect once with `migrate=on` as the user who owns the \
+    schema's tables and functions, or have that user run the SQL that `lock_postgres::schema_sql` \
+    returns";
+
 /// Returns the SQL that creates or upgrades the tables and functions, for your own migration tool.
 ///
-/// Run it as the schema's owner, or as a user who may create the schema. It is safe to run
-/// repeatedly and while clients are active, and it leaves a current or newer schema unchanged.
-/// `migrate=on` runs the same SQL. Several sessions can run it concurrently at the default
-/// isolation level.
+/// **Run it in a transaction of its own.** An upgrade can lock a table that acquisitions need, so
+/// they would wait for any other migration that shares its transaction.
+///
+/// The user needs `USAGE` and `CREATE` on the schema, or the right to create it. An upgrade must
+/// run as the user who owns the tables and functions, who need not own the schema.
+///
+/// The SQL can run repeatedly and while clients are active, and it leaves a current or newer schema
+/// unchanged. `migrate=on` runs the same SQL. Several sessions can run it concurrently at the
+/// default isolation level.
 ///
 /// There are two statements. The first one creates the schema if it is missing, and ends at the
 /// first semicolon. The second one contains semicolons between dollar quotes, and is all that
@@ -101,7 +111,8 @@ END';
 
 /// Returns the second statement of [`schema_sql`], for an existing schema.
 ///
-/// Its owner needs no privilege on the database. The schema may be empty.
+/// The schema may be empty, and the user needs no privilege on the database. Like the whole SQL,
+/// this needs a transaction of its own.
 ///
 /// # Errors
 ///
@@ -140,26 +151,39 @@ pub(crate) fn check_name(schema: &str) -> Result<()> {
     ))
 }
 
-/// Creates or upgrades the schema within `limit` if `migrates` is set, and returns its resulting
-/// version.
+/// The state of the schema when a provider connected.
+#[derive(Default)]
+pub(crate) struct Prepared {
+    pub(crate) version: usize,
+    /// Why the upgrade failed, if one was attempted.
+    pub(crate) upgrade_failure: Option<String>,
+}
+
+impl Prepared {
+    fn at(version: usize) -> Self {
+        Self { version, upgrade_failure: None }
+    }
+}
+
+/// Creates or upgrades the schema within `limit` if `migrates` is set.
 ///
 /// The client works with every version. If an older one stays in place, for example because the
-/// user does not own it, this logs what is missing.
+/// user does not own its tables, this logs what is missing.
 pub(crate) async fn prepare(
     pool: &dyn Driver,
     schema: &str,
     installed: Option<usize>,
     migrates: bool,
     limit: Duration,
-) -> Result<usize> {
+) -> Result<Prepared> {
     let installed = match installed {
-        Some(installed) if installed >= VERSION => return Ok(installed),
+        Some(installed) if installed >= VERSION => return Ok(Prepared::at(installed)),
         Some(installed) => installed,
         None if migrates => {
             if schema == "public" {
                 tracing::warn!("creating the lock tables and functions in the schema `public`");
             }
-            return migrate(pool, schema, limit).await.map(|()| VERSION);
+            return migrate(pool, schema, limit).await.map(|()| Prepared::at(VERSION));
         }
         None if schema == "public" => {
             return Err(Error::misconfigured(
@@ -176,23 +200,36 @@ pub(crate) async fn prepare(
         }
     };
 
-    // The old version still works, so a failed upgrade is only logged.
-    let mut error = None;
-    if migrates {
-        match migrate(pool, schema, limit).await {
-            Ok(()) => return Ok(VERSION),
-            Err(failed) => error = Some(tracing::field::display(failed)),
-        }
+    let defects = missing(installed).unwrap_or_default();
+    let outdated =
+        format!("the schema `{schema}` works, but has version {installed}, in which {defects}");
+    if !migrates {
+        tracing::warn!("{outdated}. To upgrade it, {HOW_TO_UPGRADE}");
+        return Ok(Prepared::at(installed));
     }
 
-    let defects = missing(installed).unwrap_or_default();
-    tracing::warn!(
-        error,
-        "the schema `{schema}` works, but has version {installed}, in which {defects}. To upgrade it, \
-         connect once with `migrate=on` as its owner, or run the SQL that \
-         `lock_postgres::schema_sql` returns"
-    );
-    Ok(installed)
+    let cause = match migrate(pool, schema, limit).await {
+        Ok(()) => return Ok(Prepared::at(VERSION)),
+        Err(error) => explain_failed_upgrade(&error),
+    };
+
+    // The old version still works, so a failed upgrade does not prevent connecting.
+    tracing::warn!(error = %cause, "{outdated}. `migrate=on` failed to upgrade it");
+    Ok(Prepared { version: installed, upgrade_failure: Some(cause) })
+}
+
+/// Says why an upgrade failed, and what would work.
+fn explain_failed_upgrade(error: &Error) -> String {
+    match report(error) {
+        Some((_, text)) if error.is_denied() => format!(
+            "{text}; an upgrade must run as the user who owns the schema's tables and functions, \
+             and needs CREATE on the schema"
+        ),
+        _ if is_lock_timeout(error) => "another transaction, such as a running dump, holds a lock \
+             that the upgrade needs; try again once it has ended"
+            .to_owned(),
+        _ => error.to_string(),
+    }
 }
 
 /// Describes the defects of a schema version, or returns `None` if it is up to date.

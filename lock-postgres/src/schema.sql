@@ -1,3 +1,7 @@
+-- Run this in a transaction of its own, not together with other migrations. An upgrade can lock a table that
+-- acquisitions need, and they then wait until the transaction commits. To upgrade, connect as the user who owns the
+-- tables and functions.
+--
 -- Creates or upgrades the tables, and one function per lock operation. In the source, words in braces are placeholders
 -- for the quoted and unquoted schema name, and for this file's version.
 --

@@ -79,13 +79,14 @@ pub(crate) async fn migrate(store: &Store, json: bool) -> Result<u8> {
     };
     let locks = store.connect().await?;
 
-    // A client works with an old PostgreSQL schema, so it connects even if the upgrade failed. It
-    // has logged the reason.
+    // A client works with an old PostgreSQL schema, so it connects even if the upgrade failed. Its
+    // advice about the schema then gives the cause.
     if store.database() == Some(Database::Postgres) {
-        let mut findings = locks.examine().await?.into_iter();
-        if findings.any(|finding| finding.advice.is_some() && finding.what.contains("schema")) {
-            let message = format!("failed to upgrade {store}; run this as the schema's owner");
-            return Err(Failure::new(1, message));
+        let findings = locks.examine().await?.into_iter();
+        let mut about_schema = findings.filter(|finding| finding.what.contains("schema"));
+        if let Some(advice) = about_schema.find_map(|finding| finding.advice) {
+            let cause = advice.trim_start_matches("The upgrade failed: ").trim_end_matches('.');
+            return Err(Failure::new(1, format!("failed to upgrade {store}: {cause}")));
         }
     }
 

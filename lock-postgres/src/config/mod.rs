@@ -119,9 +119,9 @@ impl PostgresConfig {
 
     /// Sets whether connecting creates or upgrades the schema. The default is `false`.
     ///
-    /// The user must own the schema or be allowed to create it. Otherwise, connecting fails if the
-    /// schema is missing, and logs a warning if it is outdated. Alternatively, run the SQL from
-    /// [`schema_sql`](crate::schema_sql) yourself.
+    /// The user needs the privileges that [`schema_sql`](crate::schema_sql) lists, and for an
+    /// upgrade must own the tables and functions. Otherwise, connecting fails if the schema is
+    /// missing, and logs a warning if it is outdated. Alternatively, run that SQL yourself.
     pub fn migrate(mut self, migrate: bool) -> Self {
         self.migrate = migrate;
         self

@@ -12,7 +12,7 @@ use crate::config::{PostgresConfig, Source};
 use crate::driver::{Connection, Driver, column, report};
 use crate::net::dial::{CONNECT_TIMEOUT, Dialer, connect_timeout};
 use crate::net::native::{NativePool, OwnManager};
-use crate::schema::{installed, prepare};
+use crate::schema::{Prepared, installed, prepare};
 
 /// Session settings, and the one whose value proves that no pooler has dropped them.
 struct Settings {
@@ -58,8 +58,7 @@ pub(crate) struct Connections {
     pub(crate) pooled: bool,
     /// Opens the listening connection, if notifications are available.
     pub(crate) listen: Option<Dialer>,
-    /// The schema's version when the provider connected.
-    pub(crate) version: usize,
+    pub(crate) prepared: Prepared,
     /// The store id, if the server revealed it.
     pub(crate) store_id: Option<String>,
 }
@@ -80,12 +79,12 @@ pub(crate) async fn connect(config: &PostgresConfig) -> Result<Connections> {
     let pool = &*connections.driver;
     let schema = &*config.schema;
     let installed = in_time(config, limit.saturating_mul(CHECKS), installed(pool, schema)).await?;
-    let version =
+    let prepared =
         prepare(pool, schema, installed, config.migrate, limit.saturating_mul(MIGRATION)).await?;
     in_time(config, limit.saturating_mul(CHECKS), check_privileges(pool, schema)).await?;
 
     let store_id = timeout(limit, store_id(pool, schema)).await.ok().flatten();
-    Ok(Connections { version, store_id, ..connections })
+    Ok(Connections { prepared, store_id, ..connections })
 }
 
 async fn in_time<T>(
@@ -130,7 +129,7 @@ async fn open_checked(config: &PostgresConfig) -> Result<Connections> {
         check_listen(listen, &*driver).await?;
     }
     let listen = listen.or(direct);
-    Ok(Connections { driver, size, pooled, listen, version: 0, store_id: None })
+    Ok(Connections { driver, size, pooled, listen, prepared: Prepared::default(), store_id: None })
 }
 
 /// Opens a pool whose sessions have `settings`, or returns `None` if they cannot be applied.

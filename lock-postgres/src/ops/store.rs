@@ -11,6 +11,7 @@ use crate::driver::{Argument, Driver, Row, column, is_late, is_lock_timeout, onl
 use crate::error::read_only;
 use crate::net::lender::{Lender, Purpose};
 use crate::net::waiters::Listener;
+use crate::schema::Prepared;
 
 /// The arguments of a function call. The first one also sets the lock timeout, so that the server
 /// ends a blocked statement even if its client has given up on it.
@@ -53,8 +54,7 @@ pub(crate) struct Setup {
     pub(crate) is_shared: bool,
     /// Whether statements may be prepared, which rules out a pooler.
     pub(crate) prepares: bool,
-    /// The schema's version when the provider connected.
-    pub(crate) version: usize,
+    pub(crate) prepared: Prepared,
     pub(crate) listener: Option<Listener>,
     pub(crate) schema: String,
     pub(crate) idle_ttl: Duration,
@@ -64,7 +64,10 @@ pub(crate) struct Setup {
 pub(crate) struct Store {
     pub(crate) driver: Arc<dyn Driver>,
     pub(crate) prepares: bool,
+    /// The schema's version when the provider connected.
     pub(crate) version: usize,
+    /// Why the schema could not be upgraded then, if that was attempted.
+    pub(crate) upgrade_failure: Option<String>,
     pub(crate) listener: Option<Listener>,
     pub(crate) schema: String,
     /// Whether the last response named a synchronous standby.
@@ -76,11 +79,23 @@ pub(crate) struct Store {
 
 impl Store {
     pub(crate) fn new(setup: Setup) -> Self {
-        let Setup { driver, is_shared, prepares, version, listener, schema, idle_ttl } = setup;
+        let Setup { driver, is_shared, prepares, prepared, listener, schema, idle_ttl } = setup;
+        let Prepared { version, upgrade_failure } = prepared;
         let lender = Lender::new(Arc::clone(&driver), is_shared);
         let clock = ServerClock::new();
         let has_standby = AtomicBool::new(false);
-        Self { driver, prepares, version, listener, schema, has_standby, idle_ttl, clock, lender }
+        Self {
+            driver,
+            prepares,
+            version,
+            upgrade_failure,
+            listener,
+            schema,
+            has_standby,
+            idle_ttl,
+            clock,
+            lender,
+        }
     }
 
     /// Calls the function of a lock operation. Passes the request's deadline as the first argument,

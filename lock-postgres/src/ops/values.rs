@@ -15,6 +15,7 @@ use tokio_postgres::types::{IsNull, ToSql, Type, accepts, to_sql_checked};
 use crate::driver::{column, only_row, report};
 use crate::ops::lock::duration;
 use crate::ops::store::{Store, micros};
+use crate::schema::HOW_TO_UPGRADE;
 
 #[async_trait]
 impl Values for Store {
@@ -86,8 +87,7 @@ impl Store {
 
         let message = format!(
             "the schema `{}` is too old for fenced values, which need version 6; to upgrade it, \
-             connect once with `migrate=on` as its owner, or run the SQL that \
-             `lock_postgres::schema_sql` returns",
+             {HOW_TO_UPGRADE}",
             self.schema
         );
         Error::new(ErrorKind::Unsupported, message).with_effect(Effect::NotApplied)

@@ -30,7 +30,12 @@ impl Examine for PostgresProvider {
             None => Finding::fine(format!("the schema `{schema}` is up to date")),
             Some(defects) => Finding::problem(
                 format!("the schema `{schema}` has version {version}, in which {defects}"),
-                "Connect once with `migrate=on` as its owner.",
+                match &self.store.upgrade_failure {
+                    Some(cause) => format!("The upgrade failed: {cause}."),
+                    None => "Connect once with `migrate=on` as the user who owns its tables and \
+                             functions."
+                        .to_owned(),
+                },
             ),
         });
 

@@ -75,7 +75,7 @@ impl PostgresProvider {
             driver: connections.driver,
             is_shared: matches!(config.source, Source::Pool(_)),
             prepares: !connections.pooled,
-            version: connections.version,
+            prepared: connections.prepared,
             listener: connections.listen.map(Listener::new),
             schema: config.schema,
             idle_ttl: config.idle_ttl,

@@ -99,7 +99,7 @@ impl SqlxConfig {
         }
 
         let version = in_time(installed(&pool, schema)).await?;
-        let version = prepare(&pool, schema, version, self.migrate, MIGRATION_TIMEOUT).await?;
+        let prepared = prepare(&pool, schema, version, self.migrate, MIGRATION_TIMEOUT).await?;
         in_time(check_privileges(&pool, schema)).await?;
 
         let size = usize::try_from(self.pool.options().get_max_connections()).unwrap_or(usize::MAX);
@@ -115,7 +115,7 @@ impl SqlxConfig {
             driver: Arc::new(pool),
             is_shared: true,
             prepares: route.prepares,
-            version,
+            prepared,
             listener: listens.then(|| Listener::new(listener)),
             schema: self.schema,
             idle_ttl: self.idle_ttl,

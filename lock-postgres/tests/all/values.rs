@@ -71,7 +71,7 @@ async fn values_are_unsupported_until_the_schema_is_upgraded() {
     for key in &keys {
         for error in [key.read().await.unwrap_err(), key.swap(None, 1).await.unwrap_err()] {
             assert!(error.is_unsupported() && error.effect() == Effect::NotApplied, "{error:#}");
-            assert!(error.to_string().contains("`migrate=on` as its owner"), "{error}");
+            assert!(error.to_string().contains("`migrate=on` as the user who owns"), "{error}");
         }
     }
     database.run(&schema_sql("locks").unwrap()).await;

@@ -78,21 +78,78 @@ fn replicas_can_apply_the_printed_sql_concurrently() {
 }
 
 #[test]
-fn migrate_fails_if_the_user_cannot_upgrade_the_schema() {
-    let home = Home::new();
+fn printed_sql_asks_for_a_transaction_of_its_own() {
+    let sql = Home::new().run("schema postgres").assert(0, "").out;
+    let is_advice = |line: &str| line.starts_with("-- Run this in a transaction of its own");
+    assert!(sql.lines().take(10).any(is_advice), "{sql:.800}");
+}
+
+/// Starts a server with version 1 of the schema. `boss` owns the schema, and `app` its contents.
+fn server_with_old_schema() -> postgres::Server {
     let server = postgres::Server::start();
     let old =
         include_str!("../../../lock-postgres/tests/released/v1.sql").replace("{schema}", "locks");
     server.psql(&format!(
-        "CREATE SCHEMA locks; {old}; CREATE ROLE app LOGIN; GRANT USAGE ON SCHEMA locks TO app;
-         GRANT ALL ON ALL TABLES IN SCHEMA locks TO app"
+        "CREATE ROLE boss LOGIN; CREATE ROLE app LOGIN; CREATE SCHEMA locks AUTHORIZATION boss;
+         GRANT USAGE, CREATE ON SCHEMA locks TO app;
+         SET ROLE app; {old}; GRANT ALL ON ALL TABLES IN SCHEMA locks TO boss"
     ));
-    server.add_rule("host all app all trust");
-    let owner = format!("--url {}?{PATIENT}", server.url());
-    let app = owner.replace("postgres@", "app@");
-    home.run(&format!("{app} run k -- true")).assert(0, "warning: ");
-    home.run(&format!("{app} migrate")).assert(1, "failed to upgrade");
-    home.run(&format!("{owner} migrate")).assert(0, "up to date");
+    server.add_rule("host all app,boss all trust");
+    server
+}
+
+/// Runs a `lockctl migrate` that must fail, and returns its error without the warnings before it.
+fn failed_upgrade(home: &Home, store: &str) -> String {
+    let printed = home.run(&format!("{store} migrate")).assert(1, "failed to upgrade").err;
+    printed.lines().last().unwrap().to_owned()
+}
+
+#[test]
+fn upgrade_takes_the_owner_of_the_tables() {
+    let home = Home::new();
+    let server = server_with_old_schema();
+    let app = format!("--url {}?{PATIENT}", server.url()).replace("postgres@", "app@");
+    let boss = app.replace("app@", "boss@");
+    let advice = "the user who owns the schema's tables and functions";
+
+    home.run(&format!("{boss} run k -- true")).assert(0, advice);
+    let error = failed_upgrade(&home, &boss);
+    assert!(error.contains("must be owner of") && error.contains(advice), "{error}");
+
+    server.psql("REVOKE CREATE ON SCHEMA locks FROM app");
+    let error = failed_upgrade(&home, &app);
+    assert!(error.contains("needs CREATE on the schema"), "{error}");
+
+    server.psql("GRANT CREATE ON SCHEMA locks TO app");
+    home.run(&format!("{app} migrate")).assert(0, "up to date");
+    home.run(&format!("{boss} migrate")).assert(0, "up to date");
+}
+
+#[test]
+fn upgrade_behind_a_dump_blames_the_open_transaction() {
+    let home = Home::new();
+    let server = server_with_old_schema();
+    let app = format!("--url {}?{PATIENT}", server.url()).replace("postgres@", "app@");
+
+    // This takes the same lock as `pg_dump`, and keeps it until `finished` has a row.
+    server.psql("CREATE TABLE finished ()");
+    let dump = "SET statement_timeout = '120s'; LOCK locks.swept IN ACCESS SHARE MODE; DO $$ BEGIN
+                    WHILE NOT EXISTS (SELECT FROM finished) LOOP PERFORM pg_sleep(0.05); END LOOP;
+                END $$";
+    let ended = std::thread::scope(|scope| {
+        scope.spawn(|| server.psql(dump));
+        let is_sleeping = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
+        crate::support::wait("the dump has its lock", || server.psql(is_sleeping).trim() == "1");
+
+        let ended = home.run(&format!("{app} migrate"));
+        server.psql("INSERT INTO finished DEFAULT VALUES");
+        ended
+    });
+
+    let printed = ended.assert(1, "failed to upgrade").err;
+    assert!(printed.lines().last().unwrap().contains("such as a running dump"), "{printed}");
+    let mut words = printed.split(|one: char| !one.is_alphabetic());
+    assert!(!words.any(|word| ["owner", "owns"].contains(&word)), "{printed}");
     home.run(&format!("{app} migrate")).assert(0, "up to date");
 }
 
