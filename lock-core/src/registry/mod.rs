@@ -88,8 +88,8 @@ impl ProviderRegistry {
 
     /// Registers a backend's factory, replacing any others for the same schemes.
     ///
-    /// A test can use this to substitute its own factory for a real store, although it is usually
-    /// simpler to pass the code under test a `LockClient` backed by `lock-memory`.
+    /// To test startup code, pass a factory from `MemoryFactory::with_provider` in `lock-memory`,
+    /// which puts the test's own provider behind a URL.
     #[must_use]
     pub fn replacing(mut self, factory: impl ProviderFactory) -> Self {
         let factory: Arc<dyn ProviderFactory> = Arc::new(factory);

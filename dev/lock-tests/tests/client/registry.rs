@@ -61,6 +61,60 @@ async fn a_named_memory_store_is_shared_and_an_unnamed_one_is_not() {
     guard.release().await.unwrap();
 }
 
+/// Starts an application that requires `CrossProcess`, with its provider `jobs` at `url`.
+async fn start(registry: &ProviderRegistry, url: &str) -> lock_core::Result<LockClient> {
+    let config = LocksConfig::from_vars([("LOCK_JOBS_URL", url)])?;
+    let guarded = |_: &str, client: ClientBuilder| client.require([Capability::CrossProcess]);
+    registry.connect_all_with(&config, guarded).await?.get("jobs").cloned()
+}
+
+#[tokio::test(start_paused = true)]
+async fn startup_code_gets_the_provider_that_a_test_supplies() {
+    let faults = Faults::new();
+    let store = MemoryProvider::builder().as_stand_in().build();
+    let factory = lock_memory::factory().with_provider("jobs", faults.around(store.clone()));
+    let registry = registry().replacing(factory.unwrap());
+
+    let locks = start(&registry, "memory://jobs?prefix=app:").await.unwrap();
+    store.take_over("app:report").unwrap();
+    assert!(locks.lock("report").acquire().await.unwrap_err().is_held_by_another());
+
+    faults.set_down(true);
+    let replica = start(&registry, "memory://jobs").await.unwrap();
+    assert!(replica.lock("free").acquire().await.unwrap_err().is_unavailable());
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_url_turns_a_memory_store_into_a_stand_in() {
+    let ordinary = registry();
+    let stand_in = MemoryProvider::builder().as_stand_in().build();
+    let factory = lock_memory::factory().with_provider("jobs", stand_in).unwrap();
+    let factory = factory.with_provider("plain", MemoryProvider::new()).unwrap();
+    let supplied = ordinary.clone().replacing(factory);
+    start(&supplied, "memory://jobs").await.unwrap();
+
+    for (registry, url, expected) in [
+        (&ordinary, "memory://jobs", "visible only to this process"),
+        (&ordinary, "memory://jobs?stand_in=true", "unknown option `stand_in`"),
+        (&supplied, "memory://", "visible only to this process"),
+        (&supplied, "memory://other", "visible only to this process"),
+        (&supplied, "memory://plain", "visible only to this process"),
+    ] {
+        let error = start(registry, url).await.unwrap_err();
+        assert!(format!("{error:#}").contains(expected), "{url}: {error:#}");
+    }
+}
+
+#[test]
+fn supplied_provider_needs_a_name_that_a_url_can_reach() {
+    for name in ["", "memory://jobs", "jobs:1", "a,b", "a/b", "a?prefix=b", "user:hunter2@jobs"] {
+        let error = lock_memory::factory().with_provider(name, MemoryProvider::new()).unwrap_err();
+        assert!(error.is_misconfigured(), "{name}: {error:?}");
+        assert!(error.to_string().contains("`jobs` for `memory://jobs`"), "{name}: {error}");
+        assert!(!format!("{error:?}").contains("hunter2"));
+    }
+}
+
 #[tokio::test]
 async fn every_scheme_supports_a_prefix() {
     let registry = registry();
