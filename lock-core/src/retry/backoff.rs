@@ -177,7 +177,9 @@ impl Backoff {
         self
     }
 
-    /// Retries at most `retries` times.
+    /// Stops after `retries` delays.
+    ///
+    /// This does not limit the number of attempts. See [`RetryStrategy::max_retries`].
     pub fn max_retries(mut self, retries: u32) -> Self {
         self.limits.retries = Some(retries);
         self

@@ -54,7 +54,10 @@ pub trait RetryStrategy: fmt::Debug + Send + Sync + 'static {
     /// ```
     fn delays(&self) -> Box<dyn Iterator<Item = Duration> + Send>;
 
-    /// Limits this strategy to at most `retries` retries.
+    /// Stops this strategy after `retries` delays.
+    ///
+    /// This does not limit the number of attempts. A waiter tries again early if it hears of a
+    /// release, or if the holder's lease is due to expire, and that does not use up a delay.
     ///
     /// # Examples
     ///
