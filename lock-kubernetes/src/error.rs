@@ -83,7 +83,12 @@ pub(crate) fn transport(error: kube::Error) -> Error {
         )
         .with_effect(Effect::NotApplied),
         Some(explained) => explained,
-        // The client library does not expose the type of this error.
+        // The client library does not expose the types of these errors.
+        None if causes(&error).any(|it| it.to_string().contains("proxy authorization")) => {
+            let message = "the proxy requires a valid user and password in its URL; only `kube` 5 \
+                           decodes percent-escapes in them";
+            Error::new(ErrorKind::Unavailable, message).with_effect(Effect::NotApplied)
+        }
         None if error.to_string().contains("(Connect)") => {
             Error::new(ErrorKind::Unavailable, "failed to connect to the API server")
                 .with_effect(Effect::NotApplied)
@@ -99,9 +104,10 @@ pub(crate) fn building(error: kube::Error) -> Error {
     plugin(&error).unwrap_or_else(|| match error {
         // These quote the proxy's URL, which may have a password.
         kube::Error::ProxyProtocolDisabled { .. }
-        | kube::Error::ProxyProtocolUnsupported { .. } => {
-            Error::misconfigured("unsupported proxy; use an `http://` proxy, or set `NO_PROXY`")
-        }
+        | kube::Error::ProxyProtocolUnsupported { .. } => Error::misconfigured(
+            "unsupported proxy in the kubeconfig's `proxy-url` or in `HTTPS_PROXY`; use an \
+                 `http://` proxy, or exempt the server from `HTTPS_PROXY` with `NO_PROXY`",
+        ),
         // The client library blames the key.
         error if format!("{error:?}").contains("UnsupportedCertVersion") => Error::misconfigured(
             "the kubeconfig's client certificate is X.509 version 1; reissue it with extensions, \
@@ -114,8 +120,7 @@ pub(crate) fn building(error: kube::Error) -> Error {
 /// Translates the client library's failure to get credentials. A plugin's environment and output
 /// are left out, because both can hold secrets.
 fn plugin(error: &kube::Error) -> Option<Error> {
-    let mut causes = std::iter::successors(error.source(), |&cause| cause.source());
-    let message = match causes.find_map(|cause| cause.downcast_ref())? {
+    let message = match causes(error).find_map(|cause| cause.downcast_ref())? {
         AuthError::AuthExecRun { .. } => {
             "the kubeconfig's credential plugin failed; try it with `kubectl`".into()
         }
@@ -126,6 +131,10 @@ fn plugin(error: &kube::Error) -> Option<Error> {
         other => format!("failed to get Kubernetes credentials: {other}"),
     };
     Some(Error::new(ErrorKind::Denied, message).with_effect(Effect::NotApplied))
+}
+
+fn causes(error: &kube::Error) -> impl Iterator<Item = &(dyn std::error::Error + 'static)> {
+    std::iter::successors(error.source(), |&cause| cause.source())
 }
 
 pub(crate) fn kubeconfig(error: KubeconfigError) -> Error {

@@ -1,15 +1,15 @@
 //! Finds the cluster and its credentials as `kubectl` does. All of this may block.
 
 use std::io::ErrorKind::NotFound;
-use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use kube::Config;
-use kube::config::{Kubeconfig, KubeconfigError};
+use kube::config::{Cluster, Context, ExecAuthCluster, Kubeconfig, KubeconfigError};
+use lock_core::__transport::tls;
 use lock_core::{Error, Result};
 
 use crate::config::KubernetesConfig;
-use crate::error;
+use crate::{error, proxy};
 
 /// Loads the configuration, and pins the context so that `kubectl config use-context` has no
 /// effect.
@@ -39,7 +39,7 @@ pub(crate) fn load(source: &mut KubernetesConfig) -> Result<Config> {
         let mut file = read.map_err(error::kubeconfig)?;
         file.current_context = source.context.clone().or(file.current_context);
         source.context.clone_from(&file.current_context);
-        from_kubeconfig(file)?
+        from_kubeconfig(&file)?
     };
 
     trim_token_file(&mut config);
@@ -49,20 +49,52 @@ pub(crate) fn load(source: &mut KubernetesConfig) -> Result<Config> {
 }
 
 /// Returns the configuration of the file's current context.
-fn from_kubeconfig(file: Kubeconfig) -> Result<Config> {
-    let context = file.contexts.iter().find(|one| Some(&one.name) == file.current_context.as_ref());
-    let name = context.and_then(|one| one.context.as_ref()).map(|context| &context.cluster);
-    let cluster = file.clusters.iter().find(|one| Some(&one.name) == name);
-    let has_proxy = cluster.and_then(|one| one.cluster.as_ref()?.proxy_url.as_ref()).is_some();
-    let mut config = Config::try_from(file).map_err(error::kubeconfig)?;
+///
+/// The client library's own conversion also chooses a proxy, and cannot be kept from doing so. Its
+/// versions disagree with each other and with `kubectl`, and one fails on a stray comma in
+/// `NO_PROXY`.
+fn from_kubeconfig(file: &Kubeconfig) -> Result<Config> {
+    let (context, cluster) = current_context(file).map_err(error::kubeconfig)?;
+    let server = cluster.server.as_deref().ok_or(KubeconfigError::MissingClusterUrl);
+    let server = server.and_then(|url| url.parse().map_err(KubeconfigError::ParseClusterUrl));
+    // This reads the certificate authority, which may be in a file of its own.
+    let loaded = ExecAuthCluster::try_from(cluster).map_err(error::kubeconfig)?;
 
-    // The client library honours `HTTPS_PROXY`, but none of `kubectl`'s exceptions to it.
-    let exceptions = std::env::var("NO_PROXY").or_else(|_| std::env::var("no_proxy"));
-    let host = config.cluster_url.host().unwrap_or_default();
-    if !has_proxy && is_direct(host, &exceptions.unwrap_or_default()) {
-        config.proxy_url = None;
+    let mut config = Config::new(server.map_err(error::kubeconfig)?);
+    config.proxy_url = proxy::choose(&config.cluster_url, cluster.proxy_url.as_deref())?;
+    config.accept_invalid_certs = cluster.insecure_skip_tls_verify.unwrap_or_default();
+    config.disable_compression = cluster.disable_compression.unwrap_or_default();
+    config.tls_server_name.clone_from(&cluster.tls_server_name);
+    if let Some(namespace) = &context.namespace {
+        config.default_namespace.clone_from(namespace);
+    }
+    config.root_cert = loaded.certificate_authority_data.as_deref().map(roots).transpose()?;
+
+    // As for `kubectl`, a user who is not in the file has no credentials.
+    let user = file.auth_infos.iter().find(|one| Some(&one.name) == context.user.as_ref());
+    config.auth_info = user.and_then(|one| one.auth_info.clone()).unwrap_or_default();
+    if let Some(plugin) = config.auth_info.exec.as_mut().filter(|it| it.provide_cluster_info) {
+        plugin.cluster = Some(loaded);
     }
     Ok(config)
+}
+
+fn current_context(file: &Kubeconfig) -> Result<(&Context, &Cluster), KubeconfigError> {
+    let name = file.current_context.as_ref().ok_or(KubeconfigError::CurrentContextNotSet)?;
+    let context = file.contexts.iter().find(|one| one.name == *name);
+    let context = context.and_then(|one| one.context.as_ref());
+    let context = context.ok_or_else(|| KubeconfigError::LoadContext(name.clone()))?;
+
+    let name = &context.cluster;
+    let cluster = file.clusters.iter().find(|one| one.name == *name);
+    let cluster = cluster.and_then(|one| one.cluster.as_ref());
+    let cluster = cluster.ok_or_else(|| KubeconfigError::LoadClusterOfContext(name.clone()))?;
+    Ok((context, cluster))
+}
+
+fn roots(pem: &[u8]) -> Result<Vec<Vec<u8>>> {
+    let certificates = tls::certificates("certificate-authority", pem)?;
+    Ok(certificates.iter().map(|certificate| certificate.to_vec()).collect())
 }
 
 /// Uses the trimmed contents of the token file, if it has surrounding whitespace.
@@ -112,19 +144,6 @@ fn read_file(path: &Path) -> Result<Kubeconfig, KubeconfigError> {
     Ok(file)
 }
 
-/// Returns whether a host is on loopback, or matches a name or address in a `NO_PROXY` list.
-fn is_direct(host: &str, exceptions: &str) -> bool {
-    let host = host.trim_matches(['[', ']']);
-    let matches = |entry: &str| {
-        let domain = entry.trim().trim_start_matches(['*', '.']);
-        let subdomain = host.strip_suffix(domain).filter(|_| !domain.is_empty());
-        entry.trim() == "*" || subdomain.is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
-    };
-    host == "localhost"
-        || host.parse().is_ok_and(|address: IpAddr| address.is_loopback())
-        || exceptions.split(',').any(matches)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -139,12 +158,44 @@ mod tests {
         assert!(read_all(&[missing]).unwrap_err().to_string().contains("missing"));
     }
 
+    /// A setting that a new version of the library takes from the file would be missing from ours.
     #[test]
-    fn loopback_and_listed_hosts_bypass_the_proxy() {
-        for host in ["localhost", "127.0.0.1", "[::1]", "api.corp.example", "10.0.0.1"] {
-            assert!(is_direct(host, "10.0.0.1, .corp.example"), "{host}");
+    fn everything_but_the_proxy_is_converted_as_the_library_would() {
+        let ca = lock_harness::ca();
+        let complete = format!(
+            "current-context: here
+contexts: [{{name: other}}, {{name: here, context: {{cluster: c, user: u, namespace: n}}}}]
+clusters:
+- name: c
+  cluster: {{server: 'https://127.0.0.1:1/path', certificate-authority: '{}', tls-server-name: api,
+            disable-compression: true, insecure-skip-tls-verify: true}}
+users: [{{name: u, user: {{as: admin, exec: {{command: login, provideClusterInfo: true}}}}}}]",
+            ca.display()
+        );
+        let comparable = |mut config: Config| {
+            config.proxy_url = None;
+            format!("{config:?}")
+        };
+
+        for (old, new) in [
+            ("", ""),
+            ("true", "false"),
+            (", user: u, namespace: n", ""),
+            ("user: u,", "user: gone,"),
+            ("certificate-authority:", "unknown:"),
+            ("certificate-authority:", "certificate-authority-data: eA==, unknown:"),
+            ("certificate-authority: '", "certificate-authority: '/gone"),
+            ("current-context: here", ""),
+            ("current-context: here", "current-context: other"),
+            ("cluster: c,", "cluster: gone,"),
+            ("server: 'https", "unknown: 'https"),
+            ("/path", "/a path"),
+        ] {
+            let file = Kubeconfig::from_yaml(&complete.replace(old, new)).unwrap();
+            let ours = from_kubeconfig(&file).map(comparable);
+            let theirs = Config::try_from(file).map(comparable).map_err(error::kubeconfig);
+            let [ours, theirs] = [ours, theirs].map(|it| it.map_err(|error| error.to_string()));
+            assert_eq!(ours, theirs, "`{old}` replaced by `{new}`");
         }
-        assert!(is_direct("example", "*"));
-        assert!(!is_direct("notcorp.example", "corp.example,") && !is_direct("example", ""));
     }
 }

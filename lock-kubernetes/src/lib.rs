@@ -12,6 +12,7 @@ mod lease;
 mod name;
 mod plugin;
 mod provider;
+mod proxy;
 mod register;
 
 pub use config::KubernetesConfig;
