@@ -12,7 +12,8 @@ use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 
 use crate::bucket::Bucket;
-use crate::verdict::{OtherVerdicts, Verdicts, judge};
+use crate::probe::Purpose;
+use crate::verdict::{Verdicts, judge};
 
 #[derive(Default)]
 pub(crate) struct DeferredProbe(Mutex<State>);
@@ -43,7 +44,7 @@ impl DeferredProbe {
             state.running.spawn(async move {
                 match Verdicts::read(&bucket).await?.apply(&bucket)? {
                     true => Ok(()),
-                    false => judge(&bucket, OtherVerdicts::Trust).await.map(drop),
+                    false => judge(&bucket, Purpose::FirstUse).await.map(drop),
                 }
             });
         }

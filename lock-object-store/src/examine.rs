@@ -5,15 +5,15 @@ use lock_core::Result;
 use lock_core::backend::{Examine, Finding};
 
 use crate::bucket::Bucket;
-use crate::probe::replaces_absent_objects;
+use crate::probe::{Purpose, replaces_absent_objects};
 use crate::retention::LONGEST_KEEP;
-use crate::verdict::{OtherVerdicts, judge};
+use crate::verdict::judge;
 
 #[async_trait]
 impl Examine for Bucket {
-    /// Runs the probe, which writes its own objects but changes no lock.
+    /// Runs the long probe, which writes its own objects but changes no lock.
     async fn examine(&self) -> Result<Vec<Finding>> {
-        let retention = match judge(self, OtherVerdicts::Ignore).await {
+        let retention = match judge(self, Purpose::Examination).await {
             Ok(retention) => retention.unwrap_or_default(),
             Err(error) if error.is_misconfigured() => {
                 let advice = "Do not use this endpoint for locks until that is fixed.";

@@ -21,14 +21,33 @@ const OBJECTS: u32 = 16;
 const RACERS: usize = 8;
 
 /// A server that fails one race in ten passes this many less than once in twenty.
-const RACES: usize = 32;
+const MAX_RACES: usize = 32;
 
-/// On a slow link, the races stop after this long, once there have been [`MIN_RACES`].
-const RACE_FOR: Duration = Duration::from_secs(20);
+/// How many races there are however slow the link is.
 const MIN_RACES: usize = 3;
 
 /// How many races in a row may show nothing before the probe stops.
 const MAX_VOID_RACES: usize = 5;
+
+/// Who wants a probe, which decides how long it may take.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// A client is about to use the server. If it connects lazily, a request is waiting with a
+    /// timeout, and a process that gives up and exits leaves no verdict for the next one.
+    FirstUse,
+    /// `lockctl doctor`, whose user has asked for a thorough check.
+    Examination,
+}
+
+impl Purpose {
+    /// Returns the time after which no race starts, once there have been [`MIN_RACES`].
+    fn race_for(self) -> Duration {
+        match self {
+            Self::FirstUse => Duration::from_secs(2),
+            Self::Examination => Duration::from_secs(20),
+        }
+    }
+}
 
 /// Why a probe has not passed.
 pub(crate) enum Stop {
@@ -57,8 +76,8 @@ impl From<Error> for Stop {
 }
 
 /// Probes the server, and sets whether the bucket strips the quotes of ETags.
-pub(crate) async fn probe(bucket: &Bucket) -> Result<Retention, Stop> {
-    Probe { bucket, name: format!("probe/{}", fastrand::u32(..OBJECTS)) }.run().await
+pub(crate) async fn probe(bucket: &Bucket, purpose: Purpose) -> Result<Retention, Stop> {
+    Probe { bucket, name: format!("probe/{}", fastrand::u32(..OBJECTS)) }.run(purpose).await
 }
 
 /// Returns whether the server lets a write replace an object that does not exist.
@@ -80,7 +99,7 @@ struct Probe<'a> {
 }
 
 impl Probe<'_> {
-    async fn run(&self) -> Result<Retention, Stop> {
+    async fn run(&self, purpose: Purpose) -> Result<Retention, Stop> {
         if self.version().await?.is_none() {
             self.race(None).await?;
         }
@@ -91,29 +110,8 @@ impl Probe<'_> {
         for stale in [&first, &second] {
             self.expect_refusal(Some(stale), "accepts a version that has been replaced").await?;
         }
-        self.race_repeatedly().await?;
+        race_repeatedly(purpose, || self.race_to_replace()).await?;
         Ok(retention)
-    }
-
-    /// Runs races to replace the object. One that was disturbed or had an error does not count.
-    async fn race_repeatedly(&self) -> Result<(), Stop> {
-        let began = Instant::now();
-        let mut passed = 0;
-        let mut void_in_a_row = 0;
-
-        while passed < MIN_RACES || (passed < RACES && began.elapsed() < RACE_FOR) {
-            match self.race(Some(&self.existing_version().await?)).await {
-                Ok(()) => {
-                    passed += 1;
-                    void_in_a_row = 0;
-                }
-                Err(stop) if stop.may_pass() && void_in_a_row + 1 < MAX_VOID_RACES => {
-                    void_in_a_row += 1;
-                }
-                Err(stop) => return Err(stop),
-            }
-        }
-        Ok(())
     }
 
     /// Writes with the current version, and returns that version.
@@ -138,6 +136,10 @@ impl Probe<'_> {
             Put::Mismatch => Ok(()),
             Put::Busy => Err(Stop::Disturbed),
         }
+    }
+
+    async fn race_to_replace(&self) -> Result<(), Stop> {
+        self.race(Some(&self.existing_version().await?)).await
     }
 
     async fn race(&self, version: Option<&str>) -> Result<(), Stop> {
@@ -176,5 +178,63 @@ impl Probe<'_> {
             "locks cannot work on {}, because its server {fault}",
             self.bucket.place
         )))
+    }
+}
+
+/// Runs as many races as there is time for. One that was disturbed or had an error does not count.
+async fn race_repeatedly<F>(purpose: Purpose, race: impl Fn() -> F) -> Result<(), Stop>
+where
+    F: Future<Output = Result<(), Stop>>,
+{
+    let began = Instant::now();
+    let mut passed = 0;
+    let mut void_in_a_row = 0;
+
+    while passed < MIN_RACES || (passed < MAX_RACES && began.elapsed() < purpose.race_for()) {
+        match race().await {
+            Ok(()) => {
+                passed += 1;
+                void_in_a_row = 0;
+            }
+            Err(stop) if stop.may_pass() && void_in_a_row + 1 < MAX_VOID_RACES => {
+                void_in_a_row += 1;
+            }
+            Err(stop) => return Err(stop),
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    /// Returns how many races are started if each takes `millis`, and the first `void` do not count.
+    async fn races(purpose: Purpose, millis: u64, void: usize) -> usize {
+        let started = Cell::new(0);
+        let race = || async {
+            started.set(started.get() + 1);
+            tokio::time::sleep(Duration::from_millis(millis)).await;
+            if started.get() <= void { Err(Stop::Disturbed) } else { Ok(()) }
+        };
+        assert!(race_repeatedly(purpose, race).await.is_ok());
+        started.get()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_number_of_races_depends_on_the_time_that_they_take() {
+        for (millis, at_first_use, in_examination) in
+            [(10, 32, 32), (300, 7, 32), (1_000, 3, 20), (10_000, 3, 3)]
+        {
+            assert_eq!(races(Purpose::FirstUse, millis, 0).await, at_first_use, "{millis} ms");
+            assert_eq!(races(Purpose::Examination, millis, 0).await, in_examination, "{millis} ms");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn void_races_are_made_up_for_when_the_time_is_over() {
+        assert_eq!(races(Purpose::FirstUse, 1_000, 4).await, 4 + MIN_RACES);
     }
 }

@@ -20,8 +20,8 @@ impl ObjectStoreProvider {
     /// Gets credentials, and checks the bucket with one request.
     ///
     /// A custom endpoint must also show that it enforces conditional writes, unless it has done so
-    /// in the last 30 days. That takes about 600 requests, and may take a minute. If the user may
-    /// not write, it is put off until the first write.
+    /// in the last 30 days. That takes a few seconds, and up to about 600 requests. If the user
+    /// may not write, it is put off until the first write.
     ///
     /// # Errors
     ///

@@ -14,8 +14,9 @@ use lock_register::{Found, Limits, Listed, Records, Register, VALUE_SUFFIX, Writ
 use crate::bucket::{Bucket, Content, Put};
 use crate::config::ObjectStoreConfig;
 use crate::deferred::DeferredProbe;
+use crate::probe::Purpose;
 use crate::stuck::Stuck;
-use crate::verdict::{OtherVerdicts, Verdicts, judge};
+use crate::verdict::{Verdicts, judge};
 
 const LOCKS: &str = "locks/";
 const VALUES: &str = "values/";
@@ -46,7 +47,7 @@ impl Objects {
 
         let mut deferred_probe = None;
         if !is_trusted {
-            match judge(&bucket, OtherVerdicts::Trust).await {
+            match judge(&bucket, Purpose::FirstUse).await {
                 Err(error) if error.is_denied() => deferred_probe = Some(DeferredProbe::default()),
                 judged => judged.map(drop)?,
             }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
 use crate::bucket::{Bucket, Content, Put};
-use crate::probe::{Stop, probe};
+use crate::probe::{Purpose, Stop, probe};
 use crate::retention::Retention;
 
 const NAME: &str = "probe/verdict";
@@ -22,7 +22,7 @@ const VALID_FOR: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 /// How many endpoints of one bucket are remembered.
 const MAX_ENDPOINTS: usize = 16;
 
-/// The probe makes about a hundred requests in a row, and some stores need a second between writes.
+/// The probe makes up to a hundred requests in a row, and some stores need a second between writes.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The longest pause after another client has disturbed a probe.
@@ -113,12 +113,25 @@ impl Verdicts {
 
             let content = Content::for_probe(serde_json::to_vec(&stored).unwrap_or_default());
             match bucket.put(NAME, version.as_deref(), content).await {
-                Ok(Put::Written(_)) => break,
+                Ok(Put::Written(_)) => return Ok(()),
                 Err(error) if !error.is_unavailable() => return Err(error),
                 _ => {}
             }
         }
-        Ok(())
+        Err(Error::new(ErrorKind::Unavailable, format!("failed to write `{}{NAME}`", bucket.path)))
+    }
+}
+
+/// Records a refusal, and returns its error.
+async fn refuse(bucket: &Bucket, fault: &str) -> Error {
+    let refusal = refusal(bucket, fault);
+    match Verdicts::record(bucket, Some(fault)).await {
+        // An earlier pass may still be in force, which the user has to know.
+        Err(cause) if !cause.is_misconfigured() => Error::misconfigured(format!(
+            "{refusal}; this verdict could not be recorded, so other clients may still use the server"
+        ))
+        .with_source(cause),
+        _ => refusal,
     }
 }
 
@@ -130,21 +143,15 @@ fn refusal(bucket: &Bucket, fault: &str) -> Error {
     ))
 }
 
-/// Whether a probe that has to start over accepts a verdict that another client has recorded.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum OtherVerdicts {
-    Trust,
-    Ignore,
-}
-
 /// Probes the bucket's endpoint, and records the verdict.
 ///
-/// Returns `None` if it trusted another client's verdict instead of completing the probe.
-pub(crate) async fn judge(bucket: &Bucket, others: OtherVerdicts) -> Result<Option<Retention>> {
+/// Returns `None` if it trusted another client's verdict instead of completing the probe, which an
+/// examination never does.
+pub(crate) async fn judge(bucket: &Bucket, purpose: Purpose) -> Result<Option<Retention>> {
     let probing = async {
         let mut restarts = 0;
         loop {
-            match probe(bucket).await {
+            match probe(bucket, purpose).await {
                 Ok(retention) => {
                     return match Verdicts::record(bucket, None).await {
                         Err(error) if error.is_misconfigured() => Err(error),
@@ -153,8 +160,7 @@ pub(crate) async fn judge(bucket: &Bucket, others: OtherVerdicts) -> Result<Opti
                     };
                 }
                 Err(Stop::Unsafe(fault)) => {
-                    let _ = Verdicts::record(bucket, Some(&fault)).await;
-                    return Err(refusal(bucket, &fault));
+                    return Err(refuse(bucket, &fault).await);
                 }
                 Err(Stop::Failed(error)) if error.is_unavailable() && restarts < RESTARTS => {
                     restarts += 1;
@@ -165,7 +171,7 @@ pub(crate) async fn judge(bucket: &Bucket, others: OtherVerdicts) -> Result<Opti
             }
 
             // Another client may have completed its own probe in the meantime.
-            if others == OtherVerdicts::Trust && Verdicts::read(bucket).await?.apply(bucket)? {
+            if purpose == Purpose::FirstUse && Verdicts::read(bucket).await?.apply(bucket)? {
                 return Ok(None);
             }
         }

@@ -86,12 +86,16 @@ pub(crate) async fn doctor(store: &Store, json: bool) -> Result<u8> {
 
 /// Returns the reason not to try a test lock, if there is one.
 ///
-/// A Kubernetes Role that names its Leases allows no test lock. If the checks timed out, the user
-/// may have such a Role, so a denial would not show that a permission is missing.
+/// No lock is written to a bucket whose server has just been refused. A Kubernetes Role that names
+/// its Leases allows no test lock. If the checks timed out, the user may have such a Role, so a
+/// denial would not show that a permission is missing.
 fn obstacle(settings: &leasehold::Result<Vec<Finding>>) -> Option<&'static str> {
-    let is_limit = |finding: &Finding| finding.what.starts_with("this user is limited to");
+    let any_says = |findings: &[Finding], text| findings.iter().any(|it| it.what.contains(text));
     match settings {
-        Ok(findings) => findings.iter().any(is_limit).then_some("it needs another key"),
+        Ok(findings) if any_says(findings, "is not safe for locks") => Some("the server is unsafe"),
+        Ok(findings) => {
+            any_says(findings, "this user is limited to").then_some("it needs another key")
+        }
         Err(error) => error.is_unavailable().then_some("the checks did not finish"),
     }
 }

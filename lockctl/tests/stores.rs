@@ -374,6 +374,27 @@ fn s3() {
     excludes(&format!("{}&{PATIENT}", lock_harness::minio::url("locks/app", server.port)));
 }
 
+#[cfg(feature = "s3")]
+#[test]
+fn doctor_refuses_a_server_that_has_passed_before_and_writes_no_lock() {
+    use lock_harness::http::Relay;
+    use lock_harness::minio::{Server, unsigned, url};
+
+    let server = Server::start();
+    let port = server.port;
+    let relay = Relay::to(port);
+    let url = format!("{}&{PATIENT}", url("locks/app", relay.port));
+    let home = directory();
+    exits_with(0, run(home.path(), &url, &["k"], "true"));
+
+    relay.script(move |request| unsigned(request).without("if-match").send_to(port).ok());
+    relay.take_requests();
+    exits_with(1, lockctl(home.path(), &url, &["doctor"]));
+    let errors = exits_with(78, run(home.path(), &url, &["k"], "true"));
+    assert!(errors.contains("not safe for locks"), "{errors}");
+    assert!(relay.take_requests().iter().all(|it| !it.target().contains("/app/locks/")));
+}
+
 #[cfg(feature = "azure")]
 #[test]
 fn azure() {

@@ -1,5 +1,6 @@
 //! Servers that do not enforce conditions, and the memory of those that do.
 
+use std::collections::HashSet;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
@@ -151,20 +152,50 @@ async fn the_spelling_of_etags_is_remembered() {
     }
 }
 
-#[tokio::test]
-async fn a_server_that_fails_only_a_late_race_is_refused() {
-    let place = Place::unprobed(Service::S3);
-    let versions = Mutex::new(std::collections::HashSet::new());
+/// Makes each race take 0.7 seconds or more, and the server fail the fifth one from now on.
+fn fail_a_late_race(place: &Place) {
+    // Each race names a new version, as do the two replacements before them.
+    let versions = Mutex::new(HashSet::new());
     place.relay.script(move |request| {
-        let is_late = request.header("if-match").is_some_and(|version| {
+        let race = request.header("if-match").map_or(0, |version| {
             let mut versions = versions.lock().unwrap();
             versions.insert(version.to_owned());
-            versions.len() > 6
+            versions.len().saturating_sub(2)
         });
-        Some(if is_late { check_then_write(request) } else { forward(request) })
+        if race > 0 {
+            thread::sleep(Duration::from_millis(700));
+        }
+        Some(if race >= 5 { check_then_write(request) } else { forward(request) })
     });
+}
+
+#[tokio::test]
+async fn on_a_slow_link_late_races_are_left_to_doctor() {
+    let place = Place::unprobed(Service::S3);
+    fail_a_late_race(&place);
+    let locks = place.client().await;
+    place.try_client("").await.unwrap();
+    assert_eq!(place.take_methods(), ["GET"], "the pass should have been recorded");
+
+    fail_a_late_race(&place);
+    assert!(problems(&locks).await.contains("concurrent writes succeed"));
+    place.relay.script(|request| Some(forward(request)));
     let error = place.try_client("").await.unwrap_err();
     assert!(error.to_string().contains("concurrent writes succeed"), "{error}");
+}
+
+#[tokio::test]
+async fn doctor_says_so_if_a_refusal_was_not_recorded() {
+    let place = Place::new(Service::S3);
+    let locks = place.client().await;
+    place.relay.script(|request| {
+        match request.is("PUT") && request.target().ends_with("verdict") {
+            true => Some(refusal(500, "InternalError")),
+            false => Some(forward(&without_conditions(request))),
+        }
+    });
+    let found = problems(&locks).await;
+    assert!(found.contains("not safe for locks") && found.contains("not be recorded"), "{found}");
 }
 
 /// The writes are the race to create the object, the two replacements, the three that must be
