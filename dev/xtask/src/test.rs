@@ -8,6 +8,7 @@ mod dist;
 mod downloads;
 mod jobs;
 mod mysql;
+mod newest;
 mod parts;
 mod released;
 mod schedule;

@@ -3,7 +3,7 @@
 use std::{fs, process::Command};
 
 use super::{
-    downloads, mysql, released, servers,
+    downloads, mysql, newest, released, servers,
     session::Session,
     suites::{self, GROUPS},
 };
@@ -36,7 +36,7 @@ const QUIET_TARGETS: [&str; 2] = [
 ];
 
 /// The other parts, except for test targets with `test = false`, which are named `crate/target`.
-const PARTS: [Part; 20] = [
+const PARTS: [Part; 21] = [
     ("workspace", "the tests that no other part has, and the examples", suites::workspace),
     ("supervision", "`lockctl` as PID 1 and under stress; needs user namespaces", supervision),
     ("tls", "the stores built alone, on servers that offer only TLS 1.2 or only 1.3", tls),
@@ -51,6 +51,7 @@ const PARTS: [Part; 20] = [
         servers::ensure(&[servers::REDIS])?;
         versions::new_application(servers::redis()?)
     }),
+    ("newest-drivers", "`lockctl` on every store, with the newest drivers", newest::run),
     ("pinned-programs", "programs that pin old versions of their dependencies", |_| {
         versions::pinned_programs()
     }),

@@ -1,0 +1,128 @@
+//! Runs each store with the newest version of its driver that the manifests admit.
+//!
+//! Those are the versions that a new program gets. The other tests use the lock file, which our
+//! minimum Rust version holds back, and a driver can change its behaviour and still compile.
+
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use super::{downloads, session::Session};
+use crate::{
+    manifest,
+    run::{self, Result, cargo, output, try_all},
+    sources, tools,
+};
+
+/// The drivers whose versions the summary lists.
+const DRIVERS: [&str; 10] = [
+    "aws-config",
+    "aws-sdk-dynamodb",
+    "deadpool",
+    "h2",
+    "kube",
+    "mysql_async",
+    "object_store",
+    "redis",
+    "rusqlite",
+    "tokio-postgres",
+];
+
+/// The drivers with a range of incompatible versions, each after the crate that uses it.
+const WIDE_RANGES: [(&str, &str); 2] = [("lock-kubernetes", "kube"), ("lock-sqlite", "rusqlite")];
+
+/// What would hold a driver back: a manifest, some text in it, and the replacement.
+const EDITS: [(&str, &str, &str); 2] = [
+    // This example has its own version of `rusqlite`, and only one can be linked.
+    ("Cargo.toml", " \"examples/service\",", ""),
+    // Only the measurements use this, and it needs `kube` 4.
+    ("lock-kubernetes/Cargo.toml", "kube-lease-manager", "# kube-lease-manager"),
+];
+
+/// `lockctl` on every store, and the tests of the two crates that assume most about their drivers.
+const TESTS: &str = "test --profile dev -p lockctl -p lock-kubernetes -p lock-object-store \
+                     --all-features --no-fail-fast --lib --test stores --test cluster \
+                     --test buckets -- --skip conformance::";
+
+pub(super) fn run(session: &mut Session) -> Result<String> {
+    session.download(&downloads::ALL)?;
+    let root = copy_without_lock_file()?;
+    let versions = resolve(&root)?;
+    session.run(cargo_in(&root, TESTS)?)?;
+    Ok(versions)
+}
+
+/// Copies the repository into a tool directory, and returns the path of the copy.
+fn copy_without_lock_file() -> Result<PathBuf> {
+    let root = tools::directory("newest-drivers")?.join("sources");
+    let failed = |error: io::Error| format!("failed to prepare {}: {error}", root.display());
+    if root.exists() {
+        fs::remove_dir_all(&root).map_err(failed)?;
+    }
+    for file in sources::list()?.iter().filter(|file| *file != "Cargo.lock") {
+        let copy = root.join(file);
+        fs::create_dir_all(copy.parent().unwrap_or(&root)).map_err(failed)?;
+        fs::copy(file, copy).map_err(failed)?;
+    }
+
+    for (file, old, new) in EDITS {
+        fs::write(root.join(file), sources::read(file)?.replace(old, new)).map_err(failed)?;
+    }
+    Ok(root)
+}
+
+/// Selects the dependencies of the copy, and returns the drivers' versions.
+fn resolve(root: &Path) -> Result<String> {
+    run::run(cargo_in(root, "generate-lockfile")?)?;
+    let list = "tree -p lockctl --all-features --edges normal --prefix none";
+    let tree = output(cargo_in(root, list)?)?;
+    let version = |driver: &str| {
+        let mut lines =
+            tree.lines().filter_map(|line| line.strip_prefix(driver)?.strip_prefix(" v"));
+        let version = lines.next().and_then(|rest| rest.split(' ').next());
+        version.ok_or_else(|| format!("`lockctl` does not depend on `{driver}`"))
+    };
+
+    // Another dependency could keep a driver at an old version, and this part would show nothing.
+    try_all(WIDE_RANGES, |(member, driver)| {
+        let range = manifest::requirement(member, driver)?;
+        let selected = version(driver)?;
+        match last_series(&range) {
+            Some(series) if selected.starts_with(&series) => Ok(()),
+            _ => Err(format!("Cargo selected `{driver}` {selected}, not the end of `{range}`")),
+        }
+    })?;
+
+    let versions = DRIVERS.iter().map(|driver| Ok(format!("{driver} {}", version(driver)?)));
+    Ok(versions.collect::<Result<Vec<_>>>()?.join(", "))
+}
+
+/// Prepares a cargo command in the copy, which disregards the minimum Rust version.
+fn cargo_in(root: &Path, words: &str) -> Result<Command> {
+    let mut cargo = cargo(words);
+    cargo.current_dir(root).env("CARGO_RESOLVER_INCOMPATIBLE_RUST_VERSIONS", "allow");
+    cargo.env("CARGO_TARGET_DIR", tools::directory("newest-drivers")?.join("target"));
+    cargo.env("CARGO_PROFILE_DEV_DEBUG", "0").env("CARGO_INCREMENTAL", "0");
+    Ok(cargo)
+}
+
+/// Returns what the last versions in a range like `>=4, <6` or `>=0.32, <0.45` start with.
+fn last_series(range: &str) -> Option<String> {
+    let end = range.split_once('<')?.1;
+    let (start, number) = end.split_at(end.rfind('.').map_or(0, |dot| dot + 1));
+    Some(format!("{start}{}.", number.parse::<u32>().ok()?.checked_sub(1)?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::last_series;
+
+    #[test]
+    fn finds_the_last_series_of_a_range() {
+        assert_eq!(last_series(">=4, <6").unwrap(), "5.");
+        assert_eq!(last_series(">=0.32, <0.45").unwrap(), "0.44.");
+        assert_eq!(last_series("^1.2"), None);
+    }
+}
