@@ -143,7 +143,13 @@ impl Acquire {
         let cancelled = self.cancelled.clone();
         let plan = self.plan(AutoRenewal::On)?;
         let span = tracing::debug_span!("run", key = %plan.key(), provider = %plan.provider());
-        let guard = plan.acquire().instrument(span.clone()).await?;
+
+        // Instrumenting copies the whole future, so skip it if the span is disabled.
+        let guard = if span.is_none() {
+            plan.acquire().await?
+        } else {
+            Box::pin(plan.acquire().instrument(span.clone())).await?
+        };
         run_under(guard, work, cancelled, grace).instrument(span).await
     }
 
