@@ -36,7 +36,7 @@ const QUIET_TARGETS: [&str; 2] = [
 ];
 
 /// The other parts, except for test targets with `test = false`, which are named `crate/target`.
-const PARTS: [Part; 21] = [
+const PARTS: [Part; 22] = [
     ("workspace", "the tests that no other part has, and the examples", suites::workspace),
     ("supervision", "`lockctl` as PID 1 and under stress; needs user namespaces", supervision),
     ("tls", "the stores built alone, on servers that offer only TLS 1.2 or only 1.3", tls),
@@ -65,6 +65,9 @@ const PARTS: [Part; 21] = [
     }),
     ("licenses", "the dependencies against `deny.toml`", |_| licenses()),
     ("api", "the public API against each released version", |_| api::check()),
+    ("nesting", "how deeply a program can nest our futures, against the releases", |_| {
+        versions::nesting()
+    }),
     ("released-suites", "each released version's backends on today's crates", released::run_suites),
     ("mistakes", "that CI's suites catch plausible bugs in the Lua and the SQL", mistakes),
     ("simulation", "three minutes of fresh seeds", |_| {
