@@ -348,7 +348,15 @@ pub async fn m3_waiters_keep_their_places_during_a_long_wait(subject: &Subject) 
     for mut waiter in waiters {
         release(&holder).await;
         let released = subject.clock().now();
-        waiter.await_grant(subject).await;
+        tokio::select! {
+            biased;
+            () = subject.signal_timeout() => panic!(
+                "guarantee M3: a waiter was not served after up to {:?} in the queue; its place \
+                 must not expire while its subscription is open",
+                gap * 3
+            ),
+            () = waiter.await_grant(subject) => {}
+        }
         holder = waiter.lock;
 
         let waited = elapsed(subject.clock(), released);

@@ -12,7 +12,7 @@ use proptest::strategy::{Just, Strategy};
 use super::kinds::{KINDS, Kind, MAX_FRAGMENTS, PADDINGS, Place};
 
 /// Only one in this many fragments is listed, since a listing may scan the whole store.
-const LISTED_ONE_IN: usize = 5;
+pub(super) const LISTED_ONE_IN: usize = 5;
 
 /// The bytes to leave for a fragment and its neighbours when a key is padded.
 const MAX_FRAGMENT_LEN: usize = 24;
@@ -51,8 +51,12 @@ impl Group {
             Place::Middle | Place::End => format!("{salt}{}{fragment}", self.before),
             Place::Everywhere => format!("{salt}{fragment}"),
         };
-        let fragments = self.listed.iter().map(String::as_str).chain([""]);
+        let fragments = self.listed.iter().map(String::as_str);
         fragments.map(prefix).collect::<BTreeSet<_>>().into_iter().collect()
+    }
+
+    pub(super) fn without_listings(self) -> Self {
+        Self { listed: Vec::new(), ..self }
     }
 }
 
@@ -83,7 +87,7 @@ pub(super) fn groups(seed: u64, room: usize) -> impl Strategy<Value = Group> {
         let kept = all.into_iter().zip(flags.into_iter().rev()).filter(|(_, is_kept)| *is_kept);
         let fragments: Vec<_> = kept.map(|(fragment, _)| fragment).collect();
         let is_listed = |one: &&String| kind == Kind::Punctuation || is_sampled(one, round);
-        let listed = fragments.iter().filter(is_listed).cloned().collect();
+        let listed = fragments.iter().filter(is_listed).cloned().chain([String::new()]).collect();
 
         let place = kind.place();
         let [before, after] = surroundings(place, padding, neighbours);

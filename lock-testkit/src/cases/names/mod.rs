@@ -19,7 +19,7 @@ use crate::Subject;
 use crate::handle::Handle;
 use crate::schedules::chosen_seed;
 use crate::tier::Tier;
-use group::{Group, groups};
+use group::{Group, LISTED_ONE_IN, groups};
 use kinds::{KINDS, ROUNDS};
 
 /// Unless time is exact, no further round starts after this long.
@@ -52,8 +52,13 @@ pub async fn k1_i2_similar_keys_are_never_confused(subject: &Subject) {
         if round > 0 && !subject.is_exact() && elapsed(subject.clock(), began) > BUDGET {
             break;
         }
+
+        // On a store that hashes its names, a listing reads every record of the earlier rounds. The
+        // listings therefore stop once each fragment has had its turn.
+        let trim =
+            |group: Group| if round < LISTED_ONE_IN { group } else { group.without_listings() };
         for _ in KINDS {
-            let tree = groups(seed, room).new_tree(&mut runner(seed));
+            let tree = groups(seed, room).prop_map(trim).new_tree(&mut runner(seed));
             let tree = tree.expect("the strategy should reject nothing");
             if let Err(failed) = play(subject, &tree.current()).await {
                 let failed = shrink(subject, tree, failed).await;
