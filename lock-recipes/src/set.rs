@@ -182,15 +182,17 @@ impl LockSet {
         let plain = |parts: &[(LockClient, LockKey)]| -> Vec<_> {
             parts.iter().map(|(locks, key)| locks.lock(key)).collect()
         };
-        let result = match self.semaphore(&parts)? {
-            None => acquiring.take_in_order(plain(&parts)).await,
+
+        // Boxed, because these futures are deep enough to strain the user's recursion limit.
+        let taking = match self.semaphore(&parts)? {
+            None => acquiring.take_in_order(plain(&parts)).boxed(),
             Some((index, semaphore)) => {
                 let earlier = plain(&parts[..index]);
                 let later = plain(&parts[index + 1..]);
-                // Boxed, because this future is several times as large and as deep as the other.
-                acquiring.take_around(earlier, semaphore, later).boxed().await
+                acquiring.take_around(earlier, semaphore, later).boxed()
             }
         };
+        let result = taking.await;
         acquiring.finish(result).await
     }
 
