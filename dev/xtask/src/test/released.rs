@@ -25,13 +25,7 @@ const SUITES: [(&str, &str); 3] = [
 /// A commit, one of its strict lists of skips, and the opt-in cases that have been added since.
 ///
 /// A case that is listed here and runs fails its suite, so the lists cannot hide anything else.
-const ADDED_SINCE: [(&str, &str, &[&str]); 2] = [
-    ("ad0e408d", "dev/lock-tests/tests/register/skips/queue.txt", &[MANY_PAGES]),
-    ("ad0e408d", "dev/lock-tests/tests/register/skips/register.txt", &[MANY_PAGES, LONG_WAIT]),
-];
-
-const MANY_PAGES: &str = "i2_a_listing_of_many_pages_is_complete";
-const LONG_WAIT: &str = "m3_waiters_keep_their_places_during_a_long_wait";
+const ADDED_SINCE: [(&str, &str, &[&str]); 0] = [];
 
 /// The manifest of the released example backend, extended to build all the suites.
 const MANIFEST: &str = r#"[workspace]
