@@ -5,7 +5,7 @@ use std::fmt::{self, Write as _};
 use std::sync::Mutex;
 use std::time::Duration;
 
-use crate::check::{Coverage, Excuses, Rule, Violation};
+use crate::check::{Coverage, Excuses, Rule, Severity, Violation};
 use crate::run::{Outcome, run, trace};
 use crate::scenario::Scenario;
 use crate::shrink::shrink;
@@ -64,8 +64,10 @@ const EXPECTED: [&str; 44] = [
 /// The results of many seeds. Its `Display` output is the summary.
 #[derive(Debug, Default)]
 pub struct Campaign {
-    /// The seeds that failed, each with its first violation.
+    /// The seeds with a violation that blocks a release, each with the first of those.
     pub failures: BTreeMap<u64, Violation>,
+    /// The seeds that have only other violations, each with its first.
+    pub alarms: BTreeMap<u64, Violation>,
     /// How often each kind of fault and each rare path occurred.
     tally: BTreeMap<&'static str, u64>,
     excuses: Excuses,
@@ -105,7 +107,9 @@ impl Campaign {
         EXPECTED.into_iter().filter(|what| !self.tally.contains_key(what)).collect()
     }
 
-    fn add(&mut self, seed: u64, outcome: Outcome) {
+    /// Counts the outcome of one seed.
+    pub fn add(&mut self, seed: u64, outcome: Outcome) {
+        let worst = outcome.worst().cloned();
         self.seeds += 1;
         self.simulated += outcome.took;
         for (what, count) in outcome.tally {
@@ -126,8 +130,11 @@ impl Campaign {
         self.seeds_partly_inside += u64::from(inside > 0);
         self.seeds_wholly_inside += u64::from(inside == calls);
 
-        if let Some(violation) = outcome.violations.into_iter().next() {
-            self.failures.insert(seed, violation);
+        if let Some(violation) = worst {
+            match violation.severity {
+                Severity::Blocking => self.failures.insert(seed, violation),
+                Severity::Ordinary => self.alarms.insert(seed, violation),
+            };
         }
     }
 }
@@ -160,9 +167,11 @@ impl fmt::Display for Campaign {
             percent(self.seeds_wholly_inside, self.seeds),
         )?;
 
-        for (seed, violation) in &self.failures {
-            writeln!(f, "FAILED  seed {seed}: {violation}")?;
-            writeln!(f, "        replay it with `cargo xtask simulate --seed {seed}`")?;
+        for (label, seeds) in [("alarm ", &self.alarms), ("FAILED", &self.failures)] {
+            for (seed, violation) in seeds {
+                writeln!(f, "{label}  seed {seed}: {violation}")?;
+                writeln!(f, "        replay it with `cargo xtask simulate --seed {seed}`")?;
+            }
         }
         Ok(())
     }

@@ -22,6 +22,6 @@ mod workload;
 mod world;
 
 pub use campaign::{Campaign, explain};
-pub use check::{Rule, Violation};
+pub use check::{Rule, Severity, Violation};
 pub use run::{Outcome, run, trace};
 pub use scenario::Scenario;

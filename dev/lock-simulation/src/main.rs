@@ -15,8 +15,10 @@ usage: cargo xtask simulate [<time>] [--from <seed>] [--failures <n>]
        cargo xtask simulate --hashes <n>
 
 The first form runs fresh seeds for a time such as `20m`, by default one minute, and stops after the
-first failure or the n-th. The next two replay one run, and shrink it if it fails. `--trace` prints
-the whole timeline instead. `--hashes` prints a hash of the timeline of each of the first n seeds.";
+first failure or the n-th. Only an alarm that blocks a release is a failure; others are just printed.
+
+The next two replay one run, and shrink it if it has any alarm. `--trace` prints the whole timeline
+instead. `--hashes` prints a hash of the timeline of each of the first n seeds.";
 
 fn main() -> ExitCode {
     match simulate(std::env::args().skip(1)) {
@@ -29,7 +31,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Returns whether the simulation found no violation.
+/// Returns whether the simulation passed.
 fn simulate(mut args: impl Iterator<Item = String>) -> Result<bool, String> {
     let mut time = Duration::from_secs(60);
     let mut first = fastrand::u64(..1 << 40);
@@ -99,7 +101,7 @@ fn print_hashes(seeds: u64) {
 
 fn replay(scenario: Scenario, is_traced: bool) -> bool {
     let outcome = trace(&scenario);
-    match outcome.violations.first() {
+    match outcome.worst() {
         Some(violation) if !is_traced => println!("{}\n", explain(scenario, violation)),
         _ if is_traced => {
             println!("{scenario}");

@@ -43,6 +43,13 @@ pub struct Outcome {
     pub(crate) took: Duration,
 }
 
+impl Outcome {
+    /// Returns the first violation that blocks a release, or else the first of all.
+    pub fn worst(&self) -> Option<&Violation> {
+        self.violations.iter().min_by_key(|violation| violation.severity)
+    }
+}
+
 /// Runs a scenario and checks its history.
 pub fn run(scenario: &Scenario) -> Outcome {
     execute(scenario, false)

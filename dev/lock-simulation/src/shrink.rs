@@ -10,7 +10,8 @@ use crate::scenario::{
 const MAX_RUNS: usize = 2_000;
 
 pub(crate) fn shrink(mut scenario: Scenario, violation: &Violation) -> Scenario {
-    let is_same = |other: &Violation| other.rule == violation.rule;
+    let is_same =
+        |other: &Violation| (other.rule, other.severity) == (violation.rule, violation.severity);
     let mut runs = 0;
     let mut next = 0;
     let mut since_success = 0;

@@ -9,7 +9,7 @@
 
 use std::fs;
 
-use lock_simulation::{Campaign, Rule, Scenario, explain, run, trace};
+use lock_simulation::{Campaign, Rule, Scenario, Severity, explain, run, trace};
 
 /// Most planted bugs take a few hundred seeds to find, and some take a few thousand.
 const SEEDS: u64 = 3_000;
@@ -20,7 +20,7 @@ const SEEDS: u64 = 3_000;
 #[ignore = "needs optimization; `cargo xtask test ci` runs it"]
 fn fixed_seeds_keep_the_guarantees() {
     let campaign = Campaign::run(0..SEEDS, 1);
-    if let Some((seed, violation)) = campaign.failures.first_key_value() {
+    if let Some((seed, violation)) = campaign.failures.iter().chain(&campaign.alarms).next() {
         panic!("{campaign}\n{}", explain(Scenario::from_seed(*seed), violation));
     }
     println!("{campaign}");
@@ -77,5 +77,30 @@ fn checker_detects_a_clock_that_is_too_slow() {
             let is_reported = violations.iter().any(|one| one.rule == rule);
             assert!(is_reported, "{file} breaks {rule:?}, but the checker found {violations:?}");
         }
+    }
+}
+
+#[test]
+fn a_seed_fails_if_any_of_its_violations_blocks_a_release() {
+    let (_, scenario) = saved("unsound").remove(0);
+    let blocked_only_by = |rule: Option<Rule>| {
+        let mut outcome = run(&scenario);
+        for violation in outcome.violations.iter_mut().filter(|one| Some(one.rule) != rule) {
+            violation.severity = Severity::Ordinary;
+        }
+        outcome
+    };
+
+    let mut campaign = Campaign::default();
+    campaign.add(0, run(&scenario));
+    campaign.add(1, blocked_only_by(Some(Rule::Validity)));
+    campaign.add(2, blocked_only_by(None));
+
+    let summary = campaign.to_string();
+    assert_eq!(Vec::from_iter(campaign.failures.into_keys()), [0, 1]);
+    for line in
+        ["FAILED  seed 0: Exclusion", "FAILED  seed 1: Validity", "alarm   seed 2: Exclusion"]
+    {
+        assert!(summary.contains(line), "{summary}");
     }
 }

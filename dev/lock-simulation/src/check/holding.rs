@@ -5,7 +5,7 @@ use std::time::Duration;
 use lock_core::loss::Loss;
 
 use super::facts::{SECOND, TICK, at_least, at_most};
-use super::{Excuse, Facts, Rule, Verdict};
+use super::{Excuse, Facts, Rule, Severity, Verdict};
 use crate::history::{Answer, Call, CallKind, Hit, Hold, Period, Request, Time, Verb, meet};
 use crate::keys::Keys;
 use crate::scenario::{Attention, FaultKind, Renewals, Store, ms};
@@ -71,7 +71,9 @@ fn trusted(facts: &Facts<'_>, verdict: &mut Verdict, hold: &Hold) {
         ))
     });
     if let Some((at, text)) = found {
-        verdict.charge(Rule::Trusted, at, hold.process, text);
+        // Trusting a lease too briefly is safe, unlike trusting it beyond `max_hold`.
+        let severity = if limit.is_some() { Severity::Blocking } else { Severity::Ordinary };
+        verdict.charge(Rule::Trusted, at, hold.process, text).severity(severity);
     }
 }
 

@@ -37,14 +37,25 @@ use crate::scenario::Setup;
 pub struct Violation {
     /// The rule.
     pub rule: Rule,
+    /// Whether it blocks a release.
+    pub severity: Severity,
     pub(crate) at: Time,
     process: usize,
     text: String,
 }
 
+/// What a violation means for a release, if a fresh seed finds it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Severity {
+    /// It has to be fixed first.
+    Blocking,
+    /// It is an ordinary bug report.
+    Ordinary,
+}
+
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { rule, at, process, text } = self;
+        let Self { rule, at, process, text, .. } = self;
         write!(f, "{rule:?} is violated at {at:.3?}: p{process} {text}")
     }
 }
@@ -82,7 +93,7 @@ impl Verdict {
     fn charge(&mut self, rule: Rule, at: Time, process: usize, text: String) -> Charge<'_> {
         Charge {
             verdict: self,
-            violation: Violation { rule, at, process, text },
+            violation: Violation { rule, severity: Severity::Blocking, at, process, text },
             excuses: Vec::new(),
             is_outside: false,
         }
@@ -91,8 +102,14 @@ impl Verdict {
 
 impl Charge<'_> {
     /// Drops the charge unless the part of the run that it depends on is inside the envelope.
+    /// Such a charge does not block a release.
     fn within_envelope(&mut self, facts: &Facts<'_>, scope: &Scope) -> &mut Self {
         self.is_outside = !envelope::is_inside(facts, scope);
+        self.severity(Severity::Ordinary)
+    }
+
+    fn severity(&mut self, severity: Severity) -> &mut Self {
+        self.violation.severity = severity;
         self
     }
 

@@ -7,7 +7,7 @@ use lock_core::Error;
 use lock_core::loss::Loss;
 
 use super::facts::{SECOND, TICK, at_least, at_most};
-use super::{Excuse, Facts, Rule, Scope, Verdict};
+use super::{Excuse, Facts, Rule, Scope, Severity, Verdict};
 use crate::history::{Answer, Call, CallKind, Hold, Request, Time, Verb, meet};
 use crate::keys::Keys;
 use crate::scenario::{Attention, ms};
@@ -89,7 +89,10 @@ fn bounded(facts: &Facts<'_>, verdict: &mut Verdict, hold: &Hold) {
     if let Some(late) = hold.samples.iter().find(|sample| sample.at > end) {
         let scope = Scope::of_recipe(facts, Keys::of(&hold.key), hold.received..=late.at);
         let text = format!("still holds {} for a task, beyond `at_most`", hold.key);
-        verdict.charge(Rule::Stopped, late.at, hold.process, text).within_envelope(facts, &scope);
+        verdict
+            .charge(Rule::Stopped, late.at, hold.process, text)
+            .within_envelope(facts, &scope)
+            .severity(Severity::Blocking);
     }
 }
 
