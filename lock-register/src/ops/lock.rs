@@ -48,9 +48,9 @@ impl Priority {
         let max = match self {
             Self::Acquire => one_try * factor,
             _ if races == 0 => return Duration::ZERO,
-            Self::Renewal => one_try * factor / 4,
             // A longer pause would spend the request's timeout on sleep instead of on tries.
-            Self::Holder => one_try / 2,
+            // Both have the same limit, or releases would crowd out renewals.
+            Self::Renewal | Self::Holder => one_try / 2,
         };
         max.mul_f64(fastrand::f64())
     }

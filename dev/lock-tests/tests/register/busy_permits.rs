@@ -38,11 +38,21 @@ impl Register for Distant {
     }
 }
 
+/// Creates a client with the defaults of the cloud stores.
+fn client(store: &Arc<Memory>, clock: TokioClock) -> LockClient {
+    let info = ProviderInfo::new("distant")
+        .with_clock(Arc::new(clock))
+        .with_request_timeout(secs(5))
+        .with_poll_interval(secs(5))
+        .with_early_polls();
+    LockClient::new(RegisterProvider::new(Distant(Arc::clone(store)), info).with_queue())
+}
+
 /// Takes a permit `count` times, and returns how many of the releases have failed.
-async fn failed_releases(locks: LockClient, count: u32) -> u32 {
+async fn failed_releases(locks: LockClient, limit: u32, count: u32) -> u32 {
     let mut failed = 0;
     for _ in 0..count {
-        let permit = locks.semaphore("k", 8).wait_forever().acquire().await.unwrap();
+        let permit = locks.semaphore("k", limit).wait_forever().acquire().await.unwrap();
         sleep(ms(fastrand::u64(500..1_500))).await;
         failed += u32::from(permit.release().await.is_err());
     }
@@ -58,16 +68,38 @@ async fn releases_keep_trying_until_their_timeout() {
 
     let mut clients = JoinSet::new();
     for _ in 0..16 {
-        // These are the defaults of the cloud stores.
-        let info = ProviderInfo::new("distant")
-            .with_clock(Arc::new(clock))
-            .with_request_timeout(secs(5))
-            .with_poll_interval(secs(5))
-            .with_early_polls();
-        let provider = RegisterProvider::new(Distant(Arc::clone(&store)), info).with_queue();
-        clients.spawn(failed_releases(LockClient::new(provider), 100));
+        clients.spawn(failed_releases(client(&store, clock), 8, 100));
     }
 
     let failed: u32 = clients.join_all().await.into_iter().sum();
     assert!(failed < 16, "{failed} of 1,600 releases have failed");
+}
+
+/// Renewals that pause for longer than releases lose too many of their races.
+#[tokio::test(start_paused = true)]
+async fn releases_do_not_crowd_out_renewals() {
+    fastrand::seed(1);
+    let clock = TokioClock::new();
+    let store = Memory::new(&clock, 20_000 * DAY);
+
+    let mut others = JoinSet::new();
+    for _ in 0..16 {
+        others.spawn(failed_releases(client(&store, clock), 12, u32::MAX));
+    }
+
+    let mut holders = JoinSet::new();
+    for _ in 0..4 {
+        let locks = client(&store, clock);
+        holders.spawn(async move {
+            let mut lost = 0;
+            for _ in 0..15 {
+                let permit = locks.semaphore("k", 12).ttl(secs(10)).wait_forever();
+                lost += u32::from(permit.run(async |_| sleep(secs(60)).await).await.is_err());
+            }
+            lost
+        });
+    }
+
+    let lost: u32 = holders.join_all().await.into_iter().sum();
+    assert!(lost < 1, "{lost} of 60 permits were lost");
 }
