@@ -1,5 +1,6 @@
 //! Administrative operations: listing held keys, examining the nodes and revoking grants.
 
+use std::collections::HashMap;
 use std::future::pending;
 use std::sync::Arc;
 
@@ -60,7 +61,12 @@ pub(crate) async fn list(members: &Members, prefix: &str, page: Option<&str>) ->
 
     // Take a page from the first node that responds, starting at the cursor.
     let mut errors = Vec::new();
+    let mut probed = HashMap::new();
     let found = loop {
+        // Asking such a node again would cost a round trip, of which there may be none to spare.
+        if let Some(found) = probed.remove(&cursor.node) {
+            break found;
+        }
         let Some(node) = members.nodes.get(cursor.node) else {
             return Err(members.failure(errors));
         };
@@ -76,7 +82,8 @@ pub(crate) async fn list(members: &Members, prefix: &str, page: Option<&str>) ->
         let response = tokio::select! {
             biased;
             response = list_node(members, cursor.node, prefix, cursor.page) => response,
-            () = until_overtaken(members, cursor.node, needed - cursor.listed, prefix) => {
+            pages = until_overtaken(members, cursor.node, needed - cursor.listed, prefix) => {
+                probed = pages;
                 Err(Error::new(ErrorKind::Unavailable, "it is much slower than the other nodes"))
             }
         };
@@ -125,18 +132,24 @@ async fn list_node(
 }
 
 /// Gives `node` a head start, and then waits until `needed` later nodes have responded, which shows
-/// that the listing can do without it.
-async fn until_overtaken(members: &Members, node: usize, needed: usize, prefix: &str) {
+/// that the listing can do without it. Returns their first pages.
+async fn until_overtaken(
+    members: &Members,
+    node: usize,
+    needed: usize,
+    prefix: &str,
+) -> HashMap<usize, Page> {
     members.clock.sleep(members.node_timeout * TIMEOUT_FACTOR).await;
 
     let mut probes: FuturesUnordered<_> = (node + 1..members.nodes.len())
-        .map(|later| list_node(members, later, prefix, None))
+        .map(|later| async move { (later, list_node(members, later, prefix, None).await) })
         .collect();
-    let mut responded = 0;
-    while responded < needed {
-        let Some(response) = probes.next().await else { return pending().await };
-        responded += usize::from(response.is_ok());
+    let mut pages = HashMap::new();
+    while pages.len() < needed {
+        let Some((later, response)) = probes.next().await else { return pending().await };
+        pages.extend(response.ok().map(|page| (later, page)));
     }
+    pages
 }
 
 /// Collects the findings of every node, concurrently so that the silent ones share one timeout.

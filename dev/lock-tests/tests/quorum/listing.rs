@@ -82,9 +82,19 @@ async fn only_the_request_timeout_limits_a_listing_or_an_inspection() {
 /// Covers I2.
 #[tokio::test(start_paused = true)]
 async fn listing_skips_a_silent_node_within_the_default_timeout() {
-    let (quorum, faults) = quorum();
-    let locks = LockClient::new(quorum);
-    let _guard = locks.lock("k").acquire().await.unwrap();
-    faults[0].always(Verb::Inspect, Fault::DelayAnswer(600 * SECOND));
-    assert_eq!(locks.list("").next_page().await.unwrap().unwrap().len(), 1);
+    for distance in [0, 150, 300].map(Duration::from_millis) {
+        let (quorum, faults) = quorum();
+        let locks = LockClient::new(quorum);
+        let _guard = locks.lock("k").acquire().await.unwrap();
+        for (node, delay) in faults.iter().zip([600 * SECOND, distance, distance]) {
+            node.always(Verb::Inspect, Fault::DelayAnswer(delay));
+        }
+
+        let mut listing = locks.list("");
+        let mut listed = 0;
+        while let Some(page) = listing.next_page().await.unwrap() {
+            listed += page.len();
+        }
+        assert_eq!(listed, 1, "{distance:?}");
+    }
 }
