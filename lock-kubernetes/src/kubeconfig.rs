@@ -92,8 +92,19 @@ fn current_context(file: &Kubeconfig) -> Result<(&Context, &Cluster), Kubeconfig
     Ok((context, cluster))
 }
 
+/// Returns the certificates of an authority. If there are none, no server is trusted.
+///
+/// Like the client library, this accepts a certificate that is indented or on one line. Our parser
+/// finds only the markers that have a line of their own.
 fn roots(pem: &[u8]) -> Result<Vec<Vec<u8>>> {
-    let certificates = tls::certificates("certificate-authority", pem)?;
+    let pem = String::from_utf8_lossy(pem);
+    let lines = pem.split(['\r', '\n']).filter(|line| !line.trim_start().starts_with('#'));
+    let mut pem = Vec::from_iter(lines).join("\n");
+    for marker in ["-----BEGIN CERTIFICATE-----", "-----END CERTIFICATE-----"] {
+        pem = pem.replace(marker, &format!("\n{marker}\n"));
+    }
+
+    let certificates = tls::certificates("certificate-authority", pem.as_bytes())?;
     Ok(certificates.iter().map(|certificate| certificate.to_vec()).collect())
 }
 
@@ -156,6 +167,26 @@ mod tests {
         let merged = read_all(&[missing.clone(), present]).unwrap();
         assert_eq!(merged.current_context.as_deref(), Some("here"));
         assert!(read_all(&[missing]).unwrap_err().to_string().contains("missing"));
+    }
+
+    #[test]
+    fn certificates_are_found_whatever_their_layout() {
+        let pem = std::fs::read_to_string(lock_harness::ca()).unwrap();
+        let certificate = roots(pem.as_bytes()).unwrap().remove(0);
+        let prefixed = |prefix| String::from_iter(pem.lines().map(|it| format!("{prefix}{it}\n")));
+
+        for (text, count) in [
+            (prefixed("    "), 1),
+            (prefixed("\t"), 1),
+            (pem.replace('\n', " "), 1),
+            (pem.replace('\n', "").repeat(2), 2),
+            (pem.replace('\n', "\r\n") + &prefixed(" "), 2),
+            (format!("\u{feff}{pem}"), 1),
+            (prefixed("# ") + &pem, 1),
+            ("no certificate".to_owned(), 0),
+        ] {
+            assert_eq!(roots(text.as_bytes()).unwrap(), vec![certificate.clone(); count], "{text}");
+        }
     }
 
     /// A setting that a new version of the library takes from the file would be missing from ours.
