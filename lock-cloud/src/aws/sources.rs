@@ -1,7 +1,5 @@
 //! Chooses the source of credentials where the SDK's own chain would choose the wrong one.
 
-#![allow(deprecated, reason = "the new names of the profile's types are in another crate")]
-
 use std::env;
 
 use aws_config::ecs::EcsCredentialsProvider;
@@ -9,12 +7,10 @@ use aws_config::environment::EnvironmentVariableCredentialsProvider;
 use aws_config::imds::credentials::ImdsCredentialsProvider;
 use aws_config::meta::credentials::CredentialsProviderChain;
 use aws_config::profile::ProfileFileCredentialsProvider;
-use aws_config::profile::profile_file::{ProfileFileKind, ProfileFiles};
 use aws_config::provider_config::ProviderConfig;
 use aws_config::web_identity_token::WebIdentityTokenCredentialsProvider;
 use aws_types::os_shim_internal::{Env, Fs};
 
-const CREDENTIALS_FILE: &str = "AWS_SHARED_CREDENTIALS_FILE";
 const WEB_TOKEN_FILE: &str = "AWS_WEB_IDENTITY_TOKEN_FILE";
 const CONTAINER_TOKEN_FILE: &str = "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE";
 
@@ -27,25 +23,17 @@ fn is_empty(name: &str) -> bool {
     env::var_os(name).is_some_and(|value| value.is_empty())
 }
 
-/// Returns the files with the profiles' credentials.
-fn files() -> ProfileFiles {
-    if !is_empty(CREDENTIALS_FILE) {
-        return ProfileFiles::default();
-    }
-
-    // Unlike the default file, one that is named has to exist.
-    let mut files = ProfileFiles::builder().include_default_config_file(true);
-    let usual = env::home_dir().map(|home| home.join(".aws").join("credentials"));
-    if let Some(path) = usual.filter(|path| path.is_file()) {
-        files = files.with_file(ProfileFileKind::Credentials, path);
-    }
-    files.build()
+/// Returns whether `~/.aws/credentials` is hidden. People empty its variable for that purpose, so
+/// reading the file anyway could switch to another account.
+pub(super) fn hides_credentials_file() -> bool {
+    is_empty("AWS_SHARED_CREDENTIALS_FILE")
 }
 
 /// Returns whether an identity is configured that the SDK would silently skip if it were broken: a
 /// missing profile, a role whose source profile may be missing, or a token without a role.
 pub(super) async fn could_fall_back(profile: &str) -> bool {
-    let all = aws_config::profile::load(&Fs::real(), &Env::real(), &files(), None).await;
+    let files = Default::default();
+    let all = aws_config::profile::load(&Fs::real(), &Env::real(), &files, None).await;
     let is_at_risk = match all.as_ref().ok().and_then(|all| all.get_profile(profile)) {
         Some(found) => found.get("role_arn").is_some(),
         None => profile != "default",
@@ -56,14 +44,13 @@ pub(super) async fn could_fall_back(profile: &str) -> bool {
 
 /// Returns the credentials of one profile.
 pub(super) fn profile(config: &ProviderConfig, name: &str) -> ProfileFileCredentialsProvider {
-    let source = ProfileFileCredentialsProvider::builder().configure(config);
-    source.profile_files(files()).profile_name(name).build()
+    ProfileFileCredentialsProvider::builder().configure(config).profile_name(name).build()
 }
 
-/// Returns whether the SDK's chain would take an empty variable for the name of a file. Compose and
-/// CI leave a missing secret empty.
+/// Returns whether the SDK's chain would take an empty variable for the name of a token file.
+/// Compose and CI leave a missing secret empty.
 pub(super) fn has_empty_path() -> bool {
-    [CREDENTIALS_FILE, WEB_TOKEN_FILE, CONTAINER_TOKEN_FILE].into_iter().any(is_empty)
+    [WEB_TOKEN_FILE, CONTAINER_TOKEN_FILE].into_iter().any(is_empty)
 }
 
 /// Returns the SDK's sources in its order, without those that only an empty variable selects.
