@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
 use lock_core::__private::locked;
-use lock_core::__transport::{delayed_by, time_left};
+use lock_core::__transport::{delayed_by, report_login, time_left};
 use lock_core::backend::Effect;
 use lock_core::clock::{Clock, SystemClock};
 use lock_core::{Error, ErrorKind, Result};
@@ -155,6 +155,10 @@ impl<T: Clone + Send + 'static> Keys<T> {
             && state.last_call.as_ref().is_none_or(Call::allows_another)
         {
             state.last_call = Some(self.call(load()));
+        }
+
+        if state.current.is_some() || state.error.is_some() {
+            report_login(state.error.as_ref().filter(|_| state.current.is_none()));
         }
 
         let has_ended = state.last_call.as_ref().is_some_and(|call| call.has_ended);
@@ -380,7 +384,8 @@ mod tests {
     }
 
     /// Logs in within ten seconds, while the service at `uri` gives `responses` and then keys.
-    /// A status of zero is a failure to connect. Returns the result, and the seconds of the calls.
+    /// A status of zero is a failure to connect, and 401 has the code `InvalidIdentityToken`.
+    /// Returns the result, and the seconds of the calls.
     async fn first_login(uri: &'static str, responses: &[u16]) -> (Result<()>, Vec<u64>) {
         let began = Instant::now();
         let calls = Mutex::new(Vec::new());
@@ -393,7 +398,8 @@ mod tests {
             let response =
                 if status == 503 { response.header("retry-after", "4") } else { response };
             let refused = |_| Error::new(ErrorKind::Unavailable, "connection refused");
-            let response = response.body(bytes::Bytes::new()).map_err(refused);
+            let body = if status == 401 { "<Code>InvalidIdentityToken</Code>" } else { "" };
+            let response = response.body(bytes::Bytes::from(body)).map_err(refused);
             async move {
                 crate::logins::screen(http::Uri::from_static(uri), async { response }).await?;
                 if status == 200 { Ok(((), None)) } else { Err("no keys".into()) }
@@ -410,6 +416,7 @@ mod tests {
     async fn a_first_login_is_repeated_once_a_second_while_it_can_pass() {
         use ErrorKind::{Denied, Unavailable};
         let agent = "http://agent.example/v2/credentials";
+        let sts = "https://sts.example/";
         let azure = "http://metadata.example/metadata/identity/oauth2/token?api-version=1";
         let google = "http://metadata.example/computeMetadata/v1";
         let in_google = "http://metadata.google.internal/computeMetadata/v1";
@@ -419,6 +426,9 @@ mod tests {
             (agent, &[429; 20], Some(Unavailable), &[0, 1, 2, 3, 4, 5, 6, 7, 8]),
             (agent, &[503; 20], Some(Unavailable), &[0, 4, 8]),
             (agent, &[429, 403], Some(Denied), &[0, 1]),
+            (sts, &[401, 401], None, &[0, 1, 2]),
+            (sts, &[401; 20], Some(Denied), &[0, 1, 2, 3]),
+            (sts, &[400], Some(Denied), &[0]),
             (azure, &[404], None, &[0, 1]),
             (azure, &[404; 20], Some(Denied), &[0, 1, 2, 3]),
             (azure, &[400], Some(Denied), &[0]),

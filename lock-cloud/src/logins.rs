@@ -19,8 +19,9 @@ use lock_register::Throttle;
 /// that does not respond only means that there are no credentials.
 const METADATA_PATHS: [&str; 3] = ["/latest/", "/metadata/identity/", "/computeMetadata/"];
 
-/// For how long a first login is repeated if its metadata service is either starting or absent.
-/// A machine without credentials still gets its advice within a lazy client's request timeout.
+/// For how long a first login is repeated if it is unclear whether its failure will pass, as when a
+/// metadata service is either starting or absent. A machine without credentials still gets its
+/// advice within a lazy client's request timeout.
 const BRIEF_PATIENCE: Duration = Duration::from_secs(3);
 
 /// This name resolves only inside Google Cloud.
@@ -37,6 +38,9 @@ const PASSING_CODES: [&str; 8] = [
     "TooManyRequests",
     "temporarily_unavailable",
 ];
+
+/// STS gives this code both for a token that it cannot verify yet, and for one that is wrong.
+const DOUBTFUL_CODE: &str = "InvalidIdentityToken";
 
 tokio::task_local! {
     static CURRENT: Login;
@@ -81,7 +85,13 @@ pub(crate) struct Cause {
 
 impl Cause {
     fn new(text: String, is_passing: bool) -> Self {
-        let patience = if is_passing { Duration::MAX } else { Duration::ZERO };
+        let patience = if is_passing {
+            Duration::MAX
+        } else if text.contains(DOUBTFUL_CODE) {
+            BRIEF_PATIENCE
+        } else {
+            Duration::ZERO
+        };
         Self { text, is_passing, patience, pause: Duration::ZERO }
     }
 }

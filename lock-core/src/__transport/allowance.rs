@@ -3,15 +3,17 @@
 //! A store needs the first to decide whether a repeat still fits. The second keeps a timeout from
 //! blaming a server that was never asked.
 
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::error::Error;
 use crate::mutex::lock;
 
 tokio::task_local! {
     static CURRENT: Allowance;
+    static LOGIN: LoginStatus;
 }
 
 /// The time that one request may take. Clones refer to the same request.
@@ -23,6 +25,8 @@ struct AllowanceState {
     began: Instant,
     limit: Duration,
     delay: Mutex<Delay>,
+    /// The login of the connection that the request has had to wait for.
+    login: OnceLock<LoginStatus>,
 }
 
 /// The time that a request has spent waiting for something other than a response.
@@ -37,7 +41,13 @@ struct Delay {
 impl Allowance {
     /// Starts an allowance. It does not enforce the limit.
     pub fn new(limit: Duration) -> Self {
-        Self(Arc::new(AllowanceState { began: Instant::now(), limit, delay: Mutex::default() }))
+        let began = Instant::now();
+        Self(Arc::new(AllowanceState {
+            began,
+            limit,
+            delay: Mutex::default(),
+            login: OnceLock::new(),
+        }))
     }
 
     /// Makes this the allowance of all that `request` does.
@@ -50,9 +60,14 @@ impl Allowance {
         CURRENT.sync_scope(self.clone(), poll)
     }
 
-    /// Describes the timeout, if the request spent a good part of its time [held up](delayed_by).
+    /// Describes the timeout, if the request spent a good part of its time [held up](delayed_by),
+    /// or was waiting for a login that fails.
     pub fn explain_timeout(&self) -> Option<String> {
-        let AllowanceState { limit, delay, .. } = &*self.0;
+        let AllowanceState { limit, delay, login, .. } = &*self.0;
+        if let Some(error) = login.get().and_then(|login| lock(&login.0).clone()) {
+            return Some(format!("after {limit:.1?}, while waiting for a login: {error:#}"));
+        }
+
         let Delay { reason, past, waiting_since } = *lock(delay);
         let waited = past + waiting_since.map_or(Duration::ZERO, |since| since.elapsed());
         (waited > *limit / 4).then(|| {
@@ -82,4 +97,26 @@ pub async fn delayed_by<T>(reason: &'static str, wait: impl Future<Output = T>) 
     let waited = delay.waiting_since.take().map_or(Duration::ZERO, |since| since.elapsed());
     delay.past += waited;
     output
+}
+
+/// The last error of a login that another task is repeating, as a lazy provider's does.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct LoginStatus(Arc<Mutex<Option<Error>>>);
+
+impl LoginStatus {
+    /// Records what `connecting` [reports](report_login).
+    pub(crate) fn scope<F: Future>(&self, connecting: F) -> impl Future<Output = F::Output> {
+        LOGIN.scope(self.clone(), connecting)
+    }
+
+    /// Lets this explain a timeout of the caller's request.
+    pub(crate) fn attach_to_request(&self) {
+        let _ = CURRENT.try_with(|Allowance(request)| request.login.set(self.clone()));
+    }
+}
+
+/// Tells the requests that are waiting for this task to connect why its login has failed, or with
+/// `None` that it has succeeded.
+pub fn report_login(error: Option<&Error>) {
+    let _ = LOGIN.try_with(|login| *lock(&login.0) = error.cloned());
 }

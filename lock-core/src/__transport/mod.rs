@@ -10,7 +10,8 @@ mod silence;
 #[cfg(feature = "__tls")]
 pub mod tls;
 
-pub use allowance::{Allowance, delayed_by, time_left};
+pub(crate) use allowance::LoginStatus;
+pub use allowance::{Allowance, delayed_by, report_login, time_left};
 pub use lasting::{Work, lasting};
 pub use link::{Link, Linked};
 pub use renewing::{as_renewal, renewing_since};

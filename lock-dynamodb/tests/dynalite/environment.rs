@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 use lock_core::LockClient;
+use lock_core::registry::ProviderRegistry;
 use lock_harness::dynamodb::{LOGIN, Server};
 use lock_harness::http::{Message, Relay};
 use lock_harness::proxy::{Action, Direction};
@@ -23,8 +24,17 @@ use crate::support::{self, Table, forward, key_id, refusal};
 async fn child() {
     let Ok(url) = std::env::var("CHILD_URL") else { return };
     let run = async {
-        let locks = LockClient::new(support::connect(&url).await?);
-        locks.lock("k").run(async |_| ()).await
+        let locks = match url.contains("connect=lazy") {
+            true => {
+                ProviderRegistry::new().register(lock_dynamodb::factory())?.connect(&url).await?
+            }
+            false => LockClient::new(support::connect(&url).await?),
+        };
+        let mut lock = locks.lock("k");
+        if std::env::var_os("CHILD_NO_WAIT").is_some() {
+            lock = lock.no_wait();
+        }
+        lock.run(async |_| ()).await
     };
     match run.await {
         Ok(()) => println!("result: locked"),
@@ -131,14 +141,62 @@ fn a_first_login_waits_for_a_throttling_agent() {
 }
 
 #[test]
-fn empty_credentials_count_as_unset() {
+fn a_lazy_client_names_the_login_that_it_is_waiting_for() {
     let machine = Machine::new();
-    machine.metadata.script(|request| {
-        Some(match request.target().rsplit('/').next() {
-            Some("role") => role_keys(),
-            _ => Message::response(200, "role").with("x-aws-ec2-metadata-token-ttl-seconds", "600"),
-        })
+    let agent = Relay::new(|_| Some(Message::response(503, "")));
+    let variables =
+        [("AWS_CONTAINER_CREDENTIALS_FULL_URI", &*agent.url()), ("CHILD_NO_WAIT", "yes")];
+    let result = machine.run("&connect=lazy", &variables);
+    assert!(result.starts_with("Unavailable") && result.contains("responded with 503"), "{result}");
+
+    // A waiting caller outlasts the timeout of its first request.
+    let first = OnceLock::new();
+    agent.script(move |_| {
+        let is_down = first.get_or_init(Instant::now).elapsed() < Duration::from_secs(6);
+        Some(if is_down { Message::response(503, "") } else { role_keys() })
     });
+    assert_eq!(machine.run("&connect=lazy", &variables[..1]), "locked");
+}
+
+/// Answers like the metadata service of a machine that has a role.
+fn instance_role(request: &Message) -> Option<Message> {
+    Some(match request.target().rsplit('/').next() {
+        Some("role") => role_keys(),
+        _ => Message::response(200, "role").with("x-aws-ec2-metadata-token-ttl-seconds", "600"),
+    })
+}
+
+/// The file's keys may belong to another account, which has other locks.
+#[test]
+fn an_empty_variable_hides_the_credentials_file() {
+    let machine = Machine::new();
+    let profile =
+        |id| format!("[default]\naws_access_key_id = {id}\naws_secret_access_key = s3cret");
+    machine.write(".aws/credentials", &profile("FILE"));
+    let hidden = [("AWS_SHARED_CREDENTIALS_FILE", ""), ("AWS_WEB_IDENTITY_TOKEN_FILE", "")];
+    for options in ["", "&profile=default"] {
+        let result = machine.run(options, &hidden[..1]);
+        assert!(
+            result.starts_with("Denied") && result.contains("is empty, which hides"),
+            "{result}"
+        );
+    }
+
+    machine.metadata.script(instance_role);
+    for variables in [&hidden[..1], &hidden] {
+        assert_eq!(machine.run("", variables), "locked");
+        assert_eq!(machine.take_keys(), ["TASK"]);
+    }
+
+    machine.write(".aws/config", &profile("CONFIG"));
+    assert_eq!(machine.run("", &hidden[..1]), "locked");
+    assert_eq!(machine.take_keys(), ["CONFIG"]);
+}
+
+#[test]
+fn other_empty_credentials_count_as_unset() {
+    let machine = Machine::new();
+    machine.metadata.script(instance_role);
     let empty = [
         "AWS_ACCESS_KEY_ID",
         "AWS_SECRET_ACCESS_KEY",
@@ -146,7 +204,6 @@ fn empty_credentials_count_as_unset() {
         "AWS_ROLE_ARN",
         "AWS_WEB_IDENTITY_TOKEN_FILE",
         "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE",
-        "AWS_SHARED_CREDENTIALS_FILE",
     ];
     let empty = empty.map(|name| (name, ""));
     assert_eq!(machine.run("", &empty), "locked");

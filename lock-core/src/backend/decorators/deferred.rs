@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use async_trait::async_trait;
 use tokio::time::Instant;
 
+use crate::__transport::LoginStatus;
 use crate::backend::{
     Attempt, Batch, Capabilities, Capability, Claim, Effect, Examine, FencingFloor, Finding,
     HandOver, Hints, Inspect, List, Lock, LockProvider, ProviderFactory, ProviderInfo, ProviderUrl,
@@ -31,6 +32,7 @@ struct Store {
     provider: OnceLock<Arc<dyn LockProvider>>,
     /// Held while connecting, so that concurrent requests share one connection attempt.
     connect_lock: Arc<tokio::sync::Mutex<Option<Failure>>>,
+    login: LoginStatus,
 }
 
 /// The last attempt to connect, whose error says how long the store has asked to be left alone.
@@ -65,6 +67,7 @@ impl Deferred {
             url,
             provider: OnceLock::new(),
             connect_lock: Arc::default(),
+            login: LoginStatus::default(),
         };
         Self { info, offered, store: Arc::new(store) }
     }
@@ -79,6 +82,8 @@ impl Store {
         if let Some(provider) = self.provider.get() {
             return Ok(Arc::clone(provider));
         }
+
+        self.login.attach_to_request();
 
         // Another caller may connect while this one waits for the lock.
         let mut last_failure = Arc::clone(&self.connect_lock).lock_owned().await;
@@ -95,7 +100,8 @@ impl Store {
 
         let store = Arc::clone(self);
         let connecting = tokio::spawn(async move {
-            let provider = store.factory.connect(&store.url).await.inspect_err(|error| {
+            let connected = store.login.scope(store.factory.connect(&store.url)).await;
+            let provider = connected.inspect_err(|error| {
                 *last_failure = Some(Failure { error: error.clone(), at: Instant::now() });
             })?;
             Ok(Arc::clone(store.provider.get_or_init(|| provider)))
