@@ -62,11 +62,18 @@ pub(crate) fn has_hung_up(error: &RedisError) -> bool {
 pub(crate) fn hung_up(error: RedisError, tls_scheme: Option<&str>) -> Error {
     let tls = tls_scheme.map(|scheme| format!("if it requires TLS, write `{scheme}://`; "));
     let message = format!(
-        "the server closed the new connection; {}if it is a proxy, check that its server is up, \
-         and that it supports `HELLO` and `INFO`, which twemproxy does not",
+        "the server closed the new connection; check whether it has reached `maxclients`; {}if it \
+         is a proxy, check that its server is up, and that it supports `HELLO` and `INFO`, which \
+         twemproxy does not",
         tls.unwrap_or_default()
     );
     Error::new(ErrorKind::Unavailable, message).with_effect(Effect::NotApplied).with_source(error)
+}
+
+/// Translates an error from connecting to an address that another server has announced.
+#[cfg(any(feature = "cluster", feature = "sentinel"))]
+pub(crate) fn explain_announced(error: RedisError) -> Error {
+    if has_hung_up(&error) { hung_up(error, None) } else { translate(error) }
 }
 
 /// Translates an error from opening a connection with the settings of an application's pool.
@@ -120,6 +127,10 @@ fn explain_sentinels(error: RedisError) -> Error {
              `sentinel_password`"
         );
         (ErrorKind::Denied, message)
+    } else if error.is_timeout() {
+        let message = "the sentinels did not respond in time; the driver allows half a second for \
+            each response, and no option raises that";
+        (ErrorKind::Unavailable, message.into())
     } else if error.is_connection_refusal() {
         let message = "the sentinels or their master refused the connection";
         (ErrorKind::Unavailable, message.into())

@@ -1,7 +1,5 @@
 //! Direct requests that find out which hop has failed, when the driver does not say.
 
-use std::time::Duration;
-
 use lock_core::connection::Secrets;
 use lock_core::{Error, ErrorKind, Result};
 use redis::{AsyncConnectionConfig, FromRedisValue, Pipeline, RedisError};
@@ -9,7 +7,8 @@ use tokio::task::JoinSet;
 
 use super::builder::RedisConfig;
 use super::driver::user;
-use crate::error::translate;
+use super::timeouts::Timeouts;
+use crate::connect_error::explain_announced;
 
 /// Commands to send to several servers, each on a new connection.
 pub(crate) struct Question<'a> {
@@ -18,8 +17,7 @@ pub(crate) struct Question<'a> {
     pub(crate) login: &'a Secrets,
     /// The source of the certificates.
     pub(crate) secrets: &'a Secrets,
-    /// The timeout for connecting, and for the response.
-    pub(crate) limit: Duration,
+    pub(crate) timeouts: Timeouts,
 }
 
 impl RedisConfig {
@@ -35,8 +33,8 @@ impl RedisConfig {
             let client = self.client(address, user(question.login)?, question.secrets)?;
             let commands = question.commands.clone();
             let timeouts = AsyncConnectionConfig::new()
-                .set_connection_timeout(Some(question.limit))
-                .set_response_timeout(Some(question.limit));
+                .set_connection_timeout(Some(question.timeouts.connect))
+                .set_response_timeout(Some(question.timeouts.response));
             requests.spawn(async move {
                 let opening = client.get_multiplexed_async_connection_with_config(&timeouts);
                 let reply = commands.query_async::<T>(&mut opening.await?).await?;
@@ -48,7 +46,7 @@ impl RedisConfig {
         while let Some(Ok(reply)) = requests.join_next().await {
             match reply {
                 Ok(reply) => return Ok(reply),
-                Err(error) => failure = translate(error),
+                Err(error) => failure = explain_announced(error),
             }
         }
         Err(failure)

@@ -27,7 +27,7 @@ use super::tls;
 use super::topology::Sentinels;
 use super::topology::Topology;
 #[cfg(feature = "sentinel")]
-use crate::connect_error::{Peer, at_master, explain};
+use crate::connect_error::{Peer, at_master, explain, explain_announced};
 use crate::error::{misconfigured, translate};
 
 /// Response timeout for the driver's own requests to a cluster node.
@@ -39,14 +39,10 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(1);
 #[cfg(feature = "cluster")]
 const RETRIES: u32 = 5;
 
-/// The driver's fixed response timeout when it verifies a master reported by the sentinels.
+/// The driver's fixed timeouts when it asks the sentinels for their master, and verifies that.
 #[cfg(feature = "sentinel")]
-const MASTER_RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// How long an error waits for the sentinels to name the master that it concerns. This is short,
-/// because it delays the next attempt to connect.
-#[cfg(feature = "sentinel")]
-const NAMING_TIMEOUT: Duration = Duration::from_secs(1);
+const DISCOVERY: Timeouts =
+    Timeouts { connect: Duration::from_secs(1), response: Duration::from_millis(500) };
 
 /// A validated configuration with its logins, shared by all of a provider's connections.
 pub(crate) struct Connector {
@@ -199,7 +195,7 @@ impl RedisConfig {
             // it reports the denial instead of the timeout.
             let is_denied = error.code() == Some("NOPERM");
             let is_late =
-                error.is_timeout() || (is_denied && asked.elapsed() >= MASTER_RESPONSE_TIMEOUT);
+                error.is_timeout() || (is_denied && asked.elapsed() >= DISCOVERY.response);
             if !is_late || began.elapsed() >= self.options.connect_timeout {
                 break error;
             }
@@ -209,12 +205,15 @@ impl RedisConfig {
         if error.kind() != redis::ErrorKind::MasterNameNotFoundBySentinel
             && let Some(address) = self.announced_master(sentinels, secrets, sentinel_secrets).await
         {
-            return Err(at_master(&address, &translate(error)));
+            return Err(at_master(&address, &explain_announced(error)));
         }
         Err(explain(error, Peer::Sentinels, Some(self.over_tls)))
     }
 
     /// Repeats the driver's requests to the sentinels, and returns the address of a working master.
+    ///
+    /// With longer timeouts than the driver's, this would get an answer from a sentinel that was too
+    /// slow for it, and its master would get the blame.
     #[cfg(feature = "sentinel")]
     async fn announced_master(
         &self,
@@ -224,7 +223,7 @@ impl RedisConfig {
     ) -> Option<String> {
         let mut commands = redis::pipe();
         commands.cmd("ROLE").ignore().cmd("SENTINEL").arg("MASTERS");
-        let question = Question { commands: &commands, login, secrets, limit: NAMING_TIMEOUT };
+        let question = Question { commands: &commands, login, secrets, timeouts: DISCOVERY };
         let asking = self.ask::<(Vec<HashMap<String, String>>,)>(&sentinels.hosts, &question);
         let (_, (masters,)) = asking.await.ok()?;
 

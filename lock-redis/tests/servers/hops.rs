@@ -33,13 +33,13 @@ fn hanging_up_on(command: &'static str, server: &Server) -> Proxy {
 
 /// Covers W3.
 #[tokio::test]
-async fn hang_up_during_the_handshake_points_to_proxies() {
+async fn hang_up_during_the_handshake_points_to_proxies_and_maxclients() {
     let server = Server::start();
     let on_hello = hanging_up_on("HELLO", &server);
     let error = failure(config_of(&on_hello)).await;
     assert_says(&error, &["`rediss://`", "proxy"]);
     let seed = RedisConfig::cluster([("127.0.0.1", on_hello.port)]).connect_timeout(TIMEOUT);
-    assert_says(&failure(seed).await, &["`rediss+cluster://`", "proxy"]);
+    assert_says(&failure(seed).await, &["`rediss+cluster://`", "proxy", "`maxclients`"]);
 
     // An application's client or pool usually speaks RESP2, and so sends no `HELLO`.
     for command in ["SETINFO", "INFO"] {
@@ -54,7 +54,10 @@ async fn hang_up_during_the_handshake_points_to_proxies() {
     // A load balancer hangs up if it has no server.
     let balancer = Proxy::to(server.port);
     balancer.refuse(true);
-    assert_says(&failure(config_of(&balancer).over_tls().ca(ca())).await, &["proxy"]);
+    assert_says(
+        &failure(config_of(&balancer).over_tls().ca(ca())).await,
+        &["proxy", "`maxclients`"],
+    );
 }
 
 /// Covers W3.
@@ -102,6 +105,29 @@ async fn one_unreachable_master_is_named_by_its_requests_and_by_examine() {
     assert_says(&locks.inspect("k").await.unwrap_err(), &["announces", &address]);
 }
 
+fn sentinel_of(master: u16) -> Server {
+    let config = format!(
+        "sentinel monitor main 127.0.0.1 {master} 1\n\
+         sentinel down-after-milliseconds main 600000\n"
+    );
+    Server::with_file(&config, &["--sentinel"])
+}
+
+/// Covers W3.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn slow_sentinel_is_not_blamed_on_its_master() {
+    let master = Server::start();
+    let sentinel = sentinel_of(master.port);
+    let slow = Proxy::with_filter(Some(sentinel.port), |connection| {
+        connection.delay(Duration::from_millis(600));
+        |_, _: &[u8]| Action::Forward
+    });
+
+    let error = failure(RedisConfig::sentinel("main", [("127.0.0.1", slow.port)])).await;
+    assert!(error.is_unavailable(), "{error:#}");
+    assert!(error.to_string().starts_with("the sentinels did not respond"), "{error:#}");
+}
+
 /// Covers W3.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn master_that_the_sentinels_announce_is_named() {
@@ -110,15 +136,16 @@ async fn master_that_the_sentinels_announce_is_named() {
     let closed = Port::reserve();
     let silent = Proxy::to(master.port);
     silent.mute(true);
+    let full = Proxy::to(master.port);
+    full.refuse(true);
 
-    for (port, cause) in
-        [(closed.number(), "refused"), (silent.port, "did not respond"), (master.port, "password")]
-    {
-        let config = format!(
-            "sentinel monitor main 127.0.0.1 {port} 1\n\
-             sentinel down-after-milliseconds main 600000\n"
-        );
-        let sentinel = Server::with_file(&config, &["--sentinel"]);
+    for (port, cause) in [
+        (closed.number(), "refused"),
+        (silent.port, "did not respond"),
+        (full.port, "`maxclients`"),
+        (master.port, "password"),
+    ] {
+        let sentinel = sentinel_of(port);
         let sentinels = [closed.number(), sentinel.port].map(|port| ("127.0.0.1", port));
         let config = RedisConfig::sentinel("main", sentinels);
         let error = failure(config.connect_timeout(Duration::from_secs(3))).await;

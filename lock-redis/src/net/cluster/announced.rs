@@ -7,6 +7,7 @@ use redis::Value;
 
 use crate::config::RedisConfig;
 use crate::config::ask::Question;
+use crate::config::timeouts::Timeouts;
 use crate::error::at;
 use crate::net::shards::masters;
 
@@ -18,7 +19,8 @@ pub(super) async fn check(config: &RedisConfig, secrets: &Secrets) -> Result<()>
     let mut slots = redis::pipe();
     slots.cmd("CLUSTER").arg("SLOTS");
     let limit = config.options().connect_timeout;
-    let question = Question { commands: &slots, login: secrets, secrets, limit };
+    let timeouts = Timeouts { connect: limit, response: limit };
+    let question = Question { commands: &slots, login: secrets, secrets, timeouts };
 
     let Ok((seed, (reply,))) = config.ask::<(Value,)>(config.seeds(), &question).await else {
         return Ok(());
