@@ -2,6 +2,7 @@
 //! release.
 
 mod deadline;
+pub mod phrases;
 mod reports;
 mod task;
 

@@ -28,6 +28,7 @@ use super::release::Releaser;
 use super::renewal::LastRenewal;
 use super::settlement::{NotHeld, ReleaseOutcome, ReleaseRequest};
 use super::tasks;
+use crate::__private::phrases::NOT_RENEWED;
 use crate::backend::Release;
 use crate::clock::Moment;
 use crate::engine::Bound;
@@ -46,7 +47,7 @@ impl Hold {
 
         // Report a known loss even if the backend is not responding now.
         self.check_not_lost().map_err(explain)?;
-        if outcome?.proves_loss { Err(explain(lost_before("the release"))) } else { Ok(()) }
+        if outcome?.proves_loss { Err(explain(self.lost_before("the release"))) } else { Ok(()) }
     }
 
     /// Hands the key to `ticket`, an owner that never uses it (guarantee H1).
@@ -56,7 +57,7 @@ impl Hold {
         // After the expiry, the store may have granted the key again to a stray attempt.
         let stray = self.state().stray;
         if stray && self.now() >= self.deadline() {
-            return Err(lost_before("it could be passed on"));
+            return Err(self.lost_before("it could be passed on"));
         }
 
         // A hand-over is this owner's release too, so the release after a failed one may find the
@@ -69,7 +70,7 @@ impl Hold {
         let response = if is_held { Release::Released } else { Release::NotHeld };
         self.state().settlement.record_outcome(ReleaseOutcome::new(response, NotHeld::ProvesLoss));
         if !is_held {
-            return Err(lost_before("it could be passed on"));
+            return Err(self.lost_before("it could be passed on"));
         }
 
         // If this owner got the key again, through a late request or a reused token, a late copy of
@@ -147,6 +148,21 @@ impl Hold {
         if is_lost { Err(self.lost_error()) } else { Ok(()) }
     }
 
+    /// Builds the error for a request that found the key not held by this owner.
+    #[cold]
+    fn lost_before(&self, what: &str) -> Error {
+        let now = self.now();
+        let state = self.state();
+        let has_run_out = !state.auto_renewing && now >= state.validity.deadline();
+        let hint = if has_run_out { NOT_RENEWED } else { "" };
+
+        let message = format!(
+            "the lease was lost before {what}, so another owner may have held the lock in the \
+             meantime{hint}"
+        );
+        Error::new(ErrorKind::Lost, message)
+    }
+
     fn mark_settled(&self) {
         self.state().settlement.mark_settled();
     }
@@ -201,13 +217,4 @@ impl Hold {
         let held = now.min(deadline).since(self.since);
         self.bound.report(EventKind::HoldEnded { outcome, held });
     }
-}
-
-/// Builds the error for a request that found the key not held by this owner.
-#[cold]
-fn lost_before(what: &str) -> Error {
-    let message = format!(
-        "the lease was lost before {what}, so another owner may have held the lock in the meantime"
-    );
-    Error::new(ErrorKind::Lost, message)
 }

@@ -51,6 +51,41 @@ async fn renewal_shortly_before_max_hold_does_not_end_the_hold_early() {
     assert!(matches!(loss, Loss::MaxHold), "{loss:?}");
 }
 
+/// Covers W3.
+#[tokio::test(start_paused = true)]
+async fn only_a_lease_that_ran_out_without_automatic_renewal_names_it() {
+    let store = MemoryProvider::new();
+    let faults = Faults::new();
+    let locks = LockClient::new(faults.around(store.clone()));
+    let lock = |key| locks.lock(key).ttl(secs(1));
+    let released = lock("released").acquire().await.unwrap();
+    let renewed = lock("renewed").acquire().await.unwrap();
+    let passed_on = lock("passed on").acquire().await.unwrap();
+    let automatic = lock("automatic").auto_renew().acquire().await.unwrap();
+    let limited = lock("limited").ttl(secs(9)).max_hold(secs(1)).acquire().await.unwrap();
+    let taken = lock("taken").ttl(secs(9)).acquire().await.unwrap();
+    store.take_over(taken.key()).unwrap();
+    faults.always(Verb::Renew, Fault::unavailable());
+    sleep(secs(2)).await;
+
+    for error in [
+        released.release().await.unwrap_err(),
+        renewed.renew().await.unwrap_err(),
+        renewed.release().await.unwrap_err(),
+        passed_on.pass_on().await.unwrap_err().into(),
+    ] {
+        let says = |text| error.to_string().contains(text);
+        assert!(error.is_lost() && says("`auto_renew`") && says("another owner may"), "{error}");
+    }
+    for error in [
+        automatic.release().await.unwrap_err(),
+        limited.renew().await.unwrap_err(),
+        taken.release().await.unwrap_err(),
+    ] {
+        assert!(error.is_lost() && !error.to_string().contains("auto_renew"), "{error}");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn renewal_respects_its_timeout() {
     let faults = Faults::new();

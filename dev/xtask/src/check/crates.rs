@@ -45,8 +45,8 @@ const MAY_DEPEND_ON: [(&str, &[&str]); 18] = [
             "lock-testkit",
         ],
     ),
-    // It uses no item of `lock-kubernetes`, and only enables a feature.
-    ("lockctl", &["leasehold", "lock-kubernetes"]),
+    // It uses only hidden constants of `lock-core`, and only enables a feature of `lock-kubernetes`.
+    ("lockctl", &["leasehold", "lock-core", "lock-kubernetes"]),
 ];
 
 /// Lists the dependencies between published crates that [`MAY_DEPEND_ON`] does not allow.
