@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use http::Method;
+use lock_core::__private::phrases::NAMED_LEASES;
 use lock_core::backend::{Examine, Finding};
 use lock_core::{Error, ErrorKind, Result};
 use serde_json::{Value, json};
@@ -65,9 +66,9 @@ impl Api {
         let names = match self.named_leases().await? {
             Some(names) if is_limited => names,
             None if is_limited => {
-                // `lockctl doctor` skips its test lock if a finding has these words.
-                findings.push(self.unknown("which Leases this user may use"));
-                return Ok(());
+                // Beside a webhook, every user's list is incomplete, so this excuses no denial.
+                findings.push(self.unknown("whether this user has rights on named Leases"));
+                BTreeSet::new()
             }
             _ => BTreeSet::new(),
         };
@@ -93,9 +94,8 @@ impl Api {
             findings.push(self.unknown(&format!("whether this user may `{verbs}` Leases")));
         }
         if !names.is_empty() {
-            // `lockctl doctor` skips its test lock if a finding starts with these words.
             let names = Vec::from_iter(names).join("`, `");
-            findings.push(Finding::fine(format!("this user is limited to the Leases `{names}`")));
+            findings.push(Finding::fine(format!("{NAMED_LEASES} `{names}`")));
         }
         Ok(())
     }

@@ -17,7 +17,8 @@ const QUERIES: [&str; 4] = [
         'log_bin', 'sync_binlog', 'binlog_format', 'tx_isolation', 'transaction_isolation', \
         'group_replication_group_name', 'group_replication_single_primary_mode')",
     "SHOW GLOBAL STATUS WHERE variable_name IN ('slaves_connected', 'slaves_running', \
-        'rpl_semi_sync_master_status', 'rpl_semi_sync_source_status', 'wsrep_cluster_size')",
+        'rpl_semi_sync_master_status', 'rpl_semi_sync_source_status', 'wsrep_cluster_size', \
+        'rpl_semi_sync_master_clients', 'rpl_semi_sync_source_clients')",
     "SELECT table_name, engine FROM information_schema.tables \
      WHERE table_schema = DATABASE() AND table_name IN ('lock_records', 'lock_resources')",
     "SELECT 'binlog_dumps', CAST(COUNT(*) AS CHAR) FROM information_schema.processlist \
@@ -149,7 +150,12 @@ impl Facts {
     }
 
     fn replicas(&self) -> Option<Finding> {
-        if self.is_on("rpl_semi_sync_master_status") || self.is_on("rpl_semi_sync_source_status") {
+        // The status can be on although no replica acknowledges commits.
+        let waits = |role| {
+            self.is_on(&format!("rpl_semi_sync_{role}_status"))
+                && self.count(&format!("rpl_semi_sync_{role}_clients")) > 0
+        };
+        if waits("master") || waits("source") {
             Some(Finding::fine("commits wait for a replica"))
         } else if self.count("slaves_connected") > 0 || self.count("binlog_dumps") > 0 {
             Some(Finding::problem(
@@ -197,6 +203,21 @@ impl Facts {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn commits_wait_only_if_a_replica_acknowledges_them() {
+        for role in ["master", "source"] {
+            for (clients, expected) in [("1", "wait for a replica"), ("0", "is asynchronous")] {
+                let facts = [
+                    (format!("rpl_semi_sync_{role}_status"), "ON"),
+                    (format!("rpl_semi_sync_{role}_clients"), clients),
+                    ("binlog_dumps".to_owned(), "1"),
+                ];
+                let facts = Facts(facts.map(|(name, value)| (name, value.to_owned())).into());
+                assert!(facts.replicas().unwrap().what.ends_with(expected), "{role} {clients}");
+            }
+        }
+    }
 
     /// The test servers cannot run these topologies.
     #[test]

@@ -6,6 +6,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use lock_core::__private::phrases::UNSAFE_SERVER;
 use lock_core::{Error, ErrorKind, Result};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
@@ -137,8 +138,8 @@ async fn refuse(bucket: &Bucket, fault: &str) -> Error {
 
 fn refusal(bucket: &Bucket, fault: &str) -> Error {
     Error::misconfigured(format!(
-        "the server of {} is not safe for locks, because it {fault}; use another store, or \
-         upgrade the server and delete `{}{NAME}`",
+        "the server of {} {UNSAFE_SERVER}, because it {fault}; use another store, or upgrade \
+         the server and delete `{}{NAME}`",
         bucket.place, bucket.path
     ))
 }

@@ -5,11 +5,13 @@ use lock_core::Result;
 use lock_core::backend::{Examine, Finding};
 use redis::InfoDict;
 
+use crate::net::checks::serves_every_slot;
+use crate::net::links::Links;
 use crate::provider::RedisProvider;
 
-const WITHOUT_INFO: &str = "the version, eviction policy, memory, persistence and replicas are \
-    unknown, because this user cannot run `INFO`; check them as a user who can, or in the \
-    service's console, and make sure that `maxmemory-policy` is `noeviction`";
+const WITHOUT_INFO: &str = "the version, eviction policy, memory, persistence, replicas and \
+    cluster mode are unknown, because this user cannot run `INFO`; check them as a user who can, or \
+    in the service's console, and make sure that `maxmemory-policy` is `noeviction`";
 
 #[async_trait]
 impl Examine for RedisProvider {
@@ -28,6 +30,10 @@ impl Examine for RedisProvider {
             all.extend(findings);
         }
 
+        if !links.is_cluster() {
+            all.extend(examine_slots(links, infos.first().map(|(_, info)| info)).await?);
+        }
+
         // The driver leaves out the masters that it has no connection to.
         for address in links.silent_masters() {
             if infos.iter().all(|(examined, _)| *examined != address) {
@@ -40,6 +46,30 @@ impl Examine for RedisProvider {
         }
         Ok(all)
     }
+}
+
+/// Reports a single server that is a cluster node on which only some keys can be locked.
+async fn examine_slots(links: &Links, info: Option<&InfoDict>) -> Result<Option<Finding>> {
+    let is_node = info.and_then(|info| info.get::<u8>("cluster_enabled")).map(|mode| mode == 1);
+    if is_node == Some(false) {
+        return Ok(None);
+    }
+
+    Ok(match links.ask_only_server::<String>(redis::cmd("CLUSTER").arg("NODES")).await? {
+        Some(nodes) if serves_every_slot(&nodes) => None,
+        Some(_) => Some(Finding::problem(
+            "the server is a cluster node that does not serve every slot",
+            "Locks in the other slots fail, and are not listed. To use the whole cluster, write \
+             `redis+cluster://`.",
+        )),
+        // A server that is no cluster node refuses the command too.
+        None => is_node.map(|_| {
+            Finding::fine(
+                "whether this cluster node serves every slot is unknown, because it refuses \
+                 `CLUSTER NODES`; check that as another user, or write `redis+cluster://`",
+            )
+        }),
+    })
 }
 
 /// Reports a setting that `INFO` omits, as it does on some managed services.

@@ -4,10 +4,11 @@ use std::time::{Duration, SystemTime};
 
 use leasehold::backend::Finding;
 use leasehold::{Capability, Error, Holder, LockClient, OwnerToken};
+use lock_core::__private::phrases::{NAMED_LEASES, UNSAFE_SERVER};
 use serde_json::json;
 use tokio::time::Instant;
 
-use crate::end::{Failure, Result};
+use crate::end::{Failure, Result, describe};
 use crate::show::is_marker;
 use crate::store::Store;
 use crate::{drain, say, text};
@@ -77,7 +78,8 @@ pub(crate) async fn doctor(store: &Store, json: bool) -> Result<u8> {
                 format!("whether locks work is unknown: no test lock was tried, since {obstacle}");
             return report(vec![Finding::fine(what)]);
         }
-        report(try_lock(&locks, &key).await.unwrap_or_else(failed("use a test lock")));
+        let tried = try_lock(&locks, &key, store.is_cluster()).await;
+        report(tried.unwrap_or_else(failed("use a test lock")));
         report(try_waiting(&locks, &other, &key).await.unwrap_or_else(failed("wait for a lock")));
 
         let counted = check_locks(&locks, COUNT_FOR).await;
@@ -98,13 +100,8 @@ pub(crate) async fn doctor(store: &Store, json: bool) -> Result<u8> {
 fn obstacle(settings: &leasehold::Result<Vec<Finding>>) -> Option<&'static str> {
     let any_says = |findings: &[Finding], text| findings.iter().any(|it| it.what.contains(text));
     match settings {
-        Ok(findings) if any_says(findings, "is not safe for locks") => Some("the server is unsafe"),
-        Ok(findings) if any_says(findings, "which Leases this user may use") => {
-            Some("it may need another key")
-        }
-        Ok(findings) => {
-            any_says(findings, "this user is limited to").then_some("it needs another key")
-        }
+        Ok(findings) if any_says(findings, UNSAFE_SERVER) => Some("the server is unsafe"),
+        Ok(findings) => any_says(findings, NAMED_LEASES).then_some("it needs another key"),
         Err(error) => error.is_unavailable().then_some("the checks did not finish"),
     }
 }
@@ -152,12 +149,16 @@ fn failed(action: &'static str) -> impl FnOnce(Error) -> Vec<Finding> {
         } else {
             "Features that depend on this will not work."
         };
-        vec![Finding::problem(format!("failed to {action}: {error:#}"), advice)]
+        vec![Finding::problem(format!("failed to {action}: {}", describe(&error)), advice)]
     }
 }
 
 /// Acquires, renews, inspects and releases a lock, and checks the latency and the store's clock.
-async fn try_lock(locks: &LockClient, key: &str) -> leasehold::Result<Vec<Finding>> {
+async fn try_lock(
+    locks: &LockClient,
+    key: &str,
+    is_cluster: bool,
+) -> leasehold::Result<Vec<Finding>> {
     let mut times = Vec::new();
     let mut skew = None;
     let wall_time =
@@ -189,7 +190,7 @@ async fn try_lock(locks: &LockClient, key: &str) -> leasehold::Result<Vec<Findin
         Finding::fine("locks can be acquired, renewed, inspected and released"),
         judge_latency(locks, &mut times),
     ];
-    findings.extend(skew.map(|skew| judge_skew(locks, skew)));
+    findings.extend(skew.map(|skew| judge_skew(locks, skew, is_cluster)));
     Ok(findings)
 }
 
@@ -207,7 +208,7 @@ fn judge_latency(locks: &LockClient, times: &mut [Duration]) -> Finding {
     }
 }
 
-fn judge_skew(locks: &LockClient, skew: Duration) -> Finding {
+fn judge_skew(locks: &LockClient, skew: Duration, is_cluster: bool) -> Finding {
     if skew >= MAX_SKEW {
         Finding::problem(
             format!("the store's clock differs from this host's by {}", say::brief(skew)),
@@ -217,6 +218,12 @@ fn judge_skew(locks: &LockClient, skew: Duration) -> Finding {
     } else if locks.info().name() == "quorum" {
         // The client proposes the token, and a node whose clock is behind accepts it.
         Finding::fine("the nodes' clocks are unknown; check on each node that NTP synchronizes it")
+    } else if is_cluster {
+        // The token came from the master that serves the test key.
+        Finding::fine(
+            "one master's clock agrees with this host's, but the others are unknown; check on each \
+             node that NTP synchronizes it",
+        )
     } else {
         Finding::fine("the store's clock agrees with this host's")
     }
@@ -319,24 +326,27 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     /// The memory store counts tokens from 1, so its clock seems to stand at the Unix epoch.
-    async fn clock_finding(ahead: Duration, faults: &Faults) -> String {
+    async fn clock_finding(ahead: Duration, faults: &Faults, is_cluster: bool) -> String {
         let clock = TokioClock::starting_at(SystemTime::UNIX_EPOCH + ahead);
         let locks = LockClient::builder(faults.around(MemoryProvider::new())).clock(clock);
         let locks = locks.request_timeout(10 * SECOND).build().unwrap();
-        try_lock(&locks, "k").await.unwrap().pop().unwrap().what
+        try_lock(&locks, "k", is_cluster).await.unwrap().pop().unwrap().what
     }
 
     #[tokio::test(start_paused = true)]
     async fn slow_responses_are_not_clock_skew() {
+        let is_cluster = false;
         for verb in [Verb::TryAcquire, Verb::Renew, Verb::Inspect, Verb::Release] {
             let faults = Faults::new();
             faults.next(verb, 9, Fault::DelayAnswer(Duration::ZERO));
             faults.next(verb, 1, Fault::DelayAnswer(6 * SECOND));
-            let finding = clock_finding(Duration::ZERO, &faults).await;
+            let finding = clock_finding(Duration::ZERO, &faults, is_cluster).await;
             assert!(finding.contains("clock agrees"), "{verb:?}: {finding}");
         }
-        let finding = clock_finding(SECOND * 13 / 2, &Faults::new()).await;
-        assert!(finding.ends_with("differs from this host's by 6 s"), "{finding}");
+        for is_cluster in [false, true] {
+            let finding = clock_finding(SECOND * 13 / 2, &Faults::new(), is_cluster).await;
+            assert!(finding.ends_with("differs from this host's by 6 s"), "{finding}");
+        }
     }
 
     async fn waiting_advice(faults: &Faults) -> Option<String> {

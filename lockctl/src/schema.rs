@@ -1,5 +1,6 @@
 //! Printing and applying the SQL that creates a store's tables.
 
+use lock_core::__private::phrases::{SCHEMA, UPGRADE_FAILED};
 use serde_json::json;
 
 use crate::args::{Database, SchemaArgs, StoreArgs};
@@ -83,9 +84,9 @@ pub(crate) async fn migrate(store: &Store, json: bool) -> Result<u8> {
     // advice about the schema then gives the cause.
     if store.database() == Some(Database::Postgres) {
         let findings = locks.examine().await?.into_iter();
-        let mut about_schema = findings.filter(|finding| finding.what.contains("schema"));
+        let mut about_schema = findings.filter(|finding| finding.what.starts_with(SCHEMA));
         if let Some(advice) = about_schema.find_map(|finding| finding.advice) {
-            let cause = advice.trim_start_matches("The upgrade failed: ").trim_end_matches('.');
+            let cause = advice.trim_start_matches(UPGRADE_FAILED).trim_end_matches('.');
             return Err(Failure::new(1, format!("failed to upgrade {store}: {cause}")));
         }
     }

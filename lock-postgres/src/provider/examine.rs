@@ -1,6 +1,7 @@
 //! Health checks of the database, for operators.
 
 use async_trait::async_trait;
+use lock_core::__private::phrases::{SCHEMA, UPGRADE_FAILED};
 use lock_core::Result;
 use lock_core::backend::{Examine, Finding};
 
@@ -14,8 +15,21 @@ const SETTINGS: &str = "
         pg_catalog.current_setting('fsync') = 'on' AS fsync,
         pg_catalog.current_setting('synchronous_standby_names') <> '' AS waits";
 
-/// Every user sees the rows of this view, unless an administrator has revoked it.
-const STANDBYS: &str = "SELECT pg_catalog.count(*) AS standbys FROM pg_catalog.pg_stat_replication";
+/// Every user sees the rows of this view, unless an administrator has revoked it. Only a logical
+/// consumer connects to a database. The view is built on the function, which therefore needs no
+/// further privilege.
+const STANDBYS: &str = "
+    SELECT pg_catalog.count(*) FILTER (WHERE activity.datid IS NULL) AS standbys,
+        pg_catalog.count(activity.datid) AS consumers
+    FROM pg_catalog.pg_stat_replication AS sender,
+        pg_catalog.pg_stat_get_activity(sender.pid) AS activity";
+
+/// Our tables that bypass the write-ahead log. The schema may have others.
+const UNLOGGED: &str = "
+    SELECT relname::text AS name FROM pg_catalog.pg_class
+    WHERE relpersistence = 'u' AND relnamespace = pg_catalog.to_regnamespace('\"{schema}\"')
+        AND relname IN ('keys', 'tombstones', 'swept', 'resources', 'fenced_values')
+    ORDER BY name";
 
 #[async_trait]
 impl Examine for PostgresProvider {
@@ -23,7 +37,8 @@ impl Examine for PostgresProvider {
         let rows = self.store.select(SETTINGS, &[]).await?;
         let mut all = Vec::new();
         for row in &rows {
-            examine_settings(row, &mut all)?;
+            all.push(Finding::fine(format!("PostgreSQL {}", column::<&str>(row, "version")?)));
+            all.extend(self.examine_durability(row).await?);
             if !column::<bool>(row, "waits")? {
                 all.extend(self.examine_standbys().await?);
             }
@@ -32,11 +47,11 @@ impl Examine for PostgresProvider {
         let schema = &self.store.schema;
         let version = installed(&*self.store.driver, schema).await?.unwrap_or_default();
         all.push(match missing(version) {
-            None => Finding::fine(format!("the schema `{schema}` is up to date")),
+            None => Finding::fine(format!("{SCHEMA} `{schema}` is up to date")),
             Some(defects) => Finding::problem(
-                format!("the schema `{schema}` has version {version}, in which {defects}"),
+                format!("{SCHEMA} `{schema}` has version {version}, in which {defects}"),
                 match &self.store.upgrade_failure {
-                    Some(cause) => format!("The upgrade failed: {cause}."),
+                    Some(cause) => format!("{UPGRADE_FAILED}{cause}."),
                     None => "Connect once with `migrate=on` as the user who owns its tables and \
                              functions."
                         .to_owned(),
@@ -56,6 +71,40 @@ impl Examine for PostgresProvider {
 }
 
 impl PostgresProvider {
+    /// Reports whether locks survive a crash, given a row of [`SETTINGS`].
+    async fn examine_durability(&self, settings: &Row) -> Result<Vec<Finding>> {
+        let mut all = Vec::new();
+        if !column::<bool>(settings, "fsync")? {
+            all.push(Finding::problem(
+                "`fsync` is off",
+                "After a crash, the server may grant a lock that is still held. Turn it on.",
+            ));
+        }
+
+        let schema = &self.store.schema;
+        let unlogged = match self.store.select(&UNLOGGED.replace("{schema}", schema), &[]).await {
+            Err(error) if error.is_denied() => {
+                let what = "whether the tables are logged is unknown; check `relpersistence` in \
+                            `pg_class` as a user who may read it";
+                all.push(Finding::fine(what));
+                Vec::new()
+            }
+            rows => rows?,
+        };
+        for row in &unlogged {
+            let table = format!("\"{schema}\".{}", column::<&str>(row, "name")?);
+            all.push(Finding::problem(
+                format!("the table `{table}` is unlogged"),
+                format!("A crash or a failover empties it. Run `ALTER TABLE {table} SET LOGGED`."),
+            ));
+        }
+
+        if all.is_empty() {
+            all.push(Finding::fine("locks are flushed to disk"));
+        }
+        Ok(all)
+    }
+
     /// Reports the standbys of a server whose commits wait for none.
     async fn examine_standbys(&self) -> Result<Option<Finding>> {
         let rows = match self.store.select(STANDBYS, &[]).await {
@@ -68,7 +117,14 @@ impl PostgresProvider {
             rows => rows?,
         };
 
-        let standbys: i64 = rows.first().map_or(Ok(0), |row| column(row, "standbys"))?;
+        let count = |name| rows.first().map_or(Ok(0), |row| column::<i64>(row, name));
+        let standbys = count("standbys")?;
+        if standbys == 0 && count("consumers")? > 0 {
+            return Ok(Some(Finding::fine(
+                "whether a logical consumer can replace this server is unknown; if one can, name it \
+                 in `synchronous_standby_names`",
+            )));
+        }
         Ok((standbys > 0).then(|| {
             Finding::problem(
                 format!("replication is asynchronous (standbys: {standbys})"),
@@ -77,17 +133,4 @@ impl PostgresProvider {
             )
         }))
     }
-}
-
-/// Reports the server's version and durability, from a row of [`SETTINGS`].
-fn examine_settings(row: &Row, all: &mut Vec<Finding>) -> Result<()> {
-    all.push(Finding::fine(format!("PostgreSQL {}", column::<&str>(row, "version")?)));
-    all.push(match column(row, "fsync")? {
-        true => Finding::fine("locks are flushed to disk"),
-        false => Finding::problem(
-            "`fsync` is off",
-            "After a crash, the server may grant a lock that is still held. Turn it on.",
-        ),
-    });
-    Ok(())
 }

@@ -144,7 +144,7 @@ impl ServerChecks {
 }
 
 /// Reads the output of `CLUSTER NODES`, in which a node's slots follow eight other fields.
-fn serves_every_slot(nodes: &str) -> bool {
+pub(crate) fn serves_every_slot(nodes: &str) -> bool {
     let own = nodes.lines().find(|line| line.contains(" myself,"));
     own.and_then(|line| line.split(' ').nth(8)) == Some("0-16383")
 }
@@ -166,7 +166,7 @@ pub(crate) fn translate_info_error(error: RedisError) -> Error {
     Error::new(ErrorKind::Denied, message).with_source(error)
 }
 
-/// Turns the server's refusal to run `INFO` into `None`. The command may be denied or disabled.
+/// Turns the server's refusal to run a command into `None`. It may be denied or disabled.
 pub(crate) fn unless_withheld<T>(reply: RedisResult<T>) -> RedisResult<Option<T>> {
     use ServerErrorKind::{NoPerm, ResponseError};
     match reply {

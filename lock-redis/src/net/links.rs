@@ -9,7 +9,7 @@ use deadpool_redis::Pool;
 use lock_core::backend::Effect;
 use lock_core::{Error, ErrorKind, Result};
 use redis::aio::MultiplexedConnection;
-use redis::{InfoDict, Value};
+use redis::{Cmd, FromRedisValue, InfoDict, Value};
 
 use super::call::Call;
 #[cfg(feature = "cluster")]
@@ -320,26 +320,35 @@ impl Links {
     /// Returns the `INFO` output of every master, with its address in a cluster, or `None` if a
     /// server refuses to give it.
     pub(crate) async fn infos(&self) -> Result<Option<Vec<(String, InfoDict)>>> {
-        let info = redis::cmd("INFO");
-        let reply: Option<InfoDict> = match &self.acquire {
+        #[cfg(feature = "cluster")]
+        if let Transport::Cluster(nodes) = &self.acquire {
+            return unless_withheld(request_infos(nodes).await).map_err(translate);
+        }
+        let info = self.ask_only_server(&redis::cmd("INFO")).await?;
+        Ok(info.map(|info| vec![(String::new(), info)]))
+    }
+
+    /// Sends a query to the only server. Returns `None` if it refuses, or if there are several.
+    pub(crate) async fn ask_only_server<T: FromRedisValue>(
+        &self,
+        query: &Cmd,
+    ) -> Result<Option<T>> {
+        match &self.acquire {
             Transport::Connection(connection) => {
                 let request = async |opened: &mut MultiplexedConnection, _: Option<&str>| {
-                    unless_withheld(info.query_async(opened).await)
+                    unless_withheld(query.query_async(opened).await)
                 };
-                connection.run(request).await?
+                connection.run(request).await
             }
             #[cfg(feature = "deadpool")]
             Transport::Pool(pool) => {
                 let mut connection = Box::pin(take(pool)).await?;
-                let reply = info.query_async(&mut *connection).await;
-                unless_withheld(reply).map_err(translate_request_error)?
+                let reply = query.query_async(&mut *connection).await;
+                unless_withheld(reply).map_err(translate_request_error)
             }
             #[cfg(feature = "cluster")]
-            Transport::Cluster(nodes) => {
-                return unless_withheld(request_infos(nodes).await).map_err(translate);
-            }
-        };
-        Ok(reply.map(|reply| vec![(String::new(), reply)]))
+            Transport::Cluster(_) => Ok(None),
+        }
     }
 
     /// Returns the announced addresses of the cluster masters that are not responding.

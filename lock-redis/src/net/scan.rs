@@ -23,6 +23,8 @@ pub(super) fn command(pattern: &str, from: &str) -> Cmd {
 }
 
 pub(super) fn read(reply: Value) -> Result<Scanned> {
+    // A cluster connection returns the server's error as a value.
+    let reply = reply.extract_error().map_err(translate)?;
     let read = <(String, Vec<Vec<u8>>)>::from_redis_value(reply);
     let (next, keys) = read.map_err(|error| translate(error.into()))?;
     Ok(Scanned { keys, next: Some(next).filter(|next| next != "0") })

@@ -78,7 +78,11 @@ async fn unreachable_cluster_is_only_reported_if_the_checks_are_off() {
 
 #[tokio::test]
 async fn server_with_every_slot_causes_no_warning() {
-    assert_eq!(connect(Cluster::single_node().config()).await.1, "");
+    let node = Cluster::single_node();
+    let (locks, warnings) = connect(node.config()).await;
+    assert_eq!(warnings, "");
+    let findings = format!("{:?}", locks.examine().await.unwrap());
+    assert!(!findings.contains("slot"), "{findings}");
 
     // Outside a cluster, connecting sends nothing more.
     let server = Server::start();

@@ -157,6 +157,11 @@ impl Store {
         self.url()?.database()
     }
 
+    /// Returns whether the store is a Redis Cluster, whose masters share out the keys.
+    pub(crate) fn is_cluster(&self) -> bool {
+        self.url().is_some_and(Url::is_cluster)
+    }
+
     /// Returns what is probably wrong with the URL.
     pub(crate) fn findings(&self) -> Vec<Finding> {
         self.url().map(Url::findings).unwrap_or_default()

@@ -107,6 +107,10 @@ impl Url {
         DATABASES.iter().find(|(_, schemes)| schemes.contains(&scheme)).map(|(kind, _)| *kind)
     }
 
+    pub(super) fn is_cluster(&self) -> bool {
+        self.parsed.scheme().ends_with("+cluster")
+    }
+
     /// Returns the path in a SQLite URL.
     pub(super) fn file(&self) -> Option<PathBuf> {
         let is_file = matches!(self.parsed.scheme(), "sqlite" | "sqlite3");

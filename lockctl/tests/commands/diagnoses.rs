@@ -1,6 +1,8 @@
 //! What `lockctl` says when it cannot tell, and what its errors blame.
 
 use std::fs;
+use std::io::Write as _;
+use std::net::TcpStream;
 use std::time::{Duration, UNIX_EPOCH};
 
 use lock_harness::proxy::{Action, Direction, Proxy};
@@ -41,6 +43,15 @@ fn redlock(login: &str, ports: [u16; 3]) -> String {
     format!("redlock://{login}{hosts}?{PATIENT}&prefix=app:")
 }
 
+/// Opens a connection for logical replication, which the driver cannot do.
+fn logical_consumer(server: &postgres::Server) -> TcpStream {
+    let startup = b"\0\x03\0\0user\0postgres\0replication\0database\0\0";
+    let length = u32::try_from(startup.len() + 4).unwrap().to_be_bytes();
+    let mut stream = TcpStream::connect(("127.0.0.1", server.port)).unwrap();
+    stream.write_all(&[&length[..], startup].concat()).unwrap();
+    stream
+}
+
 #[test]
 fn postgres_user_may_only_take_locks() {
     let home = Home::new();
@@ -54,12 +65,23 @@ fn postgres_user_may_only_take_locks() {
     let url = administrator.replace("postgres@", "app@");
     assert_unknown(&clean_report(&home, &url), &[]);
 
+    server.psql("ALTER TABLE locks.keys SET UNLOGGED; CREATE UNLOGGED TABLE locks.cache ()");
+    let report = home.run(&format!("--url {url} doctor")).assert(1, "problems found").out;
+    assert!(report.contains(".keys` is unlogged"), "{report}");
+    assert!(!report.contains("flushed") && !report.contains("cache"), "{report}");
+    home.run(&format!("--url {url} migrate")).assert(0, "up to date");
+    server.psql("ALTER TABLE locks.keys SET LOGGED");
+
+    let _consumer = logical_consumer(&server);
+    let senders = "SELECT count(*) FROM pg_stat_replication";
+    wait("the consumer has connected", || server.psql(senders).trim() == "1");
+    assert_unknown(&clean_report(&home, &url), &["logical consumer"]);
+
     // The user sees a standby by default, but not on a hardened server.
     let _standby = server.standby();
-    let standbys = "SELECT count(*) FROM pg_stat_replication";
-    wait("the standby has connected", || server.psql(standbys).trim() == "1");
+    wait("the standby has connected", || server.psql(senders).trim() == "2");
     let report = home.run(&format!("--url {url} doctor")).assert(1, "problems found").out;
-    assert!(report.contains("warn  replication is asynchronous"), "{report}");
+    assert!(report.contains("warn  replication is asynchronous (standbys: 1)"), "{report}");
 
     server.psql("REVOKE SELECT ON pg_stat_replication FROM PUBLIC");
     home.run(&format!("--url {url} migrate")).assert(0, "up to date");
@@ -80,6 +102,14 @@ fn mysql_user_may_only_take_locks() {
     let unknown = ["`lock_resources`", "replicates from"];
     assert_unknown(&report, &unknown[..if server.is_mariadb() { 1 } else { 2 }]);
     assert!(report.contains("ok    commits are flushed"), "{report}");
+
+    if server.is_mariadb() {
+        server.run(
+            "SET GLOBAL rpl_semi_sync_master_wait_no_slave = OFF, rpl_semi_sync_master_enabled = ON",
+        );
+        let report = clean_report(&home, &url(server.port));
+        assert!(!report.contains("wait for a replica"), "{report}");
+    }
 
     // This proxy answers every `SHOW` with error 1227, which is a missing privilege.
     let proxy = Proxy::with_filter(Some(server.port), |_| {
@@ -102,6 +132,30 @@ fn mysql_user_may_only_take_locks() {
 fn sqlite_user_may_only_take_locks() {
     let home = Home::new();
     assert_unknown(&clean_report(&home, &home.url("locks.db")), &[]);
+}
+
+#[test]
+fn cluster_user_may_only_take_locks_and_one_node_is_not_enough() {
+    let home = Home::new();
+    let cluster = redis::Cluster::start(600_000);
+    for node in &cluster.servers {
+        node.ok(&["ACL", "SETUSER", "locks", "-info", "-scan"]);
+    }
+    let login = format!("://locks:{PASSWORD}@");
+    let options = format!("{PATIENT}&prefix=app:");
+    let url = format!("{}?{options}&server_checks=off", cluster.url().replace("://", &login));
+    assert_unknown(&clean_report(&home, &url), &["`INFO`", "clock", "held locks"]);
+
+    for node in &cluster.servers {
+        node.ok(&["ACL", "SETUSER", "locks", "+info"]);
+    }
+    home.run(&format!("--url {url} list")).assert(77, "scan");
+
+    let node = cluster.servers[0].url();
+    let report = home.run(&format!("--url {node}?{options} doctor")).assert(1, "problems").out;
+    assert!(report.contains("warn  the server is a cluster node that does not"), "{report}");
+    let report = home.run(&format!("--url {}?{options} doctor", node.replace("://", &login))).out;
+    assert!(report.contains("?     whether this cluster node serves every slot"), "{report}");
 }
 
 #[test]

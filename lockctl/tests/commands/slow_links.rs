@@ -89,7 +89,7 @@ async fn slow_handshake_names_connect_timeout() {
 }
 
 /// Runs `doctor` against an API server whose version arrives after `delay`, and which answers every
-/// access review with `review`. It forbids all requests for Leases.
+/// review of access or of rules with `review`. It forbids all requests for Leases.
 fn kubernetes_doctor(delay: Duration, review: Value) -> Ended {
     let home = Home::new();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -117,8 +117,9 @@ fn respond(mut stream: &TcpStream, delay: Duration, review: &Value) -> std::io::
             thread::sleep(delay);
             (200, json!({ "gitVersion": "v1.34.0" }))
         }
-        "selfsubjectrulesreviews" => (201, json!({ "status": {} })),
-        "selfsubjectaccessreviews" => (201, json!({ "status": review })),
+        "selfsubjectrulesreviews" | "selfsubjectaccessreviews" => {
+            (201, json!({ "status": review }))
+        }
         _ => (403, json!({ "kind": "Status", "reason": "Forbidden", "message": "forbidden" })),
     };
     write!(stream, "HTTP/1.1 {code} -\r\nDate: {date}\r\nConnection: close\r\n\r\n{body}")
@@ -141,4 +142,22 @@ fn permission_check_that_timed_out_is_not_a_denial() {
 
     let report = kubernetes_doctor(Duration::ZERO, json!({ "allowed": false })).out;
     assert!(report.contains("may not `get`") && report.contains("lacks a permission"), "{report}");
+}
+
+/// Beside a webhook authorizer, the server marks every list of rules as incomplete.
+#[test]
+#[cfg_attr(not(feature = "kubernetes"), ignore = "needs the `kubernetes` feature")]
+fn user_without_a_role_fails_although_the_rules_are_incomplete() {
+    let review = json!({ "allowed": false, "incomplete": true });
+    let report = kubernetes_doctor(Duration::ZERO, review).assert(1, "problems found").out;
+    assert!(report.contains("warn  this user may not `get`"), "{report}");
+    assert!(
+        report.contains("?     it is unknown whether this user has rights on named"),
+        "{report}"
+    );
+
+    let rules = json!([{ "resources": ["leases"], "resourceNames": ["k"] }]);
+    let review = json!({ "allowed": false, "incomplete": true, "resourceRules": rules });
+    let report = kubernetes_doctor(Duration::ZERO, review).out;
+    assert!(report.contains("no test lock was tried"), "{report}");
 }
