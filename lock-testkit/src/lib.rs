@@ -34,6 +34,8 @@ mod resend;
 mod running;
 mod safety;
 mod schedules;
+#[cfg(feature = "proptest")]
+pub mod search;
 mod skip;
 mod slot;
 mod soak;

@@ -1,29 +1,26 @@
 //! Searches a service for locking bugs with proptest, and replays the ones that it finds.
 //!
 //! ```sh
-//! cargo run --example property_testing    # finds two planted bugs, and prints what triggers them
-//! cargo test --example property_testing
+//! cargo run --example property_testing --features search    # finds two planted bugs
+//! cargo test --example property_testing --features search
 //! ```
 //!
 //! Three replicas bill orders. Whatever happens to their locks, each order must be charged once and
-//! invoiced once, and the invoices must be numbered consecutively. `harness.rs` generates the
-//! faults, and is the part to copy.
+//! invoiced once, and the invoices must be numbered consecutively. In your own crate, enable
+//! the feature `testkit-proptest` of `leasehold`.
 
 #![allow(clippy::print_stdout, reason = "examples print their results")]
 #![allow(clippy::expect_used, reason = "this is test code, which `main` also runs")]
-
-mod harness;
 
 use std::cell::RefCell;
 use std::time::Duration;
 
 use leasehold::fencing::{FencingGate, StaleHolder};
+use leasehold::testkit::search::{Incident, incidents, simulate};
 use leasehold::{Lease, LockClient};
 use proptest::prelude::*;
 use proptest::test_runner::{RngSeed, TestCaseResult, TestError, TestRunner};
 use tokio::time::sleep;
-
-use harness::{Incident, incidents, simulate};
 
 // --- The code under test.
 
@@ -142,7 +139,8 @@ fn main() {
 
 #[cfg(test)]
 mod tests {
-    use super::harness::Trouble::*;
+    use leasehold::testkit::search::Trouble::*;
+
     use super::*;
 
     // This is the test to write for your own service.
