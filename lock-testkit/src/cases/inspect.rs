@@ -1,14 +1,17 @@
 //! Inspection (I1), and the behaviour of a provider that lacks a capability.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use lock_core::backend::{Attempt, Claim, Limit, Mode, Ttl};
-use lock_core::{Capabilities, Capability, Error, LockKey, Metadata};
+use lock_core::{Capabilities, Capability, Error, LockKey, Metadata, Occupancy};
 use lock_memory::Verb;
 
-use super::{elapsed, enqueue, expect_holder, expect_not_held, expect_same, grant, release};
+use super::payloads::{REWRITABLE, describe};
+use super::{each, elapsed, enqueue, expect_holder, expect_not_held, expect_same, grant, release};
 use crate::Subject;
+use crate::handle::Handle;
 use crate::skip::SkipKind;
 
 /// Inspecting a free key reports no holder.
@@ -225,7 +228,7 @@ fn claim_labelled_with_owner(subject: &Subject, key: &LockKey) -> Claim {
 }
 
 /// Metadata round-trips unchanged, whether it is empty, text, arbitrary bytes or of the maximum
-/// length.
+/// length. It also does in every mode, and in a listing.
 pub async fn i1_bl5_metadata_comes_back_byte_for_byte(subject: &Subject) {
     if subject.lacks(Capability::Metadata) || subject.lacks(Capability::Inspect) {
         return;
@@ -252,6 +255,52 @@ pub async fn i1_bl5_metadata_comes_back_byte_for_byte(subject: &Subject) {
         );
         release(&lock).await;
     }
+
+    for mode in subject.modes() {
+        let payloads = REWRITABLE.into_iter().chain([&every_byte[..], &longest]);
+        expect_metadata_in(subject, mode, payloads).await;
+    }
+}
+
+/// Holds a key with each payload, and compares what inspection and a listing report.
+async fn expect_metadata_in(subject: &Subject, mode: Mode, payloads: impl Iterator<Item = &[u8]>) {
+    let locks = Vec::from_iter(payloads.enumerate().map(|(number, payload)| {
+        let claim = subject.claim(&subject.key(&format!("held {number}")), subject.long());
+        subject.bind(claim.with_mode(mode).with_metadata(Metadata::new(payload).unwrap()))
+    }));
+    let compare = |lock: &Handle, found: &Metadata, source: &str| {
+        let expected = lock.claim().metadata();
+        assert!(
+            found == expected,
+            "guarantee I1: {lock} is {mode} with the metadata {}, but {source} reported {}",
+            describe(expected.as_bytes()),
+            describe(found.as_bytes())
+        );
+    };
+
+    let holders = each(locks.clone(), |lock| async move {
+        grant(&lock).await;
+        expect_holder(&lock).await
+    });
+    for (lock, holder) in locks.iter().zip(holders.await) {
+        compare(lock, holder.metadata(), "inspection");
+    }
+
+    if subject.has(Capability::List) {
+        let mut listing = subject.client().list(subject.key("held ").as_str());
+        let mut listed = HashMap::new();
+        while let Some(page) = listing.next_page().await.unwrap() {
+            listed.extend(page);
+        }
+        for lock in &locks {
+            let Some(holder) = listed.get(lock.claim().key()).and_then(Occupancy::holder) else {
+                panic!("guarantee I2: the listing should have {lock}, which holds its key");
+            };
+            compare(lock, holder.metadata(), "the listing");
+        }
+    }
+
+    each(locks, |lock| async move { release(&lock).await }).await;
 }
 
 /// The formatted output of a provider, lock, guard or holder never contains the owner token.

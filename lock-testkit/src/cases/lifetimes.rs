@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use lock_core::Capability;
 use lock_core::backend::{Attempt, Ttl, ValueWrite};
 use lock_core::clock::Moment;
+use lock_core::{Capability, FencedValue, LockKey};
 
 use super::values::value;
 use super::{each, elapsed, expect_not_held, grant, release, renew_for, together};
@@ -29,6 +29,9 @@ const LONG_TTLS: [Duration; 7] = [
     Duration::from_secs(51 * DAY),
     Duration::from_secs(365 * DAY - 1),
 ];
+
+/// In 32 bits, this becomes one millisecond, so a short wait is enough to notice.
+const WRAPPING_TTL: Duration = Duration::from_millis((1 << 32) + 1);
 
 /// A lease of minutes, days or months is not removed along with idle keys, whether an attempt or a
 /// renewal set its TTL. Neither does it end with a shorter-lived tombstone on the same key.
@@ -84,50 +87,85 @@ pub async fn v3_a_value_lasts_for_all_of_its_ttl(subject: &Subject) {
         short.extend([99, 999, 1_499, 1_999].map(Duration::from_millis));
     }
 
-    together(short.iter().chain(&LONG_TTLS).enumerate().map(async |(number, &ttl)| {
-        let [created, rewritten] =
-            ["created", "rewritten"].map(|path| subject.key(&format!("{path} {number}")));
-        let earlier = value(5, 10);
-        let stored = value(5, 20);
-        subject.slot(&rewritten).write(None, &earlier).await;
+    // In real time, this one is checked after the wait for the short TTLs.
+    let wrapping = match subject.is_virtual() {
+        true => None,
+        false => Some(Stored::write(subject, "wrapping", WRAPPING_TTL).await),
+    };
 
-        let written = subject.clock().now();
-        let paths = [(&created, None), (&rewritten, Some(earlier.version))];
-        for (key, expected) in paths {
-            let slot = subject.slot(key).with_ttl(ttl);
-            slot.expect_swap(expected, &stored, ValueWrite::Written, "the version matches").await;
-        }
+    together(short.iter().chain(&LONG_TTLS).enumerate().map(async |(number, &ttl)| {
+        let stored = Stored::write(subject, &number.to_string(), ttl).await;
         let confirmed = subject.clock().now();
 
         if subject.is_virtual() || short.contains(&ttl) {
-            approach_the_end(subject, written, ttl).await;
+            approach_the_end(subject, stored.written, ttl).await;
         }
-        for (key, _) in paths {
+        stored.expect_alive(subject).await;
+
+        if subject.is_virtual() {
+            let age = elapsed(subject.clock(), confirmed);
+            subject.outlast((ttl + ttl / 100).saturating_sub(age)).await;
+            for key in &stored.keys {
+                subject.slot(key).expect(None, &format!("its TTL of {ttl:?} has passed")).await;
+            }
+        } else if !short.contains(&ttl) {
+            stored.shorten(subject).await;
+        }
+    }))
+    .await;
+
+    if let Some(stored) = wrapping {
+        stored.expect_alive(subject).await;
+        stored.shorten(subject).await;
+    }
+}
+
+/// A value under two keys, of which one had no value before and the other had one.
+struct Stored {
+    keys: [LockKey; 2],
+    value: FencedValue,
+    ttl: Duration,
+    /// A time before either write.
+    written: Moment,
+}
+
+impl Stored {
+    async fn write(subject: &Subject, name: &str, ttl: Duration) -> Self {
+        let keys = ["created", "rewritten"].map(|path| subject.key(&format!("{path} {name}")));
+        let earlier = value(5, 10);
+        let value = value(5, 20);
+        subject.slot(&keys[1]).write(None, &earlier).await;
+
+        let written = subject.clock().now();
+        for (key, expected) in keys.iter().zip([None, Some(earlier.version)]) {
+            let slot = subject.slot(key).with_ttl(ttl);
+            slot.expect_swap(expected, &value, ValueWrite::Written, "the version matches").await;
+        }
+        Self { keys, value, ttl, written }
+    }
+
+    /// Asserts that both keys have the value, unless its TTL may have passed.
+    async fn expect_alive(&self, subject: &Subject) {
+        let Self { keys, value, ttl, written } = self;
+        for key in keys {
             let found = subject.slot(key).read().await.unwrap().value;
-            let age = elapsed(subject.clock(), written);
+            let age = elapsed(subject.clock(), *written);
             assert!(
-                found.as_ref() == Some(&stored) || age >= earliest_end(ttl),
+                found.as_ref() == Some(value) || age >= earliest_end(*ttl),
                 "guarantee V3: the value of `{key}` had a TTL of {ttl:?}, but after {age:?} a \
                  read returned {found:?}\n{}",
                 Cause::EarlyDeletion
             );
         }
+    }
 
-        if subject.is_virtual() {
-            let age = elapsed(subject.clock(), confirmed);
-            subject.outlast((ttl + ttl / 100).saturating_sub(age)).await;
-            for (key, _) in paths {
-                subject.slot(key).expect(None, &format!("its TTL of {ttl:?} has passed")).await;
-            }
-        } else if !short.contains(&ttl) {
-            // Leave nothing on the server for that long.
-            for (key, _) in paths {
-                let slot = subject.slot(key).with_ttl(subject.long());
-                let _ = slot.swap(Some(stored.version), &value(5, 30)).await.unwrap();
-            }
+    /// Shortens the TTL, so that nothing stays on a real server for that long.
+    async fn shorten(&self, subject: &Subject) {
+        for key in &self.keys {
+            let slot = subject.slot(key).with_ttl(subject.long());
+            let _ = slot.swap(Some(self.value.version), &value(5, 30)).await.unwrap();
         }
-    }))
-    .await;
+    }
 }
 
 /// Returns the age at which something with this TTL may be gone. A store's clock may run one

@@ -128,13 +128,32 @@ async fn revoke(subject: &Subject, lock: &Handle, token: FencingToken) -> bool {
     subject.client().revoke(lock.claim().key(), token).await.unwrap()
 }
 
+/// Returns the tokens that have one digit more or less, at either end.
+fn lookalikes(token: FencingToken) -> impl Iterator<Item = FencingToken> {
+    let text = token.as_u64().to_string();
+    let shorter = [text[1..].to_owned(), text[..text.len() - 1].to_owned()];
+    let longer = [format!("1{text}"), format!("{text}0")];
+    let numbers = shorter.into_iter().chain(longer).filter_map(|text| text.parse().ok());
+    numbers.filter_map(FencingToken::new)
+}
+
 /// Revoking ends only the grant with the given token, never an earlier or later holder's.
 pub async fn a1_a_revocation_ends_the_grant_with_its_token_alone(subject: &Subject) {
     if subject.lacks(Capability::Revoke) {
         return;
     }
 
+    // A token needs two digits to have a prefix, and some stores count from one.
     let key = subject.key("k");
+    for _ in 0..10 {
+        let lock = subject.lock(&key, subject.long());
+        let token = grant(&lock).await;
+        release(&lock).await;
+        if token.is_none_or(|token| token.as_u64() >= 10) {
+            break;
+        }
+    }
+
     for mode in subject.modes() {
         let before = subject.lock_in(mode, &key, subject.long());
         let old = grant(&before)
@@ -144,9 +163,9 @@ pub async fn a1_a_revocation_ends_the_grant_with_its_token_alone(subject: &Subje
         let stuck = subject.lock_in(mode, &key, subject.long());
         let token = grant(&stuck).await.unwrap();
 
-        // Neither an earlier nor a later token ends the grant.
+        // Neither an earlier nor a later token ends the grant, nor one that looks like its own.
         let next = FencingToken::new(token.as_u64() + 1).unwrap();
-        for wrong in [old, next] {
+        for wrong in [old, next].into_iter().chain(lookalikes(token)) {
             let ended = revoke(subject, &stuck, wrong).await;
             assert!(
                 !ended,

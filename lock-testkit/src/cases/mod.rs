@@ -38,6 +38,7 @@ pub mod names;
 pub mod outages;
 pub mod owner;
 pub mod paging;
+mod payloads;
 pub mod permits;
 pub mod queue;
 pub mod queue_modes;

@@ -1,12 +1,15 @@
 //! Extreme TTLs, metadata, owner tokens, floors and raises, for every way to obtain a grant.
 
+use std::iter::{repeat, zip};
 use std::time::Duration;
 
-use lock_core::backend::{Attempt, Claim, Transfer, Ttl};
+use lock_core::__private::is_partial;
+use lock_core::backend::{Attempt, BatchOperation, BatchResponse, Claim, Transfer, Ttl};
 use lock_core::clock::Moment;
-use lock_core::{Capability, FencingToken, LockKey, Metadata, OwnerToken};
+use lock_core::{Capability, FencingToken, LockKey, Metadata, OwnerToken, Result};
 
 use super::floor::above;
+use super::payloads::{REWRITABLE, describe};
 use super::{
     elapsed, enqueue, expect_held, expect_holder, expect_lost, expect_not_held, expect_served,
     grant, grant_above, hand_over, raise, release, renew, renew_for, together,
@@ -24,6 +27,8 @@ enum GrantPath {
     Renewal,
     HandOver,
     Queue,
+    BatchedAttempt,
+    BatchedRenewal,
 }
 
 /// Returns the paths that the provider supports.
@@ -38,6 +43,10 @@ fn paths(subject: &Subject) -> Vec<GrantPath> {
             paths.push(path);
         }
     }
+
+    let provider = subject.provider();
+    paths.extend(provider.as_batch().map(|_| GrantPath::BatchedAttempt));
+    paths.extend(provider.as_renew_batch().map(|_| GrantPath::BatchedRenewal));
     paths
 }
 
@@ -49,11 +58,18 @@ async fn granted_by(path: GrantPath, subject: &Subject, claim: Claim) -> (Handle
         true => claim.with_metadata(Metadata::new("of an earlier holder").unwrap()),
         false => claim,
     };
-    let earlier = subject.bind(labelled(subject.claim(&key, subject.long())));
+    // A client sends all of its requests through the provider that receives its batches.
+    let bind = |claim| match path {
+        GrantPath::BatchedAttempt | GrantPath::BatchedRenewal => {
+            subject.bind_at(subject.provider(), claim)
+        }
+        _ => subject.bind(claim),
+    };
+    let earlier = bind(labelled(subject.claim(&key, subject.long())));
     grant(&earlier).await;
 
     // Send the requests that this path needs before its final step.
-    let lock = subject.bind(claim);
+    let lock = bind(claim);
     let mut subscription = None;
     match path {
         GrantPath::HandOver => {}
@@ -63,11 +79,11 @@ async fn granted_by(path: GrantPath, subject: &Subject, claim: Claim) -> (Handle
         }
         _ => release(&earlier).await,
     }
-    if path == GrantPath::Renewal {
+    if matches!(path, GrantPath::Renewal | GrantPath::BatchedRenewal) {
         let owner = *lock.claim().owner_token();
         let metadata = lock.claim().metadata().clone();
         let long = Claim::new(key, owner, Ttl::new(subject.long()).unwrap());
-        grant(&subject.bind(long.with_metadata(metadata))).await;
+        grant(&bind(long.with_metadata(metadata))).await;
     }
     if path == GrantPath::RepeatedAttempt {
         grant(&lock).await;
@@ -86,8 +102,42 @@ async fn granted_by(path: GrantPath, subject: &Subject, claim: Claim) -> (Handle
             expect_served(subject.signal_timeout(), &lock, subscription).await;
         }
         (GrantPath::Queue, None) => {}
+        (GrantPath::BatchedAttempt, _) => acquire_in_a_batch(subject, &lock).await,
+        (GrantPath::BatchedRenewal, _) => renew_in_a_batch(subject, &lock).await,
     }
     (lock, before)
+}
+
+/// Acquires in a batch, and then individually if the batch did not confirm that.
+///
+/// The caller checks the lease. One with the shortest TTL may end between the two requests, so the
+/// second response proves nothing.
+async fn acquire_in_a_batch(subject: &Subject, lock: &Handle) {
+    let batches = subject.provider().as_batch().expect("the provider should support batches");
+    let batch = [BatchOperation::Acquire(lock.claim().clone())];
+    let responses = subject.resends().send(|| batches.apply_batch(&batch)).await;
+    if !matches!(confirmed(lock, responses), Some(BatchResponse::Granted(_))) {
+        let _ = lock.try_acquire().await.unwrap();
+    }
+}
+
+/// Like [`acquire_in_a_batch`], for a renewal.
+async fn renew_in_a_batch(subject: &Subject, lock: &Handle) {
+    let batches = subject.provider().as_renew_batch().expect("the provider should support batches");
+    let batch = [lock.claim().clone()];
+    let responses = subject.resends().send(|| batches.renew_batch(&batch)).await;
+    if confirmed(lock, responses).is_none() {
+        let _ = lock.renew(lock.claim().ttl()).await.unwrap();
+    }
+}
+
+/// Returns the response to a batch of one, or `None` if a client would now send it individually.
+fn confirmed<T>(lock: &Handle, responses: Result<Vec<Option<T>>>) -> Option<T> {
+    match responses {
+        Ok(responses) => responses.into_iter().next().flatten(),
+        Err(error) if !error.is_unavailable() || is_partial(&error) => None,
+        Err(error) => lock.failure().of("a response to the batch", error),
+    }
 }
 
 fn key_for(path: GrantPath, subject: &Subject) -> LockKey {
@@ -211,33 +261,38 @@ pub async fn t2_bl6_renewing_replaces_the_longest_ttl_by_a_short_one(subject: &S
     expect_lost(&lock).await;
 }
 
-/// Empty, one-byte and maximum-length metadata all round-trip unchanged, replacing the previous
-/// holder's.
+/// Metadata round-trips unchanged and replaces the previous holder's, whether it is empty, of the
+/// maximum length, or of a kind that storage tends to rewrite.
 pub async fn i1_bl5_a_note_of_any_length_comes_back_whatever_granted_it(subject: &Subject) {
     if subject.lacks(Capability::Metadata) || subject.lacks(Capability::Inspect) {
         return;
     }
 
     let lengths = [0, 1, Metadata::MAX_LEN - 1, Metadata::MAX_LEN];
-    let paths = paths(subject).into_iter().flat_map(|path| lengths.map(|length| (path, length)));
-    together(paths.map(async |(path, length)| {
-        let key = subject.key(&format!("{path:?} {length}"));
-        let metadata = Metadata::new("x".repeat(length)).unwrap();
-        let claim = subject.claim(&key, subject.long()).with_metadata(metadata);
-        let (lock, _) = granted_by(path, subject, claim).await;
+    let payloads = lengths.map(|length| vec![b'x'; length]).into_iter();
+    let payloads = Vec::from_iter(payloads.chain(REWRITABLE.map(Vec::from)).enumerate());
 
-        let holder = expect_holder(&lock).await;
-        let metadata = lock.claim().metadata();
-        let found = holder.metadata();
-        assert!(
-            found == metadata,
-            "guarantee I1: inspection should report the {length} bytes of metadata that {lock} \
-             set via {path:?}, but got a different value of {} bytes",
-            found.as_bytes().len()
-        );
-        release(&lock).await;
-    }))
-    .await;
+    // All at once would overload a slow store.
+    for some in payloads.chunks(3) {
+        let tries = paths(subject).into_iter().flat_map(|path| zip(repeat(path), some));
+        together(tries.map(async |(path, (number, payload))| {
+            let key = subject.key(&format!("{path:?} {number}"));
+            let metadata = Metadata::new(payload.as_slice()).unwrap();
+            let claim = subject.claim(&key, subject.long()).with_metadata(metadata);
+            let (lock, _) = granted_by(path, subject, claim).await;
+
+            let holder = expect_holder(&lock).await;
+            let found = holder.metadata().as_bytes();
+            assert!(
+                found == payload,
+                "guarantee I1: {lock} set the metadata {} via {path:?}, but inspection reported {}",
+                describe(payload),
+                describe(found)
+            );
+            release(&lock).await;
+        }))
+        .await;
+    }
 }
 
 /// All-zero and all-one owner tokens work like any other, for every operation.

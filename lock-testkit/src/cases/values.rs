@@ -8,6 +8,7 @@ use lock_core::{Capability, ErrorKind, FencedValue, FencingToken, LockKey, Value
 use super::check::assert_kind;
 use super::each;
 use super::keys::AWKWARD;
+use super::payloads::REWRITABLE;
 use crate::Subject;
 
 /// Suffixes that a store might append to a key to name its value.
@@ -98,7 +99,8 @@ pub async fn v1_versions_keep_every_bit(subject: &Subject) {
     }
 }
 
-/// Contents are opaque bytes, from none at all up to the maximum length.
+/// Contents are opaque bytes, from none at all up to the maximum length, whether they are
+/// a key's first value or replace one.
 pub async fn v1_any_bytes_round_trip(subject: &Subject) {
     if subject.lacks(Capability::Values) {
         return;
@@ -106,11 +108,14 @@ pub async fn v1_any_bytes_round_trip(subject: &Subject) {
     let mut random = fastrand::Rng::with_seed(1); // incompressible, yet the same in every run
     let longest = (0..FencedValue::MAX_LEN).map(|_| random.u8(..)).collect();
     let texts = ["", "0", " a: b:\r\n ", "\0a\0", "\"'\\x00%s$1;--", "null", ""];
-    let all = texts.map(Vec::from).into_iter().chain([(0..=255).collect(), longest, vec![1]]);
+    let all = texts.map(Vec::from).into_iter().chain(REWRITABLE.map(Vec::from));
+    let all = all.chain([(0..=255).collect(), longest, vec![1]]);
+
     let slot = subject.slot(&subject.key("k"));
     let mut stored = None;
     for (nonce, bytes) in (0..).zip(all) {
         let new = FencedValue::new(version(5, nonce), bytes);
+        subject.slot(&subject.key(&format!("new {nonce}"))).write(None, &new).await;
         slot.write(stored, &new).await;
         stored = Some(new.version);
     }

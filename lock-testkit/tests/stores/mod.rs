@@ -6,6 +6,7 @@ pub mod blind_mutants;
 pub(crate) mod coalescing_mutants;
 pub(crate) mod data_mutants;
 pub(crate) mod exclusive_lock_mutants;
+pub(crate) mod path_mutants;
 pub(crate) mod shared_lock_mutants;
 pub(crate) mod unusual;
 pub(crate) mod value_mutants;

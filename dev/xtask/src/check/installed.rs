@@ -22,7 +22,10 @@ const ONLY_IN_THE_WORKSPACE: [(&str, &str); 30] = [
     ("hyper", "server"),
     ("hyper-util", "server service"),
     // The facade's `tls-no-provider` only forwards what its `tls` enables as well.
-    ("leasehold", "serde sqlx08 sqlx09 testkit-mocks testkit-processes testkit-proptest tls-no-provider"),
+    (
+        "leasehold",
+        "serde sqlx08 sqlx09 testkit-mocks testkit-processes testkit-proptest tls-no-provider",
+    ),
     ("leasehold", "azure dynamodb gcs metrics metrics025 s3"),
     ("lock-core", "serde"),
     ("lock-kubernetes", "default"),

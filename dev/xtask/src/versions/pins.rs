@@ -50,7 +50,11 @@ const BESIDE_TLS: [(&str, bool); 10] = [
 /// Runs the checks of this module.
 pub(crate) fn pinned_programs() -> Result<String> {
     let program = Program::create("pinned-program")?;
-    let mut outcomes = vec![beside_old_libraries(&program), ring_needs_tls(&program)];
+    let mut outcomes = vec![
+        beside_old_libraries(&program),
+        ring_needs_tls(&program),
+        proptest_is_optional(&program),
+    ];
 
     let mut compared = Vec::new();
     for commit in RELEASED.lines().skip_while(|commit| !commit.starts_with(FIRST_COMPARED)) {
@@ -60,6 +64,16 @@ pub(crate) fn pinned_programs() -> Result<String> {
 
     try_all(outcomes, |outcome| outcome)?;
     Ok(format!("the lowest versions of {}", compared.join(" and ")))
+}
+
+/// Checks that only the feature `testkit-proptest` puts proptest into a lock file.
+fn proptest_is_optional(program: &Program) -> Result {
+    program.depend_on(&facade(Path::new("."), "recipes,testkit")?)?;
+    resolve(program.cargo("generate-lockfile")?)?;
+    match program.locked()?.iter().any(|(name, _)| name == "proptest") {
+        true => Err("`recipes,testkit` makes Cargo resolve proptest".to_owned()),
+        false => Ok(()),
+    }
 }
 
 /// Checks that Redis and PostgreSQL impose nothing on behalf of the stores that are switched off.
