@@ -134,6 +134,9 @@ impl LockClient {
     /// example during a deployment, in which case each acquisition is checked against its own limit
     /// (guarantee P2).
     ///
+    /// If you raise the limit, the new one takes effect once the waiters with the old one have been
+    /// served. The error for a timeout says how many permits are held, and under which limit.
+    ///
     /// To exclude all permit holders, acquire the same key with [`lock`](Self::lock), which waits
     /// until no permits are held.
     ///

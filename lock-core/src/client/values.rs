@@ -47,8 +47,8 @@ impl Lease {
     /// Returns the snapshot to pass to the next call.
     ///
     /// A fenced value is up to 64 KiB of state, such as a checkpoint, that outlives the lock and
-    /// expires `ttl` after its last write. It is as durable as the store's locks, and anyone who
-    /// can read the store can read it.
+    /// expires `ttl` after its last write. It is as durable as the store's locks. It is not
+    /// encrypted, so anyone who can read the store can read it.
     ///
     /// **A write still succeeds after the lease was lost, until a later holder has written.** That
     /// lets a holder record work that it has finished. From the later holder's first write on,
