@@ -8,6 +8,9 @@ mod readme {}
 #[doc = include_str!("configuration.md")]
 mod configuration {}
 
+#[doc = include_str!("credentials.md")]
+mod credentials {}
+
 #[doc = include_str!("elections.md")]
 mod elections {}
 

@@ -73,7 +73,7 @@ impl LocksConfig {
     /// | any other variable, even if it starts with `LOCK_` | is ignored, with a warning if it looks like a misspelling |
     ///
     /// Whitespace and quotes around a value are ignored. An empty variable counts as unset, except
-    /// for an empty URL, which is rejected.
+    /// that an empty `LOCK_<NAME>_URL` without a file is rejected.
     ///
     /// If a Kubernetes cluster has a service named `lock-jobs`, it injects variables such as
     /// `LOCK_JOBS_SERVICE_HOST` into every container. These are ignored.
