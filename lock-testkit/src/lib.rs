@@ -26,6 +26,7 @@ mod macros;
 #[cfg(feature = "mocks")]
 mod mock;
 mod model;
+mod pace;
 mod pins;
 #[doc(hidden)]
 pub mod register;
@@ -50,8 +51,8 @@ pub use factory::{FactorySubject, Rotation};
 pub use history::History;
 #[cfg(feature = "mocks")]
 pub use mock::{MockLock, MockLockProvider, with_mock};
+pub use pace::Pace;
 pub use relay::Relay;
-pub use running::Pace;
 #[doc(hidden)]
 pub use running::{CaseReport, Outcome, check, check_in_detail, run};
 #[doc(hidden)]

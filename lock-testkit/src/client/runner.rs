@@ -11,7 +11,8 @@ use super::stalls::Stalls;
 use super::store::{Store, Verdict, time_limit};
 use super::subject::ClientSubject;
 use crate::failure::Panics;
-use crate::running::{CaseReport, Outcome, Pace, report};
+use crate::pace::Pace;
+use crate::running::{CaseReport, Outcome, report};
 use crate::soak::is_soak;
 
 /// Runs the named case and records its outcome. `suite` is the module path of the calling test.

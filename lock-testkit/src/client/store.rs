@@ -10,7 +10,7 @@ use tokio::runtime::{Builder, Handle, Runtime};
 
 use super::stalls::Stalls;
 use super::subject::{Connected, Server};
-use crate::Pace;
+use crate::pace::Pace;
 use crate::skip::{Skip, SkipKind};
 use crate::soak::allow_for_load;
 

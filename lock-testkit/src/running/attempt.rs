@@ -2,15 +2,18 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use tokio::runtime::{Builder, Runtime};
+
 use super::setup::set_up;
-use super::watchdog::{Stage, Watchdog};
-use super::{Pace, report, speed};
+use super::watchdog::{Idle, Stage, Watchdog};
+use super::{report, speed};
 use crate::Subject;
 use crate::case::Case;
 use crate::failure::{Panics, catch_panic};
+use crate::pace::Pace;
 use crate::pins::Pins;
 use crate::skip::{Skip, SkipKind};
 use crate::steps::StepTracker;
@@ -67,7 +70,7 @@ impl Runner<'_> {
     ) -> Result<Finished, Failed> {
         let panics = self.watchdog().begin_setup();
         panics.collect_on_this_thread();
-        let runtime = self.pace.runtime(self.case, self.watchdog().idle(), panics.clone());
+        let runtime = build_runtime(self.pace, self.case, self.watchdog().idle(), panics.clone());
         let outcome = catch_unwind(AssertUnwindSafe(|| {
             runtime.block_on(async {
                 let subject = self.set_up(&panics).await.map_err(Failed::without_rerun)?;
@@ -168,4 +171,26 @@ impl Runner<'_> {
     fn watchdog(&self) -> MutexGuard<'_, Watchdog> {
         self.watchdog.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Builds a runtime. In virtual time, it updates `idle` whenever its thread parks or unparks.
+fn build_runtime(pace: Pace, case: Case, idle: &Arc<Idle>, panics: Panics) -> Runtime {
+    let parking = Arc::clone(idle);
+    let unparking = Arc::clone(idle);
+
+    match pace {
+        Pace::Real if case.needs_one_thread() => Builder::new_current_thread().enable_all().build(),
+        Pace::Real => Builder::new_multi_thread()
+            .worker_threads(2)
+            .enable_all()
+            .on_thread_start(move || panics.collect_on_this_thread())
+            .build(),
+        Pace::Paused => Builder::new_current_thread()
+            .enable_all()
+            .start_paused(true)
+            .on_thread_park(move || parking.record_park())
+            .on_thread_unpark(move || unparking.record_unpark())
+            .build(),
+    }
+    .expect("failed to build a tokio runtime")
 }

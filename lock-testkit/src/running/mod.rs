@@ -1,7 +1,6 @@
 //! Runs one case under a watchdog, and reruns it after a timing failure.
 
 mod attempt;
-mod pace;
 pub(crate) mod report;
 pub(crate) mod setup;
 mod speed;
@@ -12,13 +11,13 @@ use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-pub use pace::Pace;
 pub use report::{CaseReport, Outcome};
 
 use crate::Subject;
 use crate::case::Case;
 use crate::cases::NAMES;
 use crate::failure;
+use crate::pace::Pace;
 use crate::tier::Tier;
 use attempt::{Failed, Finished, Runner, SubjectFactory};
 use watchdog::Watchdog;

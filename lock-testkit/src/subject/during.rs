@@ -13,8 +13,8 @@ use lock_memory::{Faults, Faulty};
 
 use super::Subject;
 use super::state::RunState;
-use crate::Pace;
 use crate::handle::Handle;
+use crate::pace::Pace;
 use crate::pins::Pins;
 use crate::resend::{Resending, Resends};
 use crate::skip::{Skip, SkipKind};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
-use crate::Pace;
+use crate::pace::Pace;
 use crate::safety::Monitor;
 use crate::skip::SkipSlot;
 use crate::steps::StepTracker;
