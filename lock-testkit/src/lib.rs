@@ -22,7 +22,6 @@ mod history;
 #[cfg(feature = "internals")]
 #[doc(hidden)]
 pub mod internals;
-mod macros;
 #[cfg(feature = "mocks")]
 mod mock;
 mod model;

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 /// The families of cases that test what the locks of one provider share, such as its batches,
 /// subscriptions and connections.
-const NEED_ONE_PROVIDER: [&str; 6] =
-    ["batches", "coalescing", "connections", "hints", "leaks", "same_owner"];
+pub(crate) const NEED_ONE_PROVIDER: [&str; 6] =
+    ["batch_renewal", "coalescing", "connections", "hints", "leaks", "one_owner_many_keys"];
 
 /// Shorter sleeps are mostly polls, whose number depends on the speed of the machine.
 const SHORTEST_COUNTED_SLEEP: Duration = Duration::from_millis(50);

@@ -1,5 +1,5 @@
 //! Code written before `Capability::Values` existed keeps working, whether or not its provider has
-//! gained that capability. This file uses only the API of version 04e528e.
+//! gained that capability. Its tests use only the API of version 04e528e.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -58,4 +58,16 @@ fn a_suite_that_expects_a_released_list_still_passes() {
             assert_eq!(check("older", Pace::Paused, case, subject).unwrap(), Outcome::Shown);
         }
     }
+}
+
+/// The 44 families of version 0.1.2 can still be named. The API check does not see hidden items.
+#[expect(unused_imports, reason = "it is enough that these paths resolve")]
+mod released_families {
+    use lock_testkit::cases::{
+        batches, coalescing, coalescing_client, coalescing_used_keys, connections, copies,
+        data_loss, each_key, exclusion, expiry, fencing, floor, foreign, granted, guard, handover,
+        hints, hooks, identity, inspect, keys, leaks, lifetimes, loss, manage, many, names,
+        outages, owner, paging, permits, queue, queue_modes, ranges, release, same_owner,
+        schedules, semaphores, shared, turns, undo, value_lifetime, values, waiting,
+    };
 }

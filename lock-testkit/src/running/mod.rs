@@ -30,7 +30,7 @@ const MAX_RERUNS: usize = 3;
 
 /// The families of cases that test how the store treats data. They run only across both providers,
 /// because a run on one would just repeat their many requests.
-const ABOUT_DATA: [&str; 3] = ["lifetimes", "names", "paging"];
+const ABOUT_DATA: [&str; 3] = ["long_ttls", "similar_keys", "list_pages"];
 
 /// Runs one case of a suite on fresh subjects, with a watchdog, and records the outcome.
 ///
@@ -194,4 +194,17 @@ fn with_reruns(
         outcome = runner.run_once(across, Some(*unit));
     }
     outcome.or_else(|failed| failed.too_slow.map(|skipped| *skipped).ok_or(failed.message))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tier::NEED_ONE_PROVIDER;
+
+    #[test]
+    fn families_that_get_special_treatment_exist() {
+        for wanted in ABOUT_DATA.iter().chain(&NEED_ONE_PROVIDER) {
+            assert!(NAMES.iter().any(|(family, _)| family == wanted), "{wanted}");
+        }
+    }
 }

@@ -93,10 +93,10 @@ const COVERED_ELSEWHERE: [(&str, &[&str]); 2] = [
             "fencing",
             "floor",
             "undo",
-            "ranges",
+            "extremes",
             "value_lifetime",
-            "granted",
-            "copies",
+            "every_grant",
+            "duplicate_requests",
             "permits",
             "semaphores",
             "queue_modes",
@@ -108,9 +108,9 @@ const COVERED_ELSEWHERE: [(&str, &[&str]); 2] = [
             "owner",
             "floor",
             "undo",
-            "same_owner",
-            "granted",
-            "copies",
+            "one_owner_many_keys",
+            "every_grant",
+            "duplicate_requests",
             "shared",
             "permits",
             "semaphores",
@@ -128,13 +128,13 @@ const BASIC_FAMILIES: [&str; 12] = [
     "exclusion",
     "fencing",
     "keys",
-    "names",
-    "manage",
-    "paging",
+    "similar_keys",
+    "list_and_revoke",
+    "list_pages",
     "values",
-    "lifetimes",
+    "long_ttls",
     "foreign",
-    "identity",
+    "store_id",
     "connections",
     "outages",
 ];
@@ -291,7 +291,7 @@ pub(super) fn locks() -> Vec<String> {
 
 /// Lists the lock cases with hundreds of keys or owners.
 pub(super) fn volume() -> Vec<String> {
-    tests(&LOCK_SUITES, LOCK_CASES, &["many"])
+    tests(&LOCK_SUITES, LOCK_CASES, &["large_numbers"])
 }
 
 /// Lists the tests that keep both cores busy while leases must be renewed.
@@ -326,7 +326,9 @@ mod tests {
     #[test]
     fn every_family_has_cases() {
         let covered = COVERED_ELSEWHERE.iter().flat_map(|(_, families)| *families);
-        for family in CLIENT_ONLY.iter().chain(&["many"]).chain(&BASIC_FAMILIES).chain(covered) {
+        for family in
+            CLIENT_ONLY.iter().chain(&["large_numbers"]).chain(&BASIC_FAMILIES).chain(covered)
+        {
             assert!(LOCK_CASES.in_family(family).count() > 0, "{family}");
         }
         assert!(LINK_CASES.in_family("link variations").count() > 0);

@@ -1,0 +1,4 @@
+//! Fenced values (V).
+
+pub mod value_lifetime;
+pub mod values;

@@ -1,0 +1,115 @@
+//! Clients that share a semaphore (P1, P3).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use lock_core::backend::{Limit, Mode};
+use lock_core::{Capability, LockClient, LockKey};
+
+use crate::cases::support::poll_and_drop;
+use crate::{History, Subject};
+
+/// Twelve workers on four clients share three permits. At most three run concurrently, each with a
+/// different seat.
+pub async fn p1_p3_bm10_holds_of_a_semaphore_never_exceed_its_limit(subject: &Subject) {
+    if subject.lacks(Capability::Semaphores) {
+        return;
+    }
+
+    let key = subject.key("k");
+    let history = Arc::new(History::new());
+    let seats = Arc::new(History::new());
+    let clients: Vec<_> = (0..4).map(|_| subject.client()).collect();
+
+    let workers: Vec<_> = (0..12)
+        .map(|number| {
+            let client = clients[number % 4].clone();
+            let key = key.clone();
+            let history = Arc::clone(&history);
+            let seats = Arc::clone(&seats);
+            tokio::spawn(async move {
+                for _ in 0..6 {
+                    let acquire = client.semaphore(&key, 3).wait_forever();
+                    let guard = acquire.acquire().await.unwrap();
+                    let from = client.clock().now();
+                    client.clock().sleep_until(from.after(Duration::from_millis(1))).await;
+                    let until = client.clock().now();
+
+                    let token = guard.fencing_token();
+                    let mode = Mode::Permit { of: Limit::new(3).unwrap() };
+                    history.held_as(mode, &key, from, until, token);
+
+                    // Each seat must behave like an exclusive lock.
+                    let seat = LockKey::new(format!("seat {}", guard.seat().unwrap())).unwrap();
+                    seats.held(&seat, from, until, token);
+                    guard.release().await.unwrap();
+                }
+            })
+        })
+        .collect();
+    for worker in workers {
+        worker.await.unwrap();
+    }
+
+    subject.assert_consistent(&history);
+    subject.assert_consistent(&seats);
+    assert_eq!(
+        history.len(),
+        12 * 6,
+        "guarantee W2: every worker should complete all of its acquisitions"
+    );
+}
+
+/// Wherever an acquisition is cancelled, every permit stays available.
+pub async fn p1_g5_bm11_a_dropped_acquisition_takes_no_permit(subject: &Subject) {
+    if subject.lacks(Capability::Semaphores) {
+        return;
+    }
+    let key = subject.key("k");
+    let client = subject.client();
+    for polls in 1..12 {
+        let acquire = client.semaphore(&key, 2).acquire();
+        poll_and_drop(polls, acquire).await;
+        client.drain().await;
+        let first = client.semaphore(&key, 2).try_acquire().await.unwrap();
+        let second = client.semaphore(&key, 2).try_acquire().await.unwrap();
+        first.release().await.unwrap();
+        second.release().await.unwrap();
+    }
+}
+
+/// A permit released by another client is granted immediately, even to a client that has just
+/// received one through a hand-over.
+pub async fn p1_m3_a_permit_given_back_elsewhere_is_used_at_once(subject: &Subject) {
+    if subject.lacks(Capability::Semaphores) || subject.lacks(Capability::Queue) {
+        return;
+    }
+
+    let key = subject.key("k");
+    let ours = subject.client();
+    let theirs = subject.client();
+    let acquire = |client: &LockClient| client.semaphore(&key, 2).wait_forever();
+    let first = acquire(&ours).acquire().await.unwrap();
+    let other = acquire(&theirs).acquire().await.unwrap();
+
+    // The first waiter gets this client's own permit, and the second needs the other client's.
+    let waiters = [(); 2].map(|()| tokio::spawn(acquire(&ours).acquire()));
+    subject.pass(Duration::from_millis(100) + subject.latency() * 10).await;
+    first.release().await.unwrap();
+    subject.pass(Duration::from_millis(100) + subject.latency() * 10).await;
+
+    let freed = subject.clock().now();
+    other.release().await.unwrap();
+    let mut guards = Vec::new();
+    for waiter in waiters {
+        guards.push(waiter.await.unwrap().unwrap());
+    }
+
+    let took = subject.clock().now().since(freed);
+    let max = Duration::from_secs(1) + subject.latency() * 20;
+    assert!(
+        took < max,
+        "guarantee M3: a waiter should get a free permit within {max:?}, but took {took:?}"
+    );
+    drop(guards);
+}
