@@ -4,7 +4,7 @@ use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
 
-use crate::Subject;
+use crate::subject::Subject;
 
 /// A named conformance case.
 #[derive(Clone, Copy)]

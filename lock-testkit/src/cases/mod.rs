@@ -48,8 +48,8 @@ pub use one_owner_many_keys as same_owner;
 pub use similar_keys as names;
 pub use store_id as identity;
 
-use crate::Subject;
 use crate::case::Case;
+use crate::subject::Subject;
 
 /// The family and the name of every case.
 pub(crate) const NAMES: &[(&str, &str)] = crate::__cases! { __names };

@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::store::{SOON, Store, Verdict, builder, ms, needs, patient, require, ttl};
-use crate::skip::{Skip, SkipKind};
+use crate::base::skip::{Skip, SkipKind};
 
 /// The TTL of the locks that must survive for longer than one lease.
 const TTL: Duration = Duration::from_secs(10);

@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::store::{Store, Verdict, builder, ms, time_limit, ttl};
-use crate::skip::{Skip, SkipKind};
+use crate::base::skip::{Skip, SkipKind};
 
 /// Thousands of short jobs start at once, each under its own key, while a renewed lock is held.
 ///

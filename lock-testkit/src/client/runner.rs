@@ -10,10 +10,10 @@ use super::slow_link;
 use super::stalls::Stalls;
 use super::store::{Store, Verdict, time_limit};
 use super::subject::ClientSubject;
-use crate::failure::Panics;
-use crate::pace::Pace;
+use crate::base::failure::Panics;
+use crate::base::pace::Pace;
+use crate::base::soak::is_soak;
 use crate::running::{CaseReport, Outcome, report};
-use crate::soak::is_soak;
 
 /// Runs the named case and records its outcome. `suite` is the module path of the calling test.
 ///

@@ -7,7 +7,7 @@ use lock_core::{Capability, Error, Result};
 use tokio::time::sleep;
 
 use super::store::{SOON, Store, Verdict, local_runtime, ms, needs, scaled};
-use crate::skip::{Skip, SkipKind};
+use crate::base::skip::{Skip, SkipKind};
 
 /// The server closes every connection before each kind of request, which must succeed anyway.
 ///

@@ -12,7 +12,7 @@ use std::time::Duration;
 use lock_core::clock::{Clock, Moment, SystemClock};
 
 use super::store::Verdict;
-use crate::skip::{Skip, SkipKind};
+use crate::base::skip::{Skip, SkipKind};
 
 const TICK: Duration = Duration::from_millis(200);
 

@@ -10,9 +10,9 @@ use tokio::runtime::{Builder, Handle, Runtime};
 
 use super::stalls::Stalls;
 use super::subject::{Connected, Server};
-use crate::pace::Pace;
-use crate::skip::{Skip, SkipKind};
-use crate::soak::allow_for_load;
+use crate::base::pace::Pace;
+use crate::base::skip::{Skip, SkipKind};
+use crate::base::soak::allow_for_load;
 
 /// The timeout for something that takes a moment, with room for a loaded machine.
 pub(super) const SOON: Duration = Duration::from_secs(30);
@@ -58,7 +58,7 @@ impl Store {
     /// Sleeps for a time that makes up much of a case's duration.
     pub(super) async fn pass(&self, time: Duration) {
         if !self.is_virtual() {
-            crate::tier::count_sleep(time);
+            crate::base::tier::count_sleep(time);
         }
         tokio::time::sleep(time).await;
     }

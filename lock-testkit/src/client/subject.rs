@@ -10,7 +10,7 @@ use lock_core::backend::ProviderFactory;
 use lock_core::registry::ProviderRegistry;
 use lock_core::{LockProvider, Result};
 
-use crate::pins::Pins;
+use crate::base::pins::Pins;
 
 type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 

@@ -4,7 +4,7 @@ use lock_core::{Error, LockClient, LockGuard, Ticket};
 use tokio::task::JoinSet;
 
 use super::store::{Store, Verdict, ms, needs, ttl};
-use crate::skip::{Skip, SkipKind};
+use crate::base::skip::{Skip, SkipKind};
 
 pub(super) fn optional(skip: Skip) -> Skip {
     Skip { kind: SkipKind::OptIn, ..skip }

@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 use super::subject::FactorySubject;
 use super::table;
 use super::text::Parts;
-use crate::soak::allow_for_load;
+use crate::base::soak::allow_for_load;
 
 pub(super) type Pending<T> = Pin<Box<dyn Future<Output = T>>>;
 

@@ -10,7 +10,7 @@ use tokio::runtime::Builder;
 use super::case::Case;
 use super::panics;
 use super::subject::FactorySubject;
-use crate::failure::Panics;
+use crate::base::failure::Panics;
 use crate::running::{CaseReport, Outcome, report};
 
 /// The timeout for a whole case. Each connection attempt also has a shorter one.

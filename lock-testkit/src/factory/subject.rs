@@ -11,9 +11,9 @@ use lock_core::registry::ProviderRegistry;
 
 use super::rotation::{Pending, Rotation};
 use super::text;
-use crate::pins::Pins;
+use crate::base::pins::Pins;
+use crate::base::skip::{SkipKind, SkipSlot};
 use crate::running::CaseReport;
-use crate::skip::{SkipKind, SkipSlot};
 
 /// Builds the URL for another address.
 type UrlBuilder = Box<dyn Fn(&str) -> String + Send + Sync>;

@@ -15,7 +15,7 @@ use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::time::timeout;
 
 use super::MockLockProvider;
-use crate::failure::catch_panic;
+use crate::base::failure::catch_panic;
 
 /// How long to wait for background work, such as the release of a dropped guard, after the test.
 const BACKGROUND_WAIT: Duration = Duration::from_secs(1);

@@ -8,7 +8,7 @@ use lock_register::{Found, Register, Write};
 
 use super::RETENTION;
 use super::runner::{send, send_in_detail};
-use crate::failure::Cause;
+use crate::base::failure::Cause;
 
 /// How long a replica gets to catch up, in order to tell a stale read from a lost write.
 const CATCH_UP: Duration = Duration::from_secs(1);

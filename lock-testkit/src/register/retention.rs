@@ -8,7 +8,7 @@ use lock_register::Register;
 use super::RETENTION;
 use super::requests::{create_to_keep, read, record_name, write, write_to_keep};
 use super::runner::send;
-use crate::failure::Cause;
+use crate::base::failure::Cause;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 

@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 use lock_core::Result;
 use lock_register::Register;
 
-use crate::failure::Panics;
-use crate::pins::Pins;
-use crate::resend::{Resends, Resent};
+use crate::base::failure::Panics;
+use crate::base::pins::Pins;
+use crate::base::skip::{Skip, SkipKind};
 use crate::running::{CaseReport, report, setup};
-use crate::skip::{Skip, SkipKind};
+use crate::tracking::resend::{Resends, Resent};
 
 /// A case is considered hung if it gets no response for this long.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);

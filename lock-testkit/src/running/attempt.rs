@@ -10,14 +10,14 @@ use tokio::runtime::{Builder, Runtime};
 use super::setup::set_up;
 use super::watchdog::{Idle, Stage, Watchdog};
 use super::{report, speed};
-use crate::Subject;
+use crate::base::failure::{Panics, catch_panic};
+use crate::base::pace::Pace;
+use crate::base::pins::Pins;
+use crate::base::skip::{Skip, SkipKind};
 use crate::case::Case;
-use crate::failure::{Panics, catch_panic};
-use crate::pace::Pace;
-use crate::pins::Pins;
-use crate::skip::{Skip, SkipKind};
-use crate::steps::StepTracker;
 use crate::subject::RunState;
+use crate::subject::Subject;
+use crate::tracking::steps::StepTracker;
 
 /// Creates a fresh subject. Boxing it means the runner is compiled once rather than once per test.
 pub(super) type SubjectFactory = Box<dyn Fn() -> Pin<Box<dyn Future<Output = Subject>>> + Send>;

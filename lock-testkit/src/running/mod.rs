@@ -13,12 +13,12 @@ use std::time::{Duration, Instant};
 
 pub use report::{CaseReport, Outcome};
 
-use crate::Subject;
+use crate::base::failure;
+use crate::base::pace::Pace;
+use crate::base::tier::Tier;
 use crate::case::Case;
 use crate::cases::NAMES;
-use crate::failure;
-use crate::pace::Pace;
-use crate::tier::Tier;
+use crate::subject::Subject;
 use attempt::{Failed, Finished, Runner, SubjectFactory};
 use watchdog::Watchdog;
 
@@ -199,7 +199,7 @@ fn with_reruns(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tier::NEED_ONE_PROVIDER;
+    use crate::base::tier::NEED_ONE_PROVIDER;
 
     #[test]
     fn families_that_get_special_treatment_exist() {

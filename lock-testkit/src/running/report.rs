@@ -9,10 +9,10 @@ use std::panic::resume_unwind;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use crate::failure::message;
-use crate::pins::Pins;
-use crate::skip::{Skip, SkipKind};
-use crate::steps::codes;
+use crate::base::failure::message;
+use crate::base::pins::Pins;
+use crate::base::skip::{Skip, SkipKind};
+use crate::tracking::steps::codes;
 
 /// The outcome of a case that did not fail.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::failure::{Panics, catch_panic};
+use crate::base::failure::{Panics, catch_panic};
 
 /// How long one call of the closure may take.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(120);

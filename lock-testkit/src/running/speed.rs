@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use tokio::task::AbortHandle;
 
-use crate::Subject;
+use crate::subject::Subject;
 
 /// Each suite's store latency, measured once per process.
 static LATENCIES: Mutex<BTreeMap<&'static str, Duration>> = Mutex::new(BTreeMap::new());

@@ -5,11 +5,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::setup;
-use crate::Subject;
+use crate::base::failure::Panics;
 use crate::case::Case;
-use crate::failure::Panics;
-use crate::resend::Resends;
-use crate::steps::StepTracker;
+use crate::subject::Subject;
+use crate::tracking::resend::Resends;
+use crate::tracking::steps::StepTracker;
 
 /// A case is considered hung if it starts no step for this long. In real time the timeout is at
 /// least `STEP_TIMEOUT_UNITS` units. In virtual time it is five times as long, because a busy

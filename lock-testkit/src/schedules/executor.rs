@@ -13,10 +13,12 @@ use super::OWNERS;
 use super::step::{Generator, Op, Step, Who};
 use super::timing::Timing;
 use super::transcript::{Entry, Transcript};
-use crate::Subject;
-use crate::concurrent::poll_and_drop;
-use crate::handle::Handle;
-use crate::model::{Claimed, Model, Owner, Request, Response, StoreProperties, response};
+use crate::base::concurrent::poll_and_drop;
+use crate::schedules::model::{
+    Claimed, Model, Owner, Request, Response, StoreProperties, response,
+};
+use crate::subject::Subject;
+use crate::tracking::handle::Handle;
 
 type Outcome<T = ()> = Result<T, String>;
 

@@ -2,6 +2,7 @@
 //! against the model.
 
 mod executor;
+mod model;
 mod step;
 mod timing;
 mod transcript;
@@ -11,8 +12,8 @@ use std::time::Duration;
 use fastrand::Rng;
 use lock_core::backend::Release;
 
-use crate::Subject;
-use crate::tier::Tier;
+use crate::base::tier::Tier;
+use crate::subject::Subject;
 use executor::Executor;
 use step::{Generator, Step};
 

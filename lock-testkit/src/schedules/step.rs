@@ -7,7 +7,7 @@ use lock_core::Capability;
 use lock_core::backend::{Limit, Mode};
 
 use super::OWNERS;
-use crate::Subject;
+use crate::subject::Subject;
 
 /// The sender of a request. Most requests come from a holder of the key or a waiter for it.
 #[derive(Clone, Copy, Debug)]

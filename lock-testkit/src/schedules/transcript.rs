@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::step::Step;
-use crate::model::{Request, Response};
+use crate::schedules::model::{Request, Response};
 
 /// One event in a schedule.
 pub(super) enum Entry {

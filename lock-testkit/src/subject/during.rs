@@ -13,14 +13,14 @@ use lock_memory::{Faults, Faulty};
 
 use super::Subject;
 use super::state::RunState;
-use crate::handle::Handle;
-use crate::pace::Pace;
-use crate::pins::Pins;
-use crate::resend::{Resending, Resends};
-use crate::skip::{Skip, SkipKind};
-use crate::slot::Slot;
-use crate::steps::{Action, StepTracker};
-use crate::tier::count_sleep;
+use crate::base::pace::Pace;
+use crate::base::pins::Pins;
+use crate::base::skip::{Skip, SkipKind};
+use crate::base::tier::count_sleep;
+use crate::tracking::handle::Handle;
+use crate::tracking::resend::{Resending, Resends};
+use crate::tracking::slot::Slot;
+use crate::tracking::steps::{Action, StepTracker};
 
 /// The longest TTL that cases use, in units. The unit shrinks if the provider does not support it.
 const LONG_TTL_UNITS: u32 = 60;

@@ -15,7 +15,7 @@ use std::time::Duration;
 use lock_core::clock::{Clock, SystemClock};
 use lock_core::{Capabilities, Capability, LockProvider};
 
-use crate::pins::Pins;
+use crate::base::pins::Pins;
 use disguise::{Disguise, Disguised};
 pub use hook::Foreign;
 use hook::Hooks;

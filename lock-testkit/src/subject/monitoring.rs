@@ -8,9 +8,9 @@ use lock_core::LockKey;
 
 use super::Subject;
 use super::hook::Hook;
-use crate::History;
-use crate::failure::Cause;
-use crate::safety::{Disturbance, Monitor, Monitored, Namespace};
+use crate::base::failure::Cause;
+use crate::tracking::history::History;
+use crate::tracking::safety::{Disturbance, Monitor, Monitored, Namespace};
 
 impl Subject {
     /// Routes every later request through a monitor, and tells it about hooks that end leases.

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
-use crate::pace::Pace;
-use crate::safety::Monitor;
-use crate::skip::SkipSlot;
-use crate::steps::StepTracker;
+use crate::base::pace::Pace;
+use crate::base::skip::SkipSlot;
+use crate::tracking::safety::Monitor;
+use crate::tracking::steps::StepTracker;
 
 /// The settings that the runner chooses before a case, and the results it reads afterwards.
 #[derive(Default)]

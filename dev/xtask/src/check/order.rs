@@ -6,7 +6,7 @@ use super::files;
 use crate::run::Result;
 
 /// Each crate's top-level modules. A module may import only from itself and earlier modules.
-const ORDERS: [(&str, &[&str]); 3] = [
+const ORDERS: [(&str, &[&str]); 4] = [
     (
         "lock-core",
         &[
@@ -58,6 +58,26 @@ const ORDERS: [(&str, &[&str]); 3] = [
             "factory", "sqlx08", "sqlx09",
         ],
     ),
+    (
+        "lock-testkit",
+        &[
+            "base",
+            "tracking",
+            "relay",
+            "subject",
+            "case",
+            "schedules",
+            "cases",
+            "running",
+            "mock",
+            "search",
+            "client",
+            "factory",
+            "register",
+            "internals",
+            "guide",
+        ],
+    ),
 ];
 
 /// Lists imports from later modules, and mismatches between [`ORDERS`] and the declared modules.
@@ -106,7 +126,7 @@ fn declared(root: &str) -> Vec<&str> {
     for line in root.lines() {
         let name = line.trim_start_matches("pub ").strip_prefix("mod ");
         if let Some(name) = name.filter(|_| before != "#[cfg(test)]") {
-            modules.push(name.trim_end_matches([';', '{', ' ']));
+            modules.push(name.trim_end_matches([';', '{', '}', ' ']));
         }
         before = line;
     }
@@ -129,7 +149,9 @@ fn imported(line: &str) -> impl Iterator<Item = &str> {
         let is_import = !before.ends_with(['$', '_']) && !before.ends_with("(in ");
         let name = &code[at + word.len()..];
         let end = name.find(is_delimiter).unwrap_or(name.len()).max(1).min(name.len());
-        is_import.then_some(&name[..end])
+        // An exported macro has no other path than the crate's root.
+        let is_macro = name[end..].starts_with('!');
+        (is_import && !is_macro).then_some(&name[..end])
     })
 }
 
@@ -171,7 +193,7 @@ mod tests {
 
     #[test]
     fn ignores_macros_visibilities_and_tests() {
-        let text = "$crate::client::x!(); pub(in crate::client) fn f() {}\n\
+        let text = "$crate::client::x!(); crate::y!(); pub(in crate::client) fn f() {}\n\
                     #[cfg(test)]\nmod tests {\n    use crate::client::Guard;\n}\n";
         assert!(problems_in("a/src/error.rs", text, &["error", "client"]).is_empty());
     }

@@ -8,13 +8,13 @@ use lock_core::backend::{Attempt, Claim, Limit, Mode, Ttl};
 use lock_core::{Capabilities, Capability, Error, LockKey, Metadata, Occupancy};
 use lock_memory::Verb;
 
-use crate::Subject;
+use crate::base::skip::SkipKind;
 use crate::cases::support::payloads::{REWRITABLE, describe};
 use crate::cases::support::{
     each, elapsed, enqueue, expect_holder, expect_not_held, expect_same, grant, release,
 };
-use crate::handle::Handle;
-use crate::skip::SkipKind;
+use crate::subject::Subject;
+use crate::tracking::handle::Handle;
 
 /// Inspecting a free key reports no holder.
 pub async fn i1_a_free_key_has_no_holder(subject: &Subject) {

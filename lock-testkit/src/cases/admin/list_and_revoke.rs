@@ -6,13 +6,13 @@ use lock_core::backend::{Mode, Release};
 use lock_core::loss::Loss;
 use lock_core::{Capability, FencingToken, LockKey, OwnerFingerprint};
 
-use crate::Subject;
+use crate::base::skip::SkipKind;
 use crate::cases::ordering::queue::Queued;
 use crate::cases::support::{
     expect_held, expect_lost, expect_not_held, expect_same, expect_undone, grant, release, renew,
 };
-use crate::handle::Handle;
-use crate::skip::SkipKind;
+use crate::subject::Subject;
+use crate::tracking::handle::Handle;
 
 /// Lists the keys with this prefix, each with its owners.
 async fn list(subject: &Subject, prefix: &str) -> BTreeMap<String, Vec<OwnerFingerprint>> {

@@ -7,12 +7,12 @@ use std::time::Duration;
 use lock_core::backend::{Attempt, Mode, Ttl};
 use lock_core::{Capability, LockKey};
 
-use crate::Subject;
+use crate::base::tier::Tier;
 use crate::cases::key_space::similar_keys::is_rejected_key;
 use crate::cases::support::read_pages::{Held, Listing};
 use crate::cases::support::{each, grant, release, renew_for};
-use crate::handle::Handle;
-use crate::tier::Tier;
+use crate::subject::Subject;
+use crate::tracking::handle::Handle;
 
 /// Every key has these characters, so a page token that contains a key has to cope with them.
 const PREFIX: &str = "p :;%é/";

@@ -1,6 +1,6 @@
 //! Store ids, which keep a quorum from counting one store twice.
 
-use crate::Subject;
+use crate::subject::Subject;
 
 /// Two providers on one store report the same store id, or at least share an alias.
 ///

@@ -6,9 +6,9 @@ use std::time::Duration;
 use lock_core::LockKey;
 use lock_core::backend::{Attempt, Claim, Grant, MAX_BATCH, Mode, Renewal, Ttl};
 
-use crate::Subject;
 use crate::cases::support::{elapsed, expect_held, expect_lost, grant, release};
-use crate::handle::Handle;
+use crate::subject::Subject;
+use crate::tracking::handle::Handle;
 
 fn lacks_batches(subject: &Subject) -> bool {
     let lacks = subject.provider().as_renew_batch().is_none();

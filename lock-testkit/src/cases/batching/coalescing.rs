@@ -6,14 +6,14 @@ use lock_core::backend::{BatchOperation, BatchResponse, MAX_BATCH, Mode, Ttl};
 use lock_core::{Capability, FencingToken, Metadata};
 
 use super::batch_renewal::{bind, key, lock};
-use crate::Subject;
+use crate::base::skip::SkipKind;
 use crate::cases::ordering::queue::Queued;
 use crate::cases::support::check::assert_grows;
 use crate::cases::support::{
     expect_held, expect_holder, expect_lost, expect_not_held, grant, release, renew_for, renew_with,
 };
-use crate::handle::Handle;
-use crate::skip::SkipKind;
+use crate::subject::Subject;
+use crate::tracking::handle::Handle;
 
 /// The skip is opt-in, so that stores without the trait need not list these cases in their pins.
 pub(in crate::cases) fn lacks_coalescing(subject: &Subject) -> bool {

@@ -15,8 +15,8 @@ use lock_memory::{Fault, Faults, Faulty};
 
 use super::batch_renewal::key;
 use super::coalescing::lacks_coalescing;
-use crate::Subject;
 use crate::cases::support::{expect_held, grant, together};
+use crate::subject::Subject;
 
 /// The number of concurrent acquisitions in each round.
 const MEMBERS: usize = 12;

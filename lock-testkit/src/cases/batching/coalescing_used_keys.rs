@@ -7,12 +7,12 @@ use super::batch_renewal::{key, lock};
 use super::coalescing::{
     acquiring, expect_not_granted, expect_skipped, lacks_coalescing, owner, releasing, rival, send,
 };
-use crate::Subject;
+use crate::base::skip::SkipKind;
 use crate::cases::leases::floor::above;
 use crate::cases::ordering::queue::Queued;
 use crate::cases::support::check::assert_grows;
 use crate::cases::support::{grant, raise, release, renew_for, renew_with};
-use crate::skip::SkipKind;
+use crate::subject::Subject;
 
 /// These skips are opt-in too, since the cases are newer than some stores' lists of pinned skips.
 fn lacks(subject: &Subject, capability: Capability) -> bool {

@@ -9,8 +9,9 @@ use lock_core::{Capability, Error, Result};
 use tokio::task::JoinHandle;
 
 use crate::cases::support::{elapsed, expect_served, grant, release, served};
-use crate::handle::Handle;
-use crate::{History, Subject};
+use crate::subject::Subject;
+use crate::tracking::handle::Handle;
+use crate::tracking::history::History;
 
 /// Retries a request while the store is unavailable, and panics if it does not recover in time.
 pub(in crate::cases) async fn retry_while_unavailable<T, F>(

@@ -3,8 +3,8 @@
 use lock_core::Capability;
 use lock_core::backend::Renewal;
 
-use crate::Subject;
 use crate::cases::support::{elapsed, expect_not_held, grant, release, renew};
+use crate::subject::Subject;
 
 /// Fencing tokens keep increasing after the store loses its data, because the resource they protect
 /// still exists.

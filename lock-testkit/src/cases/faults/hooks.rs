@@ -5,8 +5,8 @@
 use lock_core::backend::Attempt;
 
 use super::connections::retry_while_unavailable;
-use crate::Subject;
 use crate::cases::support::grant;
+use crate::subject::Subject;
 
 /// The second provider shares its keys with the first.
 pub async fn another_has_the_same_keys(subject: &Subject) {

@@ -6,9 +6,9 @@ use lock_core::backend::Release;
 use lock_core::{Capability, LockKey};
 
 use super::connections::retry_while_unavailable;
-use crate::Subject;
 use crate::cases::support::{enqueue, expect_undone, grant, poll_and_drop, release, try_renew};
-use crate::handle::Handle;
+use crate::subject::Subject;
+use crate::tracking::handle::Handle;
 
 /// A request that is cancelled while blocked in the store leaks no connection and has no effect
 /// after its undo.

@@ -4,8 +4,8 @@
 use lock_core::backend::{Attempt, Renewal};
 
 use super::connections::{grant_eventually, retry_while_unavailable};
-use crate::Subject;
 use crate::cases::support::{elapsed, grant, release, try_renew};
+use crate::subject::Subject;
 
 /// A request to an unresponsive store fails with `Unavailable` within the client's timeout, and any
 /// effect it had is undone when the store recovers.

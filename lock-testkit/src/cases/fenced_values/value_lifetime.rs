@@ -6,10 +6,10 @@ use lock_core::backend::{Ttl, ValueWrite};
 use lock_core::{Capability, FencedValue};
 
 use super::values::{SUFFIXES, value};
-use crate::Subject;
 use crate::cases::support::{
     each, elapsed, expect_held, expect_not_held, grant, release, renew_with,
 };
+use crate::subject::Subject;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 

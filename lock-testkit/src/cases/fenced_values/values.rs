@@ -5,11 +5,11 @@ use std::time::Duration;
 use lock_core::backend::ValueWrite;
 use lock_core::{Capability, ErrorKind, FencedValue, FencingToken, LockKey, ValueVersion};
 
-use crate::Subject;
 use crate::cases::key_space::keys::AWKWARD;
 use crate::cases::support::check::assert_kind;
 use crate::cases::support::each;
 use crate::cases::support::payloads::REWRITABLE;
+use crate::subject::Subject;
 
 /// Suffixes that a store might append to a key to name its value.
 pub(in crate::cases) const SUFFIXES: [&str; 6] =

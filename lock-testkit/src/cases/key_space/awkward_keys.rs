@@ -4,14 +4,14 @@
 use lock_core::backend::Subscription;
 use lock_core::{Capability, LockKey, Metadata};
 
-use crate::Subject;
 use crate::cases::leases::floor::above;
 use crate::cases::support::{
     each, enqueue, expect_held, expect_hint, expect_holder, expect_lost, expect_not_held,
     expect_served, expect_undone, grant, grant_above, hand_over, listen, raise, release, renew,
     renew_with,
 };
-use crate::handle::Handle;
+use crate::subject::Subject;
+use crate::tracking::handle::Handle;
 
 /// Pairs of keys whose endings differ in a way that some stores ignore.
 const SIMILAR_SUFFIXES: &[[&str; 2]] = &[

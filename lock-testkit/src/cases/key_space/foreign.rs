@@ -6,8 +6,8 @@ use lock_core::backend::{Attempt, BatchOperation, BatchResponse, Release, Renewa
 use lock_core::{Capability, FencingToken, LockKey, Result};
 
 use crate::cases::support::{elapsed, enqueue, expect_undone, grant, release};
-use crate::handle::Handle;
-use crate::{Foreign, Subject};
+use crate::subject::{Foreign, Subject};
+use crate::tracking::handle::Handle;
 
 /// Foreign data in the location where a key's lock would be stored.
 struct Planted<'a> {

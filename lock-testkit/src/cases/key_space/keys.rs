@@ -4,11 +4,11 @@ use lock_core::backend::Signal;
 use lock_core::{Capability, Error, LockKey};
 use lock_memory::Verb;
 
-use crate::Subject;
 use crate::cases::support::{
     each, enqueue, expect_held, expect_lost, expect_not_held, expect_same, expect_served, grant,
     release, renew_with,
 };
+use crate::subject::Subject;
 
 pub(in crate::cases) const AWKWARD: &[&str] = &[
     "a",

@@ -7,13 +7,13 @@ use lock_core::backend::{Attempt, Claim, Ttl};
 use lock_core::{Capability, LockKey, Metadata, OwnerToken};
 
 use super::awkward_keys::pairs;
-use crate::Subject;
 use crate::cases::leases::floor::above;
 use crate::cases::support::{
     each, elapsed, enqueue, expect_held, expect_hint, expect_holder, expect_lost, expect_not_held,
     expect_served, grant, hand_over, listen, raise, release, renew, renew_for,
 };
-use crate::handle::Handle;
+use crate::subject::Subject;
+use crate::tracking::handle::Handle;
 
 /// Returns one owner's locks for several keys.
 fn locks_of(subject: &Subject, owner: OwnerToken, names: &[&str]) -> Vec<Handle> {

@@ -3,12 +3,12 @@
 use lock_core::backend::{Attempt, Release, Renewal, Transfer, Ttl};
 use lock_core::{Capability, FencingToken};
 
-use crate::Subject;
 use crate::cases::support::{
     enqueue, expect_held, expect_not_held, expect_same, grant, hand_over, poll_and_drop, release,
     renew_with, try_renew,
 };
-use crate::handle::Handle;
+use crate::subject::Subject;
+use crate::tracking::handle::Handle;
 
 const COPIES: usize = 8;
 

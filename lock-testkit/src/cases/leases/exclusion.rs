@@ -9,7 +9,8 @@ use lock_core::{Capability, LockKey, Metadata, OwnerToken};
 use crate::cases::support::{
     expect_held, expect_holder, expect_lost, expect_same, grant, release, renew_with,
 };
-use crate::{History, Subject};
+use crate::subject::Subject;
+use crate::tracking::history::History;
 
 /// The first of two owners is granted the key, and the second is told how long the lease has left.
 pub async fn e1_one_of_two_owners_is_granted(subject: &Subject) {

@@ -6,12 +6,12 @@ use lock_core::backend::{Attempt, Busy, Ttl};
 use lock_core::{Capability, ErrorKind};
 use lock_memory::Verb;
 
-use crate::Subject;
 use crate::cases::support::check::assert_kind;
 use crate::cases::support::{
     elapsed, expect_held, expect_holder, expect_lost, expect_same, grant, poll_and_drop, release,
     renew, renew_for, succeed, try_renew,
 };
+use crate::subject::Subject;
 
 /// A lease granted after time `t` does not go to another owner before `t + ttl`, wherever `t` falls
 /// within a second.

@@ -6,8 +6,8 @@ use std::time::Duration;
 use lock_core::Capability;
 use lock_core::backend::Attempt;
 
-use crate::Subject;
 use crate::cases::support::{expect_held, expect_same, grant, release, renew_with};
+use crate::subject::Subject;
 
 /// Tokens increase strictly over hundreds of grants that are released or expire, naturally or by
 /// force, with undos in between.

@@ -2,11 +2,11 @@
 
 use lock_core::{Capability, Error, FencingToken};
 
-use crate::Subject;
 use crate::cases::support::check::assert_grows;
 use crate::cases::support::{
     expect_holder, expect_not_raised, expect_same, grant, grant_above, raise, release, renew_with,
 };
+use crate::subject::Subject;
 
 pub(in crate::cases) fn above(token: Option<FencingToken>, steps: u64) -> FencingToken {
     FencingToken::new(token.unwrap().as_u64() + steps).unwrap()

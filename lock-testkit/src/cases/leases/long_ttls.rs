@@ -9,10 +9,10 @@ use lock_core::backend::{Attempt, Ttl, ValueWrite};
 use lock_core::clock::Moment;
 use lock_core::{Capability, FencedValue, LockKey};
 
-use crate::Subject;
+use crate::base::failure::Cause;
 use crate::cases::fenced_values::values::value;
 use crate::cases::support::{each, elapsed, expect_not_held, grant, release, renew_for, together};
-use crate::failure::Cause;
+use crate::subject::Subject;
 
 const MINUTE: u64 = 60;
 const HOUR: u64 = 60 * MINUTE;

@@ -6,12 +6,12 @@ use lock_core::backend::{Attempt, Claim, Release, Ttl};
 use lock_core::{Capability, OwnerToken};
 
 use super::floor::above;
-use crate::Subject;
+use crate::base::skip::SkipKind;
 use crate::cases::support::{
     expect_held, expect_holder, expect_lost, expect_not_held, expect_same, expect_undone, grant,
     hand_over, raise, release, renew, renew_with, succeed,
 };
-use crate::skip::SkipKind;
+use crate::subject::Subject;
 
 /// A non-owner's renewal or release changes nothing, not even the TTL, and reports that the key was
 /// not held.

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use lock_core::backend::{Attempt, Release};
 
-use crate::Subject;
 use crate::cases::support::{
     elapsed, expect_held, expect_not_held, expect_same, expect_undone, grant, release,
 };
+use crate::subject::Subject;
 
 /// A request that arrives after its own undo is rejected for the lifetime of the tombstone, even if
 /// others have held the key since.

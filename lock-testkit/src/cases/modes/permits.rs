@@ -6,14 +6,14 @@ use std::time::Duration;
 use lock_core::backend::{Attempt, Grant, Limit, Mode, Renewal};
 use lock_core::{Capability, LockKey, Occupancy};
 
-use crate::Subject;
 use crate::cases::ordering::queue::Queued;
 use crate::cases::support::check::assert_grows;
 use crate::cases::support::{
     each, expect_held, expect_lost, expect_not_held, expect_refused, expect_seat, expect_undone,
     grant, hand_over, release, renew, renew_with,
 };
-use crate::handle::Handle;
+use crate::subject::Subject;
+use crate::tracking::handle::Handle;
 
 /// Acquires all permits of a semaphore, and checks their seats.
 async fn fill(subject: &Subject, key: &LockKey, of: u32, ttl: Duration) -> Vec<Handle> {

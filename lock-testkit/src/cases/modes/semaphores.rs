@@ -7,7 +7,8 @@ use lock_core::backend::{Limit, Mode};
 use lock_core::{Capability, LockClient, LockKey};
 
 use crate::cases::support::poll_and_drop;
-use crate::{History, Subject};
+use crate::subject::Subject;
+use crate::tracking::history::History;
 
 /// Twelve workers on four clients share three permits. At most three run concurrently, each with a
 /// different seat.

@@ -10,7 +10,8 @@ use crate::cases::support::{
     each, expect_held, expect_lost, expect_not_held, expect_same, expect_undone, grant, release,
     renew, renew_for, renew_with,
 };
-use crate::{History, Subject};
+use crate::subject::Subject;
+use crate::tracking::history::History;
 
 /// Three readers hold a key together. A writer waits for the last of them, and readers wait for the
 /// writer.

@@ -9,14 +9,14 @@ use lock_core::{Backoff, Capability, Error, ErrorKind, LockClient, LockGuard, Lo
 use lock_memory::{Fault, Faults, Verb};
 use tokio::task::JoinHandle;
 
-use crate::Subject;
+use crate::base::skip::SkipKind;
 use crate::cases::support::check::assert_grows;
 use crate::cases::support::{
     elapsed, enqueue, expect_held, expect_holder, expect_lost, expect_not_handed, expect_not_held,
     expect_refused, expect_same, expect_undone, grant, hand_over, release, renew, renew_for,
 };
-use crate::handle::Handle;
-use crate::skip::SkipKind;
+use crate::subject::Subject;
+use crate::tracking::handle::Handle;
 
 /// After handing a key over for this long, a client must briefly leave it free for others.
 const LONGEST_UNBROKEN: Duration = Duration::from_secs(2);

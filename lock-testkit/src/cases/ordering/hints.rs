@@ -5,9 +5,9 @@ use lock_core::{Backoff, Capability, ErrorKind};
 use lock_memory::{Fault, Verb};
 use tokio::sync::oneshot;
 
-use crate::Subject;
 use crate::cases::support::check::assert_kind;
 use crate::cases::support::{elapsed, expect_hint, expect_not_held, grant, listen, release, renew};
+use crate::subject::Subject;
 
 /// A listening waiter is signalled when the key is released.
 pub async fn n1_a_release_wakes_a_waiter_that_listens(subject: &Subject) {

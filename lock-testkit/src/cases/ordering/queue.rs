@@ -6,14 +6,14 @@ use std::time::Duration;
 use lock_core::backend::{Signal, Subscription};
 use lock_core::{Capability, LockKey, Metadata};
 
-use crate::Subject;
+use crate::base::skip::SkipKind;
 use crate::cases::support::check::assert_grows;
 use crate::cases::support::{
     elapsed, enqueue, expect_held, expect_holder, expect_not_held, expect_served, expect_undone,
     grant, release, renew,
 };
-use crate::handle::Handle;
-use crate::skip::SkipKind;
+use crate::subject::Subject;
+use crate::tracking::handle::Handle;
 
 /// A waiter in the store's queue.
 pub(in crate::cases) struct Queued {

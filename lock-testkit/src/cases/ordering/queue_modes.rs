@@ -8,9 +8,9 @@ use lock_core::backend::Signal;
 use lock_core::{Capability, Fairness, LockKey};
 
 use super::queue::{Queued, may_lapse};
-use crate::Subject;
+use crate::base::skip::SkipKind;
 use crate::cases::support::{expect_held, grant, release, renew};
-use crate::skip::SkipKind;
+use crate::subject::Subject;
 
 /// Skips the case and returns `true` if grants by the queue could lapse while the case confirms
 /// this many in sequence.

@@ -9,8 +9,8 @@ use lock_core::backend::Signal;
 use lock_core::{Backoff, Capability, Error, ErrorKind, Fairness};
 use lock_memory::{Fault, Verb};
 
-use crate::Subject;
 use crate::cases::support::elapsed;
+use crate::subject::Subject;
 
 /// Queues waiters from three clients one at a time, and returns the order in which they were
 /// served.

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use lock_core::{Error, ErrorKind, FencingToken};
 
-use crate::Subject;
-use crate::failure::Cause;
+use crate::base::failure::Cause;
+use crate::subject::Subject;
 
 /// Asserts that a fencing token is greater than an earlier token for the same key.
 #[track_caller]

@@ -7,8 +7,8 @@ use lock_core::backend::{Attempt, Release, Renewal, Signal, Subscription, Transf
 use lock_core::clock::Sleep;
 use lock_core::{FencingToken, Holder, Result};
 
-use crate::handle::Handle;
-use crate::resend::Resent;
+use crate::tracking::handle::Handle;
+use crate::tracking::resend::Resent;
 
 /// Sends a request and extracts the expected part of the response. Panics on an error or any other
 /// response.

@@ -14,4 +14,4 @@ pub(super) use expect::{
 };
 pub(super) use until::{elapsed, succeed};
 
-pub(super) use crate::concurrent::{each, poll_and_drop, together};
+pub(super) use crate::base::concurrent::{each, poll_and_drop, together};

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use lock_core::OwnerFingerprint;
 
-use crate::Subject;
-use crate::steps::Action;
+use crate::subject::Subject;
+use crate::tracking::steps::Action;
 
 /// A listing that returns the same page this often will never end. A few repetitions are allowed,
 /// because a store may use one token for all pages, and a page may be empty.

@@ -9,9 +9,9 @@ use lock_core::clock::{Clock, Moment, Sleep};
 use tokio::task::JoinHandle;
 
 use super::release;
-use crate::Subject;
-use crate::handle::Handle;
-use crate::tier::Tier;
+use crate::base::tier::Tier;
+use crate::subject::Subject;
+use crate::tracking::handle::Handle;
 
 /// Acquires the key for a fresh owner while other tasks release it. Panics if an attempt is
 /// rejected after one of those tasks has finished.

@@ -8,15 +8,15 @@ use lock_core::backend::{Attempt, BatchOperation, BatchResponse, Claim, Transfer
 use lock_core::clock::Moment;
 use lock_core::{Capability, FencingToken, LockKey, Metadata, OwnerToken, Result};
 
-use crate::Subject;
+use crate::base::skip::SkipKind;
 use crate::cases::leases::floor::above;
 use crate::cases::support::payloads::{REWRITABLE, describe};
 use crate::cases::support::{
     elapsed, enqueue, expect_held, expect_holder, expect_lost, expect_not_held, expect_served,
     grant, grant_above, hand_over, raise, release, renew, renew_for, together,
 };
-use crate::handle::Handle;
-use crate::skip::SkipKind;
+use crate::subject::Subject;
+use crate::tracking::handle::Handle;
 
 /// A way to obtain a lease with a given TTL.
 #[derive(Clone, Copy, Debug, PartialEq)]

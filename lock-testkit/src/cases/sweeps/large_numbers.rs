@@ -8,12 +8,12 @@ use lock_core::Capability;
 use lock_core::backend::{Attempt, Release, Signal, Subscription};
 use tokio::sync::mpsc;
 
-use crate::Subject;
 use crate::cases::support::{
     each, elapsed, enqueue, expect_held, expect_not_held, expect_undone, grant, listen, release,
     renew, renew_for,
 };
-use crate::handle::Handle;
+use crate::subject::Subject;
+use crate::tracking::handle::Handle;
 
 /// Scales `count` down to the number of requests that a slow store can handle in a minute, but not
 /// below a tenth.

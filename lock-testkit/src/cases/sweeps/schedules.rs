@@ -1,7 +1,7 @@
 //! Random schedules, checked against the model.
 
-use crate::Subject;
 use crate::schedules::play_random_schedules;
+use crate::subject::Subject;
 
 /// The store responds as the reference model allows, under random schedules of every operation,
 /// mode and hook by several owners on several keys.

@@ -8,9 +8,9 @@ use lock_core::loss::Loss;
 use lock_core::{Capability, Error, ErrorKind, LockGuard, LockKey, Metadata, OwnerToken};
 use lock_memory::{Fault, Verb};
 
-use crate::Subject;
 use crate::cases::support::check::assert_kind;
 use crate::cases::support::{elapsed, poll_and_drop};
+use crate::subject::Subject;
 
 fn assert_usable_everywhere<T: Send + Sync + 'static>(_: &T) {}
 

@@ -7,9 +7,9 @@ use lock_core::loss::Loss;
 use lock_core::{Capability, ErrorKind, LockGuard};
 use lock_memory::{Fault, Verb};
 
-use crate::Subject;
 use crate::cases::support::check::{assert_grows, assert_kind};
 use crate::cases::support::{elapsed, expect_same, grant, release};
+use crate::subject::Subject;
 
 /// Without renewal, the loss is reported before the deadline, which in turn comes before the TTL
 /// runs out.

@@ -6,9 +6,9 @@ use lock_core::backend::{Claim, Release, Ttl};
 use lock_core::{ErrorKind, OwnerToken};
 use lock_memory::{Fault, Verb};
 
-use crate::Subject;
 use crate::cases::support::check::assert_kind;
 use crate::cases::support::{elapsed, expect_not_held, expect_same, grant, poll_and_drop, release};
+use crate::subject::Subject;
 
 /// A failed release returns the guard, which no longer counts as held but can be released again.
 pub async fn g4_bl15_a_failed_release_hands_the_guard_back(subject: &Subject) {

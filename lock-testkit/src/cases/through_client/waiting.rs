@@ -8,10 +8,10 @@ use lock_core::{Backoff, Capability, Error, ErrorKind};
 use lock_memory::{Fault, Verb};
 use tokio_util::sync::CancellationToken;
 
-use crate::Subject;
+use crate::base::skip::SkipKind;
 use crate::cases::support::check::assert_kind;
 use crate::cases::support::{each, elapsed, expect_held};
-use crate::skip::SkipKind;
+use crate::subject::Subject;
 
 /// A waiter gets a key that is released while it waits.
 pub async fn w1_bl20_a_waiter_gets_a_key_that_is_released_in_time(subject: &Subject) {

@@ -12,8 +12,8 @@ use lock_recipes::{LockSet, SetLease};
 use tokio::task::JoinSet;
 
 use super::{UNIT, faulty_client};
+use crate::base::soak::allow_for_load;
 use crate::client::store::{SOON, Store, Verdict, builder, require, ttl};
-use crate::soak::allow_for_load;
 
 /// A set acquires its keys in this order.
 const KEYS: [&str; 3] = ["a", "b", "c"];

@@ -6,9 +6,9 @@ use lock_core::{LockClient, LockGuard};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use crate::base::skip::Skip;
 use crate::client::store::{SOON, Store, Verdict, builder, ms, needs, ttl};
 use crate::relay::{Relay, Shape};
-use crate::skip::Skip;
 
 /// The shortest TTL that a case uses, which leaves room for a busy machine.
 const MIN_TTL: Duration = Duration::from_secs(10);

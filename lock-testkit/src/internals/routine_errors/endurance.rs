@@ -11,7 +11,7 @@ use lock_recipes::{Election, Job, Schedule};
 use tokio::time::{Instant, sleep};
 
 use super::{Plan, Routine, Trouble};
-use crate::concurrent::together;
+use crate::base::concurrent::together;
 
 const FAILING_SHARE: f64 = 0.02;
 const REPLICAS: u64 = 3;

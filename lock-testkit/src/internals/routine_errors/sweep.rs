@@ -11,7 +11,7 @@ use lock_recipes::{Once, Run};
 use tokio::sync::Semaphore;
 
 use super::{Plan, Routine, State, Trouble};
-use crate::concurrent::together;
+use crate::base::concurrent::together;
 
 /// The TTL and the request timeout, so that a slow machine changes no outcome.
 const PATIENCE: Duration = Duration::from_secs(60);

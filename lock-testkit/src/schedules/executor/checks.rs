@@ -3,7 +3,7 @@
 use lock_core::Capability;
 
 use super::{Executor, OWNERS, Op, Outcome, Sent, metadata_for};
-use crate::model::{Listed, Response, Seen};
+use crate::schedules::model::{Listed, Response, Seen};
 
 impl Executor<'_> {
     /// Checks a response against the model, and drops subscriptions that are no longer needed.

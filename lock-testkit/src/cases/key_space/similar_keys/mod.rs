@@ -10,13 +10,13 @@ use std::time::Duration;
 use lock_core::backend::{Attempt, Release, ValueWrite};
 use lock_core::{Capability, Error, LockKey};
 
-use crate::Subject;
+use crate::base::tier::Tier;
 use crate::cases::fenced_values::values::value;
 use crate::cases::support::read_pages::{Held, Listing};
 use crate::cases::support::{each, elapsed};
-use crate::handle::Handle;
 use crate::schedules::chosen_seed;
-use crate::tier::Tier;
+use crate::subject::Subject;
+use crate::tracking::handle::Handle;
 use group::{Group, LISTED_ONE_IN};
 use kinds::{KINDS, ROUNDS};
 

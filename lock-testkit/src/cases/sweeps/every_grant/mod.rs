@@ -15,12 +15,12 @@ pub use self::succession::{
     m3_e1_the_next_owner_of_a_hand_over_has_left_the_queue,
     m3_u1_a_refused_hand_over_serves_the_queue,
 };
-use crate::Subject;
 use crate::cases::support::{
     elapsed, enqueue, expect_held, expect_holder, expect_lost, expect_not_held, expect_served,
     grant, grant_above, hand_over, release, renew, renew_for, try_renew,
 };
-use crate::handle::Handle;
+use crate::subject::Subject;
+use crate::tracking::handle::Handle;
 
 /// A way to obtain a grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,11 +3,11 @@
 use lock_core::Capability;
 use lock_core::backend::{Signal, Transfer};
 
-use crate::Subject;
 use crate::cases::support::{
     elapsed, enqueue, expect_lost, expect_not_held, expect_served, grant, hand_over, release,
     renew_with,
 };
+use crate::subject::Subject;
 
 /// A grant by the queue gets its token before the waiter confirms it, and keeps that token.
 pub async fn f1_i1_confirming_a_grant_of_the_queue_keeps_its_token(subject: &Subject) {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::skip::{Skip, SkipKind};
+use crate::base::skip::{Skip, SkipKind};
 
 /// The word that makes a list strict.
 const STRICT: &str = "@strict";

@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use lock_core::OwnerToken;
 use lock_core::clock::Moment;
 
-use crate::failure::Cause;
+use crate::base::failure::Cause;
 
 /// The owners that may hold one key.
 #[derive(Default)]

@@ -7,7 +7,7 @@ use lock_core::backend::{Attempt, Claim, MAX_BATCH, ProviderInfo};
 use lock_register::{Change, Found, NewRecord, Register, RegisterProvider, Replacement, Time};
 use tokio::task::JoinSet;
 
-use crate::failure::Cause;
+use crate::base::failure::Cause;
 
 mod cycles;
 mod optional;

@@ -13,7 +13,7 @@ use lock_core::clock::Moment;
 use lock_core::{FencingToken, OwnerToken};
 
 use super::vacancy::Vacancy;
-use crate::failure::Cause;
+use crate::base::failure::Cause;
 
 /// Only the cases for extreme TTLs use leases that are longer than this.
 const LONG_TTL: Duration = Duration::from_secs(2 * 60 * 60);

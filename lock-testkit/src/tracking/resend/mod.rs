@@ -9,7 +9,7 @@ use std::sync::{Mutex, PoisonError};
 use lock_core::backend::Effect;
 use lock_core::{Error, Result};
 
-use crate::failure::Cause;
+use crate::base::failure::Cause;
 pub(crate) use provider::Resending;
 
 /// How many copies of a request the client sends at most.

@@ -11,8 +11,8 @@ use lock_core::backend::{
 };
 use lock_core::{FencingToken, Holder, Lock, LockProvider, Occupancy, Result};
 
-use crate::resend::Resent;
-use crate::steps::{Action, Owner, StepTracker};
+use crate::tracking::resend::Resent;
+use crate::tracking::steps::{Action, Owner, StepTracker};
 
 /// A lock, together with its claim and the provider that created it.
 #[derive(Clone)]

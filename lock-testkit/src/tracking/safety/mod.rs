@@ -16,7 +16,7 @@ use lock_core::backend::{Claim, Release};
 use lock_core::clock::{Clock, Moment};
 use lock_core::{LockKey, Result};
 
-use crate::failure::Cause;
+use crate::base::failure::Cause;
 use ledger::{Ledger, Op, Reply, Sent};
 pub(crate) use monitored::Monitored;
 

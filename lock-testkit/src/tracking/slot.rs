@@ -6,7 +6,7 @@ use std::time::Duration;
 use lock_core::backend::{Ttl, ValueWrite, Values};
 use lock_core::{FencedValue, LockKey, LockProvider, Result, ValueSnapshot, ValueVersion};
 
-use crate::steps::{Action, StepTracker};
+use crate::tracking::steps::{Action, StepTracker};
 
 /// The value of one key. It writes through one provider and reads through the other, which is the
 /// same one unless the case runs across two.

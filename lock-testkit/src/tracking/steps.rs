@@ -9,7 +9,7 @@ use std::time::Duration;
 use lock_core::LockKey;
 use lock_core::backend::Claim;
 
-use crate::resend::Resends;
+use crate::tracking::resend::Resends;
 
 /// A case that sends this many requests without sleeping is assumed to be in an infinite loop.
 const MAX_STEPS_WITHOUT_PAUSE: u32 = 1_000_000;
