@@ -50,9 +50,10 @@ usage: cargo xtask <command>
   dist <target>         builds a static `lockctl`, tests it on every store, and archives it
 
 The tests start their own servers. On Debian, missing ones are installed without a service if this
-runs as root, or with `sudo` if LOCK_TEST_SUDO=1 is set. No package is ever removed. Kubernetes
-and MinIO need `micromamba`, and dynalite and Azurite need `npm`. Linux on Arm has no Kubernetes
-server to install, so `test ci` and `dist` leave out its tests there unless you provide one.
+runs as root, or with `sudo` if LOCK_TEST_SUDO=1 is set. No package is removed, except MySQL on
+GitHub's own runners, where it conflicts with MariaDB. Kubernetes and MinIO need `micromamba`, and
+dynalite and Azurite need `npm`. Linux on Arm has no Kubernetes server to install, so `test ci` and
+`dist` leave out its tests there unless you provide one.
 
   LOCK_TEST_REDIS_SERVER  the Redis or Valkey server program
   LOCK_TEST_POSTGRES      the directory with PostgreSQL's programs
