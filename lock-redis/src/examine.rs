@@ -10,8 +10,8 @@ use crate::net::links::Links;
 use crate::provider::RedisProvider;
 
 const WITHOUT_INFO: &str = "the version, eviction policy, memory, persistence, replicas and \
-    cluster mode are unknown, because this user cannot run `INFO`; check them as a user who can, or \
-    in the service's console, and make sure that `maxmemory-policy` is `noeviction`";
+    cluster mode are unknown, because this user cannot run `INFO`; check them as a user who can, \
+    or in the service's console, and make sure that `maxmemory-policy` is `noeviction`";
 
 #[async_trait]
 impl Examine for RedisProvider {

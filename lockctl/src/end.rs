@@ -63,7 +63,7 @@ impl From<Error> for Failure {
     }
 }
 
-/// Formats an error with its causes, but without the advice on renewal that only a program can take.
+/// Formats an error with its causes, but without the advice on renewal that is meant for programs.
 pub(crate) fn describe(error: &Error) -> String {
     format!("{error:#}").replace(NOT_RENEWED, "")
 }

@@ -15,7 +15,7 @@ usage: cargo xtask simulate [<time>] [--from <seed>] [--failures <n>]
        cargo xtask simulate --hashes <n>
 
 The first form runs fresh seeds for a time such as `20m`, by default one minute, and stops after the
-first failure or the n-th. Only an alarm that blocks a release is a failure; others are just printed.
+first failure or the n-th. Only an alarm that blocks a release is a failure, but all are printed.
 
 The next two replay one run, and shrink it if it has any alarm. `--trace` prints the whole timeline
 instead. `--hashes` prints a hash of the timeline of each of the first n seeds.";

@@ -1,5 +1,5 @@
-//! The parts of messages and findings that `lockctl` acts on. Sharing them with the code that writes
-//! them lets that code reword them safely.
+//! The parts of messages and findings that `lockctl` acts on. The code that writes them uses the
+//! same constants, so rewording a message cannot change what `lockctl` does.
 
 /// An object store has failed its probe, so no test lock may be written to it.
 pub const UNSAFE_SERVER: &str = "is not safe for locks";
@@ -14,5 +14,5 @@ pub const SCHEMA: &str = "the schema";
 pub const UPGRADE_FAILED: &str = "The upgrade failed: ";
 
 /// Ends the error for a lease that simply ran out. It does not apply to the command line.
-pub const NOT_RENEWED: &str = "; its TTL ran out while automatic renewal was off, so acquire it with \
-    `auto_renew`, or use `run`";
+pub const NOT_RENEWED: &str = "; its TTL ran out while automatic renewal was off, so acquire it \
+    with `auto_renew`, or use `run`";

@@ -121,8 +121,8 @@ impl PostgresProvider {
         let standbys = count("standbys")?;
         if standbys == 0 && count("consumers")? > 0 {
             return Ok(Some(Finding::fine(
-                "whether a logical consumer can replace this server is unknown; if one can, name it \
-                 in `synchronous_standby_names`",
+                "whether a logical consumer can replace this server is unknown; if one can, name \
+                 it in `synchronous_standby_names`",
             )));
         }
         Ok((standbys > 0).then(|| {

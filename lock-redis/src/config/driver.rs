@@ -212,8 +212,8 @@ impl RedisConfig {
 
     /// Repeats the driver's requests to the sentinels, and returns the address of a working master.
     ///
-    /// With longer timeouts than the driver's, this would get an answer from a sentinel that was too
-    /// slow for it, and its master would get the blame.
+    /// With longer timeouts than the driver's, this would get an answer from a sentinel that was
+    /// too slow for it, and its master would get the blame.
     #[cfg(feature = "sentinel")]
     async fn announced_master(
         &self,

@@ -104,9 +104,8 @@ fn mysql_user_may_only_take_locks() {
     assert!(report.contains("ok    commits are flushed"), "{report}");
 
     if server.is_mariadb() {
-        server.run(
-            "SET GLOBAL rpl_semi_sync_master_wait_no_slave = OFF, rpl_semi_sync_master_enabled = ON",
-        );
+        server.run("SET GLOBAL rpl_semi_sync_master_wait_no_slave = OFF");
+        server.run("SET GLOBAL rpl_semi_sync_master_enabled = ON");
         let report = clean_report(&home, &url(server.port));
         assert!(!report.contains("wait for a replica"), "{report}");
     }

@@ -45,7 +45,7 @@ const MAY_DEPEND_ON: [(&str, &[&str]); 18] = [
             "lock-testkit",
         ],
     ),
-    // It uses only hidden constants of `lock-core`, and only enables a feature of `lock-kubernetes`.
+    // It needs `lock-core` only for hidden constants, and `lock-kubernetes` only for a feature.
     ("lockctl", &["leasehold", "lock-core", "lock-kubernetes"]),
 ];
 
