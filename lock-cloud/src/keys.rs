@@ -157,6 +157,7 @@ impl<T: Clone + Send + 'static> Keys<T> {
             state.last_call = Some(self.call(load()));
         }
 
+        // Until the first call has ended, the error of an earlier connection attempt still stands.
         if state.current.is_some() || state.error.is_some() {
             report_login(state.error.as_ref().filter(|_| state.current.is_none()));
         }

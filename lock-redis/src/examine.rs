@@ -62,7 +62,7 @@ async fn examine_slots(links: &Links, info: Option<&InfoDict>) -> Result<Option<
             "Locks in the other slots fail, and are not listed. To use the whole cluster, write \
              `redis+cluster://`.",
         )),
-        // A server that is no cluster node refuses the command too.
+        // Outside a cluster, the command fails too.
         None => is_node.map(|_| {
             Finding::fine(
                 "whether this cluster node serves every slot is unknown, because it refuses \
