@@ -86,7 +86,7 @@ impl Loss {
     ///
     /// # let faults = Faults::new();
     /// # let locks = LockClient::new(faults.around(MemoryProvider::new()));
-    /// let guard = locks.lock("k").ttl(Duration::from_millis(90)).auto_renew().acquire().await?;
+    /// let guard = locks.lock("k").ttl(Duration::from_millis(90)).acquire().await?;
     /// faults.always(Verb::Renew, Fault::unavailable());
     /// let loss = guard.lost().await.expect("no renewal succeeds");
     /// assert!(loss.cause().is_some_and(|cause| cause.is_unavailable()));

@@ -8,7 +8,7 @@ use lock_core::__private::phrases::{NAMED_LEASES, UNSAFE_SERVER};
 use serde_json::json;
 use tokio::time::Instant;
 
-use crate::end::{Failure, Result, describe};
+use crate::end::{Failure, Result};
 use crate::show::is_marker;
 use crate::store::Store;
 use crate::{drain, say, text};
@@ -149,7 +149,7 @@ fn failed(action: &'static str) -> impl FnOnce(Error) -> Vec<Finding> {
         } else {
             "Features that depend on this will not work."
         };
-        vec![Finding::problem(format!("failed to {action}: {}", describe(&error)), advice)]
+        vec![Finding::problem(format!("failed to {action}: {error:#}"), advice)]
     }
 }
 

@@ -4,7 +4,6 @@ use std::fmt;
 use std::time::Duration;
 
 use leasehold::{Error, ErrorKind};
-use lock_core::__private::phrases::NOT_RENEWED;
 
 pub(crate) const USAGE: u8 = 64;
 const DATA: u8 = 65;
@@ -53,7 +52,7 @@ impl From<Error> for Failure {
             _ => UNAVAILABLE,
         };
 
-        let mut message = describe(&error);
+        let mut message = format!("{error:#}");
         // The stores' own advice is aimed at Rust programmers.
         if code == CONFIG && message.contains("once with `migrate=on`") {
             message += "; from the command line, run `lockctl migrate`";
@@ -63,11 +62,6 @@ impl From<Error> for Failure {
     }
 }
 
-/// Formats an error with its causes, but without the advice on renewal that is meant for programs.
-pub(crate) fn describe(error: &Error) -> String {
-    format!("{error:#}").replace(NOT_RENEWED, "")
-}
-
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.message)
@@ -75,22 +69,3 @@ impl fmt::Display for Failure {
 }
 
 pub(crate) type Result<T> = std::result::Result<T, Failure>;
-
-#[cfg(test)]
-mod tests {
-    use leasehold::LockClient;
-    use leasehold::memory::MemoryProvider;
-
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn expired_lease_gets_no_advice_for_programs() {
-        let guard = LockClient::new(MemoryProvider::new()).lock("k").acquire().await.unwrap();
-        tokio::time::sleep(guard.ttl() * 2).await;
-        let error = guard.release().await.unwrap_err();
-        assert!(error.to_string().contains("`auto_renew`"), "{error}");
-
-        let failure = Failure::from(error);
-        assert!(failure.message.ends_with("held the lock in the meantime"), "{failure}");
-    }
-}

@@ -12,7 +12,3 @@ pub const SCHEMA: &str = "the schema";
 
 /// Starts the advice of that finding, if the cause of a failed upgrade follows.
 pub const UPGRADE_FAILED: &str = "The upgrade failed: ";
-
-/// Ends the error for a lease that simply ran out. It does not apply to the command line.
-pub const NOT_RENEWED: &str = "; its TTL ran out while automatic renewal was off, so acquire it \
-    with `auto_renew`, or use `run`";

@@ -31,8 +31,8 @@ use crate::value::{LockKey, Metadata, OwnerToken};
 /// | [`resume`](Acquire::resume) | takes over a lock that is already held |
 /// | [`until_free`](Acquire::until_free) | waits for the holder to finish, without taking its place |
 ///
-/// `run` and `run_blocking` renew the lease. The other methods return a guard whose lease expires
-/// after one TTL, unless you renew it or set [`auto_renew`](Acquire::auto_renew).
+/// The lease is renewed in the background for as long as the lock is held, unless you set
+/// [`no_renewal`](Acquire::no_renewal).
 ///
 /// Invalid settings are reported by these methods, before any request is sent.
 ///
@@ -40,12 +40,12 @@ use crate::value::{LockKey, Metadata, OwnerToken};
 ///
 /// | method | default | meaning |
 /// |---|---|---|
-/// | [`ttl`](Self::ttl) | 30 s | How long the lease lasts without renewal, up to 365 days. |
+/// | [`ttl`](Self::ttl) | 30 s | How long the lease lasts after its last renewal, up to 365 days. |
 /// | [`shared`](Self::shared) | exclusive | Acquires a read lock. |
 /// | [`wait_at_most`](Self::wait_at_most), [`wait_forever`](Self::wait_forever), [`no_wait`](Self::no_wait) | 60 s | How long to wait for a held key. |
 /// | [`fairness`](Self::fairness) | `Turns` if the store has a queue, otherwise `Race` | The order of waiters. |
 /// | [`retry`](Self::retry) | exponential backoff with jitter | The delays between attempts. |
-/// | [`auto_renew`](Self::auto_renew), [`no_renewal`](Self::no_renewal) | on for `run`, off for `acquire` | Whether the lease is renewed in the background. |
+/// | [`no_renewal`](Self::no_renewal), [`auto_renew`](Self::auto_renew) | renewed | Whether the lease is renewed in the background. |
 /// | [`renew_every`](Self::renew_every) | a third of the TTL | The renewal interval. Setting it turns renewal on. |
 /// | [`renewal_timeout`](Self::renewal_timeout) | the request timeout | How long to wait for a renewal. |
 /// | [`max_renewal_failures`](Self::max_renewal_failures) | unlimited | Declares the lock lost after this many consecutive failures. |
@@ -78,7 +78,6 @@ use crate::value::{LockKey, Metadata, OwnerToken};
 ///     .lock("invoice/42")
 ///     .ttl(Duration::from_secs(30))
 ///     .wait_at_most(Duration::from_secs(5))
-///     .auto_renew()
 ///     .acquire()
 ///     .await?;
 /// # guard.release().await?;
@@ -95,8 +94,7 @@ pub struct Acquire {
     pub(super) owner: Option<OwnerToken>,
     pub(super) metadata: Result<Metadata>,
     pub(super) holding: HoldSettings,
-    /// If this is `None`, `run` renews and `acquire` does not.
-    pub(super) renewing: Option<AutoRenewal>,
+    pub(super) is_renewed: bool,
     pub(super) cancelled: Option<CancellationToken>,
     pub(super) grace: Duration,
     pub(super) standby: bool,
@@ -116,7 +114,7 @@ pub struct Acquire {
 /// # async fn main() -> lock_core::Result<()> {
 /// # let locks = LockClient::new(MemoryProvider::new());
 ///
-/// let report = locks.lock("report").ttl(Duration::from_secs(10)).auto_renew(); // a template
+/// let report = locks.lock("report").ttl(Duration::from_secs(10)); // a template
 /// for _ in 0..3 {
 ///     let guard = report.clone().acquire().await?;
 ///     guard.release().await?;
@@ -134,7 +132,7 @@ impl Clone for Acquire {
             owner: None,
             metadata: self.metadata.clone(),
             holding: self.holding.clone(),
-            renewing: self.renewing,
+            is_renewed: self.is_renewed,
             cancelled: self.cancelled.clone(),
             grace: self.grace,
             standby: self.standby,
@@ -156,7 +154,7 @@ impl Acquire {
                 max_hold: None,
                 renewals: Default::default(),
             },
-            renewing: None,
+            is_renewed: true,
             cancelled: None,
             grace: Duration::ZERO,
             standby: false,
@@ -165,8 +163,7 @@ impl Acquire {
 
     /// Acquires the lock, waiting if another owner holds it.
     ///
-    /// **The lease is not renewed** unless [`auto_renew`](Acquire::auto_renew) or
-    /// [`renew_every`](Acquire::renew_every) is set, so by default it expires after its TTL.
+    /// The lease is [renewed](Acquire::auto_renew) until the guard is released or dropped.
     ///
     /// # Errors
     ///
@@ -210,7 +207,7 @@ impl Acquire {
     /// # }
     /// ```
     pub async fn acquire(self) -> Result<LockGuard> {
-        let plan = self.plan(AutoRenewal::Off)?;
+        let plan = self.plan()?;
         let span = tracing::debug_span!("acquire", key = %plan.key(), provider = %plan.provider());
         // Instrumenting copies the whole future, so skip it if the span is disabled.
         if span.is_none() {
@@ -258,7 +255,7 @@ impl Acquire {
     /// Takes over a lock that is already held under the given
     /// [`owner_token`](Acquire::owner_token).
     ///
-    /// The lease is renewed with this builder's TTL.
+    /// The lease is renewed with this builder's TTL, first by this call and then in the background.
     ///
     /// **The token works any number of times.** If a queue delivers it twice, both workers resume
     /// the lock with the same fencing token. Use [`pass_on`](LockGuard::pass_on) to prevent that.
@@ -289,7 +286,7 @@ impl Acquire {
     /// let token = locks.lock("upload/7").acquire().await?.detach().await;
     ///
     /// let acquire = locks.lock("upload/7").owner_token(token).ttl(Duration::from_secs(60));
-    /// let guard = acquire.auto_renew().resume().await?;
+    /// let guard = acquire.resume().await?;
     /// # guard.release().await?;
     /// # Ok(())
     /// # }
@@ -305,19 +302,12 @@ impl Acquire {
                 engine.provider.info().name_arc(),
             ));
         }
-        let plan = self.plan(AutoRenewal::Off)?;
+        let plan = self.plan()?;
         let key = plan.key().clone();
         let span = tracing::debug_span!("resume", %key, provider = %plan.provider());
         let resumed = plan.resume().instrument(span).await;
         resumed.map_err(|error| engine.explain(error, Operation::Resume, &key))
     }
-}
-
-/// Whether a lease is renewed automatically.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum AutoRenewal {
-    Off,
-    On,
 }
 
 /// The settings that an acquisition inherits from its client.

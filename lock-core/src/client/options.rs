@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 
-use super::acquire::{Acquire, AutoRenewal};
+use super::acquire::Acquire;
 use crate::acquiring::Wait;
 use crate::backend::Mode;
 use crate::error::{Error, ErrorKind};
@@ -59,7 +59,11 @@ impl Acquire {
         self
     }
 
-    /// Sets the time to live (TTL): how long the lease lasts unless it is renewed.
+    /// Sets the time to live (TTL): how long the lease lasts after its last renewal.
+    ///
+    /// This is how long the key stays locked after its holder has crashed. It does not limit how
+    /// long the lock is held; use [`max_hold`](Self::max_hold) or [`no_renewal`](Self::no_renewal)
+    /// for that.
     ///
     /// The duration is rounded up to whole milliseconds.
     pub fn ttl(mut self, ttl: Duration) -> Self {
@@ -270,7 +274,7 @@ impl Acquire {
     /// # let locks = LockClient::new(MemoryProvider::new());
     ///
     /// let limit = Duration::from_millis(20);
-    /// let guard = locks.lock("invoice/42").auto_renew().max_hold(limit).acquire().await?;
+    /// let guard = locks.lock("invoice/42").max_hold(limit).acquire().await?;
     /// assert!(matches!(guard.lost().await, Some(Loss::MaxHold)));
     /// # Ok(())
     /// # }
@@ -283,8 +287,10 @@ impl Acquire {
 
     /// Renews the lease in the background, every third of its TTL, while the lock is held.
     ///
+    /// This is the default, so it only undoes [`no_renewal`](Self::no_renewal).
+    ///
     /// The first renewal comes up to half an interval early, so that locks acquired together do not
-    /// renew together. [`run`](Acquire::run) enables renewal by default.
+    /// renew together.
     ///
     /// If the store supports [batches](crate::backend::RenewBatch), a renewal may be sent up to a
     /// tenth of its interval early to share a request with others.
@@ -299,14 +305,14 @@ impl Acquire {
     /// # async fn main() -> lock_core::Result<()> {
     /// # let locks = LockClient::new(MemoryProvider::new());
     ///
-    /// let guard = locks.lock("k").ttl(Duration::from_millis(90)).auto_renew().acquire().await?;
+    /// let guard = locks.lock("k").ttl(Duration::from_millis(90)).acquire().await?;
     /// tokio::time::sleep(Duration::from_millis(180)).await; // two TTLs later
     /// assert!(guard.is_held());
     /// # Ok(())
     /// # }
     /// ```
     pub fn auto_renew(mut self) -> Self {
-        self.renewing = Some(AutoRenewal::On);
+        self.is_renewed = true;
         self
     }
 
@@ -337,7 +343,7 @@ impl Acquire {
     /// # }
     /// ```
     pub fn renew_every(mut self, interval: Duration) -> Self {
-        self.renewing = Some(AutoRenewal::On);
+        self.is_renewed = true;
         self.holding.renewals.every = Some(interval);
         self
     }
@@ -378,7 +384,7 @@ impl Acquire {
     /// # let faults = Faults::new();
     /// # let locks = LockClient::new(faults.around(MemoryProvider::new()));
     /// let twice = NonZeroU32::new(2).unwrap();
-    /// let guard = locks.lock("k").auto_renew().max_renewal_failures(twice).acquire().await?;
+    /// let guard = locks.lock("k").max_renewal_failures(twice).acquire().await?;
     /// faults.always(Verb::Renew, Fault::unavailable());
     /// assert!(matches!(guard.lost().await, Some(Loss::GaveUp { failures: 2, .. })));
     /// # Ok(())
@@ -390,6 +396,9 @@ impl Acquire {
     }
 
     /// Disables automatic renewal, so that the lease expires after its TTL.
+    ///
+    /// Use this to [renew](crate::LockGuard::renew) the lease yourself, or if the TTL is a rate
+    /// limit that must count from the acquisition.
     ///
     /// # Examples
     ///
@@ -408,7 +417,7 @@ impl Acquire {
     /// # }
     /// ```
     pub fn no_renewal(mut self) -> Self {
-        self.renewing = Some(AutoRenewal::Off);
+        self.is_renewed = false;
         self
     }
 

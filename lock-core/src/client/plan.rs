@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::runtime::Handle;
 
-use super::acquire::{Acquire, AutoRenewal};
+use super::acquire::Acquire;
 use super::guard::LockGuard;
 use crate::acquiring::{Acquisition, Purpose, WaitSettings};
 use crate::backend::{Capability, Claim};
@@ -15,18 +15,17 @@ use crate::holding::{Hold, HoldSettings, takeover};
 use crate::value::{LockKey, Ticket, Ttl};
 
 impl Acquire {
-    /// Validates all settings before any request is sent. `if_unset` applies unless the caller has
-    /// turned renewals on or off.
-    pub(super) fn plan(self, if_unset: AutoRenewal) -> Result<Plan> {
+    /// Validates all settings before any request is sent.
+    pub(super) fn plan(self) -> Result<Plan> {
         let name = Arc::clone(self.engine.provider.info().name_arc());
         let key = self.key.as_ref().ok().cloned();
-        let checked = self.checked(if_unset);
+        let checked = self.checked();
         checked.map_err(|error| {
             error.in_operation(Operation::Acquire, key.as_ref().map(LockKey::as_arc), &name)
         })
     }
 
-    fn checked(self, if_unset: AutoRenewal) -> Result<Plan> {
+    fn checked(self) -> Result<Plan> {
         let engine = self.engine;
         let key = self.key?;
         let mode = self.mode?;
@@ -44,7 +43,6 @@ impl Acquire {
 
         let ttl = engine.margins.usable_ttl(self.defaults.ttl)?;
         info.check_ttl(ttl)?;
-        let renew = self.renewing.unwrap_or(if_unset) == AutoRenewal::On;
         check_times(ttl, engine.margins, &self.holding)?;
 
         let runtime = Handle::try_current().map_err(|source| {
@@ -68,7 +66,7 @@ impl Acquire {
         let hints = bound.lock.as_hints().is_some();
         Ok(Plan {
             bound,
-            renew,
+            renew: self.is_renewed,
             holding: self.holding,
             settings: WaitSettings {
                 purpose: Purpose::Hold,

@@ -9,7 +9,7 @@ use tokio::task::JoinError;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
-use super::acquire::{Acquire, AutoRenewal};
+use super::acquire::Acquire;
 use super::guard::LockGuard;
 use super::lease::Lease;
 use super::work::{release_after_work, run_work};
@@ -141,7 +141,7 @@ impl Acquire {
     {
         let grace = self.grace;
         let cancelled = self.cancelled.clone();
-        let plan = self.plan(AutoRenewal::On)?;
+        let plan = self.plan()?;
         let span = tracing::debug_span!("run", key = %plan.key(), provider = %plan.provider());
 
         // Instrumenting copies the whole future, so skip it if the span is disabled.
@@ -202,7 +202,7 @@ impl Acquire {
         W: FnOnce(Lease) -> T + Send + 'static,
         T: Send + 'static,
     {
-        let plan = self.plan(AutoRenewal::On)?;
+        let plan = self.plan()?;
         let span = tracing::debug_span!("run", key = %plan.key(), provider = %plan.provider());
         let guard = plan.acquire().instrument(span.clone()).await?;
         let lease = guard.lease();

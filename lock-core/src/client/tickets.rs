@@ -2,7 +2,6 @@
 
 use tracing::Instrument as _;
 
-use super::acquire::AutoRenewal;
 use super::guard::LockGuard;
 use super::lock_client::LockClient;
 use super::release_error::ReleaseError;
@@ -65,8 +64,8 @@ impl LockClient {
     /// Takes over the lock that a [`Ticket`] stands for, unless the ticket has been used.
     ///
     /// The caller becomes a new owner with a larger fencing token, and the key is not free in
-    /// between (guarantee H1). The lease has the ticket's TTL and no metadata. **It is not
-    /// renewed** unless you call [`run`](LockGuard::run) or [`auto_renew`](LockGuard::auto_renew).
+    /// between (guarantee H1). The lease has the ticket's TTL and no metadata, and is renewed
+    /// in the background.
     ///
     /// This client must use the same store and prefix as the one that made the ticket.
     ///
@@ -101,7 +100,7 @@ impl LockClient {
     /// ```
     pub async fn redeem(&self, ticket: &Ticket) -> Result<LockGuard> {
         let key = ticket.key();
-        let plan = self.lock(key.clone()).ttl(ticket.ttl()).plan(AutoRenewal::Off)?;
+        let plan = self.lock(key.clone()).ttl(ticket.ttl()).plan()?;
         let span = tracing::debug_span!("redeem", %key, provider = %plan.provider());
         let redeemed = plan.redeem(ticket).instrument(span).await;
         redeemed.map_err(|error| self.engine.explain(error, Operation::Redeem, key))

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::acquire::{Acquire, AutoRenewal};
+use super::acquire::Acquire;
 use crate::backend::Mode;
 use crate::engine::Engine;
 use crate::error::{Result, has_too_many_readers};
@@ -55,7 +55,7 @@ impl Acquire {
         // Each change of queue needs a fresh owner.
         self.owner = None;
         let engine = Arc::clone(&self.engine);
-        let plan = self.no_renewal().plan(AutoRenewal::Off)?;
+        let plan = self.no_renewal().plan()?;
         let key = plan.key().clone();
 
         match plan.watch().await {

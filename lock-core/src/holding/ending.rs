@@ -28,7 +28,6 @@ use super::release::Releaser;
 use super::renewal::LastRenewal;
 use super::settlement::{NotHeld, ReleaseOutcome, ReleaseRequest};
 use super::tasks;
-use crate::__private::phrases::NOT_RENEWED;
 use crate::backend::Release;
 use crate::clock::Moment;
 use crate::engine::Bound;
@@ -151,14 +150,9 @@ impl Hold {
     /// Builds the error for a request that found the key not held by this owner.
     #[cold]
     fn lost_before(&self, what: &str) -> Error {
-        let now = self.now();
-        let state = self.state();
-        let has_run_out = !state.auto_renewing && now >= state.validity.deadline();
-        let hint = if has_run_out { NOT_RENEWED } else { "" };
-
         let message = format!(
             "the lease was lost before {what}, so another owner may have held the lock in the \
-             meantime{hint}"
+             meantime"
         );
         Error::new(ErrorKind::Lost, message)
     }

@@ -12,13 +12,12 @@ use super::renewal::RenewalQueues;
 use super::settlement::Settlement;
 use super::state::{ColdState, HoldSettings, HoldState};
 use super::validity::Validity;
-use crate::__private::phrases::NOT_RENEWED;
 use crate::__private::spawn_on;
 use crate::clock::Moment;
 use crate::engine::wait_queue::Received;
 use crate::engine::{Bound, Engine};
 use crate::error::{Error, ErrorKind};
-use crate::loss::{AtRisk, Loss};
+use crate::loss::AtRisk;
 use crate::mutex;
 use crate::observe::{EventKind, HoldOutcome, Watched};
 use crate::value::{FencingToken, Ttl};
@@ -267,11 +266,6 @@ impl Hold {
     /// Builds the error returned when the hold has ended or has too little time left.
     pub(crate) fn lost_error(&self) -> Error {
         let (message, cause) = match self.over() {
-            Some(HoldOutcome::Lost(loss @ Loss::Expired { .. })) if !self.state().auto_renewing => {
-                let message =
-                    format!("{loss}, so another owner may have held the lock{NOT_RENEWED}");
-                (message, loss.cause().cloned())
-            }
             Some(HoldOutcome::Lost(loss)) => (loss.to_string(), loss.cause().cloned()),
             Some(HoldOutcome::GivenBack) => ("the holder has released the lock".into(), None),
             Some(HoldOutcome::Detached) => {
