@@ -210,8 +210,8 @@ async fn an_idempotency_key_with_a_response() {
     let responses = once.with_responses().await.unwrap();
     *counts.lock().unwrap() = Counts::default();
 
-    let _reply =
-        responses.request("42").run_json(async |_| Ok::<_, lock_core::Error>(1)).await.unwrap();
+    let request = responses.request("42").unscoped();
+    let _reply = request.run_json(async |_| Ok::<_, lock_core::Error>(1)).await.unwrap();
     sleep(HOUR).await;
     check("an idempotency key with a response", &counts, Target { reads: 7, writes: 6 });
 }

@@ -37,7 +37,7 @@ async fn healthy_recipes_raise_no_alert() {
             let once = Once::new(&locks, "payment", 60 * MINUTE).unwrap();
             let payments = once.with_responses().await.unwrap().wait_at_most(MINUTE);
             for key in 0..10 {
-                let request = payments.request(key.to_string());
+                let request = payments.request(key.to_string()).unscoped();
                 let _ = after(5 * MINUTE, request.run_json(|_| work_for(SECOND))).await.unwrap();
             }
         });

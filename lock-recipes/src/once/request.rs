@@ -26,26 +26,76 @@ const MAX_PAUSE: Duration = Duration::from_millis(500);
 const METADATA_PREFIX: &str = "payload ";
 
 /// A builder for one request with an idempotency key. Created by [`Responses::request`].
+///
+/// Clients choose their keys, so two of them can send the same one. A request can therefore be run
+/// only after [`scope`](Self::scope) or [`unscoped`](Self::unscoped) has said whose key it is.
+/// Either one turns an `OnceRequest<false>` into an `OnceRequest`.
+///
+/// # Examples
+///
+/// ```
+/// # use leasehold::{Error, recipes::Responses};
+/// # async fn pay(payments: Responses, customer: u64) {
+/// let request = payments.request("7f3a").payload("20 EUR").scope(customer);
+/// let reply = request.run_json(async |_| Ok::<_, Error>("paid".to_owned())).await;
+/// # }
+/// ```
+///
+/// Without the scope, this does not compile:
+///
+/// ```compile_fail,E0277
+/// # use leasehold::{Error, recipes::Responses};
+/// # async fn pay(payments: Responses) {
+/// let request = payments.request("7f3a").payload("20 EUR");
+/// let reply = request.run_json(async |_| Ok::<_, Error>("paid".to_owned())).await;
+/// # }
+/// ```
 #[must_use = "nothing happens until `run` or `run_json` is awaited"]
-pub struct OnceRequest {
+pub struct OnceRequest<const IS_READY: bool = true> {
     responses: Responses,
     key: String,
     scope: Option<String>,
     payload: Result<Sha256>,
 }
 
-impl OnceRequest {
+/// A bound on `run`, so that the compiler's error says what is missing.
+#[diagnostic::on_unimplemented(
+    message = "this request does not say whose idempotency key it has",
+    label = "call `.scope(customer)` before this",
+    note = "if all clients may see each other's responses, call `.unscoped()` instead"
+)]
+trait ScopeIsChosen {}
+
+#[diagnostic::do_not_recommend]
+impl ScopeIsChosen for OnceRequest {}
+
+impl OnceRequest<false> {
     pub(super) fn new(responses: Responses, key: String) -> Self {
         Self { responses, key, scope: None, payload: Ok(Sha256::new()) }
     }
 
+    /// Shares the key among all clients: whoever sends the same key and payload gets the stored
+    /// response.
+    ///
+    /// Use this if there is only one client, or if the key already includes the client's ID. These
+    /// are the keys that [`Once::run`] uses.
+    pub fn unscoped(self) -> OnceRequest {
+        self.with_scope(None)
+    }
+}
+
+#[expect(private_bounds, reason = "the trait only words the compiler's error")]
+impl<const IS_READY: bool> OnceRequest<IS_READY> {
     /// Sets whose key this is, typically the ID of the authenticated customer.
     ///
-    /// **Without a scope, a client that sends another client's key and payload gets that client's
-    /// response.** Keys in different scopes never collide, whatever characters they contain.
-    pub fn scope(mut self, scope: impl fmt::Display) -> Self {
-        self.scope = Some(scope.to_string());
-        self
+    /// A response is replayed only within its scope. Keys in different scopes never collide,
+    /// whatever characters they contain.
+    pub fn scope(self, scope: impl fmt::Display) -> OnceRequest {
+        self.with_scope(Some(scope.to_string()))
+    }
+
+    fn with_scope(self, scope: Option<String>) -> OnceRequest {
+        OnceRequest { responses: self.responses, key: self.key, scope, payload: self.payload }
     }
 
     /// Adds a part of the request that every repeat must match, such as its path or body.
@@ -118,6 +168,7 @@ impl OnceRequest {
     /// If the work panics, its lock is released and the panic propagates to the caller.
     pub async fn run<E, W, F>(self, work: W) -> Result<Reply<Vec<u8>>, E>
     where
+        Self: ScopeIsChosen,
         W: FnOnce(Lease) -> F + Send + 'static,
         F: Future<Output = Result<Vec<u8>, E>> + Send + 'static,
         E: From<Error> + Send + 'static,
@@ -138,6 +189,7 @@ impl OnceRequest {
     /// As for [`run`](Self::run).
     pub async fn run_json<T, E, W, F>(self, work: W) -> Result<Reply<T>, E>
     where
+        Self: ScopeIsChosen,
         T: Serialize + DeserializeOwned + Send + 'static,
         W: FnOnce(Lease) -> F + Send + 'static,
         F: Future<Output = Result<T, E>> + Send + 'static,
@@ -201,7 +253,7 @@ impl OnceRequest {
     }
 }
 
-impl fmt::Debug for OnceRequest {
+impl<const IS_READY: bool> fmt::Debug for OnceRequest<IS_READY> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("OnceRequest")
             .field("key", &self.key)

@@ -95,8 +95,9 @@ impl Responses {
 
     /// Starts building a request with this idempotency key.
     ///
-    /// Keys appear in logs and listings, so they should not be secrets.
-    pub fn request(&self, key: impl Into<String>) -> OnceRequest {
+    /// Call [`scope`](OnceRequest::scope) next, to say whose key it is. Keys appear in logs and
+    /// listings, so they should not be secrets.
+    pub fn request(&self, key: impl Into<String>) -> OnceRequest<false> {
         OnceRequest::new(self.clone(), key.into())
     }
 
@@ -105,7 +106,7 @@ impl Responses {
     /// The key may be quoted, as the IETF draft specifies, or bare, and has 1 to 255 printable
     /// ASCII characters. If the header is missing or malformed, running the request returns
     /// [`Rejection::InvalidKey`](crate::Rejection::InvalidKey).
-    pub fn request_from_header(&self, value: Option<impl AsRef<[u8]>>) -> OnceRequest {
+    pub fn request_from_header(&self, value: Option<impl AsRef<[u8]>>) -> OnceRequest<false> {
         self.request(value.and_then(|value| header::parse(value.as_ref())).unwrap_or_default())
     }
 

@@ -155,7 +155,7 @@ impl App {
         let request = async {
             let responses = Once::new(&self.locks, "api", REMEMBER)?.with_responses().await?;
             let request = responses.wait_at_most(ms(3_000)).request(key.to_string());
-            request.payload([payload]).run(respond).await
+            request.unscoped().payload([payload]).run(respond).await
         };
         let reply = calling.finish(request.await, |reply| match reply {
             Reply::Fresh { finished, .. } => {

@@ -288,7 +288,7 @@ impl Replica {
             Task::Response => {
                 let responses = Once::new(locks, "once", LENGTH)?.with_responses().await?;
                 let respond = move |_| async move { work().await.map(|()| Vec::new()) };
-                responses.request(name).run(respond).await.map(drop)
+                responses.request(name).unscoped().run(respond).await.map(drop)
             }
             Task::Job => {
                 let job = Job::builder(locks, "job").ttl(TTL).wait_at_most(LENGTH).build()?;

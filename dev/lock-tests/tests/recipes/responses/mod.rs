@@ -52,11 +52,11 @@ async fn world() -> World {
 impl World {
     /// The request that most tests repeat.
     fn request(&self) -> OnceRequest {
-        self.payments.request("7").payload("20 EUR")
+        self.payments.request("7").unscoped().payload("20 EUR")
     }
 
     fn waiting_request(&self, time: Duration) -> OnceRequest {
-        self.payments.clone().wait_at_most(time).request("7").payload("20 EUR")
+        self.payments.clone().wait_at_most(time).request("7").unscoped().payload("20 EUR")
     }
 }
 

@@ -34,9 +34,10 @@ async fn responses_up_to_the_limit_are_replayed_byte_for_byte() {
     for response in [vec![], vec![0, 0xff, b'\n'], vec![7; Responses::MAX_LEN]] {
         let key = response.len().to_string();
         let first = response.clone();
-        let reply = payments.request(&key).run(async |_| Ok::<_, Error>(first)).await.unwrap();
+        let reply =
+            payments.request(&key).unscoped().run(async |_| Ok::<_, Error>(first)).await.unwrap();
         assert!(matches!(reply, Reply::Fresh { stored: Ok(()), .. }));
-        let reply = payments.request(key).run(forbidden).await.unwrap();
+        let reply = payments.request(key).unscoped().run(forbidden).await.unwrap();
         assert!(reply.is_replayed());
         assert_eq!(reply.into_result(), Ok(response));
     }
@@ -46,7 +47,7 @@ async fn responses_up_to_the_limit_are_replayed_byte_for_byte() {
 #[tokio::test(start_paused = true)]
 async fn different_payload_is_rejected_during_and_after_the_first_request() {
     let world = world().await;
-    let other = || send(world.payments.request("7").payload("90 EUR"), 2);
+    let other = || send(world.payments.request("7").unscoped().payload("90 EUR"), 2);
     let replies = tokio::join!(
         send(world.request(), 1),
         after(SECOND, send(world.request(), 3)),
@@ -55,7 +56,7 @@ async fn different_payload_is_rejected_during_and_after_the_first_request() {
     );
     let mismatch = Err(Rejection::Mismatch);
     assert_eq!(replies, (Ok(1), Err(Rejection::InProgress), mismatch, mismatch));
-    let split = world.payments.request("7").payload("20 ").payload("EUR");
+    let split = world.payments.request("7").unscoped().payload("20 ").payload("EUR");
     assert_eq!(send(split, 4).await, mismatch);
 }
 
@@ -63,10 +64,13 @@ async fn different_payload_is_rejected_during_and_after_the_first_request() {
 async fn json_payloads_match_in_any_key_order() {
     let World { payments, .. } = world().await;
     let order = || (0..50).map(|item| (item.to_string(), item)).collect::<HashMap<_, _>>();
-    assert_eq!(send(payments.request("7").payload_json(&order()), 1).await, Ok(1));
-    assert_eq!(send(payments.request("7").payload_json(&order()), 2).await, Ok(1));
-    assert_eq!(send(payments.request("7").payload_json(&0), 3).await, Err(Rejection::Mismatch));
-    let not_json = payments.request("8").payload_json(&HashMap::from([((1, 2), 3)]));
+    assert_eq!(send(payments.request("7").unscoped().payload_json(&order()), 1).await, Ok(1));
+    assert_eq!(send(payments.request("7").unscoped().payload_json(&order()), 2).await, Ok(1));
+    assert_eq!(
+        send(payments.request("7").unscoped().payload_json(&0), 3).await,
+        Err(Rejection::Mismatch)
+    );
+    let not_json = payments.request("8").unscoped().payload_json(&HashMap::from([((1, 2), 3)]));
     assert!(not_json.run(forbidden).await.unwrap_err().is_invalid());
 }
 
@@ -77,7 +81,7 @@ async fn scopes_never_share_a_key() {
     for (receipt, (scope, key)) in (1..).zip(pairs) {
         assert_eq!(send(payments.request(key).scope(scope), receipt).await, Ok(receipt));
     }
-    assert_eq!(send(payments.request("7"), 9).await, Ok(9));
+    assert_eq!(send(payments.request("7").unscoped(), 9).await, Ok(9));
     assert_eq!(send(payments.request("7").scope("b"), 0).await, Ok(2));
     for scope in ["", "a\nb"] {
         assert!(payments.request("7").scope(scope).run(forbidden).await.unwrap_err().is_invalid());
@@ -85,11 +89,21 @@ async fn scopes_never_share_a_key() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn scope_may_come_before_or_after_the_payload() {
+    let World { payments, .. } = world().await;
+    assert_eq!(send(payments.request("7").scope("a").payload("20 EUR"), 1).await, Ok(1));
+    assert_eq!(send(payments.request("7").payload("20 EUR").scope("a"), 2).await, Ok(1));
+    assert_eq!(send(payments.request("7").payload("20 EUR").unscoped(), 3).await, Ok(3));
+    assert_eq!(send(payments.request("7").unscoped().payload("20 EUR"), 4).await, Ok(3));
+}
+
+#[tokio::test(start_paused = true)]
 async fn bad_keys_are_rejected_without_a_request() {
     let World { payments, faults, .. } = world().await;
     faults.forget_calls();
-    let keys = ["", "a\nb", &"k".repeat(2_000)].map(|key| payments.request(key));
-    let headers = [None, Some("\"\""), Some("\"a")].map(|it| payments.request_from_header(it));
+    let keys = ["", "a\nb", &"k".repeat(2_000)].map(|key| payments.request(key).unscoped());
+    let headers =
+        [None, Some("\"\""), Some("\"a")].map(|it| payments.request_from_header(it).unscoped());
     for request in keys.into_iter().chain(headers) {
         assert_eq!(send(request, 1).await, Err(Rejection::InvalidKey));
     }
@@ -122,7 +136,7 @@ async fn waiting_repeat_takes_over_from_failed_work_unless_it_was_dropped() {
     assert!(first.is_err() && dropped.is_err());
     sleep(MINUTE).await;
     let (first, second) = tokio::join!(
-        world.payments.request("7").payload("a failure binds no payload").run_json(fail),
+        world.payments.request("7").unscoped().payload("a failure binds no payload").run_json(fail),
         after(11 * SECOND, world.request().run_json(fail)),
     );
     assert!(first.is_err() && second.is_err());
@@ -161,7 +175,7 @@ async fn plain_runs_and_stored_responses_honor_each_other() {
     let (first, during): (Result<_>, _) = tokio::join!(plain("7"), during);
     assert_eq!((first.unwrap(), during), (Run::Done(()), Err(Rejection::InProgress)));
     assert_eq!(send(world.request(), 1).await, Err(Rejection::ResponseUnavailable));
-    assert_eq!(send(world.payments.request("8"), 1).await, Ok(1));
+    assert_eq!(send(world.payments.request("8").unscoped(), 1).await, Ok(1));
     assert_eq!(plain("8").await.unwrap(), Run::Skipped(Skipped::DoneAlready));
 }
 
@@ -171,7 +185,7 @@ async fn every_outcome_is_reported_under_the_name_alone() {
     world.request().run_json(fail).await.unwrap_err();
     let _ = tokio::join!(send(world.request(), 1), after(SECOND, send(world.request(), 1)));
     let _ = send(world.request(), 1).await;
-    let _ = send(world.payments.request("7"), 1).await;
+    let _ = send(world.payments.request("7").unscoped(), 1).await;
     tokio::spawn(world.payments.request("7").scope("a").run(forbidden)).await.unwrap_err();
 
     timeout(SECOND, world.once.run("8", fail)).await.unwrap_err();
@@ -206,7 +220,7 @@ async fn json_text_is_compared_without_its_spacing_and_order() {
     let once = Once::new(&locks, "pay", Duration::from_secs(60)).unwrap();
     let responses = once.with_responses().await.unwrap();
     let send = async |body: &str, number: u32| {
-        let request = responses.request("k").payload_json_text(body);
+        let request = responses.request("k").unscoped().payload_json_text(body);
         request
             .run_json(move |_| async move { Ok::<_, Error>(number) })
             .await

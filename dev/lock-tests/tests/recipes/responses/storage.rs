@@ -74,21 +74,38 @@ async fn finished_work_is_never_reported_as_in_progress() {
 async fn response_that_cannot_be_replayed_never_reruns_the_work() {
     let World { payments, .. } = world().await;
     let large = async |_| Ok::<_, Error>(vec![7; Responses::MAX_LEN + 1]);
-    let reply = payments.request("large").run(large).await.unwrap();
+    let reply = payments.request("large").unscoped().run(large).await.unwrap();
     let Reply::Fresh { finished, stored, .. } = reply else { panic!("not fresh") };
     assert_eq!((finished.output.len(), finished.recorded.is_ok()), (65_499, true));
     assert!(stored.unwrap_err().to_string().contains("the limit is 65498"));
 
     let not_json = async |_| Ok::<_, Error>(HashMap::from([((1, 2), 3)]));
-    assert!(payments.request("map").run_json(not_json).await.unwrap().into_result().is_ok());
+    assert!(
+        payments.request("map").unscoped().run_json(not_json).await.unwrap().into_result().is_ok()
+    );
     let older_type = async |_| Ok::<_, Error>("receipt".to_owned());
-    assert!(payments.request("old").run_json(older_type).await.unwrap().into_result().is_ok());
+    assert!(
+        payments
+            .request("old")
+            .unscoped()
+            .run_json(older_type)
+            .await
+            .unwrap()
+            .into_result()
+            .is_ok()
+    );
     let infinite = async |_| Ok::<_, Error>(f64::INFINITY);
-    let reply = payments.request("infinite").run_json(infinite).await.unwrap();
+    let reply = payments.request("infinite").unscoped().run_json(infinite).await.unwrap();
     assert!(matches!(reply, Reply::Fresh { stored: Err(_), .. }), "{reply:?}");
     for key in ["large", "map", "old", "infinite"] {
-        assert_eq!(send(payments.request(key), 1).await, Err(Rejection::ResponseUnavailable));
-        assert_eq!(send(payments.request(key).payload("x"), 1).await, Err(Rejection::Mismatch));
+        assert_eq!(
+            send(payments.request(key).unscoped(), 1).await,
+            Err(Rejection::ResponseUnavailable)
+        );
+        assert_eq!(
+            send(payments.request(key).unscoped().payload("x"), 1).await,
+            Err(Rejection::Mismatch)
+        );
     }
 }
 
@@ -112,7 +129,7 @@ async fn first_stored_response_stands_if_the_work_ran_twice() {
         world.store.expire_now("payment/run/7");
         let other = LockClient::new(world.store.clone());
         let other = Once::new(&other, "payment", DAY).unwrap().with_responses().await.unwrap();
-        send(other.request("7").payload("20 EUR"), 2).await
+        send(other.request("7").unscoped().payload("20 EUR"), 2).await
     };
     let work = async |_| after(2 * SECOND, async { Ok::<_, Error>(1) }).await;
     let (first, second) = tokio::join!(world.request().run_json(work), after(SECOND, second));
@@ -148,7 +165,15 @@ async fn store_without_values_is_rejected_before_any_work() {
     faults.clear();
     faults.always(Verb::ReadValue, Fault::Fail(Error::new(ErrorKind::Unsupported, "migrate")));
     assert!(once.with_responses().await.unwrap_err().to_string().contains("migrate"));
-    assert!(started_during_outage.request("7").run(forbidden).await.unwrap_err().is_unsupported());
+    assert!(
+        started_during_outage
+            .request("7")
+            .unscoped()
+            .run(forbidden)
+            .await
+            .unwrap_err()
+            .is_unsupported()
+    );
 }
 
 /// The fixture of format 1. Users' stores contain these keys and bytes, so never change them.
