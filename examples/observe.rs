@@ -71,7 +71,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     }
 
     // One more lock is lost when another owner takes over its key.
-    let unlucky = locks.lock("report").ttl(Duration::from_secs(1)).auto_renew().acquire().await?;
+    let unlucky = locks.lock("report").ttl(Duration::from_secs(1)).acquire().await?;
     store.take_over(unlucky.key())?;
     unlucky.lost().await;
 

@@ -9,7 +9,7 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
-use lock_core::__private::locked;
+use lock_core::__private::{locked, spawn_may_block};
 use lock_core::__transport::{delayed_by, report_login, time_left};
 use lock_core::backend::Effect;
 use lock_core::clock::{Clock, SystemClock};
@@ -177,8 +177,7 @@ impl<T: Clone + Send + 'static> Keys<T> {
 
     fn call(&self, loading: impl Future<Output = Loaded<T>> + Send + 'static) -> Call {
         let shared = Arc::clone(&self.0);
-        let runtime = Handle::current();
-        let task = runtime.spawn(async move {
+        let task = spawn_may_block(async move {
             let login = Login::default();
             let loaded = timeout(CALL_TIMEOUT, login.observe(loading)).await;
             let loaded = loaded.unwrap_or_else(|_| {
@@ -190,7 +189,7 @@ impl<T: Clone + Send + 'static> Keys<T> {
         let task = task.abort_handle();
         Call {
             next_at: Instant::now() + MIN_INTERVAL,
-            runtime: runtime.id(),
+            runtime: Handle::current().id(),
             task,
             has_ended: false,
         }

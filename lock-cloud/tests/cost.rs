@@ -133,7 +133,7 @@ async fn a_holder_and_a_waiter() {
     {
         let table = Table::new();
         let [holder, waiter] = [Arc::default(), Arc::default()];
-        let lock = table.client(has_queue, &holder).lock("k").auto_renew();
+        let lock = table.client(has_queue, &holder).lock("k");
         let guard = lock.acquire().await.unwrap();
         let wait = table.client(has_queue, &waiter).lock("k").wait_forever().acquire();
         assert!(timeout(HOUR, wait).await.is_err() && guard.is_held());

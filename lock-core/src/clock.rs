@@ -84,6 +84,13 @@ pub trait Clock: fmt::Debug + Send + Sync + 'static {
     fn wall_time(&self) -> SystemTime {
         SystemTime::now()
     }
+
+    /// Returns whether this is the [`SystemClock`], whose timers work on any runtime. This is not
+    /// public API.
+    #[doc(hidden)]
+    fn __is_system(&self) -> bool {
+        false
+    }
 }
 
 #[deny(clippy::missing_trait_methods)]
@@ -102,6 +109,10 @@ impl<C: Clock + ?Sized> Clock for Arc<C> {
 
     fn wall_time(&self) -> SystemTime {
         (**self).wall_time()
+    }
+
+    fn __is_system(&self) -> bool {
+        (**self).__is_system()
     }
 }
 
@@ -215,6 +226,10 @@ impl Clock for SystemClock {
                 tokio::time::sleep(left).await;
             }
         })
+    }
+
+    fn __is_system(&self) -> bool {
+        true
     }
 }
 

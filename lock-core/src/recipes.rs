@@ -100,7 +100,7 @@
 //!     let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
 //!     let locks = LockClient::new(leasehold::memory::MemoryProvider::new());
 //!
-//!     let guard = runtime.block_on(locks.lock("report").auto_renew().acquire())?;
+//!     let guard = runtime.block_on(locks.lock("report").acquire())?;
 //!     // … blocking work, while the runtime's worker thread renews the lease …
 //!     runtime.block_on(guard.release())
 //! }

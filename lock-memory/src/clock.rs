@@ -34,7 +34,7 @@ const ROUNDS: usize = 16;
 ///
 /// let clock = ManualClock::new();
 /// let locks = LockClient::new(MemoryProvider::builder().clock(clock.clone()).build());
-/// let guard = locks.lock("report").ttl(Duration::from_secs(60)).auto_renew().acquire().await?;
+/// let guard = locks.lock("report").ttl(Duration::from_secs(60)).acquire().await?;
 ///
 /// clock.advance(Duration::from_secs(3600)).await; // renewed 180 times, without waiting
 /// assert!(guard.is_held());
@@ -87,7 +87,7 @@ impl ManualClock {
     /// # let clock = ManualClock::new();
     /// # let locks = LockClient::new(MemoryProvider::builder().clock(clock.clone()).build());
     ///
-    /// let guard = locks.lock("k").ttl(Duration::from_secs(60)).auto_renew().acquire().await?;
+    /// let guard = locks.lock("k").ttl(Duration::from_secs(60)).acquire().await?;
     /// clock.advance(Duration::from_secs(600)).await; // renewals run along the way
     /// assert!(guard.is_held());
     /// # Ok(())
@@ -117,7 +117,7 @@ impl ManualClock {
     /// # let clock = ManualClock::new();
     /// # let locks = LockClient::new(MemoryProvider::builder().clock(clock.clone()).build());
     ///
-    /// let guard = locks.lock("k").ttl(Duration::from_secs(60)).auto_renew().acquire().await?;
+    /// let guard = locks.lock("k").ttl(Duration::from_secs(60)).acquire().await?;
     /// clock.jump(Duration::from_secs(600)); // no renewal could run
     /// assert!(!guard.is_held());
     /// # Ok(())

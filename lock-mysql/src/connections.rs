@@ -9,7 +9,8 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use lock_core::__private::locked;
 use lock_core::__transport::{
-    Health, Probes, SessionSlot, Sessions, Silence, lasting, open_patiently, renewing_since,
+    Health, NOTICE_CLOSURE, Probes, SessionSlot, Sessions, Silence, lasting, open_patiently,
+    renewing_since,
 };
 use lock_core::backend::Effect;
 use lock_core::{Error, ErrorKind, Result};
@@ -20,6 +21,7 @@ use tokio::time::{Instant, sleep, timeout};
 use self::checkout::{Age, Checkout};
 use crate::config::{MysqlConfig, Source};
 use crate::dial::Dialer;
+use crate::error::is_full;
 use crate::renewals::Renewals;
 use crate::session::Session;
 use crate::statement::{Response, Statement};
@@ -318,8 +320,14 @@ impl Connections {
     }
 
     async fn dial(&self, dialer: &Dialer) -> Result<Session> {
-        let began = Instant::now();
-        let outcome = dialer.open().await;
+        let mut began = Instant::now();
+        let mut outcome = dialer.open().await;
+        if outcome.as_ref().is_err_and(is_full) && self.close_idle_of_another_runtime() {
+            sleep(NOTICE_CLOSURE).await;
+            began = Instant::now();
+            outcome = dialer.open().await;
+        }
+
         if outcome.is_ok() {
             self.probes.record_opening(began.elapsed());
         } else if self.dedicated_in_use.load(Ordering::SeqCst) == 0
@@ -329,6 +337,14 @@ impl Connections {
             self.state().bypass_pool_until = None;
         }
         outcome
+    }
+
+    /// Closes a connection that this runtime cannot use, and returns whether there was one.
+    fn close_idle_of_another_runtime(&self) -> bool {
+        let runtime = Handle::current().id();
+        let mut state = self.state();
+        let index = state.idle.iter().position(|(id, _)| *id != runtime);
+        index.map(|index| state.idle.remove(index).1.close()).is_some()
     }
 
     /// Copies the options of the pool's first connection.

@@ -43,6 +43,12 @@ pub(crate) fn is_out_of_statements(error: &mysql_async::Error) -> bool {
     code(error) == Some(1461)
 }
 
+/// Returns `true` if a connection was rejected because the server or the user has too many.
+pub(crate) fn is_full(error: &Error) -> bool {
+    let cause = std::error::Error::source(error).and_then(|cause| cause.downcast_ref());
+    matches!(cause.and_then(code), Some(1040 | 1203 | 1226))
+}
+
 /// Returns `true` if the server or the driver rejected a packet because of `max_allowed_packet`.
 fn is_too_large(error: &mysql_async::Error) -> bool {
     // The driver does not export the type of its own error.

@@ -25,7 +25,7 @@ const DURATION: Duration = Duration::from_secs(45);
 /// Covers E1, R-28.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn switchover_never_has_two_holders() {
-    let moved = switchover::switch_over(|lock| lock.auto_renew(), DURATION).await;
+    let moved = switchover::switch_over(|lock| lock, DURATION).await;
     println!("time from the promotion until each client used the new primary: {moved:.2?}");
 }
 
@@ -37,7 +37,7 @@ async fn five_distant_readers_keep_their_locks() {
     let mut guards = Vec::new();
     for _ in 0..5 {
         let locks = client(MysqlConfig::new(server.opts_via(&distance))).await;
-        guards.push(locks.lock("k").shared().auto_renew().acquire().await.unwrap());
+        guards.push(locks.lock("k").shared().acquire().await.unwrap());
     }
     let began = Instant::now();
     let come_and_go = async |_| {
@@ -66,7 +66,7 @@ async fn silent_idle_connections_cost_no_lock() {
         let locks = client(config).await;
         let burst = (0..100).map(|job| locks.lock(format!("{number}/{job}")).run(async |_| ()));
         join_all(burst).await.into_iter().for_each(Result::unwrap);
-        guards.push(locks.lock(number.to_string()).auto_renew().acquire().await.unwrap());
+        guards.push(locks.lock(number.to_string()).acquire().await.unwrap());
     }
     let silent = proxy.accepted();
     proxy.blackhole();

@@ -24,6 +24,11 @@ pub(crate) fn server_error(error: &Error) -> Option<&DbError> {
     error.source()?.downcast_ref::<tokio_postgres::Error>()?.as_db_error()
 }
 
+/// Returns whether a connection was rejected because the server or the role has too many.
+pub(crate) fn is_full(error: &Error) -> bool {
+    server_error(error).is_some_and(|error| *error.code() == SqlState::TOO_MANY_CONNECTIONS)
+}
+
 const READ_ONLY: &str = "the server does not accept writes: it is a standby or in read-only mode, \
     perhaps because its disk is full; a pooler must send every statement to the primary";
 

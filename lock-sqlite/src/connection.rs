@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use lock_core::__private::locked;
+use lock_core::__private::{is_in_background, locked};
 use lock_core::backend::Effect;
 use lock_core::{Error, ErrorKind, Result};
 use tokio::runtime::Handle;
@@ -66,6 +66,11 @@ impl Connection {
         self: &Arc<Self>,
         work: impl FnOnce(&mut rusqlite::Connection) -> rusqlite::Result<T> + Send + 'static,
     ) -> Result<T> {
+        // The turn may have gone to a task of the runtime that is blocked.
+        if is_in_background() {
+            return self.run_unqueued(work).await;
+        }
+
         let this = Arc::clone(self);
         let turn = Arc::clone(&self.turn).lock_owned().await;
         blocking(move || {

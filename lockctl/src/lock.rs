@@ -81,7 +81,7 @@ pub(crate) async fn acquire(store: &Store, args: &AcquireArgs, json: bool) -> Re
 
     let owner = progress::mint()?;
     let acquire = describe(&locks, &args.key, &args.lock, &args.wait)?.owner_token(owner);
-    let acquire = patience.shorten(&args.wait, acquire);
+    let acquire = patience.shorten(&args.wait, acquire).no_renewal();
     // This process is about to exit, so the note names the script that called it.
     let acquire = acquire.metadata(note(&args.lock, getppid().unwrap_or_else(getpid)));
 
@@ -174,7 +174,8 @@ pub(crate) async fn renew(store: &StoreArgs, args: &RenewArgs, json: bool) -> Re
     let store = token.select_store(store, &args.token_file)?;
     let locks = store.connect_existing().await?;
     let lock = args.ttl.into_iter().fold(token.lock(&locks)?, Acquire::ttl);
-    let guard = lock.resume().await.map_err(|error| explain(error, &token, &store, &locks))?;
+    let resumed = lock.no_renewal().resume().await;
+    let guard = resumed.map_err(|error| explain(error, &token, &store, &locks))?;
     report("renewed", &args.key, &guard, json);
     let _ = guard.detach().await;
     Ok(0)
@@ -185,7 +186,7 @@ pub(crate) async fn release(store: &StoreArgs, key: &str, path: &Path, json: boo
     let token = Token::read(path, key)?;
     let store = token.select_store(store, path)?;
     let locks = store.connect_existing().await?;
-    let lock = token.lock(&locks)?;
+    let lock = token.lock(&locks)?.no_renewal();
     let released = drain(&locks, async { lock.resume().await?.release().await }).await;
 
     // Keep the file if it may still be needed to release the lock.

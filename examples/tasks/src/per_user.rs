@@ -30,7 +30,6 @@ pub async fn one_at_a_time(
     let lock = locks
         .lock(format!("user/{id}"))
         .wait_at_most(Duration::from_secs(2))
-        .auto_renew()
         .max_hold(Duration::from_secs(600)); // in case the client stops reading
     let guard = match lock.acquire().await {
         Ok(guard) => guard,

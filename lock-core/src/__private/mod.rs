@@ -1,6 +1,7 @@
 //! Small helpers that this workspace's crates share. They are not public API, and can change in any
 //! release.
 
+mod background;
 mod deadline;
 pub mod phrases;
 mod reports;
@@ -10,6 +11,8 @@ pub use crate::error::{
     has_too_many_readers, incomplete_batch, is_partial, renewed_only_for, too_many_readers,
 };
 pub use crate::mutex::lock as locked;
+pub(crate) use background::background;
+pub use background::{is_in_background, spawn_may_block};
 pub use deadline::has_time_for;
 pub(crate) use deadline::within;
 pub use reports::{unless_unreadable, warn, without_settings};

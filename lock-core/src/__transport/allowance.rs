@@ -55,6 +55,17 @@ impl Allowance {
         CURRENT.scope(self.clone(), request)
     }
 
+    /// Lets `request` keep the caller's allowance, if there is one, when it moves to another task.
+    pub(crate) fn inherit<F: Future>(request: F) -> impl Future<Output = F::Output> {
+        let allowance = CURRENT.try_with(Self::clone);
+        async move {
+            match allowance {
+                Ok(allowance) => allowance.scope(request).await,
+                Err(_) => request.await,
+            }
+        }
+    }
+
     /// Like [`scope`](Self::scope), for a single poll.
     pub(crate) fn enter<T>(&self, poll: impl FnOnce() -> T) -> T {
         CURRENT.sync_scope(self.clone(), poll)

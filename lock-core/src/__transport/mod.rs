@@ -15,5 +15,5 @@ pub use allowance::{Allowance, delayed_by, report_login, time_left};
 pub use lasting::{Work, lasting};
 pub use link::{Link, Linked};
 pub use renewing::{as_renewal, renewing_since};
-pub use sessions::{SessionSlot, Sessions};
+pub use sessions::{NOTICE_CLOSURE, SessionSlot, Sessions};
 pub use silence::{Health, Probes, Silence, Waiting, open_patiently};

@@ -13,6 +13,10 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::mutex::lock;
 
+/// How long a server is given to end the session of a closed connection, which makes room for
+/// another.
+pub const NOTICE_CLOSURE: Duration = Duration::from_millis(50);
+
 /// Limits the busy sessions in total, and for each row that they write and so may be blocked on.
 #[derive(Debug)]
 pub struct Sessions {

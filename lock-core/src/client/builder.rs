@@ -316,6 +316,9 @@ impl ClientBuilder {
     /// Sets the clock used to measure leases.
     ///
     /// Defaults to the provider's clock if it has one, and to [`SystemClock`] otherwise.
+    ///
+    /// With any other clock than that, locks are renewed on the runtime that acquired them, and not
+    /// while it is blocked. This keeps tests and network simulators deterministic.
     pub fn clock(mut self, clock: impl Clock) -> Self {
         self.clock = Some(Arc::new(clock));
         self

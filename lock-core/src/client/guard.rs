@@ -11,7 +11,7 @@ use crate::error::{Operation, Result};
 use crate::holding::{Hold, keep_alive, renew_for_caller};
 use crate::value::OwnerToken;
 
-/// An owned handle to a held lock, which releases the lock when dropped.
+/// An owned handle to a held lock, which keeps the lock renewed and releases it when dropped.
 ///
 /// The guard is `Send + Sync + 'static`, so it can be moved between threads and tasks. It
 /// dereferences to a [`Lease`], which provides [`is_held`](Lease::is_held),
@@ -23,10 +23,10 @@ use crate::value::OwnerToken;
 /// Prefer calling [`release`](LockGuard::release), which tells you whether the lock was lost while
 /// you were using it.
 ///
-/// Dropping the guard never blocks or panics. The lock is released in the background on the runtime
-/// that acquired it, with retries for up to a minute. If that runtime has shut down, the lock is
-/// released when the client next sends a request from another runtime. If the process exits first,
-/// the key stays locked until its TTL expires.
+/// Dropping the guard never blocks or panics. Renewals stop, and the lock is released in the
+/// background on the runtime that acquired it, with retries for up to a minute. If that runtime has
+/// shut down, the lock is released when the client next sends a request from another runtime. If
+/// the process exits first, the key stays locked until its TTL expires.
 ///
 /// # Examples
 ///
@@ -78,6 +78,7 @@ impl LockGuard {
 
     /// Renews the lease with its current [TTL](Lease::ttl).
     ///
+    /// Only a lock that was acquired with [`no_renewal`](crate::Acquire::no_renewal) needs this.
     /// See [`renew_to`](Self::renew_to) for errors and cancel safety.
     ///
     /// # Examples
@@ -89,7 +90,7 @@ impl LockGuard {
     /// # async fn main() -> lock_core::Result<()> {
     /// # let locks = LockClient::new(MemoryProvider::new());
     ///
-    /// let guard = locks.lock("invoice/42").acquire().await?;
+    /// let guard = locks.lock("invoice/42").no_renewal().acquire().await?;
     /// for page in 1..=3 {
     ///     println!("page {page}");
     ///     guard.renew().await?; // a full TTL for the next page
@@ -150,9 +151,8 @@ impl LockGuard {
 
     /// Starts renewing the lease in the background until the lock is released or lost.
     ///
-    /// This works like [`Acquire::auto_renew`](crate::Acquire::auto_renew) and uses the renewal
-    /// settings that the lock was acquired with. It does nothing if the lease is already being
-    /// renewed.
+    /// This is for a lock that was acquired with [`no_renewal`](crate::Acquire::no_renewal), and
+    /// does nothing for any other. It uses the renewal settings of the acquisition.
     ///
     /// # Examples
     ///
@@ -164,7 +164,7 @@ impl LockGuard {
     /// # async fn main() -> lock_core::Result<()> {
     /// # let locks = LockClient::new(MemoryProvider::new());
     ///
-    /// let guard = locks.lock("k").ttl(Duration::from_millis(90)).acquire().await?;
+    /// let guard = locks.lock("k").ttl(Duration::from_millis(90)).no_renewal().acquire().await?;
     /// // … the work turns out to take longer …
     /// guard.auto_renew();
     /// tokio::time::sleep(Duration::from_millis(180)).await; // two TTLs later
@@ -309,7 +309,8 @@ impl LockGuard {
 
     /// Consumes the guard without releasing the lock, which stays held until its TTL expires.
     ///
-    /// Use this to keep other clients out for a minimum time after the work is done.
+    /// Use this to keep other clients out for a minimum time. The TTL counts from the last renewal,
+    /// so set [`no_renewal`](crate::Acquire::no_renewal) if it must count from the acquisition.
     ///
     /// **A renewal that has timed out can still reach the store, and reset the lease to its TTL.**
     /// If you have raised the TTL with [`renew_to`](Self::renew_to), call that again until
@@ -325,9 +326,10 @@ impl LockGuard {
     /// # async fn main() -> lock_core::Result<()> {
     /// # let locks = LockClient::new(MemoryProvider::new());
     ///
-    /// let guard = locks.lock("mail/digest").ttl(Duration::from_secs(60)).acquire().await?;
+    /// let once_a_minute = locks.lock("mail/digest").ttl(Duration::from_secs(60)).no_renewal();
+    /// let guard = once_a_minute.acquire().await?;
     /// // … send the mail …
-    /// guard.forget(); // no other client can send it again for a minute
+    /// guard.forget(); // no other client can send it until the minute is over
     /// assert!(locks.lock("mail/digest").try_acquire().await.is_err_and(|error| error.is_contended()));
     /// # Ok(())
     /// # }

@@ -10,7 +10,7 @@ use tokio::time::{Instant, timeout};
 
 use super::credentials::{CredentialRequest, Credentials};
 use super::errors::unavailable;
-use crate::__private::spawn;
+use crate::__private::{spawn, spawn_may_block};
 use crate::error::Result;
 use crate::mutex::lock;
 
@@ -69,7 +69,7 @@ impl Calls {
 impl Call {
     fn start(callback: Callback, request: CredentialRequest, limit: Duration) -> Self {
         let (sender, outcome) = watch::channel(None);
-        let task = tokio::spawn(timeout(limit, async move { callback(request).await }));
+        let task = spawn_may_block(timeout(limit, async move { callback(request).await }));
         spawn(async move {
             sender.send_replace(Some(match task.await {
                 Ok(Ok(Some(credentials))) => Ok(credentials),

@@ -116,7 +116,7 @@ async fn a_source_that_hangs_for_longer_than_the_ttl_costs_no_lock() {
     let calls = Arc::default();
     let settings = settings(&table, 10 * SECOND, &calls);
     let locks = connect(DynamoDbConfig::new(&table.name).sdk_config(&settings)).await;
-    let guard = locks.lock("k").ttl(9 * SECOND).auto_renew().acquire().await.unwrap();
+    let guard = locks.lock("k").ttl(9 * SECOND).acquire().await.unwrap();
     let give_up = Instant::now() + 60 * SECOND;
     while !table.relay.take_requests().iter().any(|request| key_id(request) == "KEY1") {
         assert!(guard.is_held() && Instant::now() < give_up);

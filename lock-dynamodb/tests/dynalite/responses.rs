@@ -165,7 +165,7 @@ async fn connecting_obeys_a_long_retry_after() {
 async fn throttling_costs_no_lock_and_slows_waiters_down() {
     const THROTTLED_FOR: Duration = Duration::from_secs(15);
     let table = Table::new();
-    let guard = table.client().await.lock("k").auto_renew().acquire().await.unwrap();
+    let guard = table.client().await.lock("k").acquire().await.unwrap();
     let relay = Relay::to(SERVER.port);
     let other = support::connect(&support::url(&table.name, relay.port)).await.unwrap();
     let other = LockClient::new(other);

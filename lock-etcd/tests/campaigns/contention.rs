@@ -34,7 +34,7 @@ fn micros() -> u64 {
 async fn take_turns(locks: &LockClient, (key, longest): (&str, u64)) {
     let mut journal = OpenOptions::new().create(true).append(true).open(key).unwrap();
     loop {
-        let acquire = async || locks.lock(key).ttl(TTL).auto_renew().wait_forever().acquire().await;
+        let acquire = async || locks.lock(key).ttl(TTL).wait_forever().acquire().await;
         let guard = when_available(acquire).await;
         let from = micros();
         let end = from + fastrand::u64(..longest) * 1_000;

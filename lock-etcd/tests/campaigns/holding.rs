@@ -76,7 +76,7 @@ impl Cost {
 async fn ten_thousand_held_locks_create_no_revision() {
     const TTL: Duration = Duration::from_secs(60);
     let (cluster, locks) = durable_cluster().await;
-    let guards = acquire_all(|key| locks.lock(key).ttl(TTL).auto_renew()).await;
+    let guards = acquire_all(|key| locks.lock(key).ttl(TTL)).await;
 
     // This outlasts the rollback of any attempt that timed out.
     sleep(TTL / 3).await;

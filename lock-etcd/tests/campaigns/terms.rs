@@ -41,7 +41,7 @@ async fn paused_leader_causes_no_overlap() {
         let holders = client(1).await;
         let rivals = client(2).await;
         let acquire = async |number| {
-            let lock = || holders.lock(format!("{round}/{number}")).ttl(TTL).auto_renew();
+            let lock = || holders.lock(format!("{round}/{number}")).ttl(TTL);
             when_available(async || lock().acquire().await).await
         };
         let guards = join_all((0..LOCKS).map(acquire)).await;

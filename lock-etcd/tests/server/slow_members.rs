@@ -63,7 +63,7 @@ async fn hundreds_of_locks_survive_a_follower_that_is_far_from_the_leader() {
     let ttl = Duration::from_secs(10);
     let cluster = Cluster::with(Options { partitions: true, peer_delay, ..Options::default() });
     let locks = LockClient::new(provider(&[cluster.members[1].port], PREFIX).await);
-    let acquire = |number| locks.lock(format!("k{number}")).ttl(ttl).auto_renew().acquire();
+    let acquire = |number| locks.lock(format!("k{number}")).ttl(ttl).acquire();
     let guards = (0..300).map(acquire).collect::<JoinSet<_>>().join_all().await;
     let risks = guards.iter().map(|guard| Box::pin(guard.as_ref().unwrap().at_risk()));
     let first = timeout(ttl * 2, select_all(risks)).await.map(|(risk, ..)| risk);

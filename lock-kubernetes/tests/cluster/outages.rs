@@ -27,7 +27,7 @@ struct History {
 async fn contend(locks: LockClient, history: Arc<Mutex<History>>) {
     loop {
         // The faults last for longer than an acquisition keeps trying.
-        let guard = match locks.lock("k").ttl(TTL).auto_renew().acquire().await {
+        let guard = match locks.lock("k").ttl(TTL).acquire().await {
             Ok(guard) => guard,
             Err(error) => {
                 history.lock().unwrap().errors.push(format!("{error:#}"));

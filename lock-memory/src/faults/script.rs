@@ -181,7 +181,7 @@ impl Faults {
     /// # let faults = Faults::new();
     /// # let locks = LockClient::new(faults.around(MemoryProvider::new()));
     ///
-    /// let guard = locks.lock("k").ttl(Duration::from_millis(90)).auto_renew().acquire().await?;
+    /// let guard = locks.lock("k").ttl(Duration::from_millis(90)).acquire().await?;
     /// faults.always(Verb::Renew, Fault::unavailable());
     /// assert!(guard.lost().await.is_some());
     /// # Ok(())

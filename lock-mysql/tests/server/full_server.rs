@@ -10,7 +10,8 @@ use lock_mysql::MysqlConfig;
 use lock_mysql::mysql_async::Pool;
 use lock_mysql::mysql_async::prelude::Queryable as _;
 use lock_testkit::internals::full_server::{
-    assert_calls_take_turns, assert_renewal_waits_for_the_pool, client,
+    assert_blocked_runtime_gives_up_its_connection, assert_calls_take_turns,
+    assert_renewal_waits_for_the_pool, client,
 };
 
 use crate::sessions::{pool_without_reset, status};
@@ -64,6 +65,15 @@ async fn calls_share_the_open_connection() {
     for store in stores {
         assert_calls_take_turns(&client(store)).await;
     }
+}
+
+/// Covers G3.
+#[tokio::test]
+async fn blocked_runtime_gives_up_its_connection() {
+    let server = Server::start();
+    let store = provider(server.config()).await;
+    server.run("ALTER USER app WITH MAX_USER_CONNECTIONS 1");
+    assert_blocked_runtime_gives_up_its_connection(store).await;
 }
 
 /// The pool has room for more connections, so it tries to open one instead of waiting.

@@ -115,7 +115,7 @@ async fn a_busy_reader_leaves_room_for_the_renewals_of_another() {
     limit_writes(&place, as_google);
     let holder = google_client(&place).await;
     let busy = google_client(&place).await;
-    let guard = holder.lock("k").shared().auto_renew().acquire().await.unwrap();
+    let guard = holder.lock("k").shared().acquire().await.unwrap();
 
     let reading = async {
         loop {

@@ -14,4 +14,5 @@ pub(crate) mod dial;
 pub(crate) mod lender;
 pub(crate) mod listener;
 pub(crate) mod native;
+mod tasks;
 pub(crate) mod waiters;

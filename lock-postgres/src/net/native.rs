@@ -9,6 +9,8 @@ use deadpool::managed::{
     Manager, Metrics, Object, Pool, PoolError, QueueMode, RecycleError, RecycleResult,
 };
 use deadpool_postgres::ClientWrapper;
+use lock_core::__private::is_in_background;
+use lock_core::__transport::NOTICE_CLOSURE;
 use lock_core::backend::Effect;
 use lock_core::connection::{Credentials, Login, Secrets};
 use lock_core::{Error, ErrorKind, Result};
@@ -16,12 +18,14 @@ use tokio_postgres::SimpleQueryMessage;
 use tokio_postgres::error::SqlState;
 
 use crate::driver::{Argument, Connection, Driver, IS_IDLE, Row};
-use crate::error::{translate, translate_connecting, translate_pool};
+use crate::error::{is_full, translate, translate_connecting, translate_pool};
 use crate::net::dial::Dialer;
+use crate::net::tasks::Tasks;
 
 /// Opens the connections of the provider's own pool.
 pub(crate) struct OwnManager {
     dialer: Dialer,
+    tasks: Tasks,
     /// Counts the times that a connection's user was found to have been retired.
     retirements: AtomicU64,
 }
@@ -39,8 +43,14 @@ impl Manager for OwnManager {
 
     async fn create(&self) -> Result<OwnClient> {
         let retirements = self.retirements.load(Ordering::Relaxed);
-        let ((client, mut messages), secrets) = self.dialer.open_with_secrets().await?;
-        let task = tokio::spawn(async move { while messages.next().await.is_some() {} });
+        let mut opened = self.dialer.open_with_secrets().await;
+        if opened.as_ref().is_err_and(is_full) && is_in_background() && self.tasks.close_one() {
+            tokio::time::sleep(NOTICE_CLOSURE).await;
+            opened = self.dialer.open_with_secrets().await;
+        }
+
+        let ((client, messages), secrets) = opened?;
+        let task = self.tasks.spawn(messages);
         Ok(OwnClient { client: ClientWrapper::new(client, task), secrets, retirements })
     }
 
@@ -111,7 +121,8 @@ struct Inner<M: Manager> {
 
 impl NativePool<OwnManager> {
     pub(crate) fn own(dialer: Dialer, size: usize) -> Result<Self> {
-        let manager = OwnManager { dialer, retirements: AtomicU64::new(0) };
+        let manager =
+            OwnManager { dialer, tasks: Tasks::default(), retirements: AtomicU64::new(0) };
         // A few busy sessions are measurably faster than many that take turns.
         let pool = Pool::builder(manager).max_size(size).queue_mode(QueueMode::Lifo);
         let pool = pool.build().map_err(|error| {

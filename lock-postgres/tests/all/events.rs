@@ -81,7 +81,7 @@ async fn restart_behind_a_pooler_loses_no_lock() {
     let pooler = Pooler::with(&server, "server_login_retry = 1");
     let config = PostgresConfig::new(elsewhere(&server.config(), pooler.port)).migrate(true);
     let locks = LockClient::new(PostgresProvider::connect(config).await.unwrap());
-    let guard = locks.lock("k").ttl(Duration::from_secs(20)).auto_renew().acquire().await.unwrap();
+    let guard = locks.lock("k").ttl(Duration::from_secs(20)).acquire().await.unwrap();
     server.stop(Signal::INT);
     assert!(locks.lock("other").try_acquire().await.unwrap_err().is_unavailable());
     server.start_again();

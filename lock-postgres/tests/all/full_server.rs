@@ -4,7 +4,8 @@ use lock_core::LockClient;
 use lock_postgres::tokio_postgres::Config;
 use lock_postgres::{PostgresConfig, PostgresProvider, deadpool_postgres};
 use lock_testkit::internals::full_server::{
-    assert_calls_take_turns, assert_renewal_waits_for_the_pool, client,
+    assert_blocked_runtime_gives_up_its_connection, assert_calls_take_turns,
+    assert_renewal_waits_for_the_pool, client,
 };
 
 use crate::support::{Database, NO_TLS, privileges};
@@ -42,6 +43,15 @@ async fn own_pool_shares_its_open_connection() {
     let locks = connect(PostgresConfig::new(database.config())).await;
     database.fill().await;
     assert_calls_take_turns(&locks).await;
+}
+
+/// Covers G3.
+#[tokio::test]
+async fn blocked_runtime_gives_up_its_connection() {
+    let database = Limited::create().await;
+    let store = PostgresProvider::connect(PostgresConfig::new(database.config())).await.unwrap();
+    database.0.run(&format!("ALTER ROLE {} CONNECTION LIMIT 1", database.0.name)).await;
+    assert_blocked_runtime_gives_up_its_connection(store).await;
 }
 
 /// Covers G3.

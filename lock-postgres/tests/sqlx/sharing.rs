@@ -306,7 +306,7 @@ async fn exhausted_pool_costs_no_short_lease() {
     let pool = pool(&database.config(), 1);
     let locks = LockClient::new(provider(&pool).await);
     let ttl = Duration::from_millis(750);
-    let guard = locks.lock("k").ttl(ttl).auto_renew().acquire().await.unwrap();
+    let guard = locks.lock("k").ttl(ttl).acquire().await.unwrap();
     let _taken = pool.acquire().await.unwrap();
     tokio::time::sleep(ttl * 4).await;
     guard.release().await.unwrap();

@@ -19,6 +19,7 @@ use super::checks::{ServerChecks, translate_info_error};
 use super::endpoint::Endpoint;
 use super::identity::Database;
 use super::listener::{Hook, Listener};
+use super::opening::Opening;
 use super::slot::{Opened, Peers, Slot, State};
 use crate::config::timeouts::Timeouts;
 use crate::connect_error::{has_hung_up, hung_up};
@@ -55,8 +56,7 @@ pub(crate) struct Settings {
 pub(crate) struct Connection {
     settings: Arc<Settings>,
     slot: Arc<Slot>,
-    /// Held while connecting, so that concurrent requests share one new connection.
-    one_at_a_time: Arc<tokio::sync::Mutex<()>>,
+    opening: Opening,
     probes: Arc<Probes>,
 }
 
@@ -68,7 +68,7 @@ impl Connection {
         Self {
             settings: Arc::new(settings),
             slot,
-            one_at_a_time: Arc::default(),
+            opening: Opening::default(),
             probes: Arc::default(),
         }
     }
@@ -207,7 +207,7 @@ impl Connection {
         }
 
         // Another request may open the connection while this one waits for its turn.
-        let one_at_a_time = Arc::clone(&self.one_at_a_time).lock_owned().await;
+        let one_at_a_time = self.opening.mutex().lock_owned().await;
         if let Some(state) = self.slot.opened() {
             return Ok(state);
         }

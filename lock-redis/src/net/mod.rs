@@ -17,6 +17,7 @@ pub(crate) mod links;
 pub(crate) mod listener;
 #[cfg(feature = "cluster")]
 mod node;
+mod opening;
 pub(crate) mod scan;
 #[cfg(feature = "cluster")]
 mod shards;

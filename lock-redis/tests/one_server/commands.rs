@@ -72,7 +72,7 @@ async fn two_connections_serve_any_number_of_locks() {
     let locks = server.client().await;
     let mut guards = Vec::new();
     for n in 0..200 {
-        guards.push(locks.lock(format!("k{n}")).auto_renew().acquire().await.unwrap());
+        guards.push(locks.lock(format!("k{n}")).acquire().await.unwrap());
     }
     let clients = server.command("CLIENT LIST TYPE normal");
     // The test's own connection uses the Unix socket.

@@ -38,7 +38,7 @@ async fn unresponsive_connection_is_replaced_without_losing_locks() {
     let port = proxy.port;
     let locks =
         LockClient::new(RedisProvider::connect(RedisConfig::tcp("127.0.0.1", port)).await.unwrap());
-    let guard = locks.lock("held").ttl(s(15)).auto_renew().acquire().await.unwrap();
+    let guard = locks.lock("held").ttl(s(15)).acquire().await.unwrap();
     proxy.blackhole();
     recovers(&locks).await;
     let _ = guard.renew_to(s(15)).await;
@@ -145,7 +145,7 @@ async fn pool_exhausted_before_the_first_renewal_does_not_affect_held_locks() {
     let pool = config.builder().unwrap().max_size(4).build().unwrap();
     let provider = RedisProvider::with_pool(pool.clone(), RedisOptions::new()).await.unwrap();
     let locks = LockClient::new(provider);
-    let guard = locks.lock("k").ttl(s(3)).auto_renew().acquire().await.unwrap();
+    let guard = locks.lock("k").ttl(s(3)).acquire().await.unwrap();
     let mut taken = Vec::new();
     for _ in 0..4 {
         taken.push(pool.get().await.unwrap());

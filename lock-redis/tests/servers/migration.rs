@@ -91,7 +91,7 @@ async fn stalled_migration_costs_no_lock_and_keeps_them_listed() {
         ];
         kinds.extend((bits < 4).then(|| locks.lock(format!("exclusive{bits}"))));
         for lock in kinds {
-            guards.push((lock.ttl(TTL).auto_renew().acquire().await.unwrap(), bits));
+            guards.push((lock.ttl(TTL).acquire().await.unwrap(), bits));
         }
     }
     migration.begin();

@@ -24,7 +24,7 @@ async fn acquire_again(locks: &LockClient, key: &str) -> lock_core::LockGuard {
 async fn a_restart_with_saved_data_keeps_lock_and_counter() {
     let mut server = Server::with(&["--appendonly", "yes"]);
     let locks = server.client().await;
-    let guard = locks.lock("k").ttl(Duration::from_secs(60)).auto_renew().acquire().await.unwrap();
+    let guard = locks.lock("k").ttl(Duration::from_secs(60)).acquire().await.unwrap();
     let first = guard.fencing_token();
     server.start_again();
     // The first command hits the broken connection, and a later renewal succeeds.
@@ -241,7 +241,7 @@ async fn permission_revoked_while_holding_is_reported_in_time() {
     let server = Server::acl();
     let config = server.config().user("locks").password(PASSWORD).prefix("app:");
     let locks = LockClient::new(RedisProvider::connect(config).await.unwrap());
-    let guard = locks.lock("k").ttl(Duration::from_secs(2)).auto_renew().acquire().await.unwrap();
+    let guard = locks.lock("k").ttl(Duration::from_secs(2)).acquire().await.unwrap();
     server.command("ACL SETUSER locks -evalsha");
     let risk = soon(guard.at_risk()).await;
     server.command("CONFIG RESETSTAT");
@@ -343,7 +343,7 @@ async fn guard_can_outlive_its_runtime() {
         let runtime = tokio::runtime::Runtime::new().unwrap();
         let guard = runtime.block_on(async {
             let locks = LockClient::new(RedisProvider::connect(config).await.unwrap());
-            locks.lock("k").auto_renew().acquire().await.unwrap()
+            locks.lock("k").acquire().await.unwrap()
         });
         let lease = guard.lease();
         runtime.shutdown_background();

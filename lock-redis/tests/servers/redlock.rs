@@ -138,7 +138,7 @@ async fn dead_minority_does_not_affect_locks() {
     drop(client(&servers).await); // the first connection needs all nodes
     servers[0].kill();
     let locks = client(&servers).await;
-    let guard = locks.lock("k").ttl(ms(20_000)).auto_renew().acquire().await.unwrap();
+    let guard = locks.lock("k").ttl(ms(20_000)).acquire().await.unwrap();
     let token = guard.fencing_token();
     servers[0].start_again(); // it has lost its data, so it is excluded
     guard.renew_to(ms(20_000)).await.unwrap();

@@ -31,7 +31,7 @@ pub(crate) async fn keeps_the_healthy_locks(outage: Outage, count: usize, ttl: D
     // One at a time, since a burst of thousands can time out on a loaded machine.
     let mut guards = Vec::new();
     for (key, is_frozen) in keys.iter().zip(is_frozen) {
-        guards.push((locks.lock(key).ttl(ttl).auto_renew().acquire().await.unwrap(), is_frozen));
+        guards.push((locks.lock(key).ttl(ttl).acquire().await.unwrap(), is_frozen));
     }
     let (frozen, healthy): (Vec<_>, Vec<_>) = guards.into_iter().partition(|(_, frozen)| *frozen);
 

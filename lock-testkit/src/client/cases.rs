@@ -30,6 +30,7 @@ macro_rules! __client_cases {
                 the_first_request_after_a_disconnect_succeeds,
                 a_closed_connection_excuses_no_loss,
                 one_client_serves_many_runtimes,
+                renewals_continue_while_the_runtime_is_blocked,
             }
             asynchronous tickets {
                 h1_a_ticket_works_once,

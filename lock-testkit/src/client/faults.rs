@@ -29,7 +29,8 @@ pub(super) async fn silent_connections_cost_no_lock(store: &Store) -> Verdict {
     locks.drain().await;
     let request = LockClient::DEFAULT_REQUEST_TIMEOUT;
     let ttl = ttl(&locks, 2 * SOON);
-    let guard = locks.lock("held").ttl(ttl).renewal_timeout(request).acquire().await.unwrap();
+    let lock = locks.lock("held").ttl(ttl).no_renewal().renewal_timeout(request);
+    let guard = lock.acquire().await.unwrap();
 
     blackhole.await;
     let mut failures = 0;
@@ -65,7 +66,7 @@ pub(super) async fn distant_readers_keep_their_locks(store: &Store) -> Verdict {
 
     let mut guards = Vec::new();
     for locks in &distant {
-        guards.push(locks.lock("read").shared().ttl(ttl).auto_renew().acquire().await.unwrap());
+        guards.push(locks.lock("read").shared().ttl(ttl).acquire().await.unwrap());
     }
 
     let mut visitors = JoinSet::new();
@@ -118,7 +119,7 @@ pub(super) async fn a_blocked_key_delays_no_other_key(store: &Store) -> Verdict 
     let stalls = store.stalls();
     let reader = |_| locks.lock("blocked").shared().ttl(long).renew_every(ttl / 10);
     let _readers = acquire_all(30, reader).await;
-    let other = |number| locks.lock(format!("other/{number}")).ttl(ttl).auto_renew();
+    let other = |number| locks.lock(format!("other/{number}")).ttl(ttl);
     let others = acquire_all(store.scaled(50), other).await;
 
     block.await;

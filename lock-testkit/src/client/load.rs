@@ -23,7 +23,7 @@ pub(super) async fn a_burst_fails_no_job_and_loses_no_lock(store: &Store) -> Ver
     let over = CancellationToken::new();
     let burst = async {
         let _over = over.clone().drop_guard();
-        let held = locks.lock("held").ttl(ttl).auto_renew().acquire().await.unwrap();
+        let held = locks.lock("held").ttl(ttl).acquire().await.unwrap();
         let mut jobs = JoinSet::new();
         for job in 0..store.scaled(2_000) {
             // A slow store may need longer than the default wait for all of them.
@@ -104,7 +104,7 @@ pub(super) async fn many_renewed_locks_are_kept(store: &Store) -> Verdict {
 
     let mut acquiring = JoinSet::new();
     for number in 0..count {
-        acquiring.spawn(locks.lock(format!("held/{number}")).ttl(ttl).auto_renew().acquire());
+        acquiring.spawn(locks.lock(format!("held/{number}")).ttl(ttl).acquire());
     }
     let guards = acquiring.join_all().await;
 

@@ -112,8 +112,7 @@ struct Holder {
 impl Holder {
     async fn start(subject: &FactorySubject, name: &'static str, client: LockClient) -> Self {
         let key = format!("{}/{name}", subject.key());
-        let guard = subject
-            .expect_ok("acquiring a lock", client.lock(&key).ttl(TTL).auto_renew().acquire());
+        let guard = subject.expect_ok("acquiring a lock", client.lock(&key).ttl(TTL).acquire());
         let guard = guard.await;
         let mut leader = JoinSet::new();
         let (elected, mut terms) = mpsc::unbounded_channel();

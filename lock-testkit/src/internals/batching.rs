@@ -112,7 +112,7 @@ impl RenewBatch for Batching {
 pub async fn hold(locks: &LockClient, name: &str, count: usize, ttl: Duration) -> Vec<LockGuard> {
     let mut guards = Vec::new();
     for number in 0..count {
-        let lock = locks.lock(format!("{name}{number}")).ttl(ttl).auto_renew();
+        let lock = locks.lock(format!("{name}{number}")).ttl(ttl);
         guards.push(lock.acquire().await.unwrap());
     }
     guards

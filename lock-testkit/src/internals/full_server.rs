@@ -31,6 +31,19 @@ pub async fn assert_calls_take_turns(locks: &LockClient) {
     }
 }
 
+/// Asserts that a lock is renewed while its runtime is blocked, and can be released afterwards. The
+/// caller's runtime must have a single thread, and the user must be allowed a single connection.
+pub async fn assert_blocked_runtime_gives_up_its_connection(provider: impl LockProvider) {
+    let lock = LockClient::new(provider).lock("full").renew_every(Duration::from_millis(100));
+    let guard = lock.acquire().await.unwrap();
+
+    let before = guard.held_until();
+    while guard.is_held() && guard.held_until() == before {
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    guard.release().await.expect("the lock was renewed on a new connection");
+}
+
 /// Asserts that a renewal waits for the application to return a connection to its pool.
 ///
 /// `occupy` makes the server full, and takes the pool's open connections.

@@ -77,7 +77,7 @@ pub async fn check<S: Fn(bool)>(
 }
 
 async fn hold(locks: &LockClient, key: &str) -> LockGuard {
-    locks.lock(key).ttl(TTL).auto_renew().acquire().await.expect("failed to acquire a free key")
+    locks.lock(key).ttl(TTL).acquire().await.expect("failed to acquire a free key")
 }
 
 async fn expect_kept(guard: LockGuard, when: &str) {

@@ -51,7 +51,7 @@ async fn forbidden_release_of_a_dropped_guard_fails_the_test() {
 #[should_panic(expected = "MockLock::renew")]
 async fn unexpected_renewal_stops_a_test_that_would_never_end() {
     let test = with_mock(granting(released), async |store| {
-        let _guard = LockClient::new(store).lock("k").auto_renew().acquire().await;
+        let _guard = LockClient::new(store).lock("k").acquire().await;
         std::future::pending::<()>().await;
     });
     let _ = tokio::time::timeout(HOUR, test).await;

@@ -81,7 +81,7 @@ impl App {
             Renewals::MaxFailures(max) => lock.max_renewal_failures(NonZeroU32::new(max).unwrap()),
         };
         let lock = usage.max_hold.map(ms).into_iter().fold(lock, Acquire::max_hold);
-        if usage.renews { lock.auto_renew() } else { lock }.ttl(ms(usage.ttl))
+        if usage.renews { lock } else { lock.no_renewal() }.ttl(ms(usage.ttl))
     }
 
     /// Does the work, and returns the guard unless it was detached and could not be resumed.

@@ -12,6 +12,8 @@ use lock_testkit::internals::batching::{Batching, TTL, Trouble, hold, release};
 use tokio::runtime::{Builder, Handle};
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::TIMER_IDLES;
+
 const SECOND: Duration = Duration::from_secs(1);
 const TICK: Duration = Duration::from_millis(10);
 
@@ -47,7 +49,7 @@ async fn ten_thousand_locks_need_one_task_and_twenty_requests_per_second() {
     assert!(requests <= 60 * 20, "{requests} requests");
     assert_eq!(store.batches().iter().map(Vec::len).max(), Some(MAX_BATCH));
     release(guards).await;
-    sleep(TICK).await;
+    sleep(TIMER_IDLES + TICK).await;
     assert_eq!(tasks(), 0);
 }
 
@@ -141,7 +143,9 @@ async fn unwatched_locks_expire_when_the_store_hangs() {
     sleep(26 * SECOND).await;
     assert_eq!(locks.counts().held, 200);
     sleep(SECOND).await;
-    assert_eq!((locks.counts().held, tasks()), (0, 0));
+    assert_eq!(locks.counts().held, 0);
+    sleep(TIMER_IDLES).await;
+    assert_eq!(tasks(), 0);
 }
 
 /// Covers T3, G1.
@@ -226,7 +230,7 @@ async fn failed_batch_does_not_count_towards_max_renewal_failures() {
     store.set(Trouble::Fails(ErrorKind::Unavailable));
     for number in 0..100 {
         let max = (1 + number % 2).try_into().unwrap();
-        let lock = locks.lock(format!("k{number}")).auto_renew().max_renewal_failures(max);
+        let lock = locks.lock(format!("k{number}")).max_renewal_failures(max);
         guards.push(lock.acquire().await.unwrap());
     }
     sleep(TTL).await;

@@ -131,7 +131,7 @@ async fn loss_says_when_the_renewal_was_never_polled() {
 #[tokio::test(start_paused = true)]
 async fn failing_store_is_not_blamed_on_a_blocked_runtime() {
     let (faults, locks) = client();
-    let guard = locks.lock("k").auto_renew().acquire().await.unwrap();
+    let guard = locks.lock("k").acquire().await.unwrap();
     faults.always(Verb::Renew, Fault::unavailable());
     assert!(matches!(guard.lost().await, Some(Loss::Expired { stalled: false, .. })));
 }

@@ -131,7 +131,7 @@ impl Lock for StoreLock {
 async fn readers(locks: &LockClient, key: &str, count: usize) -> Vec<LockGuard> {
     let mut guards = Vec::new();
     for _ in 0..count {
-        guards.push(locks.lock(key).shared().auto_renew().acquire().await.unwrap());
+        guards.push(locks.lock(key).shared().acquire().await.unwrap());
     }
     guards
 }

@@ -106,8 +106,7 @@ async fn connect(url: &str) -> (Server, NamedTempFile, LockClient) {
 #[tokio::test(start_paused = true)]
 async fn late_secret_costs_no_lock_and_few_logins() {
     let (server, file, locks) = connect("store://u:old@h").await;
-    let held =
-        locks.lock("held").ttl(Duration::from_secs(15)).auto_renew().acquire().await.unwrap();
+    let held = locks.lock("held").ttl(Duration::from_secs(15)).acquire().await.unwrap();
     server.set_password("new");
     let acquisitions: JoinSet<_> = (0..50).map(|n| locks.lock(format!("k{n}")).acquire()).collect();
     sleep(Duration::from_millis(100)).await;
@@ -128,7 +127,7 @@ async fn late_secret_costs_no_lock_and_few_logins() {
 async fn lease_survives_a_secret_that_is_late_by_half_its_ttl() {
     for rotate_after in (0..3400).step_by(50).map(Duration::from_millis) {
         let (server, file, locks) = connect("store://u:old@h").await;
-        let held = locks.lock("k").ttl(Duration::from_secs(10)).auto_renew().acquire();
+        let held = locks.lock("k").ttl(Duration::from_secs(10)).acquire();
         let held = held.await.unwrap();
         sleep(rotate_after).await;
         server.set_password("new");

@@ -109,7 +109,7 @@ impl World {
                 let mut acquire = self.client.lock(key).ttl(millis.max(Duration::from_secs(1)));
                 acquire = match self.rng.u8(..4) {
                     0 => acquire.no_wait(),
-                    1 => acquire.auto_renew(),
+                    1 => acquire,
                     2 => acquire.wait_at_most(millis),
                     _ => acquire.max_hold(millis),
                 };

@@ -11,7 +11,7 @@ const SECOND: Duration = Duration::from_secs(1);
 #[tokio::test(start_paused = true)]
 async fn guard_is_renewed_during_its_work_and_then_released() {
     let locks = LockClient::new(MemoryProvider::new());
-    let guard = locks.lock("k").acquire().await.unwrap();
+    let guard = locks.lock("k").no_renewal().acquire().await.unwrap();
     sleep(25 * SECOND).await;
     let work = async |_| {
         sleep(100 * SECOND).await;
@@ -31,7 +31,7 @@ async fn work_under_a_guard_stops_at_a_loss_and_never_starts_after_one() {
     assert!(guard.run(|_| sleep(100 * SECOND)).await.unwrap_err().is_lost());
     assert!(began.elapsed() < 12 * SECOND);
 
-    let guard = locks.lock("k").acquire().await.unwrap();
+    let guard = locks.lock("k").no_renewal().acquire().await.unwrap();
     sleep(28 * SECOND).await;
     let result = guard.run(async |_| panic!("the work has started")).await;
     assert!(result.is_err_and(|error| error.is_lost()));

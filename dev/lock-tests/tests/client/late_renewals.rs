@@ -14,7 +14,7 @@ const SECOND: Duration = Duration::from_secs(1);
 async fn held(ttl: Duration) -> (Faults, LockGuard) {
     let faults = Faults::new();
     let locks = LockClient::new(faults.around(MemoryProvider::new()));
-    (faults, locks.lock("k").ttl(ttl).acquire().await.unwrap())
+    (faults, locks.lock("k").ttl(ttl).no_renewal().acquire().await.unwrap())
 }
 
 /// Covers G1.

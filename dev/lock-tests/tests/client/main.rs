@@ -10,6 +10,7 @@
 )]
 
 mod batches;
+mod blocked_runtimes;
 mod blocking;
 mod coalescing;
 mod configuration;
@@ -37,6 +38,9 @@ mod tickets;
 mod turns;
 mod until_free;
 mod values;
+
+/// How long a client's renewal timer outlives its last lock.
+const TIMER_IDLES: std::time::Duration = std::time::Duration::from_secs(1);
 
 /// The number of random schedules. `tests/gauges.rs` runs more.
 const SCHEDULES: u64 = 40;

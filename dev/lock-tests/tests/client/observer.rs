@@ -49,7 +49,7 @@ fn next(events: &Receiver<Event>) -> (Event, &'static str) {
 #[tokio::test(start_paused = true)]
 async fn every_lifecycle_step_emits_an_event() {
     let (client, faults, events) = observed();
-    let guard = client.lock("k").ttl(Duration::from_secs(9)).auto_renew().acquire().await.unwrap();
+    let guard = client.lock("k").ttl(Duration::from_secs(9)).acquire().await.unwrap();
     let (started, name) = next(&events);
     assert_eq!((name, started.provider()), ("acquire_started", "memory"));
     assert_eq!((started.client(), started.key().as_str()), (Some("billing"), "k"));
@@ -101,7 +101,7 @@ async fn unnoticed_expiry_is_reported_as_a_loss() {
     let client = LockClient::builder(store).observer(Forward(sender)).build().unwrap();
     let ttl = Duration::from_secs(9);
     for name in ["unwatched", "released", "dropped", "forgotten", "detached"] {
-        let guard = client.lock(name).ttl(ttl).acquire().await.unwrap();
+        let guard = client.lock(name).ttl(ttl).no_renewal().acquire().await.unwrap();
         // Past the client's deadline but still held in the store. No task has run since the jump.
         clock.jump(ttl - Duration::from_millis(50));
         assert!(!guard.is_held());

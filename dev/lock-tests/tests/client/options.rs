@@ -51,39 +51,28 @@ async fn renewal_shortly_before_max_hold_does_not_end_the_hold_early() {
     assert!(matches!(loss, Loss::MaxHold), "{loss:?}");
 }
 
-/// Covers W3.
+/// Covers G3.
 #[tokio::test(start_paused = true)]
-async fn only_a_lease_that_ran_out_without_automatic_renewal_names_it() {
-    let store = MemoryProvider::new();
-    let faults = Faults::new();
-    let locks = LockClient::new(faults.around(store.clone()));
-    let lock = |key| locks.lock(key).ttl(secs(1));
-    let released = lock("released").acquire().await.unwrap();
-    let renewed = lock("renewed").acquire().await.unwrap();
-    let passed_on = lock("passed on").acquire().await.unwrap();
-    let automatic = lock("automatic").auto_renew().acquire().await.unwrap();
-    let limited = lock("limited").ttl(secs(9)).max_hold(secs(1)).acquire().await.unwrap();
-    let taken = lock("taken").ttl(secs(9)).acquire().await.unwrap();
-    store.take_over(taken.key()).unwrap();
-    faults.always(Verb::Renew, Fault::unavailable());
-    sleep(secs(2)).await;
+async fn every_guard_is_renewed_unless_it_says_otherwise() {
+    let locks = LockClient::new(MemoryProvider::new());
+    let token = locks.lock("resumed").acquire().await.unwrap().detach().await;
+    let ticket = locks.lock("redeemed").acquire().await.unwrap().pass_on().await.unwrap();
+    let renewed = [
+        locks.lock("acquired").acquire().await,
+        locks.lock("tried").ttl(secs(1)).try_acquire().await,
+        locks.lock("read").shared().acquire().await,
+        locks.semaphore("permit", 2).acquire().await,
+        locks.resume("resumed", token).await,
+        locks.redeem(&ticket).await,
+        locks.lock("changed back").no_renewal().auto_renew().acquire().await,
+    ];
+    let expiring = locks.lock("expiring").no_renewal().acquire().await.unwrap();
 
-    for error in [
-        released.release().await.unwrap_err(),
-        renewed.renew().await.unwrap_err(),
-        renewed.release().await.unwrap_err(),
-        passed_on.pass_on().await.unwrap_err().into(),
-    ] {
-        let says = |text| error.to_string().contains(text);
-        assert!(error.is_lost() && says("`auto_renew`") && says("another owner may"), "{error}");
+    sleep(3 * LockClient::DEFAULT_TTL).await;
+    for guard in renewed {
+        guard.unwrap().release().await.unwrap();
     }
-    for error in [
-        automatic.release().await.unwrap_err(),
-        limited.renew().await.unwrap_err(),
-        taken.release().await.unwrap_err(),
-    ] {
-        assert!(error.is_lost() && !error.to_string().contains("auto_renew"), "{error}");
-    }
+    assert!(expiring.release().await.unwrap_err().is_lost());
 }
 
 #[tokio::test(start_paused = true)]

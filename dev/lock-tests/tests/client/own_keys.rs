@@ -159,7 +159,7 @@ async fn resent_release_is_distinguished_from_a_real_loss() {
         faults.next(Verb::Release, 1, closed(effect));
         assert_eq!(guard.release().await.is_err_and(|error| error.is_lost()), is_lost);
     }
-    let guard = locks.lock("k").ttl(seconds(1)).acquire().await.unwrap();
+    let guard = locks.lock("k").ttl(seconds(1)).no_renewal().acquire().await.unwrap();
     tokio::time::sleep(seconds(2)).await;
     faults.next(Verb::Release, 1, closed(Effect::Unknown));
     assert!(guard.release().await.unwrap_err().is_lost(), "the lease had already expired");
@@ -195,7 +195,7 @@ async fn lock_is_renewed_until_its_release_is_sent() {
     let locks = LockClient::new(Limited::new(faults.around(MemoryProvider::new())));
     let mut guards = Vec::new();
     for number in 0..100 {
-        let lock = locks.lock(format!("k{number}")).ttl(seconds(10)).auto_renew();
+        let lock = locks.lock(format!("k{number}")).ttl(seconds(10));
         guards.push(lock.acquire().await.unwrap());
     }
     faults.always(Verb::Release, Fault::DelayAnswer(seconds(1)));

@@ -89,7 +89,7 @@ async fn blocked_keys_leave_room_for_the_others() {
     for (pool, blocked, ttl) in [(5, 1, 120 * SECOND), (10, 6, 30 * SECOND)] {
         let locks = LockClient::new(Pooled::new(pool));
         let _blocked = hold(&locks, "row", blocked, ttl).await;
-        let healthy = locks.lock("k").ttl(10 * SECOND).auto_renew().acquire().await.unwrap();
+        let healthy = locks.lock("k").ttl(10 * SECOND).acquire().await.unwrap();
         for _ in 0..240 {
             sleep(SECOND).await;
             locks.lock("free").try_acquire().await.unwrap().release().await.unwrap();
@@ -114,7 +114,7 @@ async fn overdue_renewals_count_towards_the_limit() {
 #[tokio::test(start_paused = true)]
 async fn retries_of_other_keys_do_not_cut_a_slow_renewal_short() {
     let locks = LockClient::new(Pooled::new(20));
-    let guard = locks.lock("slow").auto_renew().acquire().await.unwrap();
+    let guard = locks.lock("slow").acquire().await.unwrap();
     for number in 0..60 {
         tokio::spawn(locks.lock(format!("slow/{number}")).try_acquire());
         sleep(SECOND / 2).await;

@@ -96,7 +96,7 @@ fn delayed(latency: Duration) -> (Faults, impl LockProvider) {
 }
 
 async fn hold(locks: &LockClient, ttl: Duration) -> LockGuard {
-    locks.lock("k").ttl(ttl).auto_renew().acquire().await.unwrap()
+    locks.lock("k").ttl(ttl).acquire().await.unwrap()
 }
 
 /// Covers G6.
@@ -128,7 +128,7 @@ async fn locks_that_share_a_slow_connection_are_renewed_together() {
         for key in 0..24 {
             let owner = OwnerToken::from_text(&format!("{seed} {key}"));
             let lock = locks.lock(key.to_string()).owner_token(owner);
-            guards.push(lock.auto_renew().acquire().await.unwrap());
+            guards.push(lock.acquire().await.unwrap());
             sleep(SECOND / 2).await;
         }
         *store.latency.lock().unwrap() = TTL / 8;
@@ -144,7 +144,7 @@ async fn late_response_to_a_batch_extends_every_lease() {
     let locks = LockClient::new(store.clone());
     let mut guards = Vec::new();
     for key in 0..200 {
-        guards.push(locks.lock(key.to_string()).auto_renew().acquire().await.unwrap());
+        guards.push(locks.lock(key.to_string()).acquire().await.unwrap());
     }
     *store.latency.lock().unwrap() = 4 * SECOND;
     sleep(10 * TTL).await;
@@ -181,7 +181,7 @@ async fn timeout_puts_the_lock_at_risk_until_the_response_arrives() {
 async fn timeout_that_the_application_has_set_drops_the_request() {
     let locks = LockClient::builder(delayed(3 * SECOND).1).request_timeout(2 * SECOND);
     let by_client = hold(&locks.build().unwrap(), TTL).await;
-    let lock = LockClient::new(delayed(3 * SECOND).1).lock("k").auto_renew();
+    let lock = LockClient::new(delayed(3 * SECOND).1).lock("k");
     let by_lock = lock.renewal_timeout(2 * SECOND).acquire().await.unwrap();
     sleep(TTL).await;
     assert!(!by_client.is_held() && !by_lock.is_held());

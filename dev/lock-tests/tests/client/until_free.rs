@@ -63,7 +63,7 @@ async fn waiting_keeps_nobody_from_a_free_permit() {
         let store = MemoryProvider::new();
         let clients =
             [client(store.clone(), fairness), client(WithoutInspect(store.clone()), fairness)];
-        let first = clients[0].semaphore("s", 8).auto_renew().acquire().await.unwrap();
+        let first = clients[0].semaphore("s", 8).acquire().await.unwrap();
         let watch = |locks: &LockClient| tokio::spawn(locks.lock("s").until_free());
         let watchers: Vec<_> = clients.iter().cycle().take(20).map(watch).collect();
         sleep(SECOND).await;

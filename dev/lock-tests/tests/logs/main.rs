@@ -110,7 +110,7 @@ fn no_owner_token_is_ever_logged() {
         for fault in [Fault::unavailable(), Fault::LoseAnswer, Fault::Panic] {
             for verb in [Verb::TryAcquire, Verb::Renew, Verb::Release] {
                 faults.next(verb, 1, fault.clone());
-                let guard = client.lock("k").auto_renew().acquire().await.unwrap();
+                let guard = client.lock("k").acquire().await.unwrap();
                 secrets.push(guard.owner_token().expose().to_owned());
                 tracing::info!(?guard, token = %guard.owner_token(), "held");
                 tokio::time::sleep(Duration::from_secs(25)).await;

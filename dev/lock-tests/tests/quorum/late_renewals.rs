@@ -61,7 +61,7 @@ async fn short_renewal_timeout_settles_for_the_old_ttl() {
     let faults = [(); 3].map(|()| Faults::new());
     let nodes = faults.iter().map(|faults| faults.around(MemoryProvider::new()));
     let locks = LockClient::new(Quorum::new(nodes).unwrap());
-    let lock = locks.lock("k").ttl(6 * SECOND).auto_renew().renewal_timeout(SECOND / 2);
+    let lock = locks.lock("k").ttl(6 * SECOND).renewal_timeout(SECOND / 2);
     let guard = lock.acquire().await.unwrap();
     sleep(SECOND / 10).await; // the last node responds
 

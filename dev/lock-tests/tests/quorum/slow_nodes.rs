@@ -26,7 +26,7 @@ async fn quorum_without_a_majority_keeps_listening() {
         faults.always(verb, Fault::DelayAnswer(SECOND));
         faults.always(Verb::Renew, Fault::DelayAnswer(4 * SECOND));
     }
-    let guard = LockClient::new(quorum).lock("k").auto_renew().try_acquire().await.unwrap();
+    let guard = LockClient::new(quorum).lock("k").try_acquire().await.unwrap();
     sleep(300 * SECOND).await;
     guard.release().await.unwrap();
 }

@@ -66,7 +66,7 @@ async fn losses(locks: LockClient, limit: u32, time: Duration) -> u32 {
     let mut lost = 0;
     let keeping = async {
         loop {
-            let permit = locks.semaphore("k", limit).ttl(secs(10)).wait_forever().auto_renew();
+            let permit = locks.semaphore("k", limit).ttl(secs(10)).wait_forever();
             permit.acquire().await.unwrap().lost().await;
             lost += 1;
         }

@@ -18,7 +18,7 @@ async fn only_the_release_wakes_a_waiter() {
     for (queues, expected) in [(false, Signal::Hint), (true, Signal::Granted)] {
         let api = Api::start();
         let holder = api.connect(Options::default()).locks.lock("k").ttl(secs(3));
-        let holder = holder.auto_renew().acquire().await.unwrap();
+        let holder = holder.acquire().await.unwrap();
         let claim = Claim::mint("k", secs(30)).unwrap();
         let lock = api.connect(Options::watching()).provider.lock(claim);
         let queue = lock.as_queue().unwrap();

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use super::in_flight::RenewalInFlight;
 use super::interval::After;
 use super::last::wait_for_detachment;
-use super::limits;
 use super::lingering::Unanswered;
+use super::{home, limits};
 use crate::backend::{Claim, Grant};
 use crate::engine::{Engine, batch};
 use crate::error::{Error, Result};
@@ -83,7 +83,11 @@ async fn request(holds: &[Arc<Hold>], mut report: impl FnMut(&Arc<Hold>, FollowU
     let members: Arc<[_]> = members.into();
     let bounds: Vec<_> = members.iter().map(|hold| &hold.bound).collect();
     let unanswered = Unanswered::new();
-    let request = |_| unanswered.run(urgent.now(), send(Arc::clone(engine), Arc::clone(&members)));
+    let timeout = slot.budget.limit();
+    let request = |_| {
+        let request = send(Arc::clone(engine), Arc::clone(&members));
+        unanswered.run(urgent.now(), home::send(urgent, timeout, request))
+    };
     let needless = async {
         for hold in &*members {
             hold.wait_for(|| hold.state().renewal().is_retry_needless(began).then_some(())).await;

@@ -10,7 +10,7 @@ use super::batch::{self, FollowUp};
 use super::interval::{After, next_due};
 use super::single::renew_in_background;
 use super::{failure, limits};
-use crate::__private::{spawn, spawn_on};
+use crate::__private::spawn;
 use crate::backend::MAX_BATCH;
 use crate::engine::batch::Route;
 use crate::holding::hold::Hold;
@@ -44,7 +44,7 @@ fn schedule(hold: &Arc<Hold>, after: After) {
     drop(state);
 
     if let Some(timer) = timer {
-        spawn_on(&hold.bound.runtime, timer.run());
+        timer.start();
     }
 }
 

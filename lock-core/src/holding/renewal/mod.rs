@@ -5,7 +5,7 @@
 //! ```text
 //! interval.rs        computes when the next renewal is due ◄───────────┐
 //!      ▼                                                               │
-//! queue.rs           one timer per client and runtime                  │
+//! queue.rs, timer.rs one timer per client and runtime                  │
 //!      ▼                                                               │
 //! keep_alive.rs      groups the due locks; spawns a task per request   │
 //!      ▼                                                               │
@@ -15,6 +15,9 @@
 //!      ▼ not held
 //! the lock is lost
 //! ```
+//!
+//! With the system clock, all of this happens on the process's background runtime, and `home.rs`
+//! decides which runtime sends each request. With any other, it happens on the caller's.
 //!
 //! A renewed lock is an entry in a queue, which takes much less memory than a sleeping task. A task
 //! that waits for a loss has its own timer, so guarantees G1 and G2 do not depend on that queue.
@@ -30,6 +33,7 @@
 
 mod batch;
 mod failure;
+mod home;
 mod in_flight;
 mod interval;
 mod keep_alive;
@@ -39,12 +43,13 @@ mod lingering;
 mod queue;
 mod single;
 mod state;
+mod timer;
 mod watchdog;
 
 pub(super) use in_flight::record_stray_renewal;
 pub(crate) use keep_alive::keep_alive;
 pub(super) use last::LastRenewal;
 pub(super) use limits::demand;
-pub(crate) use queue::RenewalQueues;
 pub(crate) use single::renew_for_caller;
 pub(super) use state::{RenewalSettings, RenewalState};
+pub(crate) use timer::RenewalQueues;

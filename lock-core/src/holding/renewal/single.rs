@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use super::failure;
 use super::in_flight::RenewalInFlight;
 use super::limits::{self, MIN_RENEWAL_TIMEOUT};
 use super::lingering::Unanswered;
+use super::{failure, home};
 use crate::backend::Verb;
 use crate::clock::Moment;
 use crate::error::{Effect, Result};
@@ -58,7 +58,11 @@ async fn renew(hold: &Arc<Hold>, ttl: Option<Ttl>, since: Option<Moment>) -> Res
     // The request records its own response. Stop waiting for it if the hold ends, or if this is a
     // background retry and the lingering renewal succeeds first.
     let unanswered = Unanswered::new();
-    let send = |_| unanswered.run(hold.now(), RenewalInFlight::alone(Arc::clone(hold), ttl));
+    let timeout = slot.budget.limit();
+    let send = |_| {
+        let request = RenewalInFlight::alone(Arc::clone(hold), ttl);
+        unanswered.run(hold.now(), home::send(hold, timeout, request))
+    };
     let is_needless = || {
         let state = hold.state();
         state.over.is_some() || since.is_none() && state.renewal().is_retry_needless(began)

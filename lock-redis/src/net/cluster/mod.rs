@@ -23,6 +23,7 @@ pub(crate) use self::masters::{infos, request_infos};
 use super::call::Call;
 use super::listener::{Hook, Listener};
 use super::node::{ClusterConnection, failures};
+use super::opening::Opening;
 use super::shards::Shards;
 use crate::config::driver::Connector;
 use crate::config::timeouts::Timeouts;
@@ -60,7 +61,7 @@ struct Inner {
     current: Mutex<Current>,
     /// Held while reconnecting, so that a silent node triggers one reconnect rather than one per
     /// request.
-    opening: Arc<tokio::sync::Mutex<()>>,
+    opening: Opening,
     /// Notified after each attempt to replace a driver that cannot log in.
     tried_login: Notify,
 }
@@ -112,7 +113,7 @@ impl Nodes {
                 generation: 0,
                 locked_out: HashSet::new(),
             }),
-            opening: Arc::default(),
+            opening: Opening::default(),
             tried_login: Notify::new(),
         })))
     }
@@ -283,7 +284,7 @@ impl Nodes {
     /// Replaces the connections of `generation`, and fails only if the login is rejected. In that
     /// case, requests for the slot's shard come here before they are sent.
     async fn log_in(&self, slot: u16, generation: u64) -> Result<()> {
-        let _one_at_a_time = self.0.opening.lock().await;
+        let _one_at_a_time = self.0.opening.mutex().lock_owned().await;
         if locked(&self.0.current).generation != generation {
             // The driver may have been replaced in the background, which wakes no request.
             self.0.tried_login.notify_waiters();
@@ -336,7 +337,7 @@ impl Nodes {
 
     fn reconnect(&self, when: Replace) {
         let Ok(runtime) = Handle::try_current() else { return };
-        let Ok(one_at_a_time) = Arc::clone(&self.0.opening).try_lock_owned() else { return };
+        let Ok(one_at_a_time) = self.0.opening.mutex().try_lock_owned() else { return };
         let shared = Arc::clone(&self.0);
         spawn_on(&runtime, async move {
             let _until_done = one_at_a_time;

@@ -123,7 +123,7 @@ async fn handover_does_not_overwrite_foreign_data() {
 async fn a_racing_waiter_that_gives_up_leaves_the_queue() {
     let server = Server::start();
     let client = server.client().await;
-    let _holder = client.lock("k").ttl(s(60)).auto_renew().acquire().await.unwrap();
+    let _holder = client.lock("k").ttl(s(60)).acquire().await.unwrap();
     for _ in 0..50 {
         let r = client.lock("k").fairness(Fairness::Race).wait_at_most(ms(20)).acquire().await;
         assert!(r.unwrap_err().is_timed_out());

@@ -271,7 +271,7 @@ pub async fn a1_g2_a_revoked_holder_learns_of_its_loss(subject: &Subject) {
 
     let client = subject.client();
     let key = subject.key("k");
-    let guard = client.lock(&key).ttl(subject.units(6)).auto_renew().acquire().await.unwrap();
+    let guard = client.lock(&key).ttl(subject.units(6)).acquire().await.unwrap();
     let token = guard.fencing_token().unwrap();
 
     assert!(

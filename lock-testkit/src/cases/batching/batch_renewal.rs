@@ -281,7 +281,7 @@ pub async fn t3_g2_one_loss_among_many_renewed_locks_is_reported(subject: &Subje
     let ttl = subject.units(6);
     let mut guards = Vec::new();
     for number in 0..24 {
-        let request = locks.lock(key(subject, number)).ttl(ttl).auto_renew();
+        let request = locks.lock(key(subject, number)).ttl(ttl);
         guards.push(request.acquire().await.unwrap());
     }
 

@@ -66,7 +66,7 @@ pub async fn g2_r5_a_guard_learns_that_the_store_has_lost_its_data(subject: &Sub
     let Some(lose_data) = subject.lose_data() else { return };
     let client = subject.client();
     let key = subject.key("k");
-    let acquire = client.lock(&key).ttl(subject.units(12)).auto_renew();
+    let acquire = client.lock(&key).ttl(subject.units(12));
     let guard = acquire.acquire().await.unwrap();
 
     lose_data.call(()).await;

@@ -204,7 +204,7 @@ pub async fn v2_a_later_holders_write_shuts_out_earlier_leases(subject: &Subject
     let ttl = subject.ttl_until_expire();
     let first = subject.client();
     let second = subject.client();
-    let stale = first.lock(&key).ttl(ttl).acquire().await.unwrap();
+    let stale = first.lock(&key).ttl(ttl).no_renewal().acquire().await.unwrap();
     let seen = stale.set_value(&stale.value().await.unwrap(), "in time", TTL).await.unwrap();
 
     subject.expire(&key, ttl).await;

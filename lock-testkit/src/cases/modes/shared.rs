@@ -423,8 +423,8 @@ pub async fn g2_m2_one_lost_reader_leaves_the_others_alone(subject: &Subject) {
     let key = subject.key("k");
     let client = subject.client();
     let read = |ttl| client.lock(&key).shared().ttl(ttl);
-    let brief = read(subject.units(2)).acquire().await.unwrap();
-    let renewed = read(subject.units(4)).auto_renew().acquire().await.unwrap();
+    let brief = read(subject.units(2)).no_renewal().acquire().await.unwrap();
+    let renewed = read(subject.units(4)).acquire().await.unwrap();
 
     brief
         .lost()

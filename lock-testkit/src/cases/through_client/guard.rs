@@ -64,7 +64,7 @@ pub async fn bl5_a_guard_reports_what_it_was_asked_for(subject: &Subject) {
 pub async fn g1_a_held_lock_is_let_go_before_another_can_have_it(subject: &Subject) {
     let client = subject.client();
     let key = subject.key("k");
-    let guard = client.lock(&key).ttl(subject.units(2)).acquire().await.unwrap();
+    let guard = client.lock(&key).ttl(subject.units(2)).no_renewal().acquire().await.unwrap();
 
     let probe = subject.lock(&key, subject.long());
     let deadline = subject.clock().now().after(subject.units(40) + subject.lateness());
@@ -104,7 +104,7 @@ pub async fn g1_a_slow_answer_does_not_lengthen_a_lease(subject: &Subject) {
     let latest = sent_by();
     let ttl = subject.long();
     faults.next(Verb::TryAcquire, 1, slow());
-    let guard = client.lock(subject.key("k")).ttl(ttl).acquire().await.unwrap();
+    let guard = client.lock(subject.key("k")).ttl(ttl).no_renewal().acquire().await.unwrap();
     let until = guard.held_until().unwrap();
     assert!(
         until < latest.after(ttl),
@@ -147,7 +147,7 @@ pub async fn g1_a_grant_that_comes_too_late_is_no_grant(subject: &Subject) {
 pub async fn t2_bl6_a_guard_renews_by_hand(subject: &Subject) {
     let client = subject.client();
     let key = subject.key("k");
-    let guard = client.lock(&key).ttl(subject.units(20)).acquire().await.unwrap();
+    let guard = client.lock(&key).ttl(subject.units(20)).no_renewal().acquire().await.unwrap();
     let token = guard.fencing_token();
     let first = guard.held_until().unwrap();
 
@@ -228,7 +228,7 @@ pub async fn g1_a_shorter_renewal_that_is_lost_is_believed(subject: &Subject) {
 pub async fn a_detached_lock_is_resumed_elsewhere(subject: &Subject) {
     let key = subject.key("k");
     let here = subject.client();
-    let guard = here.lock(&key).ttl(subject.long()).auto_renew().acquire().await.unwrap();
+    let guard = here.lock(&key).ttl(subject.long()).acquire().await.unwrap();
     let fencing = guard.fencing_token();
     let lease = guard.lease();
 
@@ -286,7 +286,7 @@ pub async fn a_forgotten_lock_stays_until_its_ttl(subject: &Subject) {
     let key = subject.key("k");
     let ttl = subject.units(2);
     let before = subject.clock().now();
-    client.lock(&key).ttl(ttl).auto_renew().acquire().await.unwrap().forget();
+    client.lock(&key).ttl(ttl).acquire().await.unwrap().forget();
     let free = subject.until_free(&key, subject.units(40)).await;
     let after = free.since(before);
     let is_late = after >= ttl - ttl / 100;
@@ -405,7 +405,7 @@ pub async fn g2_bw12_max_hold_ends_a_hold_that_is_renewed(subject: &Subject) {
     let key = subject.key("k");
     let limit = subject.units(6);
     let started = subject.clock().now();
-    let acquire = client.lock(&key).ttl(subject.units(4)).auto_renew().max_hold(limit);
+    let acquire = client.lock(&key).ttl(subject.units(4)).max_hold(limit);
     let guard = acquire.acquire().await.unwrap();
 
     let loss = guard.lost().await;
@@ -447,7 +447,7 @@ pub async fn g1_bw13_tiny_ttls_are_refused_or_work(subject: &Subject) {
     let key = subject.key("k");
 
     for millis in [1, 2] {
-        let acquire = client.lock(&key).ttl(Duration::from_millis(millis)).auto_renew();
+        let acquire = client.lock(&key).ttl(Duration::from_millis(millis));
         let error = acquire.acquire().await.unwrap_err();
         let mentions_minimum = error.to_string().contains("at least 3ms");
         let is_out_of_range = subject.ttls()[0] > Duration::from_millis(millis);
@@ -460,7 +460,7 @@ pub async fn g1_bw13_tiny_ttls_are_refused_or_work(subject: &Subject) {
 
     let ttls = [3, 5, 10, 50, 1_000].map(Duration::from_millis);
     for ttl in ttls.into_iter().filter(|ttl| *ttl >= subject.ttls()[0]) {
-        let acquire = client.lock(&key).ttl(ttl).auto_renew();
+        let acquire = client.lock(&key).ttl(ttl);
         match acquire.acquire().await {
             Ok(guard) => drop(guard.release().await),
             // A backend cannot grant a TTL shorter than its own latency.

@@ -19,7 +19,7 @@ pub async fn g2_a_lease_that_is_not_renewed_is_reported_lost_in_time(subject: &S
     let ttl = subject.units(2);
 
     let before = subject.clock().now();
-    let guard = client.lock(&key).ttl(ttl).acquire().await.unwrap();
+    let guard = client.lock(&key).ttl(ttl).no_renewal().acquire().await.unwrap();
     let deadline = guard.held_until().unwrap();
     let granted = subject.clock().now();
     let counts_from_request = deadline < granted.after(ttl);
@@ -57,7 +57,8 @@ pub async fn g2_a_lease_that_is_not_renewed_is_reported_lost_in_time(subject: &S
 /// Once a lock is lost, every later call reports it immediately.
 pub async fn g2_bw9_a_late_subscriber_learns_of_the_loss(subject: &Subject) {
     let client = subject.client();
-    let guard = client.lock(subject.key("k")).ttl(subject.units(1)).acquire().await.unwrap();
+    let guard =
+        client.lock(subject.key("k")).ttl(subject.units(1)).no_renewal().acquire().await.unwrap();
     subject.pass(subject.units(3)).await;
 
     for _ in 0..3 {
@@ -89,7 +90,7 @@ pub async fn g2_bw9_a_late_subscriber_learns_of_the_loss(subject: &Subject) {
 pub async fn g2_bw7_a_release_is_no_loss(subject: &Subject) {
     let client = subject.client();
     let key = subject.key("k");
-    let guard = client.lock(&key).auto_renew().acquire().await.unwrap();
+    let guard = client.lock(&key).acquire().await.unwrap();
     let lease = guard.lease();
     let token = guard.cancellation_token();
 
@@ -122,7 +123,7 @@ pub async fn g2_bw8_a_stolen_lock_is_lost_at_the_next_renewal(subject: &Subject)
     let client = subject.client();
     let key = subject.key("k");
     let ttl = subject.units(6);
-    let guard = client.lock(&key).ttl(ttl).auto_renew().acquire().await.unwrap();
+    let guard = client.lock(&key).ttl(ttl).acquire().await.unwrap();
     let guard_token = guard.fencing_token();
 
     // A process that knows the owner token can release without the guard.
@@ -156,7 +157,7 @@ pub async fn g2_bw6_a_lock_that_was_taken_again_in_between_is_lost(subject: &Sub
     let client = subject.client();
     let key = subject.key("k");
     let ttl = subject.units(6);
-    let guard = client.lock(&key).ttl(ttl).auto_renew().acquire().await.unwrap();
+    let guard = client.lock(&key).ttl(ttl).acquire().await.unwrap();
 
     // Without the guard's knowledge, release the lock, let another owner hold it, and take it back
     // with the same owner token.
@@ -182,7 +183,8 @@ pub async fn g2_bw6_a_lock_that_was_taken_again_in_between_is_lost(subject: &Sub
 /// A loss triggers the cancellation token, for both early and late subscribers.
 pub async fn g2_the_cancellation_token_fires_on_loss_alone(subject: &Subject) {
     let client = subject.client();
-    let guard = client.lock(subject.key("k")).ttl(subject.units(1)).acquire().await.unwrap();
+    let guard =
+        client.lock(subject.key("k")).ttl(subject.units(1)).no_renewal().acquire().await.unwrap();
     let token = guard.cancellation_token();
     let early = token.is_cancelled() && subject.is_exact();
     assert!(!early, "guarantee G2: the cancellation token was cancelled before the lock was lost");
@@ -196,7 +198,7 @@ pub async fn g2_the_cancellation_token_fires_on_loss_alone(subject: &Subject) {
 
 async fn renewed_guard(subject: &Subject, client: &lock_core::LockClient) -> LockGuard {
     let ttl = subject.units(12);
-    client.lock(subject.key("k")).ttl(ttl).auto_renew().acquire().await.unwrap()
+    client.lock(subject.key("k")).ttl(ttl).acquire().await.unwrap()
 }
 
 /// Temporary renewal failures are reported as a risk, and the lock survives them.

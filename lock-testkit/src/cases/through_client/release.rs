@@ -126,7 +126,7 @@ pub async fn g4_releasing_a_lock_whose_lease_has_ended_says_lost(subject: &Subje
     let client = subject.client();
     let key = subject.key("k");
     let ttl = subject.units(2);
-    let guard = client.lock(&key).ttl(ttl).acquire().await.unwrap();
+    let guard = client.lock(&key).ttl(ttl).no_renewal().acquire().await.unwrap();
 
     subject.pass(ttl).await;
     subject.until_free(&key, subject.units(20)).await;
@@ -184,7 +184,7 @@ pub async fn g4_a_lost_answer_excuses_no_release_after_the_deadline(subject: &Su
     let (client, faults) = subject.faulty_client();
     let key = subject.key("k");
     let ttl = subject.units(2);
-    let guard = client.lock(&key).ttl(ttl).acquire().await.unwrap();
+    let guard = client.lock(&key).ttl(ttl).no_renewal().acquire().await.unwrap();
     subject.pass(ttl).await;
     subject.until_free(&key, subject.units(20)).await;
 

@@ -341,7 +341,7 @@ pub async fn w3_a_passing_failure_is_survived(subject: &Subject) {
 pub async fn w2_bl42_200_waiters_do_not_flood_the_backend(subject: &Subject) {
     let (client, faults) = subject.faulty_client();
     let key = subject.key("k");
-    let holder = subject.client().lock(&key).ttl(subject.long()).auto_renew();
+    let holder = subject.client().lock(&key).ttl(subject.long());
     let holder = holder.acquire().await.unwrap();
 
     // Wait longer on a slow machine, where some waiters would otherwise get no response at all and

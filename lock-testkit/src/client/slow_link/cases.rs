@@ -38,7 +38,7 @@ impl<'a> Holder<'a> {
         let mut guards = Vec::new();
         store.stalls();
         for key in keys {
-            let lock = locks.lock(*key).ttl(ttl).wait_at_most(SOON).auto_renew();
+            let lock = locks.lock(*key).ttl(ttl).wait_at_most(SOON);
             guards.push(lock.acquire().await.unwrap());
         }
         Ok(Self { store, relay, locks, guards, ttl })
@@ -106,7 +106,7 @@ pub(super) async fn staggered_locks_survive_a_slow_link(store: &Store) -> Verdic
     let mut holder = Holder::new(store, BEYOND_THE_TIMEOUT, &[]).await?;
     for number in 0..12 {
         let lock = holder.locks.lock(format!("k{number}")).ttl(holder.ttl).wait_at_most(SOON);
-        holder.guards.push(lock.auto_renew().acquire().await.unwrap());
+        holder.guards.push(lock.acquire().await.unwrap());
         store.pass(holder.ttl / 36).await;
     }
     holder.relay.shape(late_responses(ms(1_250)));

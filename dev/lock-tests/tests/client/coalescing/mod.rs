@@ -77,7 +77,7 @@ async fn a_burst_takes_few_requests() {
         assert_eq!(store.held().await, 0);
         assert!(store.requests() < 140, "{}", store.requests());
     }
-    sleep(HELD_BACK).await;
+    sleep(HELD_BACK + crate::TIMER_IDLES).await;
     assert_eq!(tokio::runtime::Handle::current().metrics().num_alive_tasks(), 0);
 }
 
@@ -217,7 +217,7 @@ async fn lost_response_is_undone_for_acquisitions_and_confirmed_for_releases() {
 #[tokio::test(start_paused = true)]
 async fn lease_is_renewed_until_its_release_is_sent_and_not_after() {
     let (store, locks) = client(1);
-    let acquiring = (0..300).map(|n| locks.lock(format!("k{n}")).ttl(6 * SECOND).auto_renew());
+    let acquiring = (0..300).map(|n| locks.lock(format!("k{n}")).ttl(6 * SECOND));
     let guards = finish(acquiring.map(|lock| tokio::spawn(lock.acquire())).collect()).await;
     let guards: Vec<_> = guards.into_iter().map(Result::unwrap).collect();
     let early = guards[2].lease();

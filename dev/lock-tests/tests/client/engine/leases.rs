@@ -14,7 +14,7 @@ async fn an_hour_of_renewals_takes_no_time_on_a_manual_clock() {
     let faults = Faults::new();
     let store = MemoryProvider::builder().clock(clock.clone()).build();
     let client = LockClient::new(faults.around(store));
-    let guard = client.lock("k").ttl(seconds(30)).auto_renew().acquire().await.unwrap();
+    let guard = client.lock("k").ttl(seconds(30)).acquire().await.unwrap();
     clock.advance(seconds(3600)).await;
     assert!(guard.is_held());
     let renewals = faults.count(Verb::Renew);
@@ -31,7 +31,7 @@ async fn process_paused_past_its_ttl_detects_the_loss() {
     let store = MemoryProvider::builder().clock(clock.clone()).build();
     let client = LockClient::new(faults.around(store.clone()));
     for _ in 0..1_000 {
-        let guard = client.lock("k").ttl(seconds(30)).auto_renew().acquire().await.unwrap();
+        let guard = client.lock("k").ttl(seconds(30)).acquire().await.unwrap();
         let calls = faults.calls().len();
         clock.jump(seconds(31));
         // No task has run since the pause, so this relies on the clock alone.
@@ -53,7 +53,7 @@ async fn response_after_the_deadline_does_not_revive_the_lease() {
     let store = MemoryProvider::builder().clock(clock.clone()).build();
     let builder = LockClient::builder(faults.around(store)).request_timeout(seconds(100));
     let client = builder.build().unwrap();
-    let guard = client.lock("k").ttl(seconds(30)).acquire().await.unwrap();
+    let guard = client.lock("k").ttl(seconds(30)).no_renewal().acquire().await.unwrap();
     faults.next(Verb::Renew, 1, Fault::DelayAnswer(seconds(29)));
     let renewal = tokio::spawn(async move { (guard.renew_to(seconds(60)).await, guard) });
     clock.advance(seconds(40)).await;
@@ -120,7 +120,7 @@ async fn failing_renewal_is_not_retried_forever() {
     faults.always(Verb::Renew, Fault::unavailable());
     for ttl in [Duration::from_millis(10), seconds(1), seconds(60), seconds(86_400)] {
         faults.forget_calls();
-        let guard = client.lock("k").ttl(ttl).auto_renew().acquire().await.unwrap();
+        let guard = client.lock("k").ttl(ttl).acquire().await.unwrap();
         assert!(guard.lost().await.is_some());
         let tries = faults.count(Verb::Renew);
         assert!((1..=40).contains(&tries), "{tries} renewals of a lease of {ttl:?}");
@@ -134,7 +134,7 @@ async fn former_holder_never_renews_the_next_holders_lease() {
     let store = MemoryProvider::new();
     let faults = Faults::new();
     let client = LockClient::new(faults.around(store.clone()));
-    let former = client.lock("k").ttl(seconds(30)).auto_renew().acquire().await.unwrap();
+    let former = client.lock("k").ttl(seconds(30)).acquire().await.unwrap();
     store.expire_now(former.key());
     let next = client.lock("k").ttl(seconds(60)).acquire().await.unwrap();
     let before = next.remaining().await.unwrap().unwrap();

@@ -44,7 +44,7 @@ async fn late_acquisition_preserves_exclusion() {
 async fn detach_waits_for_the_in_flight_renewal() {
     let (store, faults, client) = setup();
     faults.next(Verb::Renew, 1, Fault::Late(s(1)));
-    let guard = client.lock("k").ttl(s(6)).auto_renew().acquire().await.unwrap();
+    let guard = client.lock("k").ttl(s(6)).acquire().await.unwrap();
     sleep(ms(2500)).await;
     assert_eq!(faults.count(Verb::Renew), 1);
     let token = guard.detach().await;
@@ -90,7 +90,7 @@ async fn a_lost_guard_undoes_its_stray_copy() {
 #[tokio::test(start_paused = true)]
 async fn shortened_deadline_is_reported_in_time() {
     let (_store, faults, client) = setup();
-    let guard = client.lock("k").ttl(s(15)).acquire().await.unwrap();
+    let guard = client.lock("k").ttl(s(15)).no_renewal().acquire().await.unwrap();
     let lease = guard.lease();
     let started = Instant::now();
     let lost = tokio::spawn(async move {
@@ -113,7 +113,7 @@ async fn shortened_deadline_is_reported_in_time() {
 #[tokio::test(start_paused = true)]
 async fn automatic_renewal_follows_a_shorter_ttl() {
     let (_store, _faults, client) = setup();
-    let guard = client.lock("k").ttl(s(30)).auto_renew().acquire().await.unwrap();
+    let guard = client.lock("k").ttl(s(30)).acquire().await.unwrap();
     sleep(s(1)).await;
     guard.renew_to(s(5)).await.unwrap();
     sleep(s(60)).await;
@@ -174,7 +174,7 @@ impl Observer for Log {
 #[tokio::test(start_paused = true)]
 async fn automatic_renewal_does_not_override_a_manual_one() {
     let (_store, faults, client) = setup();
-    let guard = client.lock("k").ttl(s(9)).auto_renew().acquire().await.unwrap();
+    let guard = client.lock("k").ttl(s(9)).acquire().await.unwrap();
     sleep(ms(2600)).await; // keep-alive fires at 2.7..3.3 s
     faults.next(Verb::Renew, 1, Fault::DelayAnswer(ms(1500)));
     guard.renew_to(s(3600)).await.unwrap();
@@ -201,7 +201,7 @@ async fn renewing_to_less_than_the_stop_margin_is_rejected() {
 #[tokio::test(start_paused = true)]
 async fn unapplied_renewal_does_not_shorten_the_lease() {
     let (_store, faults, client) = setup();
-    let guard = client.lock("k").ttl(s(30)).auto_renew().acquire().await.unwrap();
+    let guard = client.lock("k").ttl(s(30)).acquire().await.unwrap();
     faults.next(Verb::Renew, 1, Fault::unavailable()); // NotApplied
     assert!(guard.renew_to(s(5)).await.is_err());
     sleep(s(8)).await;
@@ -304,7 +304,7 @@ fn each_failed_renewal_is_reported_once() {
         let rt = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
         rt.block_on(async {
             let (_s, faults, client) = setup();
-            let guard = client.lock("k").ttl(ms(600)).auto_renew().acquire().await.unwrap();
+            let guard = client.lock("k").ttl(ms(600)).acquire().await.unwrap();
             faults.next(Verb::Renew, 1, Fault::unavailable());
             let lease = guard.lease();
             let h = tokio::spawn(async move {
@@ -332,7 +332,7 @@ fn release_does_not_wait_for_an_unpolled_renewal() {
     let faults = Faults::new();
     let client = LockClient::new(faults.around(MemoryProvider::new()));
     let guard = first.block_on(async {
-        let g = client.lock("k").ttl(s(3)).auto_renew().acquire().await.unwrap();
+        let g = client.lock("k").ttl(s(3)).acquire().await.unwrap();
         faults.next(Verb::Renew, 1, Fault::DelayAnswer(ms(500)));
         while faults.count(Verb::Renew) == 0 {
             sleep(ms(1)).await;
@@ -349,7 +349,7 @@ fn release_does_not_wait_for_an_unpolled_renewal() {
 #[tokio::test(start_paused = true)]
 async fn automatic_renewal_follows_the_earliest_possible_deadline() {
     let (_store, faults, client) = setup();
-    let guard = client.lock("k").ttl(s(3600)).auto_renew().acquire().await.unwrap();
+    let guard = client.lock("k").ttl(s(3600)).acquire().await.unwrap();
     sleep(s(1)).await;
     faults.next(Verb::Renew, 1, Fault::LoseAnswer);
     let _ = guard.renew_to(s(3)).await; // the client must now assume 3 s
@@ -392,7 +392,7 @@ async fn a_renewal_task_ends_with_its_guard_at_any_moment() {
     let clock = HookClock(lock_core::clock::TokioClock::new(), Arc::default());
     let hook = clock.1.clone();
     let client = LockClient::builder(MemoryProvider::new()).clock(clock).build().unwrap();
-    let guard = client.lock("k").ttl(s(3000)).auto_renew().acquire().await.unwrap();
+    let guard = client.lock("k").ttl(s(3000)).acquire().await.unwrap();
     // Simulate another thread dropping the guard at this moment.
     *hook.lock().unwrap() = Some(Box::new(move || drop(guard)));
     sleep(s(10)).await;

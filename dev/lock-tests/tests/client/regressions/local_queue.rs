@@ -252,7 +252,8 @@ async fn lost_lock_with_a_live_guard_wakes_local_waiters() {
     let (_store, _faults, client) = setup();
     let first = client.lock("k").ttl(s(300)).acquire().await.unwrap();
     let task = |c: LockClient, ttl| {
-        tokio::spawn(async move { c.lock("k").ttl(ttl).wait_forever().acquire().await.unwrap() })
+        let lock = c.lock("k").ttl(ttl).no_renewal().wait_forever();
+        tokio::spawn(async move { lock.acquire().await.unwrap() })
     };
     let a = task(client.clone(), s(2));
     sleep(ms(10)).await;

@@ -1,0 +1,213 @@
+//! Renewals with the system clock, while the runtime that acquired the lock is blocked.
+//!
+//! A current-thread runtime between calls of `block_on` stands in for every kind of blocking.
+
+use std::future::{pending, ready};
+use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::{Arc, mpsc};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use lock_core::backend::{Attempt, Claim, ProviderInfo, Release, Renewal, Ttl, async_trait};
+use lock_core::clock::SystemClock;
+use lock_core::connection::{CredentialSource, Credentials, Login};
+use lock_core::loss::Loss;
+use lock_core::{Acquire, Lease, Lock, LockClient, LockProvider, Result};
+use lock_memory::MemoryProvider;
+use tokio::runtime::{Builder, Handle, Runtime};
+
+const TIMEOUT: Duration = Duration::from_secs(20);
+const TICK: Duration = Duration::from_millis(10);
+
+/// A store on the system clock, with something to do before each renewal.
+#[derive(Clone)]
+struct Hooked<T>(T, Arc<dyn Fn() -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + Sync>);
+
+impl<T> std::fmt::Debug for Hooked<T> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Hooked")
+    }
+}
+
+impl LockProvider for Hooked<MemoryProvider> {
+    fn info(&self) -> &ProviderInfo {
+        self.0.info()
+    }
+
+    fn lock(&self, claim: Claim) -> Arc<dyn Lock> {
+        Arc::new(Hooked(self.0.lock(claim), Arc::clone(&self.1)))
+    }
+}
+
+#[async_trait]
+impl Lock for Hooked<Arc<dyn Lock>> {
+    async fn try_acquire(&self) -> Result<Attempt> {
+        self.0.try_acquire().await
+    }
+
+    async fn renew(&self, ttl: Ttl) -> Result<Renewal> {
+        self.1().await;
+        self.0.renew(ttl).await
+    }
+
+    async fn release(&self) -> Result<Release> {
+        self.0.release().await
+    }
+}
+
+/// Describes a lock that is renewed all the time, on a store of its own.
+fn lock<F>(before_renewal: impl Fn() -> F + Send + Sync + 'static) -> Acquire
+where
+    F: Future<Output = ()> + Send + 'static,
+{
+    let store = MemoryProvider::builder().clock(SystemClock).build();
+    let store = Hooked(store, Arc::new(move || Box::pin(before_renewal())));
+    LockClient::new(store).lock("k").renew_every(TICK)
+}
+
+fn runtime() -> Runtime {
+    Builder::new_current_thread().enable_all().build().unwrap()
+}
+
+#[track_caller]
+fn block_until(mut is_done: impl FnMut() -> bool) {
+    let began = Instant::now();
+    while !is_done() {
+        assert!(began.elapsed() < TIMEOUT, "timed out");
+        thread::sleep(TICK);
+    }
+}
+
+/// Blocks until a renewal that begins after this call has succeeded.
+#[track_caller]
+fn block_until_renewed(lease: &Lease) {
+    for _ in 0..2 {
+        let before = lease.held_until().unwrap();
+        block_until(|| lease.held_until().unwrap() > before);
+    }
+}
+
+/// Covers G3.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn renewals_continue_while_the_only_worker_is_blocked() {
+    let work = lock(|| ready(())).run(async |lease| block_until_renewed(&lease));
+    tokio::spawn(work).await.unwrap().unwrap();
+}
+
+/// Covers G3.
+#[test]
+fn renewal_that_is_stuck_on_the_blocked_runtime_is_retried() {
+    let runtime = runtime();
+    let (started, has_started) = tokio::sync::watch::channel(false);
+    let hang_once = move || {
+        let is_first = !started.send_replace(true);
+        async move {
+            if is_first {
+                pending().await
+            }
+        }
+    };
+
+    let guard = runtime.block_on(lock(hang_once).acquire()).unwrap();
+    runtime.block_on(has_started.clone().wait_for(|yes| *yes)).unwrap();
+    block_until_renewed(&guard);
+}
+
+/// The runtime's connections may be the only ones that the server allows.
+///
+/// Covers G3.
+#[tokio::test]
+async fn requests_return_to_the_callers_runtime_once_it_responds() {
+    let (sender, mut runtimes) = tokio::sync::mpsc::unbounded_channel();
+    let report = move || ready(sender.send(Handle::current().id()).unwrap_or_default());
+    let guard = lock(report).acquire().await.unwrap();
+    block_until_renewed(&guard);
+
+    let ours = Some(Handle::current().id());
+    let returned = async { while runtimes.recv().await != ours {} };
+    tokio::time::timeout(TIMEOUT, returned).await.unwrap();
+}
+
+/// The runtime starts each request in time, but would take far too long to finish it.
+///
+/// Covers G3.
+#[tokio::test]
+async fn renewals_leave_a_runtime_that_yields_only_between_long_steps() {
+    let many_steps = async || {
+        for _ in 0..1000 {
+            tokio::task::yield_now().await;
+        }
+    };
+    let guard = lock(many_steps).acquire().await.unwrap();
+
+    let began = Instant::now();
+    let before = guard.held_until().unwrap();
+    while guard.held_until().unwrap() == before {
+        assert!(began.elapsed() < TIMEOUT, "the lock was not renewed");
+        thread::sleep(20 * TICK);
+        tokio::task::yield_now().await;
+    }
+}
+
+/// Covers G2, G5.
+#[test]
+fn blocked_holder_is_not_renewed_beyond_max_hold_or_after_a_drop() {
+    let runtime = runtime();
+    let locks = LockClient::new(MemoryProvider::builder().clock(SystemClock).build());
+    let lock = |key| locks.lock(key).ttl(Duration::from_secs(2));
+    let limited = runtime.block_on(lock("limited").max_hold(50 * TICK).acquire()).unwrap();
+    drop(runtime.block_on(lock("dropped").acquire()).unwrap());
+
+    let observer = self::runtime();
+    for key in ["limited", "dropped"] {
+        block_until(|| observer.block_on(locks.inspect(key)).unwrap().is_free());
+    }
+    assert!(matches!(observer.block_on(limited.lost()), Some(Loss::MaxHold)));
+}
+
+/// Covers G3.
+#[test]
+fn callback_or_backend_that_blocks_delays_no_other_client() {
+    let (entered, has_entered) = mpsc::channel();
+    let is_over = Arc::new(AtomicBool::new(false));
+    let block = {
+        let is_over = Arc::clone(&is_over);
+        move |who| {
+            tokio::task::block_in_place(|| {
+                let _ = entered.send(who);
+                while !is_over.load(SeqCst) {
+                    thread::sleep(TICK);
+                }
+            });
+        }
+    };
+    let block = Arc::new(block);
+
+    let in_callback = Arc::clone(&block);
+    let source = CredentialSource::from_fn(move |_| {
+        in_callback("callback");
+        ready(Result::<_>::Ok(Credentials::default()))
+    });
+    let login = Arc::new(Login::new("h:1", Credentials::default()).with_source(Some(source)));
+    let log_in = move || {
+        let login = Arc::clone(&login);
+        async move { drop(login.open(|_| ready(Ok(()))).await) }
+    };
+    let in_backend = move || {
+        block("backend");
+        ready(())
+    };
+
+    let runtime = runtime();
+    let acquire = |lock: Acquire| runtime.block_on(lock.acquire()).unwrap();
+    let _blocked = [acquire(lock(log_in)), acquire(lock(in_backend))];
+    let mut waiting_for = vec!["callback", "backend"];
+    while !waiting_for.is_empty() {
+        let who = has_entered.recv_timeout(TIMEOUT).unwrap();
+        waiting_for.retain(|other| *other != who);
+    }
+
+    block_until_renewed(&acquire(lock(|| ready(()))));
+    is_over.store(true, SeqCst);
+}
