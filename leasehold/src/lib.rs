@@ -12,7 +12,7 @@
 //! | connect to a store | [`connect`] with a [URL](#url-syntax), or [`from_env`] |
 //! | change the client's defaults | [`ClientBuilder`] |
 //! | run work under a lock | [`Acquire::run`], or [`Acquire::run_blocking`] |
-//! | hold a lock in a guard | [`Acquire::acquire`] with [`Acquire::auto_renew`] |
+//! | hold a lock in a guard | [`Acquire::acquire`] |
 //! | skip the work if the lock is held | [`Acquire::no_wait`] and [`Error::is_held_by_another`] |
 //! | take a read lock | [`Acquire::shared`] |
 //! | allow up to `n` holders | [`LockClient::semaphore`] |

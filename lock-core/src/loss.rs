@@ -115,8 +115,7 @@ impl fmt::Display for Loss {
             Self::NotYours => "the backend reported that this owner no longer holds the lock",
             Self::Expired { stalled: true, .. } => {
                 "the lease was not renewed in time, because its renewal was never polled: the \
-                 process was paused or its runtime was blocked; in Rust, move blocking work to \
-                 `run_blocking`"
+                 process was paused or its runtime was blocked"
             }
             Self::Expired { cause: None, .. } => "the lease was not renewed in time",
             Self::Expired { cause: Some(_), .. } => "the lease could not be renewed in time",

@@ -40,9 +40,9 @@ use crate::value::{LockKey, OwnerToken};
 ///
 /// # Background work
 ///
-/// The client spawns its tasks on your runtime, so **the runtime that acquired a lock must keep
-/// running for the lock to be renewed**. The front page of the `leasehold` crate lists the client's
-/// tasks, threads and tracing spans.
+/// The client spawns its tasks on your runtime. Renewals are timed on a background thread, which
+/// also sends them while your runtime is blocked. The front page of the `leasehold` crate lists the
+/// client's tasks, threads and tracing spans.
 ///
 /// # Examples
 ///

@@ -75,7 +75,7 @@ mockall::mock! {
     /// | method | the client calls the operation |
     /// |---|---|
     /// | `expect_try_acquire` | for each attempt, so repeatedly while it waits |
-    /// | `expect_renew` | about every third of the TTL, under `run` or `auto_renew` |
+    /// | `expect_renew` | about every third of the TTL, unless `no_renewal` is set |
     /// | `expect_release` | to release the lock, and to undo an attempt that may have taken effect |
     ///
     /// # Examples
