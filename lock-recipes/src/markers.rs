@@ -46,7 +46,7 @@ impl Marker {
     /// This tries to acquire the key rather than inspecting it. In a quorum, a server that may have
     /// lost its markers still takes part in an inspection, but grants nothing.
     pub(crate) async fn exists(&self) -> Result<bool> {
-        let probe = self.locks.lock(&*self.key).shared().ttl(PROBE_TTL).no_wait();
+        let probe = self.locks.lock(&*self.key).shared().ttl(PROBE_TTL).no_renewal().no_wait();
         match self.retry(Error::is_unavailable, || probe.clone().acquire()).await {
             Ok(guard) => {
                 let _ = guard.release().await; // at worst, it expires
@@ -72,7 +72,7 @@ impl Marker {
     /// Writes the marker.
     pub(crate) async fn write(self) -> Result<()> {
         let lock = as_marker(&self.locks, self.locks.lock(&*self.key));
-        let lock = lock.ttl(self.ttl).wait_at_most(WRITE_WAIT);
+        let lock = lock.ttl(self.ttl).no_renewal().wait_at_most(WRITE_WAIT);
 
         // The login worked before the work started, so a password is probably being rotated.
         let is_transient = |error: &Error| error.is_unavailable() || error.is_denied();

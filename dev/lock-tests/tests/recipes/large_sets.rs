@@ -235,7 +235,7 @@ async fn large_sets_deadlock_neither_with_each_other_nor_with_ordered_lockers() 
         for round in 0..20 {
             let mut guards = Vec::new();
             for number in (5 + round..60).step_by(4) {
-                let lock = locks.lock(key(number)).auto_renew();
+                let lock = locks.lock(key(number));
                 guards.push(lock.wait_at_most(Duration::from_secs(30)).acquire().await.unwrap());
             }
         }

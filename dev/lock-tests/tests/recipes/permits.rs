@@ -154,7 +154,7 @@ async fn set_keeps_its_permits_while_the_semaphore_is_full() {
 #[tokio::test(start_paused = true)]
 async fn set_that_waits_for_another_key_leaves_the_free_permits_to_others() {
     let locks = client(&MemoryProvider::new());
-    let _model = locks.lock("t").auto_renew().acquire().await.unwrap();
+    let _model = locks.lock("t").acquire().await.unwrap();
     tokio::spawn(LockSet::permits(&locks, "s", 8, 2).and(&locks, ["t"]).wait_forever().acquire());
     sleep(SECOND).await;
 

@@ -159,7 +159,7 @@ pub(in crate::client) async fn l3_an_outage_is_not_reported_as_a_missing_leader(
 
 pub(in crate::client) async fn l4_a_stopped_follower_leaves_at_once(store: &Store) -> Verdict {
     let locks = store.client(NEEDS).await?;
-    let leader = locks.lock("leader").auto_renew().acquire().await.unwrap();
+    let leader = locks.lock("leader").acquire().await.unwrap();
     let candidate = Election::new(&locks, "leader").candidate("a").unwrap();
     let (led, ()) = tokio::join!(timeout(SOON, candidate.run(async |_| ())), async {
         sleep(UNIT).await;

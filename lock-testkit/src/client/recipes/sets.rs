@@ -49,7 +49,7 @@ fn is_loss_of(key: &str, error: &Error) -> bool {
 
 pub(in crate::client) async fn s1_a_set_that_times_out_keeps_no_key(store: &Store) -> Verdict {
     let locks = store.client(&[Inspect]).await?;
-    let held = locks.lock("c").auto_renew().acquire().await.unwrap();
+    let held = locks.lock("c").acquire().await.unwrap();
     let wait = 25 * UNIT;
     let stalls = store.stalls();
     let began = locks.clock().now();
@@ -67,7 +67,7 @@ pub(in crate::client) async fn s1_a_set_that_times_out_keeps_no_key(store: &Stor
 
 pub(in crate::client) async fn s1_a_cancelled_set_keeps_no_key(store: &Store) -> Verdict {
     let locks = store.client(&[Inspect]).await?;
-    let held = locks.lock("c").auto_renew().acquire().await.unwrap();
+    let held = locks.lock("c").acquire().await.unwrap();
     let (set, at_last_key) = watched_set(&locks, |_, lock| lock);
     let stop = CancellationToken::new();
     let (result, ()) = tokio::join!(set.cancelled_by(stop.clone()).acquire(), async {
@@ -87,7 +87,7 @@ pub(in crate::client) async fn s3_losing_a_key_ends_a_waiting_set(store: &Store)
     let ttl = ttl(&locks, 50 * UNIT);
     let stalls = store.stalls();
     let owners = KEYS.map(|_| OwnerToken::mint().unwrap());
-    let held = locks.lock("c").auto_renew().acquire().await.unwrap();
+    let held = locks.lock("c").acquire().await.unwrap();
     let (set, at_last_key) =
         watched_set(&locks, move |index, lock| lock.ttl(ttl).owner_token(owners[index]));
 

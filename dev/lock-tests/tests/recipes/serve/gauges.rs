@@ -87,14 +87,14 @@ async fn idle_replica_notices_a_change_that_was_not_announced() {
     sleep(MINUTE).await;
     world.job().pause("repairs", None).await.unwrap();
     sleep(2 * MINUTE).await;
-    let by_hand = world.locks().lock("job").auto_renew().acquire().await.unwrap();
+    let by_hand = world.locks().lock("job").acquire().await.unwrap();
     world.job().resume().await.unwrap();
     sleep(2 * MINUTE).await;
     assert_eq!(replica.gauges().await, due_at(1));
     by_hand.release().await.unwrap();
 
     world.until(HOUR + 5 * MINUTE).await;
-    let _by_hand = world.locks().lock("job").auto_renew().acquire().await.unwrap();
+    let _by_hand = world.locks().lock("job").acquire().await.unwrap();
     world.job().pause("more repairs", None).await.unwrap();
     sleep(2 * MINUTE).await;
     assert_eq!(replica.gauges().await, PAUSED);

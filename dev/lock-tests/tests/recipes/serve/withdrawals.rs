@@ -22,7 +22,7 @@ async fn request_waits_for_a_holder_that_the_record_does_not_show() {
         let world = World::new();
         let first = listener(&world, SECOND);
         sleep(MINUTE).await;
-        let by_hand = world.locks().lock("job").auto_renew().acquire().await.unwrap();
+        let by_hand = world.locks().lock("job").acquire().await.unwrap();
         let request = world.job().request_run().await.unwrap();
         if is_awaited {
             first.stop().await;
@@ -116,7 +116,7 @@ async fn request_that_has_expired_is_not_revived_by_a_run() {
     first.stop().await;
     let request = world.job().request_run().await.unwrap();
     sleep(11 * MINUTE).await;
-    let _by_hand = world.locks().lock("job").auto_renew().acquire().await.unwrap();
+    let _by_hand = world.locks().lock("job").acquire().await.unwrap();
     assert_eq!(request.started().await.unwrap_err().kind(), ErrorKind::TimedOut);
     // Earlier versions would derive the expiry anew from each run.
     assert!(stored_key(&world, "job/control").await["request"].is_null());
