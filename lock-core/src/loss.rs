@@ -44,8 +44,8 @@ pub enum Loss {
         /// the process was paused.
         stalled: bool,
     },
-    /// The lock reached its [maximum hold time](crate::Acquire::max_hold), or a job's
-    /// [task](crate::Lease::spawn) has outlasted the job's `at_most`.
+    /// The lock reached its [maximum hold time](crate::Acquire::max_hold), or a job's blocked work
+    /// or [task](crate::Lease::spawn) has outlasted the job's `at_most`.
     MaxHold,
     /// Consecutive renewal failures reached the [configured
     /// limit](crate::Acquire::max_renewal_failures).

@@ -181,6 +181,11 @@ impl Control {
         self.pauses_from(time).any(|pause| pause.since <= time)
     }
 
+    /// Whether a pause at this time would still be listed.
+    pub(crate) fn knows_pauses_at(&self, time: Millis) -> bool {
+        self.pauses.len() < MAX_PAUSES || self.pauses.first().is_some_and(|one| one.since <= time)
+    }
+
     /// Starts a pause, or changes the one that is in force.
     pub(crate) fn start_pause(&mut self, reason: String, until: Option<Millis>, now: Millis) {
         let since = self.pauses.pop_if(|pause| now < pause.end()).map_or(now, |pause| pause.since);

@@ -181,7 +181,7 @@ impl Candidate {
     ///
     /// | event | effect |
     /// |---|---|
-    /// | the work returns | the leader steps down, and this returns the work's result |
+    /// | the work returns | the leader waits for its [tasks](Lease::spawn) and steps down, and this returns the work's result |
     /// | the candidate is [stopped](Self::stop_token) | the work gets its grace period, and the leader steps down; returns `Ok` unless the work failed |
     /// | the lease is lost | the work is dropped at its next await point, before another candidate can lead, and this one campaigns again |
     /// | the store is unavailable | the candidate keeps trying |

@@ -77,7 +77,7 @@ pub struct Job {
     /// The marker that is held for `at_least` from the start of a run.
     pub(crate) pause: Option<Acquire>,
     pub(crate) name: LockKey,
-    remember: Duration,
+    pub(crate) remember: Duration,
     wait: Duration,
     pub(crate) at_least: Duration,
     at_most: Option<Duration>,
@@ -88,10 +88,12 @@ pub struct Job {
     pub(crate) policy: Policy,
 }
 
-/// Why a job's work did not return.
+/// Why a job's work did not complete.
 pub(crate) enum Interruption {
     /// It has exceeded `at_most`.
     TooLong(Error),
+    /// The lock was lost before the work's tasks had ended.
+    Lost(Error),
     Panic(Box<dyn Any + Send>),
 }
 
@@ -318,9 +320,8 @@ impl Job {
         F: Future<Output = Result<T, E>>,
         E: From<Error>,
     {
-        let marker = || occurrence.map(|one| self.marker(one, one.time_left()));
-        if let Some(marker) = marker()
-            && marker.exists().await?
+        if let Some(occurrence) = occurrence
+            && self.marker(occurrence, Duration::ZERO).exists().await?
         {
             return Ok(Some(Skipped::DoneAlready));
         }
@@ -331,6 +332,13 @@ impl Job {
         {
             return Ok(Some(Skipped::TooOld));
         }
+
+        // Replicas that serve this job must find the marker for as long as they may catch up.
+        let owed_for = match occurrence {
+            Some(_) => Box::pin(self.time_owed_by_serve()).await?,
+            None => Duration::ZERO,
+        };
+        let marker = || occurrence.map(|one| self.marker(one, one.time_left().max(owed_for)));
 
         let clock = self.locks.clock();
         let pause = match self.wait_for_pause(end).await {
@@ -347,7 +355,8 @@ impl Job {
         let spacing = Spacing::begin(self, pause);
         // Boxed, so that the work's depth does not add to ours against the user's recursion limit.
         let output = self.supervise(&lease, || Box::pin(work(lease.clone()))).await;
-        let took = *call.took.insert(clock.now().since(began));
+        let took = clock.now().since(began);
+        call.took = Some(took);
 
         let (ended, outcome) = match output {
             Ok(Ok(output)) => {
@@ -356,6 +365,10 @@ impl Job {
             }
             Ok(Err(error)) => (Ok(Err(error)), RunOutcome::Failed),
             Err(Interruption::TooLong(error)) => (Ok(Err(error.into())), RunOutcome::Failed),
+            Err(Interruption::Lost(error)) => {
+                call.took = None;
+                return Err(error.into());
+            }
             // The caller may exit after a panic, so the end of the run is completed first.
             Err(Interruption::Panic(panic)) => (Err(panic), RunOutcome::Failed),
         };
@@ -388,8 +401,8 @@ impl Job {
         result
     }
 
-    /// Runs the work until it returns, panics or exceeds `at_most`. Unless it returns, its tasks
-    /// keep the lock for the rest of that time.
+    /// Runs the work until it and its tasks have ended, or it panics or exceeds `at_most`. Tasks
+    /// that are left keep the lock for the rest of that time.
     pub(crate) async fn supervise<F: Future>(
         &self,
         lease: &Lease,
@@ -401,13 +414,15 @@ impl Job {
         let work = run_work(slice::from_ref(lease), until, work);
 
         tokio::select! {
-            biased;
-            output = AssertUnwindSafe(work).catch_unwind() => output.map_err(Interruption::Panic),
-            () = clock.sleep_until(until), if self.at_most.is_some() => {
-                let message = format!("the run was stopped, because it took longer than {limit:?}");
-                Err(Interruption::TooLong(Error::new(ErrorKind::Lost, message)))
-            }
+                    biased;
+                    output = AssertUnwindSafe(work).catch_unwind() => {
+         output.map_err(Interruption::Panic)?.map_err(Interruption::Lost)
         }
+                    () = clock.sleep_until(until), if self.at_most.is_some() => {
+                        let message = format!("the run was stopped, because it took longer than {limit:?}");
+                        Err(Interruption::TooLong(Error::new(ErrorKind::Lost, message)))
+                    }
+                }
     }
 }
 

@@ -7,8 +7,10 @@ mod request;
 mod responses;
 
 use std::future::Future;
+use std::slice;
 use std::time::Duration;
 
+use lock_core::__client::run_work;
 use lock_core::clock::Moment;
 use lock_core::observe::{RecipeEvent, RunOutcome};
 use lock_core::{Acquire, Error, ErrorKind, Lease, LockClient, LockKey, Result};
@@ -190,7 +192,9 @@ impl Once {
             };
 
             let mut report = Report::start(self);
-            let result = work(lease.clone()).await;
+            // Boxed, so that its depth does not add to ours against the user's recursion limit.
+            let work = || Box::pin(work(lease.clone()));
+            let result = run_work(slice::from_ref(&lease), Moment::NEVER, work).await?;
             report.end(if result.is_ok() { RunOutcome::Unrecorded } else { RunOutcome::Failed });
             let output = result?;
 

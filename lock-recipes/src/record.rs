@@ -89,6 +89,10 @@ pub(crate) struct Served {
     pub(crate) schedule: String,
     /// Occurrences at or before this time are not owed.
     pub(crate) since: Millis,
+    /// An occurrence after this time may be caught up until the next one, so its marker has to last
+    /// that long.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) late_after: Option<Millis>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -9,6 +9,8 @@
 
 mod attempt;
 mod deference;
+mod job_run;
+mod late;
 mod ledger;
 mod memory;
 mod operators;
@@ -25,8 +27,8 @@ use lock_core::__client::jitter;
 use lock_core::clock::{Clock, Moment};
 use lock_core::{CancellationToken, Capability, Error, ErrorKind, Result, ValueSnapshot};
 
-pub use self::attempt::JobRun;
 use self::attempt::Recording;
+pub use self::job_run::JobRun;
 use self::memory::{Memory, Stored};
 use self::operators::Inbox;
 pub use self::plan::CatchUp;
@@ -49,7 +51,7 @@ impl Job {
     ///
     /// | event | effect |
     /// |---|---|
-    /// | no replica is running at the scheduled time, or the store is down | the latest occurrence is [caught up](crate::JobBuilder::catch_up), if it is less than [about a day](crate::JobBuilder::remember) old |
+    /// | no replica is running at the scheduled time, or the store is down | the latest occurrence is [caught up](crate::JobBuilder::catch_up), [until the next one is due](crate::JobBuilder::start_within) |
     /// | a run takes longer than the period | the latest occurrence follows it, and the others are missed |
     /// | the work fails, panics or exceeds [`at_most`](crate::JobBuilder::at_most) | it is retried after a backoff, up to three [attempts](crate::JobBuilder::attempts), by another replica if there is one |
     /// | the replica crashes or loses the lock | the same, on any replica |
@@ -61,8 +63,7 @@ impl Job {
     /// recording that. Make it idempotent, or allow only one attempt.
     ///
     /// The work's error is logged, and stored for [`status`](Self::status) where anyone who can
-    /// read the store can see it. Its output is discarded, so **`Ok(Err(_))` counts as a success**.
-    /// Flatten the result of a nested timeout or lock with `?`.
+    /// read the store can see it.
     ///
     /// # Errors
     ///
@@ -99,10 +100,10 @@ impl Job {
     ///     .await
     /// }
     /// ```
-    pub async fn serve<T, E, W, F>(&self, schedule: Schedule, mut work: W) -> Result<()>
+    pub async fn serve<E, W, F>(&self, schedule: Schedule, mut work: W) -> Result<()>
     where
         W: FnMut(JobRun) -> F,
-        F: Future<Output = Result<T, E>>,
+        F: Future<Output = Result<(), E>>,
         E: Display,
     {
         self.locks.require([Capability::Fencing, Capability::Values])?;
@@ -136,8 +137,7 @@ impl Job {
     /// can be spawned.
     ///
     /// The closure may own its data and change it from one attempt to the next. See
-    /// [Closures](crate#closures) if the compiler rejects yours. The work must return `Ok(())`, so
-    /// a nested error cannot be mistaken for a success.
+    /// [Closures](crate#closures) if the compiler rejects yours.
     ///
     /// # Errors
     ///
@@ -236,10 +236,10 @@ impl<'a> Server<'a> {
     }
 
     /// Does what is due, and returns how long to wait before the next cycle.
-    async fn cycle<T, E, W, F>(&mut self, work: &mut W) -> Result<Duration>
+    async fn cycle<E, W, F>(&mut self, work: &mut W) -> Result<Duration>
     where
         W: FnMut(JobRun) -> F,
-        F: Future<Output = Result<T, E>>,
+        F: Future<Output = Result<(), E>>,
         E: Display,
     {
         let view = self.read().await?;
@@ -293,6 +293,7 @@ impl<'a> Server<'a> {
         matches!(view.stored, Stored::Incomplete | Stored::Lost)
             || !self.is_registered
             || self.plan.position(&view.record).is_none()
+            || self.plan.must_announce(&view.record)
     }
 
     fn step(&self, view: &View) -> Step {

@@ -198,6 +198,9 @@ impl LockSet {
 
     /// Acquires all keys, runs the work while they are held, and releases them.
     ///
+    /// Tasks from [`Lease::spawn`](lock_core::Lease::spawn) count as part of the work, so this waits
+    /// for them before it releases any key.
+    ///
     /// The work is dropped at its next await point when the first key is lost, or when the
     /// [token](Self::cancelled_by) is cancelled. Each key then stays held until the
     /// [tasks](lock_core::Lease::spawn) that were spawned from its own lease have ended.
@@ -225,7 +228,7 @@ impl LockSet {
                 if !cancelled.is_cancelled() =>
             {
                 // Work that never yields can outlive its leases, so check the clock.
-                held.check(Duration::ZERO).map(|()| output)
+                held.check(Duration::ZERO).and(output)
             }
             loss = held.lost() => Err(loss.into()),
             () = cancelled.cancelled() => {

@@ -297,7 +297,7 @@ impl Lease {
     /// # async fn main() -> lock_core::Result<()> {
     /// # let locks = LockClient::new(MemoryProvider::new());
     ///
-    /// let guard = locks.lock("invoice/42").ttl(Duration::from_millis(50)).acquire().await?;
+    /// let guard = locks.lock("invoice/42").no_renewal().acquire().await?;
     /// tokio::select! {
     ///     _ = tokio::time::sleep(Duration::from_secs(60)) => println!("the work is done"),
     ///     Some(loss) = guard.lost() => println!("stopped: {loss}"),
@@ -335,7 +335,7 @@ impl Lease {
     ///
     /// let faults = Faults::new();
     /// let locks = LockClient::new(faults.around(MemoryProvider::new()));
-    /// let guard = locks.lock("k").ttl(Duration::from_secs(1)).auto_renew().acquire().await?;
+    /// let guard = locks.lock("k").ttl(Duration::from_secs(1)).acquire().await?;
     /// faults.next(Verb::Renew, 1, Fault::unavailable());
     /// let risk = guard.at_risk().await.expect("a renewal failed");
     /// assert!(risk.cause.is_unavailable() && guard.is_held());
@@ -364,7 +364,7 @@ impl Lease {
     /// # async fn main() -> lock_core::Result<()> {
     /// # let locks = LockClient::new(MemoryProvider::new());
     ///
-    /// let guard = locks.lock("invoice/42").ttl(Duration::from_millis(50)).acquire().await?;
+    /// let guard = locks.lock("invoice/42").no_renewal().acquire().await?;
     /// let stop = guard.cancellation_token().child_token();
     /// let worker = tokio::spawn(async move { stop.cancelled().await });
     /// worker.await.expect("it stops when the lock is lost");
@@ -378,17 +378,21 @@ impl Lease {
     /// Spawns a task that finishes under the lock even if the caller is dropped.
     ///
     /// Use it for a last step, such as recording that the work is done, which the next holder must
-    /// not overtake. If the guard is dropped, or the work of [`run`](crate::Acquire::run) or of a
-    /// recipe is dropped or panics, the lock stays held until the task ends. Any automatic renewal
-    /// continues, and [`drain`](crate::LockClient::drain) waits for the task and the release.
+    /// not overtake. The lock stays held and renewed until the task ends:
+    ///
+    /// * If the work of [`run`](crate::Acquire::run) or of a recipe returns, even with an error,
+    ///   the call waits for the task. A loss, a time limit or the end of the grace period cuts that
+    ///   wait short, with the same result as if the work itself had still been running. The task's
+    ///   output is ignored, so await the handle if it can fail.
+    /// * If that work is dropped or panics, or the guard is dropped, the lock is released in the
+    ///   background after the task. [`drain`](crate::LockClient::drain) waits for both.
     ///
     /// **The task must therefore not wait for that release**, whether through [`lost`](Self::lost),
     /// `drain`, an acquisition of the same key, or a loop such as `while lease.is_held() { .. }`.
     /// The task would keep the lock and the lock would keep the task, so no other process could ever
     /// get it. The client logs a warning once tasks have postponed a release for a whole TTL.
     ///
-    /// An explicit release does not wait for the task, nor does work that returns, even with an
-    /// error, so await the handle.
+    /// An explicit [`release`](crate::LockGuard::release) does not wait for the task.
     ///
     /// The task keeps running if the lock is lost. That also happens when the lock reaches its
     /// [`max_hold`](crate::Acquire::max_hold), or a job's run its `at_most`, so a long task should

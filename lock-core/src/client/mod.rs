@@ -24,4 +24,4 @@ pub use lease::Lease;
 pub use listing::Listing;
 pub use lock_client::LockClient;
 pub use release_error::ReleaseError;
-pub use work::{release_after_work, run_work};
+pub use work::{limit_renewals, release_after_work, run_work};

@@ -1,6 +1,6 @@
 //! Running work while a lock is held.
 
-use std::future::Future;
+use std::future::{Future, ready};
 use std::pin::{Pin, pin};
 use std::slice;
 use std::time::Duration;
@@ -87,6 +87,7 @@ impl Acquire {
     /// |---|---|
     /// | the lock is lost | the work is dropped at its next await point, after its [`grace`](Acquire::grace) period |
     /// | the [token](Acquire::cancelled_by) is cancelled | the work is dropped in the same way, or never started, and the lock is released; after any tasks from [`Lease::spawn`], that happens in the background |
+    /// | the work returns while tasks from [`Lease::spawn`] are running | they count as part of the work, so this call waits for them |
     /// | the work panics | the lock is released, and the panic propagates to the caller |
     /// | the release is not confirmed | the output is still returned, and the release is retried in the background; at worst the key expires with its TTL |
     ///
@@ -165,7 +166,8 @@ impl Acquire {
     /// * The [cancellation token](Acquire::cancelled_by) cancels only the wait for the lock.
     /// * The [`grace`](Acquire::grace) period has no effect.
     ///
-    /// If the work panics, the lock is released and the panic propagates to the caller.
+    /// If the work returns, this call also waits for its tasks from [`Lease::spawn`]. If it panics,
+    /// the lock is released and the panic propagates to the caller.
     ///
     /// # Errors
     ///
@@ -217,6 +219,8 @@ impl Acquire {
 
         match task.await.map_err(JoinError::try_into_panic) {
             Ok((Some(output), guard)) => {
+                // The work has returned, so this waits only for its tasks.
+                run_work(slice::from_ref(&lease), Moment::NEVER, || ready(())).await?;
                 release_after_work(guard).instrument(span).await.map(|()| output)
             }
             Ok((None, _guard)) => Err(lease.lost_error()),
@@ -317,13 +321,13 @@ async fn run_until_stopped<F: Future>(
     let (loss, limit) = tokio::select! {
         biased;
         // Work that never yields can outlive its lease, so check the clock.
-        output = &mut work => return lease.is_held().then_some(output),
+        output = &mut work => return output.ok().filter(|_| lease.is_held()),
         loss = lease.lost() => (loss, clock.now().after(grace)),
         () = wait_for_cancellation(cancelled) => {
             let limit = clock.now().after(grace);
             tokio::select! {
                 biased;
-                output = &mut work => return lease.is_held().then_some(output),
+                output = &mut work => return output.ok().filter(|_| lease.is_held()),
                 loss = lease.lost() => (loss, limit),
                 () = clock.sleep_until(limit) => return None,
             }

@@ -1,8 +1,9 @@
 //! Deciding whether work was interrupted, and releasing its lock accordingly (guarantee G5).
 //!
-//! Work is interrupted if it is dropped or panics. It then has not awaited its tasks from
-//! [`Lease::spawn`], which must finish under the lock. A recipe that stops work by itself, or catches
-//! its panic, returns normally, so the verdict is kept in the hold instead of in a result.
+//! Work is complete once it has returned and its tasks from [`Lease::spawn`] have ended. If it is
+//! dropped or panics before that, it is interrupted, and the tasks must still finish under the lock.
+//! A recipe that stops work by itself, or catches its panic, returns normally, so the verdict is
+//! kept in the hold instead of in a result.
 
 use super::guard::LockGuard;
 use super::lease::Lease;
@@ -10,18 +11,35 @@ use crate::clock::Moment;
 use crate::error::Result;
 use crate::holding::tasks;
 
-/// Runs work under these leases, and records in them if it is interrupted.
+/// Runs work under these leases and waits for its tasks, or records that it was interrupted.
 ///
-/// Its tasks may then keep the locks `until` this time, after which the locks count as lost.
+/// The work and its tasks may keep the locks `until` this time, after which the locks count as lost.
+///
+/// # Errors
+///
+/// Fails if a lock was lost before the tasks that the work left running had ended.
 pub async fn run_work<F: Future>(
     leases: &[Lease],
     until: Moment,
     work: impl FnOnce() -> F,
-) -> F::Output {
+) -> Result<F::Output> {
     let mut unfinished = Unfinished { leases, until };
+    unfinished.limit_renewals(until);
     let output = work().await;
+
+    // A task may start another one, on any of the leases.
+    while let Some(lease) = leases.iter().find(|lease| tasks::must_wait(&lease.hold)) {
+        Box::pin(tasks::wait(&lease.hold)).await?;
+    }
+    unfinished.limit_renewals(Moment::NEVER);
     unfinished.leases = &[];
-    output
+    Ok(output)
+}
+
+/// Makes a lock count as lost instead of being renewed after this time, even if its holder's
+/// runtime is blocked.
+pub fn limit_renewals(lease: &Lease, until: Moment) {
+    tasks::limit_renewals(&lease.hold, until);
 }
 
 /// Records an interruption in its leases when it is dropped.
@@ -30,23 +48,35 @@ struct Unfinished<'a> {
     until: Moment,
 }
 
+impl Unfinished<'_> {
+    /// Sets or lifts the limit, if the work has one.
+    #[inline]
+    fn limit_renewals(&self, until: Moment) {
+        if self.until != Moment::NEVER {
+            self.leases.iter().for_each(|lease| limit_renewals(lease, until));
+        }
+    }
+}
+
 impl Drop for Unfinished<'_> {
     #[inline]
     fn drop(&mut self) {
+        // A job still needs the lock to record the interruption.
+        self.limit_renewals(Moment::NEVER);
         for lease in self.leases {
             tasks::record_interruption(&lease.hold, self.until);
         }
     }
 }
 
-/// Releases a lock after [`run_work`]. If interrupted work has left tasks running, this returns at
-/// once and leaves the release to them.
+/// Releases a lock after [`run_work`]. If tasks are still running, this returns at once and leaves
+/// the release to them.
 ///
 /// # Errors
 ///
 /// Fails only if the lock was lost. Any other failure is retried in the background.
 pub async fn release_after_work(guard: LockGuard) -> Result<()> {
-    if tasks::has_abandoned_tasks(&guard.hold) {
+    if tasks::are_running(&guard.hold) {
         return Ok(());
     }
     guard.hold.release().await.or_else(|error| if error.is_lost() { Err(error) } else { Ok(()) })

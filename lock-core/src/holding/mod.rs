@@ -10,7 +10,7 @@
 //! |---|---|---|
 //! | `Validity` | until when is the lease guaranteed? | `renewal/` |
 //! | `RenewalState` | which renewals have failed, or are still awaited? | `renewal/` |
-//! | `Tasks` | must a dropped guard keep the lock for now? | `tasks.rs` |
+//! | `Tasks` | how long may work and its tasks keep the lock? | `tasks.rs` |
 //! | `Settlement` | what is left to send to free the key? | `release.rs`, `ending.rs` |
 //!
 //! A hold starts with an acquisition, or takes over a lease that exists already (`takeover.rs`).

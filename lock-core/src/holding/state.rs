@@ -15,7 +15,7 @@ use crate::loss::Loss;
 use crate::observe::HoldOutcome;
 
 /// How late a timer may fire on a runtime that is not blocked.
-const TIMER_SLACK: Duration = Duration::from_millis(100);
+pub(super) const TIMER_SLACK: Duration = Duration::from_millis(100);
 
 /// The caller's settings for holding a lock.
 #[derive(Clone, Debug)]

@@ -41,7 +41,6 @@ const LONG_DAY: Duration = Duration::from_secs(26 * 60 * 60);
 ///
 /// let locks = LockClient::new(MemoryProvider::new());
 /// let weekly = Job::builder(&locks, "weekly")
-///     .remember(7 * 24 * HOUR) // catch up after an outage of several days
 ///     .at_most(2 * HOUR) // stop a run that hangs
 ///     .attempts(5)
 ///     .build()?;
@@ -53,7 +52,7 @@ pub struct JobBuilder {
     locks: LockClient,
     lock: Acquire,
     name: String,
-    remember: Duration,
+    remember: Option<Duration>,
     wait: Option<Duration>,
     ttl: Option<Duration>,
     at_least: Duration,
@@ -75,7 +74,7 @@ impl JobBuilder {
             lock: locks.lock(&*name),
             locks: locks.clone(),
             name,
-            remember: max_ttl(locks).clamp(DAY, LONG_DAY),
+            remember: None,
             wait: None,
             ttl: None,
             at_least: Duration::ZERO,
@@ -99,16 +98,17 @@ impl JobBuilder {
     /// clocks and timers. What happens to an older occurrence depends on its source:
     ///
     /// * [`serve`](Job::serve) starts no attempt later than nine tenths of this time after its
-    ///   scheduled time or, for a retry, after its backoff. Raise it if you want to catch up
-    ///   after longer outages.
+    ///   scheduled time or, for a retry, after its backoff. If you set neither this nor
+    ///   [`start_within`](Self::start_within), the latest occurrence has until the next one is due.
     /// * One from [`Occurrence::at`](crate::Occurrence::at) or
-    ///   [`named`](crate::Occurrence::named) runs again.
+    ///   [`named`](crate::Occurrence::named) runs again. If the job is also served, it is
+    ///   remembered for at least as long as `serve` could catch up on it.
     /// * One from [`Schedule::next`](crate::Schedule::next) or
     ///   [`Occurrence::every`](crate::Occurrence::every) is remembered at least until the next one
     ///   is due. After that, it is skipped as [`TooOld`](crate::Skipped::TooOld) once its age
     ///   reaches nine tenths of this time.
     pub fn remember(mut self, time: Duration) -> Self {
-        self.remember = time;
+        self.remember = Some(time);
         self
     }
 
@@ -125,11 +125,15 @@ impl JobBuilder {
     }
 
     /// Sets a timeout for each run. Work that takes longer is dropped at its next await point,
-    /// before another run can start.
+    /// before another run can start. The time includes the wait for the work's tasks from
+    /// [`Lease::spawn`](lock_core::Lease::spawn).
+    ///
+    /// Work that blocks its thread cannot be dropped. Its lock is not renewed after this time, so
+    /// another run can start within one TTL.
     ///
     /// **This does not stop tasks and threads that the work has spawned.** They must check the
-    /// lease themselves. A task from [`Lease::spawn`](lock_core::Lease::spawn) finds the lock lost
-    /// after this time, and the next run starts when the task has ended or the lease has expired.
+    /// lease themselves. A task from `Lease::spawn` finds the lock lost after this time, and the
+    /// next run starts when the task has ended or the lease has expired.
     #[doc(alias = "max_hold", alias = "timeout")]
     pub fn at_most(mut self, time: Duration) -> Self {
         self.at_most = Some(time);
@@ -226,7 +230,9 @@ impl JobBuilder {
     /// within this time. Use it for work that must not run late, such as a nightly restart.
     /// Retries are not limited by it, so consider allowing only one attempt.
     ///
-    /// The default and maximum is nine tenths of [`remember`](Self::remember).
+    /// The maximum is nine tenths of [`remember`](Self::remember), which is also the default. If you
+    /// set neither, the latest occurrence is caught up and retried until the next one is due, even
+    /// if that is later, provided that the job was already served on this schedule at its time.
     pub fn start_within(mut self, time: Duration) -> Self {
         self.start_within = Some(time);
         self
@@ -238,8 +244,9 @@ impl JobBuilder {
     /// A time in the past makes the first deployment catch up, and one in the future lets the job
     /// take over from another scheduler at an agreed moment.
     ///
-    /// The first deployment looks back no further than [`start_within`](Self::start_within).
-    /// Earlier occurrences are neither run nor counted as missed, since the job had no record then.
+    /// The first deployment looks back no further than [`start_within`](Self::start_within), or
+    /// about 23 hours by default. Earlier occurrences are neither run nor counted as missed, since
+    /// the job had no record then.
     pub fn starting_at(mut self, time: SystemTime) -> Self {
         self.starting_at = Some(time);
         self
@@ -253,14 +260,14 @@ impl JobBuilder {
     /// settings need or cannot keep a lease for the [`remember`](Self::remember) time.
     pub fn build(self) -> Result<Job> {
         let name = LockKey::new(&self.name)?;
+        let remember = self.remember.unwrap_or(max_ttl(&self.locks).clamp(DAY, LONG_DAY));
 
         // Check the marker's key and TTL now, with the longest name that a scheduled time can have.
         let longest_key = format!("{name}/done/1970-01-01T00:00:00.000000000Z");
-        Marker { locks: self.locks.clone(), key: longest_key, ttl: self.remember, job: None }
-            .check()?;
+        Marker { locks: self.locks.clone(), key: longest_key, ttl: remember, job: None }.check()?;
 
-        let policy = self.policy()?;
-        let Self { locks, mut lock, remember, at_least, at_most, grace, .. } = self;
+        let policy = self.policy(remember)?;
+        let Self { locks, mut lock, at_least, at_most, grace, .. } = self;
         if at_most.is_some_and(|limit| limit.is_zero()) {
             return Err(invalid("`at_most` is zero, so no run could finish; choose a longer time"));
         }
@@ -269,7 +276,7 @@ impl JobBuilder {
         let mut pause = None;
         if !at_least.is_zero() {
             check_ttl(&locks, with_clock_margin(at_least))?;
-            pause = Some(as_marker(&locks, locks.lock(format!("{name}/pause"))).auto_renew());
+            pause = Some(as_marker(&locks, locks.lock(format!("{name}/pause"))));
         }
 
         if let Some(ttl) = self.ttl {
@@ -297,7 +304,7 @@ impl JobBuilder {
     }
 
     /// Checks the settings that need the job's record.
-    fn policy(&self) -> Result<Policy> {
+    fn policy(&self, remember: Duration) -> Result<Policy> {
         let Self { attempts, backoff, catch_up, start_within, starting_at, .. } = *self;
         let has_policy =
             (attempts, backoff, catch_up, start_within, starting_at) != Default::default();
@@ -308,7 +315,9 @@ impl JobBuilder {
         let (min_backoff, max_backoff) =
             backoff.unwrap_or((Duration::from_secs(10), Duration::from_secs(6 * 60)));
         // The missing tenth allows for differences between the replicas' clocks.
-        let window = self.remember - self.remember / 10;
+        let usable = |time: Duration| time - time / 10;
+        let window = usable(remember);
+        let catches_up_late = start_within.is_none() && self.remember.is_none();
 
         if attempts == Some(0) {
             return Err(invalid("`attempts` is zero, so the job could never run; use 1 or more"));
@@ -333,6 +342,7 @@ impl JobBuilder {
             catch_up: catch_up.unwrap_or_default(),
             window,
             start_within: start_within.unwrap_or(window),
+            late_window: catches_up_late.then(|| usable(max_ttl(&self.locks))),
             starting_at: starting_at.map(unix_millis),
         })
     }

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use lock_core::__client::{is_fully_renewed, spawn_before_drain};
+use lock_core::__client::{is_fully_renewed, limit_renewals, spawn_before_drain};
 use lock_core::clock::{Clock, Moment};
 use lock_core::{Acquire, LockGuard, Result};
 use tokio::task::JoinHandle;
@@ -53,6 +53,10 @@ impl Spacing {
     /// Starts the time between two runs. There is no marker if the job has no `at_least`.
     pub(crate) fn begin(job: &Job, pause: Option<LockGuard>) -> Self {
         let clock = Arc::clone(job.locks.clock());
+        if let Some((pause, at_most)) = pause.as_ref().zip(job.at_most) {
+            // A run that blocks its runtime must not keep the next one away through the marker.
+            limit_renewals(pause, clock.now().after(at_most.max(job.at_least)));
+        }
         Self { pause: pause.zip(job.pause.clone()), until: clock.now().after(job.at_least), clock }
     }
 
@@ -77,6 +81,7 @@ impl Drop for Spacing {
 }
 
 async fn keep(pause: LockGuard, lock: Acquire, clock: Arc<dyn Clock>, until: Moment) {
+    limit_renewals(&pause, Moment::NEVER);
     loop {
         let rest = until.since(clock.now());
         if rest < MIN_STORED_PAUSE {
@@ -97,7 +102,7 @@ async fn keep(pause: LockGuard, lock: Acquire, clock: Arc<dyn Clock>, until: Mom
     // The marker can be lost on its own, while the job's lock still keeps the next run away.
     let _ = pause.release().await;
     let rest = until.since(clock.now()).max(MIN_STORED_PAUSE);
-    if let Ok(pause) = lock.ttl(with_clock_margin(rest)).no_wait().acquire().await {
+    if let Ok(pause) = lock.ttl(with_clock_margin(rest)).no_renewal().no_wait().acquire().await {
         pause.forget();
     }
 }

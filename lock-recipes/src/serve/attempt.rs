@@ -3,15 +3,17 @@
 use std::any::Any;
 use std::fmt::Display;
 use std::pin::pin;
-use std::time::{Duration, SystemTime};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use lock_core::observe::{RecipeEvent, RunOutcome};
-use lock_core::{CancellationToken, FencingToken, Lease, Result};
+use lock_core::{Lease, Result};
 use tokio::task::JoinHandle;
 use tracing::Instrument as _;
 
 use super::ledger::Ending;
-use super::{MINUTE, Server, View, after};
+use super::{JobRun, MINUTE, Server, View, after};
 use crate::job::{Interruption, Job};
 use crate::occurrence::Occurrence;
 use crate::record::system_time;
@@ -21,73 +23,6 @@ pub(super) const LAST_WRITES: Duration = Duration::from_secs(5);
 
 /// How often a replica that cannot record its attempt looks whether another has finished the work.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
-
-/// One attempt at an occurrence, as passed to the work of [`Job::serve`](crate::Job::serve).
-#[derive(Clone, Debug)]
-pub struct JobRun {
-    lease: Lease,
-    occurrence: Occurrence,
-    scheduled: SystemTime,
-    attempt: u32,
-    is_requested: bool,
-    shutdown: CancellationToken,
-}
-
-impl JobRun {
-    /// Returns the occurrence, whose name is the same for every attempt on every replica. That
-    /// makes it a good idempotency key.
-    pub fn occurrence(&self) -> &Occurrence {
-        &self.occurrence
-    }
-
-    /// Returns the time for which the run was scheduled, which may be hours ago. For a
-    /// [requested run](crate::Job::request_run), that is the time of the request.
-    pub fn scheduled(&self) -> SystemTime {
-        self.scheduled
-    }
-
-    /// Returns the number of this attempt, starting at 1. An attempt that was stopped by a shutdown
-    /// is not counted, so its number is used again.
-    pub fn attempt(&self) -> u32 {
-        self.attempt
-    }
-
-    /// Returns whether an operator [asked](crate::Job::request_run) for this attempt. It is not
-    /// retried if it fails, and does not count towards the [limit](crate::JobBuilder::attempts).
-    pub fn is_requested(&self) -> bool {
-        self.is_requested
-    }
-
-    /// Returns whether the work should stop, because the replica is shutting down or has lost the
-    /// lock.
-    ///
-    /// **Work that stops early must return an error**, since `Ok` marks the occurrence as done.
-    pub fn is_stopping(&self) -> bool {
-        self.shutdown.is_cancelled() || !self.lease.is_held()
-    }
-
-    /// Waits until the work should stop. See [`is_stopping`](Self::is_stopping).
-    ///
-    /// # Cancel safety
-    ///
-    /// This method is cancel safe.
-    pub async fn stopping(&self) {
-        self.shutdown.run_until_cancelled(self.lease.lost()).await;
-    }
-
-    /// Returns the fencing token of the job's lock, which is larger for each attempt.
-    pub fn fencing_token(&self) -> Option<FencingToken> {
-        self.lease.fencing_token()
-    }
-
-    /// Returns the lease of the job's lock.
-    ///
-    /// **Do not set its [value](Lease::set_value)**, which is the job's record. Keep checkpoints
-    /// under a lock with another key.
-    pub fn lease(&self) -> &Lease {
-        &self.lease
-    }
-}
 
 /// The writes that follow an attempt.
 pub(super) struct Recording {
@@ -104,10 +39,10 @@ impl Server<'_> {
     ///
     /// If the lock is lost during the work, this future is dropped and nothing is recorded. The
     /// next holder then finds the attempt still running.
-    pub(super) async fn attempt<T, E, W, F>(&mut self, lease: Lease, view: View, work: &mut W)
+    pub(super) async fn attempt<E, W, F>(&mut self, lease: Lease, view: View, work: &mut W)
     where
         W: FnMut(JobRun) -> F,
-        F: Future<Output = Result<T, E>>,
+        F: Future<Output = Result<(), E>>,
         E: Display,
     {
         let Some((scheduled, entry)) = view.record.running() else { return };
@@ -119,6 +54,7 @@ impl Server<'_> {
             attempt: entry.attempt,
             is_requested: view.record.requested.as_ref().is_some_and(|one| one.run == *entry),
             shutdown: self.shutdown.clone(),
+            has_seen_stop: Arc::default(),
         };
 
         let name = &self.job.name;
@@ -133,6 +69,7 @@ impl Server<'_> {
             ending = supervise(self.job, run, work).instrument(span.clone()) => ending,
             never = self.follow_control() => match never {},
         };
+        let Some(ending) = ending else { return };
         let took = clock.now().since(began);
 
         self.recording = Some(span.in_scope(|| self.start_recording(lease, view, &ending, took)));
@@ -248,26 +185,30 @@ async fn succeeded_elsewhere(job: &Job, lease: &Lease, occurrence: &str) {
     }
 }
 
-/// Runs the work until it ends or has to be dropped.
-async fn supervise<T, E, W, F>(job: &Job, run: JobRun, work: &mut W) -> Ending
+/// Runs the work until it ends or has to be dropped. Returns `None` if a loss has interrupted it.
+async fn supervise<E, W, F>(job: &Job, run: JobRun, work: &mut W) -> Option<Ending>
 where
     W: FnMut(JobRun) -> F,
-    F: Future<Output = Result<T, E>>,
+    F: Future<Output = Result<(), E>>,
     E: Display,
 {
     let shutdown = run.shutdown.clone();
     if shutdown.is_cancelled() || !run.lease.is_held() {
-        return Ending::NotStarted;
+        return Some(Ending::NotStarted);
     }
 
     let lease = run.lease.clone();
+    let has_seen_stop = Arc::clone(&run.has_seen_stop);
     // Pinned here, so that `Job::supervise` adds nothing to the depth of the caller's future.
-    let work = pin!(async { work(run).await.map(drop).map_err(|error| format!("{error:#}")) });
+    let work = pin!(async { work(run).await.map_err(|error| format!("{error:#}")) });
     let ending = tokio::select! {
         biased;
         output = job.supervise(&lease, || work) => match output {
-            Ok(Ok(())) => Ending::Succeeded,
-            // Work that is told to stop does so by failing.
+            Ok(Ok(())) if !has_seen_stop.load(Ordering::Relaxed) => Ending::Succeeded,
+            Ok(Ok(())) if shutdown.is_cancelled() => {
+                Ending::Stopped("the work returned after it was told to stop".into())
+            }
+            Ok(Ok(())) | Err(Interruption::Lost(_)) => return None,
             Ok(Err(error)) if shutdown.is_cancelled() => Ending::Stopped(error),
             Ok(Err(error)) => Ending::Failed(error),
             Err(Interruption::Panic(panic)) => Ending::Failed(describe(&*panic)),
@@ -281,7 +222,7 @@ where
     if let Ending::Failed(error) | Ending::Stopped(error) = &ending {
         tracing::warn!(?error, "the job's work did not succeed");
     }
-    ending
+    Some(ending)
 }
 
 fn describe(panic: &(dyn Any + Send)) -> String {

@@ -40,6 +40,9 @@ pub(crate) struct Policy {
     pub(crate) window: Duration,
     /// How late the first attempt may start. At most `window`.
     pub(crate) start_within: Duration,
+    /// How late any attempt may start if its occurrence is still the latest. This is `None` if the
+    /// user has set one of the other two limits.
+    pub(crate) late_window: Option<Duration>,
     pub(crate) starting_at: Option<Millis>,
 }
 
@@ -179,8 +182,8 @@ impl Plan {
         let until_next = Duration::from_millis(next.saturating_sub(now.due));
         let age = Duration::from_millis(now.shared.saturating_sub(record.written));
         let step = match &record.current {
-            Some(current) => self.reconsider(current, until_next, deference, now),
-            None if until_next.is_zero() => self.choose(next, control, now),
+            Some(current) => self.reconsider(record, current, until_next, deference, now),
+            None if until_next.is_zero() => self.choose(record, next, control, now),
             None if age > RECORD_TTL / 2 => Step::Refresh,
             None => match Self::until_correction(record, next, now) {
                 Duration::ZERO => Step::Correct,
@@ -202,6 +205,7 @@ impl Plan {
     /// Decides about an occurrence whose last attempt did not succeed.
     fn reconsider(
         &self,
+        record: &Record,
         current: &Current,
         until_next: Duration,
         deference: Duration,
@@ -222,6 +226,7 @@ impl Plan {
             if current.run.has_crashed() { current.run.started } else { current.run.ended };
         let unfinished_at = unfinished_at.unwrap_or(current.scheduled);
         let too_late = unfinished_at.saturating_add(millis(self.retry_window(current.attempts)));
+        let too_late = too_late.max(self.last_late_start(record, current.scheduled));
 
         if until_superseded.is_zero() {
             return Step::GiveUp;
@@ -260,7 +265,7 @@ impl Plan {
     }
 
     /// Chooses among the occurrences that are due, of which `first` is the earliest.
-    fn choose(&self, first: Millis, control: &Control, now: Now) -> Step {
+    fn choose(&self, record: &Record, first: Millis, control: &Control, now: Now) -> Step {
         let mut latest = self.at_or_before(now.due).unwrap_or(first).max(first);
 
         // If a pause covers one of them, deal with those before the pause first.
@@ -287,7 +292,12 @@ impl Plan {
             CatchUp::Latest => latest,
             CatchUp::All => self.after(too_late).unwrap_or(latest).clamp(first, latest),
         };
-        if chosen > too_late { Step::Start(chosen) } else { Step::Miss(latest) }
+
+        // The latest one has until the next is due, unless it may have fallen into a pause.
+        let may_start_late = || {
+            now.shared <= self.last_late_start(record, chosen) && control.knows_pauses_at(chosen)
+        };
+        if chosen > too_late || may_start_late() { Step::Start(chosen) } else { Step::Miss(latest) }
     }
 
     /// Returns the delay after this many attempts.

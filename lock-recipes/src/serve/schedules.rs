@@ -33,8 +33,9 @@ impl Plan {
 
     /// Makes this the record's latest schedule, which owes nothing up to `since`.
     pub(super) fn register(&self, record: &mut Record, since: Millis) {
+        let late_after = self.late_after(record);
         record.schedules.retain(|served| served.schedule != self.name);
-        record.schedules.insert(0, Served { schedule: self.name.clone(), since });
+        record.schedules.insert(0, Served { schedule: self.name.clone(), since, late_after });
         record.schedules.truncate(MAX_SCHEDULES);
         self.update_next(record);
     }

@@ -6,11 +6,11 @@ use std::time::Duration;
 use lock_core::observe::{RecipeEvent, RunOutcome};
 use lock_core::{Error, ErrorKind, Lease, LockGuard, Result};
 
-use super::attempt::{JobRun, LAST_WRITES};
+use super::attempt::LAST_WRITES;
 use super::ledger::Ending;
 use super::memory::Stored;
 use super::plan::{Plan, Step, Unattempted};
-use super::{Server, View, after};
+use super::{JobRun, Server, View, after};
 use crate::job::Spacing;
 use crate::markers::Marker;
 use crate::record::{Entry, Millis, millis};
@@ -28,10 +28,10 @@ enum Prepared {
 
 impl Server<'_> {
     /// Brings the record up to date, and makes at most one attempt. Returns how long to wait.
-    pub(super) async fn turn<T, E, W, F>(&mut self, lease: Lease, work: &mut W) -> Result<Duration>
+    pub(super) async fn turn<E, W, F>(&mut self, lease: Lease, work: &mut W) -> Result<Duration>
     where
         W: FnMut(JobRun) -> F,
-        F: Future<Output = Result<T, E>>,
+        F: Future<Output = Result<(), E>>,
         E: Display,
     {
         let shutdown = self.shutdown.clone();
@@ -196,6 +196,16 @@ impl Server<'_> {
             None => {}
         }
 
+        if self.plan.must_announce(&view.record) {
+            // `Job::run` may have done the next occurrence early, and left a short marker.
+            let now = self.now().shared;
+            let time = match self.plan.after(now) {
+                Some(next) if self.has_marker(next).await? => next,
+                _ => now,
+            };
+            self.plan.announce(&mut view.record, time);
+        }
+
         let was_lost = view.stored == Stored::Lost;
         self.write(lease, view, counts).await?;
         self.is_registered = true;
@@ -262,9 +272,10 @@ impl Server<'_> {
 
     /// Returns the marker of the attempt that is running, or else of the current occurrence.
     pub(super) fn current_marker(&self, view: &View) -> Option<Marker> {
-        let current = view.record.current.as_ref().map(|current| &current.run);
-        let run = view.record.running().map(|(_, run)| run).or(current)?;
-        let left = view.record.next.unwrap_or(0).saturating_sub(self.now().shared);
+        let current = view.record.current.as_ref().map(|current| (current.scheduled, &current.run));
+        let (scheduled, run) = view.record.running().or(current)?;
+        let until = self.plan.owed_until(&view.record, scheduled);
+        let left = until.max(view.record.next.unwrap_or(0)).saturating_sub(self.now().shared);
         let left = Duration::from_millis(left).max(self.plan.retry_window(run.attempt));
         Some(self.job.marker(run.occurrence.as_ref()?, left))
     }

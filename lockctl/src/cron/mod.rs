@@ -64,7 +64,8 @@ pub(crate) struct CronArgs {
     /// Which occurrences to run when several are due, as after an outage or a slow run.
     #[arg(long, value_enum, value_name = "WHICH", default_value = "latest")]
     catch_up: Which,
-    /// Skip an occurrence that cannot start within this time. [default: 23h 24m]
+    /// Skip an occurrence that cannot start within this time. [default: 23h 24m, or for the
+    /// latest occurrence until the next is due]
     #[arg(long, value_parser = start_within, value_name = "TIME")]
     start_within: Option<Duration>,
     /// Stop the command if it runs for longer than this. That counts as a failed attempt.

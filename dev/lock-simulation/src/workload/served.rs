@@ -58,7 +58,7 @@ impl App {
             }
             let recipe = Recipe::Serve { replica, is_scheduled, is_requested };
             let marker = format!("served/done/{}", run.occurrence());
-            self.work(Purpose { recipe, item, marker, call }, run.lease(), work).await
+            self.work(Purpose { recipe, item, marker, call }, run.lease(), work).await.map(drop)
         };
         let serve = Box::pin(with_gauges(world, replica, job.serve(schedule, attempt)));
         let result = calling.with_shutdown(Some(shutdown), &token, serve).await;

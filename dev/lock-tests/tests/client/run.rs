@@ -4,7 +4,7 @@ use std::num::NonZeroU32;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use lock_core::{Acquire, CancellationToken, LockClient, Result};
+use lock_core::{Acquire, CancellationToken, Lease, LockClient, Result};
 use lock_memory::{Fault, Faults, MemoryProvider, Verb};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
@@ -212,4 +212,42 @@ async fn drain_waits_for_the_task_of_a_dropped_run() {
     locks.drain().await;
     assert_eq!(began.elapsed(), ms(5_000));
     assert!(locks.inspect("k").await.unwrap().is_free());
+}
+
+/// Covers G5.
+#[tokio::test(start_paused = true)]
+async fn work_that_returns_waits_for_its_task() {
+    let locks = LockClient::new(MemoryProvider::new());
+    let began = Instant::now();
+    let work = |lease: Lease| drop(lease.spawn(sleep(3 * TTL)));
+
+    locks.lock("k").ttl(TTL).run(async |lease| work(lease)).await.unwrap();
+    assert_eq!(began.elapsed(), 3 * TTL);
+    locks.lock("k").ttl(TTL).no_wait().run_blocking(work).await.unwrap();
+    assert_eq!(began.elapsed(), 6 * TTL);
+
+    let guard = locks.lock("k").try_acquire().await.unwrap();
+    work(guard.lease());
+    guard.release().await.unwrap();
+    assert_eq!(began.elapsed(), 6 * TTL, "an explicit release does not wait");
+}
+
+/// Covers G5.
+#[tokio::test(start_paused = true)]
+async fn max_hold_and_the_grace_period_cut_the_wait_for_a_task_short() {
+    let locks = LockClient::new(MemoryProvider::new());
+    let token = CancellationToken::new();
+    let work = async |lease: Lease| {
+        token.cancel();
+        lease.spawn(sleep(9 * TTL));
+    };
+
+    let began = Instant::now();
+    let stopped = locks.lock("a").cancelled_by(token.clone()).grace(TTL).run(work).await;
+    assert!(stopped.unwrap_err().is_cancelled());
+    assert_eq!(began.elapsed(), TTL);
+    assert!(locks.lock("a").try_acquire().await.unwrap_err().is_held_by_another());
+
+    assert!(locks.lock("b").max_hold(TTL).run(work).await.unwrap_err().is_lost());
+    assert_eq!(began.elapsed(), 2 * TTL);
 }

@@ -72,3 +72,19 @@ fn warns_if_a_task_keeps_a_served_job_locked_after_a_panic() {
     });
     assert_eq!(log.text().matches("`Lease::spawn`").count(), 1, "{}", log.text());
 }
+
+/// Covers G5.
+#[test]
+fn warns_once_if_work_that_has_returned_waits_for_a_task_for_a_ttl() {
+    for (task, warnings) in [(29, 0), (45, 1), (3000, 1)] {
+        let log = Log::default();
+        log.capture(Level::WARN, true, async {
+            let client = LockClient::new(MemoryProvider::new());
+            let task = tokio::time::sleep(Duration::from_secs(task));
+            let run = client.lock("nightly").run(async |lease| drop(lease.spawn(task)));
+            let _ = tokio::time::timeout(Duration::from_secs(100), run).await;
+            tokio::time::sleep(Duration::from_secs(3600)).await;
+        });
+        assert_eq!(log.text().matches("`Lease::spawn`").count(), warnings, "{}", log.text());
+    }
+}

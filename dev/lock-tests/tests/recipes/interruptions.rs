@@ -99,7 +99,7 @@ const CALLS: [Call; 3] = [Call::Run, Call::RunNow, Call::Serve];
 #[tokio::test(start_paused = true)]
 async fn interrupted_work_keeps_its_lock_until_its_task_ends() {
     for call in CALLS {
-        for exit in [Exit::Shutdown, Exit::Panic, Exit::Abort] {
+        for exit in [Exit::Shutdown, Exit::Panic, Exit::Abort, Exit::Return] {
             let run = Started::new(call, exit, None).await;
             sleep(10 * SECOND).await;
 
@@ -115,7 +115,7 @@ async fn interrupted_work_keeps_its_lock_until_its_task_ends() {
 async fn task_that_outlasts_at_most_loses_the_lock_before_the_next_run() {
     let at_most = 30 * SECOND;
     for call in CALLS {
-        for exit in [Exit::Never, Exit::Shutdown, Exit::Panic, Exit::Abort] {
+        for exit in [Exit::Never, Exit::Shutdown, Exit::Panic, Exit::Abort, Exit::Return] {
             let run = Started::new(call, exit, Some(at_most)).await;
 
             let loss = run.lease.lost().await;
@@ -127,14 +127,5 @@ async fn task_that_outlasts_at_most_loses_the_lock_before_the_next_run() {
                 "{call:?}, {exit:?}: {next:?}"
             );
         }
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn work_that_returns_is_released_without_waiting_for_its_task() {
-    for call in CALLS {
-        let run = Started::new(call, Exit::Return, Some(30 * SECOND)).await;
-        assert!(run.next_run().await < SECOND, "{call:?}");
-        assert!(run.lease.lost().await.is_none(), "{call:?}");
     }
 }

@@ -18,4 +18,5 @@ mod responses;
 mod serve;
 mod shutdown;
 mod single_runs;
+mod tasks;
 mod virtual_time;

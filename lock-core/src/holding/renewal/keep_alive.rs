@@ -54,7 +54,7 @@ fn dispatch(due: Vec<Arc<Hold>>) {
     for hold in due {
         // Checked first, so that a lease that expired while the runtime was blocked says so.
         hold.stop_if_due();
-        tasks::warn_if_overdue(&hold);
+        tasks::check_limits(&hold);
         hold.state().renewal_started = true;
         classes.entry(class(&hold)).or_default().push(hold);
     }

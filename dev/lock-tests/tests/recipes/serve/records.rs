@@ -64,7 +64,7 @@ async fn record_of_format_1_is_continued_and_keeps_unknown_fields() {
     });
     let after = json!({
         "kind": "job", "format": 1, "written": hour(1) + 61_000, "later": [1, 2],
-        "schedules": [{ "schedule": "every 1h", "since": hour(0) }],
+        "schedules": [{ "schedule": "every 1h", "since": hour(0), "late_after": hour(1) + 60_000 }],
         "settled": hour(1), "next": hour(2), "failing_since": null, "current": null,
         "last": succeeded, "last_success": succeeded, "succeeded": 5, "failed": 5, "missed": 6,
         "history": [failed, succeeded],
