@@ -22,11 +22,12 @@ pub(super) fn check(facts: &Facts<'_>, verdict: &mut Verdict) {
             stopped(facts, verdict, hold, &facts.history.calls[index]);
         }
     }
-    for (call, work) in facts.history.calls.iter().zip(work) {
+    for (index, (call, work)) in facts.history.calls.iter().zip(work).enumerate() {
         returned(facts, verdict, call, &work);
         match call.kind {
             CallKind::Run(takes) | CallKind::Set { takes, .. } => {
-                reported(facts, verdict, call, &work, takes);
+                let task = facts.history.holds.iter().find(|hold| hold.terms.parent == Some(index));
+                reported(facts, verdict, call, &work, task, takes);
             }
             CallKind::Drain(run) => drained(facts, verdict, call, run),
             _ => {}
@@ -170,12 +171,13 @@ fn returned(facts: &Facts<'_>, verdict: &mut Verdict, call: &Call, work: &[&Hold
     }
 }
 
-/// Checks the result of `run`, on one key or a set.
+/// Checks the result of `run`, on one key or a set. The work lasts until its task has ended.
 fn reported(
     facts: &Facts<'_>,
     verdict: &mut Verdict,
     call: &Call,
     work: &[&Hold],
+    task: Option<&Hold>,
     takes: Duration,
 ) {
     let (Some(result), Some(ended)) = (&call.result, call.ended) else { return };
@@ -195,9 +197,12 @@ fn reported(
     };
     let is_possible = (has_all || work.is_empty())
         && match result {
-            Ok(_) => is_whole && !work.iter().any(was_told),
+            Ok(_) => {
+                is_whole && !work.iter().any(was_told) && task.is_none_or(|one| one.ended <= ended)
+            }
             Err(error) if error.is_cancelled() => call.shutdown.is_some_and(|(at, grace)| {
-                work.iter().all(|hold| hold.ended >= at + at_least(grace))
+                let outlasts = |hold: &Hold| hold.ended >= at + at_least(grace);
+                work.iter().copied().all(outlasts) || task.is_some_and(outlasts)
             }),
             Err(error) if error.is_timed_out() => {
                 let wait = if let CallKind::Set { wait, .. } = call.kind {
@@ -208,7 +213,9 @@ fn reported(
                 work.is_empty() && wait.is_some_and(|wait| ended >= call.began + at_least(wait))
             }
             // `Kept` and `FalseLoss` judge a loss that the work was told of.
-            Err(error) => error.is_lost() && work.iter().any(|hold| hold.loss.is_some()),
+            Err(error) => {
+                error.is_lost() && work.iter().copied().chain(task).any(|hold| hold.loss.is_some())
+            }
         };
     if is_possible {
         return;

@@ -25,13 +25,12 @@ impl App {
         let run = lock.run(async |lease| {
             let terms = Terms::of_work(index, usage.attention);
             let holder = Holder::new(self, &lease, Mode::Exclusive, terms);
-            let task = usage.task.map(|time| holder.spawn(time));
+            if let Some(time) = usage.task {
+                holder.spawn(time); // `run` has to wait for it
+            }
             holder.work(usage.work).await;
             if usage.exit == Exit::Panic {
                 resume_unwind(Box::new(Injected));
-            }
-            if let Some(task) = task {
-                task.join().await;
             }
         });
         let drop_after = if let Exit::Drop(after) = usage.exit { after } else { 1 << 32 };
