@@ -320,10 +320,13 @@ impl Job {
         F: Future<Output = Result<T, E>>,
         E: From<Error>,
     {
-        if let Some(occurrence) = occurrence
-            && self.marker(occurrence, Duration::ZERO).exists().await?
-        {
-            return Ok(Some(Skipped::DoneAlready));
+        let mut owed_for = Duration::ZERO;
+        if let Some(marker) = occurrence.map(|one| self.marker(one, Duration::ZERO)) {
+            if marker.exists().await? {
+                return Ok(Some(Skipped::DoneAlready));
+            }
+            // Replicas that serve this job must find the marker for as long as they may catch up.
+            owed_for = Box::pin(self.time_owed_by_serve(&marker)).await?;
         }
 
         // A missing marker proves nothing if it may already have expired.
@@ -332,13 +335,6 @@ impl Job {
         {
             return Ok(Some(Skipped::TooOld));
         }
-
-        // Replicas that serve this job must find the marker for as long as they may catch up.
-        let owed_for = match occurrence {
-            Some(_) => Box::pin(self.time_owed_by_serve()).await?,
-            None => Duration::ZERO,
-        };
-        let marker = || occurrence.map(|one| self.marker(one, one.time_left().max(owed_for)));
 
         let clock = self.locks.clock();
         let pause = match self.wait_for_pause(end).await {
@@ -360,7 +356,8 @@ impl Job {
 
         let (ended, outcome) = match output {
             Ok(Ok(output)) => {
-                call.success.record(output, lease.clone(), marker()).await;
+                let marker = occurrence.map(|one| self.marker(one, one.time_left().max(owed_for)));
+                call.success.record(output, lease.clone(), marker).await;
                 (Ok(Ok(None)), RunOutcome::Succeeded)
             }
             Ok(Err(error)) => (Ok(Err(error)), RunOutcome::Failed),

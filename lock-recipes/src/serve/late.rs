@@ -12,6 +12,7 @@ use lock_core::{Capability, Error, Result};
 
 use super::plan::Plan;
 use crate::job::Job;
+use crate::markers::Marker;
 use crate::record::{Millis, Record, millis, unix_millis};
 use crate::schedule::Schedule;
 
@@ -55,25 +56,23 @@ impl Plan {
 }
 
 impl Job {
-    /// Returns for how long replicas that serve this job may catch up on an occurrence that is run
-    /// now. The caller must hold the job's lock.
-    pub(crate) async fn time_owed_by_serve(&self) -> Result<Duration> {
+    /// Returns for how long replicas that serve this job may catch up on the occurrence with this
+    /// marker, if it is run now. The caller must hold the job's lock.
+    pub(crate) async fn time_owed_by_serve(&self, marker: &Marker) -> Result<Duration> {
         if !self.locks.capabilities().has(Capability::Values) {
             return Ok(Duration::ZERO);
         }
-        let read = async {
-            let snapshot = self.locks.value(&self.name).await?;
-            let now = Duration::from_millis(unix_millis(self.time_of(&snapshot)));
-            Ok::<_, Error>(
-                Record::decode(self.name.as_str(), &snapshot)?.map(|record| (record, now)),
-            )
+        let snapshot =
+            match marker.retry(Error::is_unavailable, || self.locks.value(&self.name)).await {
+                Ok(snapshot) => snapshot,
+                Err(error) if error.is_unavailable() => return Err(error),
+                // `run` needs no record, so it also works where it cannot read one.
+                Err(_) => return Ok(Duration::ZERO),
+            };
+        let Ok(Some(record)) = Record::decode(self.name.as_str(), &snapshot) else {
+            return Ok(Duration::ZERO);
         };
-        let (record, now) = match read.await {
-            Ok(Some(found)) => found,
-            Err(error) if error.is_unavailable() => return Err(error),
-            // `run` needs no record, so it also works where it cannot read one.
-            Ok(None) | Err(_) => return Ok(Duration::ZERO),
-        };
+        let now = Duration::from_millis(unix_millis(self.time_of(&snapshot)));
 
         // The occurrence's name need not tell its time, and it may be run ahead of that time.
         let time_owed = |name| {

@@ -172,3 +172,34 @@ async fn success_on_a_shorter_schedule_is_not_repeated_if_only_its_marker_was_wr
     assert_eq!(deploy(&world, |job| job).await, []);
     assert_eq!(world.counts().await[0], 1);
 }
+
+/// Covers J1.
+#[tokio::test(start_paused = true)]
+async fn run_waits_until_it_can_read_the_record() {
+    let world = World::starting_at(FEBRUARY - HOUR);
+    deploy(&world, |job| job).await;
+    let runner = world.replica();
+    runner.faults.next(Verb::ReadValue, 3, Fault::unavailable());
+    let job = runner.builder("job").build().unwrap();
+    let run = job.run(Occurrence::at(date(FEBRUARY)), async |_| Ok::<_, Error>(())).await;
+    assert_eq!(run.unwrap(), Run::Done(()));
+
+    sleep(3 * DAY).await;
+    assert_eq!(deploy(&world, |job| job).await, []);
+}
+
+/// This pins the field `late_after`.
+#[tokio::test(start_paused = true)]
+async fn stored_announcement_is_honored() {
+    let record = json!({
+        "kind": "job", "format": 1, "written": 1_798_848_000_000_u64, "next": 1_801_440_000_000_u64,
+        "schedules": [{
+            "schedule": "0 0 1 * * UTC",
+            "since": 1_798_848_000_000_u64,
+            "late_after": 1_798_848_000_000_u64,
+        }],
+    });
+    let world = World::starting_at(FEBRUARY + 3 * DAY);
+    overwrite(&world, 1, &record.to_string(), Ttl::MAX).await;
+    assert_eq!(deploy(&world, |job| job).await, [(FEBRUARY, 1), (FEBRUARY, 2)]);
+}
