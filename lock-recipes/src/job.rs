@@ -326,7 +326,7 @@ impl Job {
                 return Ok(Some(Skipped::DoneAlready));
             }
             // Replicas that serve this job must find the marker for as long as they may catch up.
-            owed_for = Box::pin(self.time_owed_by_serve(&marker)).await?;
+            owed_for = self.time_owed_by_serve(&marker).boxed().await?;
         }
 
         // A missing marker proves nothing if it may already have expired.

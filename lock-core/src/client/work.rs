@@ -5,6 +5,8 @@
 //! A recipe that stops work by itself, or catches its panic, returns normally, so the verdict is
 //! kept in the hold instead of in a result.
 
+use std::pin::Pin;
+
 use super::guard::LockGuard;
 use super::lease::Lease;
 use crate::clock::Moment;
@@ -29,7 +31,9 @@ pub async fn run_work<F: Future>(
 
     // A task may start another one, on any of the leases.
     while let Some(lease) = leases.iter().find(|lease| tasks::must_wait(&lease.hold)) {
-        Box::pin(tasks::wait(&lease.hold)).await?;
+        // Erased, so that it adds nothing to the size or the depth of the caller's future.
+        let wait: Pin<Box<dyn Future<Output = _> + Send>> = Box::pin(tasks::wait(&lease.hold));
+        wait.await?;
     }
     unfinished.limit_renewals(Moment::NEVER);
     unfinished.leases = &[];
