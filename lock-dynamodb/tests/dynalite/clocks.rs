@@ -78,7 +78,7 @@ async fn a_wrong_clock_is_named_with_its_distance() {
     assert!(error.is_denied() && !format!("{error:#} {error:?}").contains("t0ken"), "{error:?}");
 }
 
-/// Like Lambda between two invocations, a runtime does nothing unless it is given a future.
+/// As on Lambda between two invocations, nothing renews the lease or drives the connections.
 #[test]
 fn a_frozen_client_reports_its_loss_and_locks_again() {
     let runtime = || Builder::new_current_thread().enable_all().build().unwrap();
@@ -87,7 +87,7 @@ fn a_frozen_client_reports_its_loss_and_locks_again() {
     let frozen = runtime();
     let url = support::url(&table.name, proxy.port) + "&skew=0s";
     let locks = LockClient::new(frozen.block_on(support::connect(&url)).unwrap());
-    let old = frozen.block_on(locks.lock("k").ttl(5 * SECOND).acquire()).unwrap();
+    let old = frozen.block_on(locks.lock("k").ttl(5 * SECOND).no_renewal().acquire()).unwrap();
 
     runtime().block_on(async {
         table.direct_client().await.lock("k").acquire().await.unwrap().release().await.unwrap();

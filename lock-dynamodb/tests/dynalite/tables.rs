@@ -182,7 +182,7 @@ async fn a_time_to_live_that_is_denied_or_not_reported_is_unknown() {
 async fn one_attempt_by_a_new_process_takes_an_expired_lock() {
     const TTL: Duration = Duration::from_secs(4);
     let table = Table::new();
-    let _token = table.client().await.lock("k").ttl(TTL).acquire().await.unwrap().detach();
+    table.client().await.lock("k").ttl(TTL).acquire().await.unwrap().forget();
     tokio::time::sleep(TTL + 5 * SECOND).await;
     table.client().await.lock("k").try_acquire().await.unwrap().release().await.unwrap();
 }

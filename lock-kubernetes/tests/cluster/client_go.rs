@@ -59,7 +59,7 @@ async fn client_go_waits_for_our_lock_and_takes_it_after_the_release() {
 async fn client_go_waits_for_as_long_as_our_renewals_last() {
     let namespace = Namespace::create().await;
     let ttl = Duration::from_secs(6);
-    let guard = namespace.locks().await.lock("k").acquire().await.unwrap();
+    let guard = namespace.locks().await.lock("k").no_renewal().acquire().await.unwrap();
     let contender = start(&namespace, EAGER);
     until_logged(&contender, "attempting to acquire leader lease").await;
     tokio::time::sleep(ttl).await;

@@ -35,7 +35,8 @@ async fn a_front_end_with_a_wrong_clock_never_ends_a_lease_early() {
         let key = format!("{holder} against {waiter}");
         let holder = shifted(&namespace, holder).await;
         let waiter = shifted(&namespace, waiter).await;
-        let first = holder.lock(&key).ttl(Duration::from_secs(8)).acquire().await.unwrap();
+        let first =
+            holder.lock(&key).ttl(Duration::from_secs(8)).no_renewal().acquire().await.unwrap();
         let eager = lock_core::Backoff::fixed(Duration::from_millis(200));
         let second = waiter.lock(&key).retry(eager).acquire().await.unwrap();
         assert!(!first.is_held(), "{key}: two holders");

@@ -179,7 +179,7 @@ async fn a_damaged_or_made_up_response_is_neither_absent_nor_written() {
 async fn throttling_holds_waiters_back_but_not_holders() {
     let place = Place::new(Service::S3);
     let holder = place.client().await;
-    let guard = holder.lock("k").acquire().await.unwrap();
+    let guard = holder.lock("k").no_renewal().acquire().await.unwrap();
     let waiter = place.client().await;
     place.relay.script(|_| Some(refusal(503, "SlowDown")));
     assert!(guard.renew().await.unwrap_err().is_unavailable());

@@ -112,7 +112,7 @@ async fn long_poll_interval_does_not_delay_a_waiter() {
     let other = LockClient::new(store);
     let began = tokio::time::Instant::now();
     let released = one.lock("released").ttl(10 * HOUR).acquire().await.unwrap();
-    let _expires = one.lock("expires").ttl(2 * HOUR).acquire().await.unwrap();
+    let _expires = one.lock("expires").ttl(2 * HOUR).no_renewal().acquire().await.unwrap();
     tokio::spawn(async move {
         tokio::time::sleep(HOUR).await;
         released.release().await

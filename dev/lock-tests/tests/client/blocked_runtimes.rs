@@ -104,7 +104,7 @@ fn renewal_that_is_stuck_on_the_blocked_runtime_is_retried() {
         let is_first = !started.send_replace(true);
         async move {
             if is_first {
-                pending().await
+                pending::<()>().await;
             }
         }
     };
@@ -120,7 +120,10 @@ fn renewal_that_is_stuck_on_the_blocked_runtime_is_retried() {
 #[tokio::test]
 async fn requests_return_to_the_callers_runtime_once_it_responds() {
     let (sender, mut runtimes) = tokio::sync::mpsc::unbounded_channel();
-    let report = move || ready(sender.send(Handle::current().id()).unwrap_or_default());
+    let report = move || {
+        let _ = sender.send(Handle::current().id());
+        ready(())
+    };
     let guard = lock(report).acquire().await.unwrap();
     block_until_renewed(&guard);
 
