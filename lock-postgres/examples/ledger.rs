@@ -27,7 +27,9 @@ pub(crate) async fn run(database: Config) -> Result<(), Box<dyn Error>> {
     let config = PostgresConfig::new(database).migrate(true);
     let locks = LockClient::new(PostgresProvider::connect(config).await?);
 
-    let paused = locks.lock("invoice/42").ttl(Duration::from_secs(1)).acquire().await?;
+    // A paused process renews nothing.
+    let unrenewed = locks.lock("invoice/42").ttl(Duration::from_secs(1)).no_renewal();
+    let paused = unrenewed.acquire().await?;
     println!("worker 1 has the lock for a second, and is paused");
     let next = locks.lock("invoice/42").acquire().await?; // waits until the lease has expired
     pay(&mut db, &next, "worker 2").await?;
