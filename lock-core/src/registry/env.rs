@@ -70,7 +70,7 @@ impl LocksConfig {
     /// | `LOCK_<NAME>_REQUEST_TIMEOUT`, such as `5s` | sets its [request timeout](crate::ClientBuilder::request_timeout) |
     /// | `LOCK_DEFAULT` | sets the default provider |
     /// | any other `LOCK_<NAME>_…` for a configured provider | is rejected |
-    /// | any other variable, even if it starts with `LOCK_` | is ignored, with a warning if it looks like a misspelling |
+    /// | any other variable, even if it starts with `LOCK_` | is ignored, unless it looks like a misspelling |
     ///
     /// Whitespace and quotes around a value are ignored. An empty variable counts as unset, except
     /// that an empty `LOCK_<NAME>_URL` without a file is rejected.
@@ -78,12 +78,16 @@ impl LocksConfig {
     /// If a Kubernetes cluster has a service named `lock-jobs`, it injects variables such as
     /// `LOCK_JOBS_SERVICE_HOST` into every container. These are ignored.
     ///
-    /// # Warnings
+    /// # Misspelt variables
     ///
-    /// A misspelt variable leaves the file's setting in force, so this method logs a `tracing`
-    /// warning that suggests the right name for variables such as `LOCK_URL`, `LOCK_JOB_TTL` or
-    /// `locks_jobs_url`. It also warns if the configuration has providers and a variable adds
-    /// another, unless `LOCK_DEFAULT` selects that one. Install the subscriber first.
+    /// A variable such as `LOCK_URL`, `LOCK_JOB_URL` or `locks_jobs_url` leaves the configured URL
+    /// of `jobs` in force. If that is a `memory://` URL, this method fails and names the right
+    /// variable. If the memory store is intended, set `LOCK_JOBS_URL=memory://`. A variable that
+    /// holds something other than a store's URL, such as an `https://` address, is no such error.
+    ///
+    /// For any other misspelling, such as `LOCK_JOB_TTL`, it logs a `tracing` warning. It also
+    /// warns if the configuration has providers and a variable adds another, unless `LOCK_DEFAULT`
+    /// selects that one. Install the subscriber first.
     ///
     /// # Errors
     ///
@@ -125,6 +129,7 @@ impl LocksConfig {
     /// | when | the message includes |
     /// |---|---|
     /// | a provider has an unknown variable | the known variables |
+    /// | a misspelt variable leaves a provider on `memory://` | the right name |
     /// | a URL is empty, or its file cannot be read | the variable's name |
     /// | a variable is set twice with different capitalization | its name |
     /// | a TTL, wait or timeout is not a duration | its name |
@@ -173,7 +178,7 @@ impl LocksConfig {
 
         // This comes before the remaining checks, because a misspelling often explains their
         // errors.
-        Environment { vars: &vars, config: &self, named: &named }.warn();
+        Environment { vars: &vars, config: &self, named: &named }.check()?;
 
         for (variable, values) in &lock_vars {
             if variable != "default" {

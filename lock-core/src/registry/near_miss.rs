@@ -1,14 +1,23 @@
-//! Warning about environment variables that were probably meant to configure a provider.
+//! Finding environment variables that were probably meant to configure a provider.
 //!
-//! These cannot be errors, because the application may have variables of its own with such names.
-//! Values are never logged, since they may contain passwords.
+//! The application may have variables of its own with such names, so most only cause a warning. One
+//! that leaves a provider in memory is an error, because every replica would then get the same
+//! lock. Values are never shown, since they may contain passwords.
 
-use super::config::LocksConfig;
+use super::config::{LocksConfig, as_name};
 use super::variables::{SETTINGS, is_from_kubernetes, provider_of, variable_name};
+use crate::backend::ProviderUrl;
+use crate::error::{Error, Result};
 use crate::text::{listed, tidy};
 
 /// The prefixes of the variables that `lockctl` and the test kit set.
 const RESERVED: [&str; 2] = ["LOCK_HELD_", "LOCK_TESTKIT_"];
+
+/// The schemes of URLs that lead to something other than a shared store.
+const OTHER_SCHEMES: [&str; 6] = ["file", "http", "https", "memory", "ws", "wss"];
+
+/// Stands for the provider's name in a suggestion, if several could be meant.
+const ANY_NAME: &str = "<name>";
 
 /// The variables that `with_vars` was given, and the configuration after it has applied their URLs.
 pub(super) struct Environment<'a> {
@@ -18,50 +27,74 @@ pub(super) struct Environment<'a> {
     pub(super) named: &'a [String],
 }
 
+/// A variable that probably does not do what it was meant to.
+struct Suspect {
+    /// What it does, as in "is ignored".
+    effect: String,
+    /// The valid variable that it resembles, without `LOCK_`. That one is not set.
+    meant: Option<String>,
+}
+
 impl Environment<'_> {
-    /// Logs a warning for each suspicious variable.
-    pub(super) fn warn(&self) {
+    /// Fails if a misspelt variable leaves a provider in memory, and logs a warning for any other
+    /// suspicious one.
+    pub(super) fn check(&self) -> Result<()> {
         for (variable, value) in self.vars {
             let value = tidy(value);
-            if value.is_empty() || RESERVED.iter().any(|prefix| variable.starts_with(prefix)) {
+            let Some(Suspect { effect, meant }) = self.suspect(variable, value) else { continue };
+            let problem = format!("the environment variable {} {effect}", variable.escape_debug());
+            let Some(meant) = meant else {
+                let names = listed(self.named);
+                tracing::warn!("{problem}; add it there if that is intended; configured: {names}");
                 continue;
-            }
-            let rest = variable.strip_prefix("LOCK_").map(str::to_lowercase).unwrap_or_default();
-            let problem = match provider_of(&rest, self.config.names()) {
-                Some((name, "url" | "url_file")) => self.added(variable, value, name),
-                // These are applied, or rejected with an error.
-                Some(_) => None,
-                None if rest == "default" => None,
-                None => self.ignored(variable, value),
             };
-            if let Some(problem) = problem {
-                tracing::warn!("the environment variable {} {problem}", variable.escape_debug());
+
+            let right = variable_name(&meant);
+            if let Some(name) = self.left_in_memory(&meant, variable, value) {
+                return Err(Error::misconfigured(format!(
+                    "{problem}, so `{name}` would keep its locks in memory, where they exclude no \
+                     other process; rename the variable to {right}, or set {}=memory:// if that \
+                     is intended",
+                    variable_name(&format!("{name}_url"))
+                )));
             }
+            tracing::warn!("{problem}; did you mean {right}?");
+        }
+        Ok(())
+    }
+
+    fn suspect(&self, variable: &str, value: &str) -> Option<Suspect> {
+        if value.is_empty() || RESERVED.iter().any(|prefix| variable.starts_with(prefix)) {
+            return None;
+        }
+        let rest = variable.strip_prefix("LOCK_").map(str::to_lowercase).unwrap_or_default();
+        match provider_of(&rest, self.config.names()) {
+            Some((name, "url" | "url_file")) => self.added(variable, value, name),
+            // These are applied, or rejected with an error.
+            Some(_) => None,
+            None if rest == "default" => None,
+            None => self.ignored(variable, value),
         }
     }
 
     /// Describes a URL variable that adds a provider to those which were configured already.
-    fn added(&self, variable: &str, value: &str, name: &str) -> Option<String> {
+    fn added(&self, variable: &str, value: &str, name: &str) -> Option<Suspect> {
         let is_default = self.value_of("default").is_some_and(|it| it.eq_ignore_ascii_case(name));
         if self.named.is_empty() || self.named.iter().any(|named| named == name) || is_default {
             return None;
         }
         let names: Vec<_> = self.named.iter().map(String::as_str).collect();
         let meant = self.meant(&normalize(variable)?, value, &names);
-        let advice = match meant.filter(|meant| !self.is_set(meant)) {
-            Some(meant) => format!("did you mean {}?", variable_name(&meant)),
-            None => format!("add it there if that is intended; configured: {}", listed(names)),
-        };
-        Some(format!("adds the provider `{name}`, which the configuration does not name; {advice}"))
+        Some(Suspect {
+            effect: format!("adds the provider `{name}`, which the configuration does not name"),
+            meant: meant.filter(|meant| !self.is_set(meant)),
+        })
     }
 
     /// Describes a variable that has no effect, if it resembles one that would.
-    fn ignored(&self, variable: &str, value: &str) -> Option<String> {
+    fn ignored(&self, variable: &str, value: &str) -> Option<Suspect> {
         let rest = normalize(variable)?;
-        // In the first case, the application has read the variable itself.
-        if self.config.iter().any(|(_, provider)| tidy(provider.url()) == value)
-            || is_from_kubernetes(&rest, &[value.to_owned()])
-        {
+        if is_from_kubernetes(&rest, &[value.to_owned()]) {
             return None;
         }
         let is_url = || rest.ends_with("_url") || rest.ends_with("_url_file");
@@ -69,8 +102,30 @@ impl Environment<'_> {
         // Without any provider to compare it with, a URL's name is taken as it is.
         let meant = self.meant(&rest, value, &names);
         let meant = meant.or_else(|| (names.is_empty() && is_url()).then(|| rest.clone()))?;
-        let advice = format!("is ignored; did you mean {}?", variable_name(&meant));
-        (!self.is_set(&meant)).then_some(advice)
+
+        // The application has read the variable itself if the provider has its value. Another
+        // provider's URL proves nothing, because two of them can use the same server.
+        let is_read = self.config.iter().any(|(name, provider)| {
+            tidy(provider.url()) == value && (rest == "url" || meant == format!("{name}_url"))
+        });
+        let is_suspect = !is_read && !self.is_set(&meant);
+        is_suspect.then(|| Suspect { effect: "is ignored".to_owned(), meant: Some(meant) })
+    }
+
+    /// Returns the provider that stays in memory only because `variable` is not spelt as `meant`.
+    fn left_in_memory(&self, meant: &str, variable: &str, value: &str) -> Option<&str> {
+        // A provider's own variable shows that the memory store is intended.
+        let mut local = self.config.iter().filter_map(|(name, provider)| {
+            (is_memory(provider.url()) && !provider.variables.contains_key("url")).then_some(name)
+        });
+
+        if meant == "default" {
+            self.config.get(&as_name(value)).filter(|chosen| !is_memory(chosen.url()))?;
+            return local.find(|name| Some(*name) == self.config.default_name());
+        }
+        let target = meant.strip_suffix("_url_file").or_else(|| meant.strip_suffix("_url"))?;
+        let name = local.find(|name| target == *name || target == ANY_NAME)?;
+        may_name_a_shared_store(&normalize(variable)?, value).then_some(name)
     }
 
     /// Returns the valid variable that `rest` resembles most. Both are without `LOCK_`.
@@ -82,7 +137,7 @@ impl Environment<'_> {
             let chosen = self.value_of("default").map(str::to_lowercase);
             let default = chosen.as_deref().or(self.config.default.as_deref());
             // An unknown default is not repeated, because it could be a URL.
-            let name = default.filter(|name| names.contains(name)).or(only).unwrap_or("<name>");
+            let name = default.filter(|name| names.contains(name)).or(only).unwrap_or(ANY_NAME);
             return Some(format!("{name}_{setting}"));
         }
 
@@ -111,6 +166,20 @@ impl Environment<'_> {
         };
         let (_, value) = self.vars.iter().find(|(variable, _)| is_it(variable))?;
         Some(tidy(value)).filter(|value| !value.is_empty())
+    }
+}
+
+fn is_memory(url: &str) -> bool {
+    ProviderUrl::parse(url).is_ok_and(|url| url.scheme() == "memory")
+}
+
+/// Returns whether a variable could be meant to hold a shared store's URL, or the path of its file.
+/// `rest` is its [normalized](normalize) name.
+fn may_name_a_shared_store(rest: &str, value: &str) -> bool {
+    match value.split_once("://") {
+        Some((scheme, _)) => !OTHER_SCHEMES.contains(&&*scheme.to_lowercase()),
+        // The scheme may have been forgotten, but only the name can show that.
+        None => rest.ends_with("url_file") || (rest.ends_with("url") && !value.starts_with('/')),
     }
 }
 

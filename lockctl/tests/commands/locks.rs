@@ -83,12 +83,24 @@ fn doctor_counts_locks_among_other_keys() {
 fn doctor_reports_a_suspicious_prefix() {
     let home = Home::new();
     let server = Server::start();
-    let url = format!("{}?connect_timeout=60s&prefix=${{APP}}:", server.url());
+    let url = format!("{}?connect_timeout=60s&prefix=name=app:", server.url());
     let report = home.run(&format!("--url {url} doctor"));
     assert!(
-        report.out.contains("warn  the option `prefix` in the URL contains a var"),
+        report.out.contains("warn  the option `prefix` in the URL contains what looks like"),
         "{report:?}"
     );
+}
+
+#[test]
+fn prefix_with_an_unexpanded_variable_is_refused_until_it_is_encoded() {
+    let home = Home::new();
+    let lockctl = |prefix: &str, command: &str| {
+        home.bash(&format!("lockctl --url sqlite://$PWD/jobs.db'?prefix={prefix}' {command}"))
+    };
+    lockctl("%24{APP}:", "run k -- true").assert(0, "");
+    for command in ["run k -- true", "list"] {
+        lockctl("${APP}:", command).assert(78, "write each `$` as `%24`");
+    }
 }
 
 #[test]

@@ -3,6 +3,8 @@
 //! Nothing here changes what a URL means, because old and new clients would then lock different
 //! keys. A certain mistake is rejected, and a probable one only gets a warning.
 
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+
 use super::{ProviderUrl, decoded};
 use crate::connection::options::is_tls_mode;
 use crate::error::{Error, Result};
@@ -103,6 +105,25 @@ pub(super) fn check_path(scheme: &str, path: &str) -> Result<()> {
         ));
     }
     Ok(())
+}
+
+/// Rejects a prefix with a [`leftover`], since a client whose URL lacks it uses other locks.
+/// `value` is as it was written.
+pub(super) fn check_prefix(name: &str, value: &str) -> Result<()> {
+    let is_prefix = matches!(name, "prefix" | "keyPrefix");
+    let Some((what, c)) = leftover(value).filter(|_| is_prefix) else { return Ok(()) };
+
+    // The value is not repeated, because a password may have slipped into it.
+    let shown = match c {
+        '!'..='~' if c != '`' => format!("`{c}`"),
+        _ => format!("U+{:04X}", u32::from(c)),
+    };
+    Err(Error::misconfigured(format!(
+        "the option `{name}` contains {what}; write the prefix that you meant, and first stop any \
+         clients that run with this one, because that moves the locks. To keep the locks where \
+         they are, write each {shown} as `{}`",
+        utf8_percent_encode(&c.to_string(), NON_ALPHANUMERIC)
+    )))
 }
 
 /// Rejects a value that has swallowed the next option. `option` is as it was written, and may have
@@ -224,25 +245,35 @@ impl ProviderUrl {
     }
 }
 
-/// Names something that hardly ever belongs in a prefix or path, unless it is escaped.
-fn oddity(text: &str) -> Option<&'static str> {
-    let is_invisible = |c| {
+/// Finds something that was not typed for its own sake, but left by an editor, a shell or a
+/// template. Returns its description and its first character.
+fn leftover(text: &str) -> Option<(&'static str, char)> {
+    let is_invisible = |c: &char| {
         matches!(c, '\u{ad}' | '\u{34f}' | '\u{61c}' | '\u{180e}' | '\u{200b}'..='\u{200f}')
             || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2060}'..='\u{206f}' | '\u{3164}')
             || matches!(c, '\u{fe00}'..='\u{fe0f}' | '\u{feff}' | '\u{e0000}'..='\u{e01ef}')
     };
-    let is_variable =
-        |rest: &str| rest.starts_with(|c: char| c.is_alphabetic() || "{(".contains(c));
+    let starts_variable = |&(at, c): &(usize, char)| match c {
+        '$' => text[at + 1..].starts_with(|next: char| next.is_alphabetic() || "{(".contains(next)),
+        '{' => text[at + 1..].starts_with('{'),
+        _ => c == '<',
+    };
 
-    if text.contains(is_invisible) {
-        Some("an invisible character")
-    } else if text.split('$').skip(1).any(is_variable) || text.contains("{{") || text.contains('<')
-    {
-        Some("a variable that was not expanded")
+    if let Some(c) = text.chars().find(is_invisible) {
+        Some(("an invisible character", c))
+    } else if let Some((_, c)) = text.char_indices().find(starts_variable) {
+        Some(("a variable that was not expanded", c))
+    } else {
+        text.chars().find(|c| "\"'`‘’“”".contains(*c)).map(|c| ("a quote", c))
+    }
+}
+
+/// Names something that hardly ever belongs in a prefix or path, unless it is escaped.
+fn oddity(text: &str) -> Option<&'static str> {
+    if let Some((what, _)) = leftover(text) {
+        Some(what)
     } else if text.contains(char::is_whitespace) {
         Some("a space")
-    } else if text.contains(['"', '\'', '`', '‘', '’', '“', '”']) {
-        Some("a quote")
     } else if text.contains('\\') {
         Some("a backslash")
     } else if text.contains("://") || text.contains('=') {
@@ -339,14 +370,44 @@ mod tests {
         }
     }
 
+    /// Covers E1.
+    #[test]
+    fn rejects_leftovers_in_a_prefix_and_says_how_to_keep_its_keys() {
+        for (prefix, says, from, to) in [
+            ("\"app:\"", "a quote", "\"", "%22"),
+            ("'my app:'", "a quote", "'", "%27"),
+            ("app:”", "each U+201D", "”", "%E2%80%9D"),
+            ("%2\";password=hunter2", "a quote", "\"", "%22"),
+            ("${APP}:", "not expanded", "$", "%24"),
+            ("$APP:$(env):", "each `$`", "$", "%24"),
+            ("{{.app}}:", "not expanded", "{", "%7B"),
+            ("<app>:", "not expanded", "<", "%3C"),
+            ("app\u{200b}:", "an invisible character", "\u{200b}", "%E2%80%8B"),
+        ] {
+            let error = rejection(&format!("s://h?prefix={prefix}&name=a"));
+            assert!(error.contains(says) && error.ends_with(&format!("as `{to}`")), "{error}");
+
+            let encoded = format!("s://h?prefix={}&name=a", prefix.replace(from, to));
+            assert_eq!(read(&encoded).unwrap().0.unwrap(), prefix);
+        }
+
+        let url = ProviderUrl::parse("s://h?keyPrefix=${APP}:").unwrap();
+        assert!(url.options_or(&["prefix"], &[("keyPrefix", "prefix")]).is_err());
+    }
+
+    #[test]
+    fn ordinary_prefixes_and_other_options_have_no_leftovers() {
+        for prefix in ["{app}:", "app$:", "$1:", "größe/", "锁:"] {
+            let text = format!("\u{feff}\"s://h?password='${{a}}'&name=$a&prefix={prefix}\"\n");
+            assert_eq!(read(&text).unwrap().0.unwrap(), prefix);
+        }
+    }
+
     #[test]
     fn warns_of_a_suspicious_value_and_keeps_its_meaning() {
         for (prefix, says) in [
             ("app: ", "a space"),
-            ("\"app:\"", "a quote"),
             ("app:\\", "a backslash"),
-            ("${APP}:", "not expanded"),
-            ("app\u{200b}:", "an invisible character"),
             ("app:;password=hunter2", "another URL or option"),
         ] {
             let text = format!("s://h?prefix={prefix}&name=a");
@@ -357,6 +418,7 @@ mod tests {
 
         for (text, count) in [
             ("s://h/${DB}", 1),
+            ("s://h?schema=\"locks\"", 1),
             ("sqlite:///locks.db \n?prefix=a", 1),
             ("sqlite:///data /locks.db", 1),
             ("s://h?name=a;sslmode=require", 1),

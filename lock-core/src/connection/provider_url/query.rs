@@ -58,6 +58,7 @@ impl ProviderUrl {
     /// | an option is given twice | its name |
     /// | a value other than a password contains `?` and a known option, as in `a=1?b=2` | both names |
     /// | an option that determines where keys are stored, such as `prefix`, contains a bare `+` | how to write a plus sign and a space |
+    /// | `prefix` contains a quote, an invisible character or an unexpanded variable such as `${APP}` | how to percent-encode it |
     ///
     /// # Examples
     ///
@@ -191,6 +192,7 @@ fn read(option: &str) -> Result<(String, String)> {
             shown.replace('+', "%20"),
         )));
     }
+    mistakes::check_prefix(&name, value)?;
     let value = decoded("the value of an option", value)?;
     Ok((name, value))
 }
