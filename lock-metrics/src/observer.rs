@@ -20,8 +20,7 @@ use crate::recorders::{Counter, Gauge, Histogram, describe};
 
 /// An [`Observer`] that records lock metrics with the process's `metrics` recorder.
 ///
-/// It reports to version 0.24 of `metrics`, and with the feature `metrics025` to 0.25 as well. A
-/// recorder for any other version receives nothing. Install the recorder first.
+/// It reports to versions 0.24 and 0.25 of `metrics`. Install the recorder first.
 ///
 /// Wrap the observer in an `Arc` to share it between clients.
 ///

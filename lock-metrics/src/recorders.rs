@@ -1,7 +1,7 @@
-//! Reports to the recorder of every enabled version of the `metrics` crate.
+//! Reports to the recorders of both versions of the `metrics` crate.
 //!
 //! Each version has its own global recorder, and an exporter installs only one of them. The other
-//! modules describe their labels with the types of 0.24, which is always enabled.
+//! modules describe their labels with the types of 0.24.
 
 use std::time::Duration;
 
@@ -15,14 +15,12 @@ macro_rules! handle {
         #[derive(Clone)]
         pub(crate) struct $handle {
             v024: metrics::$handle,
-            #[cfg(feature = "metrics025")]
             v025: metrics025::$handle,
         }
 
         impl $handle {
             pub(crate) fn register(name: &'static str, labels: Vec<Label>) -> Self {
                 Self {
-                    #[cfg(feature = "metrics025")]
                     v025: metrics025::$register!(name, labels_for_025(&labels)),
                     v024: metrics::$register!(name, labels),
                 }
@@ -30,7 +28,6 @@ macro_rules! handle {
 
             $(pub(crate) fn $update(&self, value: $value) {
                 self.v024.$update(value);
-                #[cfg(feature = "metrics025")]
                 self.v025.$update(value);
             })+
         }
@@ -41,7 +38,6 @@ handle!(Counter, counter, increment(u64));
 handle!(Gauge, gauge, increment(f64), set(f64));
 handle!(Histogram, histogram, record(Duration));
 
-#[cfg(feature = "metrics025")]
 fn labels_for_025(labels: &[Label]) -> Vec<metrics025::Label> {
     let convert =
         |label: &Label| metrics025::Label::new(label.key().to_owned(), label.value().to_owned());
@@ -68,6 +64,5 @@ pub(crate) fn describe() {
     }
 
     describe_to!(metrics);
-    #[cfg(feature = "metrics025")]
     describe_to!(metrics025);
 }

@@ -118,14 +118,14 @@ fn work() {
                 async || locks.lock("invoice").run(async |_| tokio::time::sleep(held).await).await;
             let _ = tokio::join!(one(), one(), one());
             if is_failing {
-                let lost = locks.lock("lost").auto_renew().acquire().await.unwrap();
+                let lost = locks.lock("lost").acquire().await.unwrap();
                 store.take_over("lost").unwrap();
                 lost.lost().await;
                 faults.always(Verb::TryAcquire, Fault::LoseAnswer);
                 let _ = locks.lock("undone").no_wait().acquire().await;
                 faults.clear();
                 locks.drain().await;
-                let late = locks.lock("late").auto_renew().acquire().await.unwrap();
+                let late = locks.lock("late").acquire().await.unwrap();
                 faults.always(Verb::Renew, Fault::unavailable());
                 faults.always(Verb::Release, Fault::unavailable());
                 late.lease().at_risk().await;
@@ -143,7 +143,7 @@ fn work() {
 async fn run_recipes(locks: LockClient) -> Result<()> {
     let job = Job::builder(&locks, "report").build()?;
     let once = Once::new(&locks, "payment", PHASE)?;
-    let _held = locks.lock("export").auto_renew().acquire().await?;
+    let _held = locks.lock("export").acquire().await?;
     let work = async |_| {
         tokio::time::sleep(Duration::from_millis(200)).await;
         Result::<()>::Ok(())

@@ -65,7 +65,7 @@ async fn deliberate_shutdown_of_an_election_raises_no_alert() {
 async fn election_that_never_had_a_leader_alerts() {
     let service = Service::new(2);
     let other = LockClient::new(service.store.clone());
-    let _held = other.lock("outbox").auto_renew().acquire().await.unwrap();
+    let _held = other.lock("outbox").acquire().await.unwrap();
     service.elect(&CancellationToken::new());
     assert_alerts(&service.scrape().await, &["LockNoLeader"], &["LockNoLeader"]);
 }
@@ -193,7 +193,7 @@ async fn denied_requests_alert_even_if_they_are_rare() {
 #[tokio::test(start_paused = true)]
 async fn stuck_lock_alerts_while_its_waiters_still_wait() {
     let service = Service::new(1);
-    let _held = service.replicas[0].lock("invoice").auto_renew().acquire().await.unwrap();
+    let _held = service.replicas[0].lock("invoice").acquire().await.unwrap();
     service.on_each_replica(|locks| locks.lock("invoice").wait_forever().acquire());
     let stuck = ["LockWaitersAreStuck"];
     assert_alerts(&service.scrape().await, &stuck, &stuck);

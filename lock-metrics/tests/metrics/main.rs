@@ -2,7 +2,6 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-#[cfg(feature = "metrics025")]
 mod bridge;
 
 use std::collections::BTreeSet;
@@ -22,7 +21,6 @@ fn ms(millis: u64) -> Duration {
 /// the observer runs on a separate thread.
 fn recorder() -> &'static PrometheusHandle {
     static RECORDER: std::sync::OnceLock<PrometheusHandle> = std::sync::OnceLock::new();
-    #[cfg(feature = "metrics025")]
     bridge::recorder();
     RECORDER.get_or_init(|| PrometheusBuilder::new().install_recorder().unwrap())
 }
@@ -31,7 +29,6 @@ fn recorder() -> &'static PrometheusHandle {
 /// has the same total. Returns zero if there are none.
 fn sum(name: &str, labels: &[&str]) -> f64 {
     let total = sum_in(&recorder().render(), name, labels);
-    #[cfg(feature = "metrics025")]
     assert_eq!(sum_in(&bridge::recorder().render(), name, labels), total, "{name} in 0.25");
     total
 }
@@ -57,7 +54,7 @@ async fn every_lock_event_is_counted_once() {
     let locks = LockClient::builder(faults.around(store.clone())).name("one").observer(observer);
     let locks = locks.build().unwrap();
 
-    let guard = locks.lock("report").auto_renew().acquire().await.unwrap();
+    let guard = locks.lock("report").acquire().await.unwrap();
     assert!(locks.lock("report").try_acquire().await.is_err());
     locks.flush().await;
     assert_eq!(sum("lock_held", &["client=\"one\""]), 1.0);
@@ -66,18 +63,18 @@ async fn every_lock_event_is_counted_once() {
     // A loss is counted once, whether a renewal, the release or the clock detects it first.
     for number in 0..3 {
         let key = format!("lost/{number}");
-        let guard = locks.lock(&*key).ttl(ms(3_000)).auto_renew().acquire().await.unwrap();
+        let guard = locks.lock(&*key).ttl(ms(3_000)).acquire().await.unwrap();
         store.take_over(&*key).unwrap();
         if number == 0 {
             guard.lost().await;
         }
         assert!(guard.release().await.unwrap_err().is_lost());
     }
-    let expired = locks.lock("expired").ttl(ms(1_000)).acquire().await.unwrap();
+    let expired = locks.lock("expired").ttl(ms(1_000)).no_renewal().acquire().await.unwrap();
     tokio::time::sleep(ms(2_000)).await;
     assert!(expired.release().await.unwrap_err().is_lost());
 
-    let guard = locks.lock("slow").ttl(ms(30_000)).auto_renew().acquire().await.unwrap();
+    let guard = locks.lock("slow").ttl(ms(30_000)).acquire().await.unwrap();
     faults.always(Verb::Renew, Fault::unavailable());
     guard.lease().at_risk().await.unwrap();
     faults.clear();
@@ -209,7 +206,7 @@ async fn standby_is_kept_out_of_the_wait_and_hold_gauges() {
         sum(name, &["client=\"standby\""])
     };
     let oldest = || value("lock_oldest_hold_timestamp_seconds");
-    let _leader = locks.lock("leader").standby().auto_renew().acquire().await.unwrap();
+    let _leader = locks.lock("leader").standby().acquire().await.unwrap();
     let follower = locks.lock("leader").standby().wait_forever().acquire();
     let mut follower = std::pin::pin!(follower);
     tokio::time::timeout(ms(10), &mut follower).await.unwrap_err();
@@ -218,10 +215,10 @@ async fn standby_is_kept_out_of_the_wait_and_hold_gauges() {
     assert_eq!(value("lock_standby_duration_seconds_count").await, 1.0);
     assert_eq!((value("lock_acquire_duration_seconds_count").await, oldest().await), (0.0, 0.0));
 
-    let first = locks.lock("first").auto_renew().acquire().await.unwrap();
+    let first = locks.lock("first").acquire().await.unwrap();
     let since = oldest().await;
     tokio::time::sleep(ms(10)).await;
-    let second = locks.lock("second").auto_renew().acquire().await.unwrap();
+    let second = locks.lock("second").acquire().await.unwrap();
     assert!(since > 1e9 && oldest().await == since);
     first.release().await.unwrap();
     assert!(oldest().await > since);
@@ -237,7 +234,7 @@ async fn oldest_hold_covers_clients_with_separate_observers_and_the_same_labels(
         locks.flush().await;
         sum("lock_oldest_hold_timestamp_seconds", &["client=\"twins\""])
     };
-    let guard = stuck.lock("stuck").auto_renew().acquire().await.unwrap();
+    let guard = stuck.lock("stuck").acquire().await.unwrap();
     let since = oldest(&stuck).await;
     busy.lock("brief").run(async |_| ()).await.unwrap();
     assert!(since > 1e9 && oldest(&busy).await == since);
@@ -283,7 +280,6 @@ fn dashboard_alerts_and_manual_use_the_catalogue() {
     }
 }
 
-#[cfg(feature = "metrics025")]
 #[tokio::test]
 async fn metrics_are_described_to_version_025() {
     let locks = observed("described");

@@ -26,7 +26,7 @@ const ONLY_IN_THE_WORKSPACE: [(&str, &str); 30] = [
         "leasehold",
         "serde sqlx08 sqlx09 testkit-mocks testkit-processes testkit-proptest tls-no-provider",
     ),
-    ("leasehold", "azure dynamodb gcs metrics metrics025 s3"),
+    ("leasehold", "azure dynamodb gcs metrics s3"),
     ("lock-core", "serde"),
     ("lock-kubernetes", "default"),
     ("lock-postgres", "sqlx08 sqlx09"),

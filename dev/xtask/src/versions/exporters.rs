@@ -15,9 +15,8 @@ use crate::{
 const PAGE: &str = "docs/operations.md";
 const EXPORTER: &str = "metrics-exporter-prometheus";
 
-/// The feature that released programs use, and the last exporter that goes with it.
-const RELEASED_FEATURE: &str = "metrics";
-const RELEASED_EXPORTER: &str = "0.18";
+/// The last exporter for the older of the two versions of `metrics`.
+const OLDER_EXPORTER: &str = "0.18";
 
 /// The beginnings of lines that a scrape must have while one lock is held.
 const EXPECTED: [&str; 4] = [
@@ -28,7 +27,7 @@ const EXPECTED: [&str; 4] = [
 ];
 
 /// Scrapes the manual's example with the exporter that the manual names, with the newest one, and
-/// with the one that released programs have. Returns the exporters' versions.
+/// with one for the older version of `metrics`. Returns the exporters' versions.
 pub(super) fn scrape_each() -> Result<Vec<String>> {
     let page = read(PAGE)?;
     let example = first_example(&page).ok_or(format!("{PAGE} has no example"))?;
@@ -45,16 +44,12 @@ pub(super) fn scrape_each() -> Result<Vec<String>> {
 
     let any_version = with_version(exporter, None) + " --ignore-rust-version";
     let newest = scrape(&program, ours, &any_version).map_err(|error| {
-        format!("{error}; if it uses a new version of `metrics`, add a feature for that version")
+        format!("{error}; if it uses a new version of `metrics`, report to that version too")
     })?;
 
-    let ours = format!("add leasehold --features {RELEASED_FEATURE}");
-    let released = scrape(&program, &ours, &with_version(exporter, Some(RELEASED_EXPORTER)))?;
-    if program.locked()?.iter().filter(|(name, _)| name == "metrics").count() > 1 {
-        return Err(format!("`{RELEASED_FEATURE}` makes Cargo resolve a second `metrics` crate"));
-    }
+    let older = scrape(&program, ours, &with_version(exporter, Some(OLDER_EXPORTER)))?;
 
-    let mut versions = vec![released, documented, newest];
+    let mut versions = vec![older, documented, newest];
     versions.dedup();
     Ok(versions)
 }

@@ -122,7 +122,10 @@ fn ring_needs_tls(program: &Program) -> Result {
 /// has the lowest ones that the release accepted.
 fn lowest_versions_of(program: &Program, commit: &str) -> Result {
     let release = copy::release(commit)?;
-    let features = manifest::features_in(&release, "leasehold")?;
+    // A program that names a deleted feature has to drop it first, as the changelog says.
+    let current = manifest::features("leasehold")?;
+    let mut features = manifest::features_in(&release, "leasehold")?;
+    features.retain(|feature| current.contains(feature));
     let raised: Vec<_> = RAISED.iter().filter(|(since, ..)| commit.starts_with(since)).collect();
     for (_, name, reason) in &raised {
         println!("{name} is exempt for {commit:.8}: {reason}");
