@@ -13,7 +13,8 @@ use crate::{
 
 const FACADE: &str = "leasehold";
 
-/// Fails if a program that compiles against the newest release might no longer compile.
+/// Fails if a program that compiles against the newest release might no longer compile, although
+/// the version number promises that it does.
 pub(crate) fn check() -> Result<String> {
     let commit = releases::newest();
     let exists = |object: String| output(command(&format!("git cat-file -e {object}"))).is_ok();
@@ -39,9 +40,9 @@ pub(crate) fn check() -> Result<String> {
 
 /// Runs `cargo-semver-checks` on some crates.
 fn compare(tool: &Path, commit: &str, crates: &[String], features: &str) -> Result {
-    // Several releases share a version number, so the tool cannot infer the release type.
+    // The tool infers from the two version numbers which changes are allowed.
     let mut check = Command::new(tool);
-    check.args(["semver-checks", "--release-type", "minor", features, "--baseline-rev", commit]);
+    check.args(["semver-checks", features, "--baseline-rev", commit]);
     check.args(crates.iter().flat_map(|name| ["--package", name]));
     // The tool uses a separate target directory for each crate, and would compile the shared
     // dependencies dozens of times.
