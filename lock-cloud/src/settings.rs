@@ -10,6 +10,15 @@ use lock_register::{HttpClock, Limits};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
+tokio::task_local! {
+    static CONNECTING: ();
+}
+
+/// Returns whether the caller is already under the timeout of [`Settings::connecting`].
+pub(crate) fn is_connecting() -> bool {
+    CONNECTING.try_with(|()| ()).is_ok()
+}
+
 /// The stores' pages in the manual describe each setting.
 #[derive(Clone)]
 #[allow(missing_debug_implementations, reason = "an invalid endpoint may contain a password")]
@@ -106,7 +115,7 @@ impl Settings {
     /// Runs the steps of connecting, under the timeout for that.
     pub async fn connecting<T>(&self, steps: impl Future<Output = Result<T>>) -> Result<T> {
         let allowance = Allowance::new(self.connect_timeout);
-        let steps = Box::pin(allowance.scope(steps));
+        let steps = Box::pin(CONNECTING.scope((), allowance.scope(steps)));
         tokio::time::timeout(self.connect_timeout, steps).await.unwrap_or_else(|_| {
             let message = match allowance.explain_timeout() {
                 Some(how) => format!("timed out connecting {how}; see `connect_timeout`"),

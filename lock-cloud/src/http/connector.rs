@@ -2,8 +2,9 @@
 
 use std::error::Error as StdError;
 use std::fmt;
+use std::future::poll_fn;
 use std::path::Path;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -22,9 +23,11 @@ use lock_core::{Error, ErrorKind, Result};
 use rustls::RootCertStore;
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::sleep;
 use tokio_rustls::TlsConnector;
 use tower_service::Service;
+
+use crate::settings::is_connecting;
 
 type Tcp = TokioIo<TcpStream>;
 
@@ -138,8 +141,16 @@ impl Service<Uri> for Connector {
     fn call(&mut self, uri: Uri) -> Self::Future {
         let settings = Arc::clone(&self.0);
         Box::pin(async move {
-            let connected = timeout(settings.timeout, settings.connect(uri)).await;
-            connected.map_err(|_| timed_out())?.map_err(|it| it.with_effect(Effect::NotApplied))
+            let mut opening = pin!(settings.connect(uri));
+            let mut limit = pin!(sleep(settings.timeout));
+            poll_fn(|cx| match opening.as_mut().poll(cx) {
+                // A provider that is connecting has a timer of the same length, which can say what
+                // it waited for. Each poll asks again, since hyper may move this to another task.
+                Poll::Pending if is_connecting() => Poll::Pending,
+                Poll::Pending => limit.as_mut().poll(cx).map(|()| Err(timed_out())),
+                ready => ready.map_err(|error| error.with_effect(Effect::NotApplied)),
+            })
+            .await
         })
     }
 }
@@ -148,5 +159,44 @@ impl fmt::Debug for Connector {
     /// Omits the proxies, which may have passwords.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Connector").finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use tokio::time::Instant;
+
+    use super::*;
+
+    const LIMIT: Duration = Duration::from_secs(8);
+
+    /// Opens a connection through a proxy that accepts it and never responds.
+    async fn connect_through_silent_proxy() -> Result<()> {
+        let proxy = TcpListener::bind("127.0.0.1:0").unwrap();
+        let proxies = Matcher::builder().https(format!("http://{}", proxy.local_addr().unwrap()));
+        let config = tls::builder(Arc::new(rustls::crypto::ring::default_provider()))?;
+        let config = config.with_root_certificates(RootCertStore::empty()).with_no_client_auth();
+        let tls = OnceLock::from(TlsConnector::from(Arc::new(config)));
+
+        let settings = Settings { roots: None, tls, proxies: proxies.build(), timeout: LIMIT };
+        Connector(Arc::new(settings)).call(Uri::from_static("https://localhost")).await.map(drop)
+    }
+
+    /// In simulated time, a second timer of the same length would expire in the same instant.
+    #[tokio::test(start_paused = true)]
+    async fn timeout_while_connecting_names_the_proxy() {
+        let settings = crate::Settings { connect_timeout: LIMIT, ..Default::default() };
+        let error = settings.connecting(connect_through_silent_proxy()).await.unwrap_err();
+        assert!(error.to_string().contains("for the proxy in `HTTPS_PROXY`"), "{error}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn later_connection_has_its_own_timeout() {
+        let start = Instant::now();
+        let error = connect_through_silent_proxy().await.unwrap_err();
+        assert!(error.to_string().starts_with("timed out connecting"), "{error}");
+        assert_eq!(start.elapsed(), LIMIT);
     }
 }
