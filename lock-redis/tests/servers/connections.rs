@@ -275,7 +275,7 @@ async fn a_delayed_renewal_does_not_lead_to_two_holders() {
     let pool = config.create_pool(None).unwrap();
     let provider = RedisProvider::with_pool(pool, RedisOptions::new()).await.unwrap();
     let locks = LockClient::new(provider);
-    let guard = locks.lock("k").ttl(s(30)).acquire().await.unwrap();
+    let guard = locks.lock("k").ttl(s(30)).no_renewal().acquire().await.unwrap();
     proxy.delay(s(4));
     // The short renewal is delayed by four seconds, while the long one uses a new connection.
     assert!(guard.renew_to(s(8)).await.is_err());

@@ -161,7 +161,7 @@ async fn node_that_lost_data_is_excluded_until_it_settles() {
     assert!(too_long.is_invalid(), "{too_long}");
     // The snapshot contains the mark but not the lease granted afterwards.
     servers.iter().for_each(|server| drop(server.command("SAVE")));
-    let first = locks.lock("k").ttl(ms(10_000)).acquire().await.unwrap();
+    let first = locks.lock("k").ttl(ms(10_000)).no_renewal().acquire().await.unwrap();
     let token = first.fencing_token();
     servers[0].start_again();
     assert!(has_mark(&servers[0]));
