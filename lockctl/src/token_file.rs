@@ -78,7 +78,7 @@ impl Token {
     /// Returns the lock's original location, if the store's name now leads somewhere else.
     pub(crate) fn moved_from(&self, store: &Store, locks: &LockClient) -> Option<&str> {
         let is_other = |then: &&str| cluster(locks).is_some_and(|now| now != *then);
-        let location = self.location.as_deref().filter(|location| *location != store.location());
+        let location = self.location.as_deref().filter(|location| !store.is_at(location));
         location.or(self.cluster.as_deref().filter(is_other))
     }
 

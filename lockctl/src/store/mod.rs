@@ -13,6 +13,7 @@ use leasehold::backend::Finding;
 use leasehold::memory::MemoryProvider;
 use leasehold::registry::{LocksConfig, ProviderConfig, ProviderRegistry};
 use leasehold::{ClientBuilder, LockClient, LockProvider, OwnerToken};
+use percent_encoding::percent_decode_str;
 
 use self::url::Url;
 use crate::args::{Database, StoreArgs};
@@ -78,7 +79,7 @@ impl Store {
             Some(Self::local(recorded.map_or_else(local::path, Ok)?, Choice::Explicit))
         } else if let Some(store) = Self::from_args(args)? {
             // A URL's label changes with its password, but its location does not.
-            (store.has_label(label) || location == Some(&store.location())).then_some(store)
+            (store.has_label(label) || location.is_some_and(|it| store.is_at(it))).then_some(store)
         } else {
             let name = label.strip_prefix("provider ");
             name.map(|name| Self::provider(name, "the token file")).transpose()?
@@ -143,6 +144,13 @@ impl Store {
             Source::Url(url) | Source::Provider { url, .. } => url.location(),
             Source::Local { path, .. } => path.display().to_string(),
         }
+    }
+
+    /// Returns whether this is the store's location, however a URL's characters are escaped.
+    pub(crate) fn is_at(&self, location: &str) -> bool {
+        let own = self.location();
+        own == location
+            || self.url().is_some() && percent_decode_str(&own).eq(percent_decode_str(location))
     }
 
     fn url(&self) -> Option<&Url> {

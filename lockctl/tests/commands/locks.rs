@@ -101,6 +101,11 @@ fn prefix_with_an_unexpanded_variable_is_refused_until_it_is_encoded() {
     for command in ["run k -- true", "list"] {
         lockctl("${APP}:", command).assert(78, "write each `$` as `%24`");
     }
+
+    // A token file may record the same prefix in another spelling.
+    lockctl("%24{APP}:", "acquire k --ttl 1h --token-file token").assert(0, "");
+    lockctl("%24%7BAPP%7D:", "release k --token-file token").assert(0, "");
+    lockctl("%24{APP}:", "run k --no-wait -- true").assert(0, "");
 }
 
 #[test]
