@@ -25,7 +25,11 @@ const SUITES: [(&str, &str); 3] = [
 /// A commit, one of its strict lists of skips, and the opt-in cases that have been added since.
 ///
 /// A case that is listed here and runs fails its suite, so the lists cannot hide anything else.
-const ADDED_SINCE: [(&str, &str, &[&str]); 0] = [];
+const ADDED_SINCE: [(&str, &str, &[&str]); 1] = [(
+    "b17d23b5",
+    "dev/lock-tests/tests/register/skips/register_clients.txt",
+    &["renewals_continue_while_the_runtime_is_blocked"],
+)];
 
 /// The manifest of the released example backend, extended to build all the suites.
 const MANIFEST: &str = r#"[workspace]

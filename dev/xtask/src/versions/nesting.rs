@@ -44,7 +44,7 @@ const CALLS: [Call; 12] = [
         "OnceRequest::run",
         r#"let responses = once()?.with_responses().await?;
            let work = |_| async { WORK.await.map(|()| Vec::new()) };
-           let _ = responses.request("1").run(work).await?;"#,
+           let _ = responses.request("1").scope("1").run(work).await?;"#,
     ),
 ];
 
