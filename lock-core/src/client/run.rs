@@ -95,9 +95,8 @@ impl Acquire {
     /// Have them send the fencing token with every write, so that the resource rejects them once a
     /// later holder has written.
     ///
-    /// Work that blocks its thread cannot be stopped. It can also prevent renewals, in which case
-    /// another holder can take the lock while the work is still running. Use
-    /// [`run_blocking`](Acquire::run_blocking) for it.
+    /// Work that blocks its thread cannot be stopped, and holds up other tasks, although the lease
+    /// is still renewed. Use [`run_blocking`](Acquire::run_blocking) for it.
     ///
     /// # Errors
     ///
@@ -156,7 +155,7 @@ impl Acquire {
 
     /// Like [`run`](Acquire::run), for work that blocks its thread.
     ///
-    /// The work runs on tokio's [blocking thread pool](tokio::task::spawn_blocking), so renewals
+    /// The work runs on tokio's [blocking thread pool](tokio::task::spawn_blocking), so other tasks
     /// continue. Don't exhaust that pool, because the SQLite store needs it too.
     ///
     /// Blocking code cannot be interrupted, which has three consequences:
@@ -180,8 +179,7 @@ impl Acquire {
     /// # Cancel safety
     ///
     /// If the future is dropped after the lock was acquired, the work still runs to completion. The
-    /// lock stays held and renewed until then, and is released in the background. If the runtime
-    /// shuts down, renewals stop although the work continues.
+    /// lock stays held and renewed until then, and is released in the background.
     ///
     /// # Examples
     ///

@@ -20,8 +20,8 @@ static NEXT: AtomicU64 = AtomicU64::new(1);
 #[derive(Clone, Debug)]
 pub(crate) struct Bound {
     pub(crate) engine: Arc<Engine>,
-    /// The runtime the acquisition started on. It runs renewals and any work that outlives the
-    /// caller's task.
+    /// The runtime the acquisition started on. It sends renewals while it responds, and runs any
+    /// work that outlives the caller's task.
     pub(crate) runtime: Handle,
     pub(crate) claim: Claim,
     pub(crate) lock: Arc<dyn Lock>,
