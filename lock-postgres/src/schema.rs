@@ -14,7 +14,7 @@ const SQL: &str = include_str!("schema.sql");
 /// **Any change to the objects that `schema.sql` creates needs a new entry here**, which raises the
 /// version. Clients upgrade only older versions, so the change would otherwise never reach an
 /// existing database. A test in `tests/all/upgrade.rs` enforces this.
-const DEFECTS: [&str; 7] = [
+const DEFECTS: [&str; 8] = [
     "stopped clients in the queue delay others by a second each, rather than two seconds in total",
     "`REINDEX TABLE` can deadlock with requests",
     "the function `fingerprint`, which matches owners to log entries, is missing",
@@ -22,6 +22,7 @@ const DEFECTS: [&str; 7] = [
     "fenced values, which store job records and idempotent responses, are missing",
     "each acquisition needs a separate commit, and keys with many readers or waiters are slow",
     "idle rows are never deleted if a publication for logical replication includes the tables",
+    "a transaction that holds many lock rows delays the renewals of other locks",
 ];
 
 /// The first version that has the function `renew_batch`.
@@ -29,6 +30,9 @@ pub(crate) const FIRST_WITH_RENEW_BATCH: usize = 5;
 
 /// The first version that has the function `apply_batch`.
 pub(crate) const FIRST_WITH_APPLY_BATCH: usize = 7;
+
+/// The first version that has the function `renew_unblocked`.
+pub(crate) const FIRST_WITH_RENEW_UNBLOCKED: usize = 9;
 
 /// The version of the schema that this crate creates.
 const VERSION: usize = 1 + DEFECTS.len();

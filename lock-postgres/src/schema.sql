@@ -519,6 +519,23 @@ BEGIN
     END LOOP;
 END $$;
 
+-- Like `renew_batch`, but also skips the rows that another transaction has locked, which would fail the whole batch.
+-- Clients before 0.2 must not get this, because the renewals that they then send for those rows take all of their
+-- connections.
+CREATE OR REPLACE FUNCTION {schema}.renew_unblocked(
+    deadline bigint, names text[], owners text[], modes int[], ttls bigint[],
+    OUT fencings bigint[], OUT seats int[], OUT present bigint
+) LANGUAGE plpgsql SET plan_cache_mode = force_generic_plan AS $$
+BEGIN
+    WITH none AS (DELETE FROM {schema}.keys WHERE false) -- see `open_key`
+    SELECT array_agg(CASE WHEN k.xmax = 0 THEN c.name END ORDER BY c.place) INTO names
+    FROM unnest(names) WITH ORDINALITY c (name, place) LEFT JOIN LATERAL (
+        SELECT xmax FROM {schema}.keys WHERE key BETWEEN c.name AND c.name ORDER BY key DESC LIMIT 1
+    ) k ON true;
+    SELECT r.* INTO fencings, seats, present
+    FROM {schema}.renew_batch(deadline, coalesce(names, '{}'), owners, modes, ttls) r;
+END $$;
+
 -- Releases the key. An owner that does not hold it gets a tombstone, which rejects any acquisition still in flight.
 CREATE OR REPLACE FUNCTION {schema}.release(
     deadline bigint, name text, me text, mode int, OUT held bool, OUT present bigint
@@ -809,7 +826,8 @@ FOR name, model IN
     FROM (VALUES
         (4, 'fingerprint', 'inspect'), (5, 'renew_batch', 'renew'),
         (6, 'read_value', 'acquire'), (6, 'swap_value', 'acquire'),
-        (7, 'apply_batch', 'acquire'), (7, 'is_listening', 'listening'), (7, 'prefer_lz4', 'save')
+        (7, 'apply_batch', 'acquire'), (7, 'is_listening', 'listening'), (7, 'prefer_lz4', 'save'),
+        (9, 'renew_unblocked', 'renew')
     ) added (version, function, beside)
     WHERE added.version > coalesce(installed, 0)
 LOOP
@@ -832,7 +850,7 @@ END LOOP;
 -- `jit`: without `enable_seqscan`, even the scan of a table with one row seems so expensive that the server would
 -- compile it, which takes longer than any operation.
 FOREACH name IN ARRAY '{
-    acquire, renew, renew_batch, release, apply_batch, hand_over, inspect, fingerprint,
+    acquire, renew, renew_batch, renew_unblocked, release, apply_batch, hand_over, inspect, fingerprint,
     read_value, swap_value, sweep, fence
 }'::text[] LOOP
     EXECUTE format('ALTER FUNCTION {schema}.%I

@@ -223,7 +223,7 @@ impl RenewBatch for Quorum {
         batch::group(&self.members, key)
     }
 
-    /// A quorum does not wait for a node that hangs, so there is nothing to isolate.
+    /// Every key is on every node, so no set of keys can be isolated from a node that hangs.
     fn shard(&self, _: &LockKey) -> u64 {
         0
     }

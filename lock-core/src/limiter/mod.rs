@@ -4,8 +4,8 @@
 //! would keep the backlog long. Renewals go first, then releases, then everything else. One other
 //! request still gets through after each round of renewals, or holders could never finish.
 //!
-//! Requests that hang must not starve the others, so each shard has its own slots, and a single key
-//! or the retries of failed requests can use only part of them.
+//! Requests that hang must not starve the others, so each shard has its own slots. A single key,
+//! the retries of failed requests and the renewals of long leases can each use only part of them.
 //!
 //! A request whose share is used up waits in a separate queue, where it delays no other. A queued
 //! request has not been sent, so it needs no undo. It keeps waiting as long as the store responds
@@ -118,9 +118,17 @@ impl RequestLimiter {
         let operations =
             if matches!(priority, Priority::Renewal(_)) { 0 } else { demand.operations };
         let lanes = self.lanes(demand);
-        let is_lingering = false;
-        let request =
-            Request { priority, is_batch, is_lingering, operations, lanes, timeout, ttl, since };
+        let request = Request {
+            priority,
+            is_batch,
+            is_lingering: false,
+            operations,
+            lanes,
+            timeout,
+            ttl,
+            since,
+            admitted: Moment::NEVER,
+        };
 
         let now = clock.now();
         let is_patient = is_retry || since.is_none() && matches!(priority, Priority::Renewal(_));
@@ -148,14 +156,16 @@ impl RequestLimiter {
         Slot::new(caller, (id, Moment::NEVER), Duration::MAX, caller.since)
     }
 
-    fn lanes(&self, demand: Demand<'_>) -> [Option<Lane>; 2] {
+    fn lanes(&self, demand: Demand<'_>) -> [Option<Lane>; 3] {
         let key = demand.key.filter(|_| !demand.is_batch).map(|key| self.hasher.hash_one(key));
         let lane = match demand.priority {
             _ if demand.is_release => Lane::Releases,
             Priority::Renewal(_) => Lane::Renewals,
             _ => Lane::Others,
         };
-        [key.map(lane), demand.is_retry.then_some(Lane::Retries)]
+        let ttl = demand.ttl.filter(|_| !demand.is_release);
+        let leases = ttl.and_then(|ttl| ttl.as_millis().checked_ilog2()).map(Lane::Leases);
+        [key.map(lane), demand.is_retry.then_some(Lane::Retries), leases]
     }
 }
 

@@ -22,6 +22,10 @@ pub(super) const LINGERING_TIMEOUT: Duration = Duration::from_secs(20);
 /// ever.
 const MIN_OVERTAKING: usize = 8;
 
+/// After this many rounds of renewals without a sign of one that hangs, a backlog of them gets the
+/// last slot too. The store is merely slow, and they need every slot.
+const STEADY_ROUNDS: usize = 3;
+
 /// The size of a full batch of acquisitions and releases. With larger ones, the client and the
 /// store would take turns instead of working in parallel.
 pub(crate) const FULL_BATCH: usize = 32;
@@ -38,6 +42,9 @@ pub(super) enum Lane {
     /// Requests whose previous try failed, and renewals that are lingering. This lane contains the
     /// damage when many keys are stuck.
     Retries,
+    /// The renewals of leases whose TTL in milliseconds has this logarithm. Many keys can begin to
+    /// hang at once, before any of their renewals is a retry.
+    Leases(u32),
 }
 
 /// What decides when a request is admitted.
@@ -49,12 +56,23 @@ pub(super) struct Request {
     pub(super) is_lingering: bool,
     /// Zero for renewals, which no backlog of other operations may hold up.
     pub(super) operations: usize,
-    pub(super) lanes: [Option<Lane>; 2],
+    pub(super) lanes: [Option<Lane>; 3],
     pub(super) timeout: Duration,
     /// The TTL of the lock, for a renewal.
     pub(super) ttl: Option<Ttl>,
     /// When the caller started waiting for an earlier request for the same key, if it did.
     pub(super) since: Option<Moment>,
+    /// When the request got its slot.
+    pub(super) admitted: Moment,
+}
+
+impl Request {
+    fn lease_class(&self) -> Option<u32> {
+        match self.lanes {
+            [.., Some(Lane::Leases(class))] => Some(class),
+            _ => None,
+        }
+    }
 }
 
 /// An in-flight request: the time at which it counts as abandoned, and its sequence number.
@@ -155,9 +173,11 @@ impl Shard {
 
     /// Frees a slot. Returns whether a renewal or a batch was admitted in its place.
     pub(super) fn leave(&mut self, id: SlotId, responded: bool, now: Moment) -> bool {
+        let has_overtaken = !self.blocked.is_empty() && self.has_overtaken_a_renewal(id, now);
         for lane in self.end(id).iter().flatten() {
             if let Some(queue) = self.blocked.get_mut(lane) {
-                queue.responses = if responded { queue.responses + 1 } else { 0 };
+                let counts = responded && !(has_overtaken && matches!(lane, Lane::Leases(_)));
+                queue.responses = if counts { queue.responses + 1 } else { 0 };
             }
             if let Some(usage) = self.usage.get_mut(lane).filter(|_| responded) {
                 usage.last_response = now;
@@ -176,6 +196,14 @@ impl Shard {
         }
 
         self.admit(now)
+    }
+
+    /// Returns whether a renewal has been in flight for more than twice as long as this request.
+    fn has_overtaken_a_renewal(&self, id: SlotId, now: Moment) -> bool {
+        let Some(index) = self.find(id) else { return false };
+        let limit = now.since(self.in_flight[index].1.admitted).saturating_mul(2);
+        let mut renewals = self.in_flight.iter().filter(|(_, one)| one.lease_class().is_some());
+        renewals.any(|(_, one)| now.since(one.admitted) > limit)
     }
 
     /// Admits waiting requests in order of priority, passing over those whose lane is full.
@@ -291,10 +319,10 @@ impl Shard {
     pub(super) fn keep_lingering(&mut self, id: &mut SlotId, now: Moment) -> bool {
         let Some(index) = self.find(*id) else { return false };
         let (_, request) = self.in_flight[index];
-        let [of_key, _] = self.end(*id);
+        let [of_key, _, leases] = self.end(*id);
         let lingering = self.in_flight.iter().filter(|(_, one)| one.is_lingering).count();
 
-        let lanes = [of_key, Some(Lane::Retries)];
+        let lanes = [of_key, Some(Lane::Retries), leases];
         let request = Request { is_lingering: true, lanes, timeout: LINGERING_TIMEOUT, ..request };
         *id = self.begin(request, now);
         lingering < self.widest_lane().div_ceil(2)
@@ -307,15 +335,28 @@ impl Shard {
     /// A key starts with a fifth of the slots, and gains one with each response until a request
     /// fails. Its renewals start with at least two, for a lingering one and its retry.
     fn is_full(&self, lane: Lane, request: Request) -> bool {
-        let Some(Usage { in_flight, .. }) = self.usage.get(&lane) else { return false };
         let share = match lane {
+            Lane::Leases(class) => return self.is_full_of_leases(class),
             Lane::Retries => self.max,
             Lane::Renewals(_) => (self.max / 5).max(2),
             Lane::Releases(_) | Lane::Others(_) => (self.max / 5).max(1),
         };
+        let Some(Usage { in_flight, .. }) = self.usage.get(&lane) else { return false };
         let responses = self.blocked.get(&lane).map_or(0, |queue| queue.responses);
         *in_flight >= self.widest_lane()
             || *in_flight >= share.saturating_add(responses) && !self.cannot_wait(lane, request)
+    }
+
+    /// Renewals leave the last slot to other requests, and to a lease that is shorter than all of
+    /// theirs and so cannot wait for them. A lingering renewal and its retry always fit.
+    fn is_full_of_leases(&self, class: u32) -> bool {
+        let limit = (self.max - 1).max(2);
+        let classes = || self.in_flight.iter().filter_map(|(_, one)| one.lease_class());
+        let is_steady = |queue: &Backlog| queue.responses >= STEADY_ROUNDS.saturating_mul(self.max);
+        self.in_flight.len() >= limit
+            && classes().count() >= limit
+            && classes().any(|other| other <= class)
+            && !self.blocked.get(&Lane::Leases(class)).is_some_and(is_steady)
     }
 
     /// Returns whether a renewal has a shorter TTL than every in-flight renewal for the same key.
@@ -334,7 +375,8 @@ impl Shard {
         self.last += 1;
         let id = (now.after(request.timeout.saturating_mul(ABANDON_AFTER_TIMEOUTS)), self.last);
         let index = self.in_flight.partition_point(|(other, _)| *other < id);
-        self.in_flight.insert(index, (id, request));
+        let admitted = if request.is_lingering { request.admitted } else { now };
+        self.in_flight.insert(index, (id, Request { admitted, ..request }));
 
         self.others += usize::from(request.priority == Priority::Other);
         self.overtaken = match request.priority {
@@ -350,10 +392,10 @@ impl Shard {
     }
 
     /// Forgets an in-flight request and returns its lanes, or none if it was already abandoned.
-    fn end(&mut self, id: SlotId) -> [Option<Lane>; 2] {
+    fn end(&mut self, id: SlotId) -> [Option<Lane>; 3] {
         let removed = self.find(id).and_then(|index| self.in_flight.remove(index));
         let Some((_, Request { priority, lanes, operations, .. })) = removed else {
-            return [None; 2];
+            return [None; 3];
         };
 
         self.operations -= operations;

@@ -10,6 +10,7 @@ use tokio_postgres::types::Type;
 use crate::driver::{Row, column, is_late, is_lock_timeout};
 use crate::ops::lock::{Parts, duration};
 use crate::provider::PostgresProvider;
+use crate::schema::FIRST_WITH_RENEW_UNBLOCKED;
 
 #[async_trait]
 impl RenewBatch for PostgresProvider {
@@ -24,7 +25,9 @@ impl RenewBatch for PostgresProvider {
             (&ttls as _, Type::INT8_ARRAY),
         ];
 
-        let row = match self.store.call("renew_batch", None, &arguments).await {
+        let skips_rows = self.store.version >= FIRST_WITH_RENEW_UNBLOCKED;
+        let function = if skips_rows { "renew_unblocked" } else { "renew_batch" };
+        let row = match self.store.call(function, None, &arguments).await {
             Err(error) if is_lock_timeout(&error) => return Ok(vec![None; claims.len()]),
             row => row?,
         };

@@ -42,7 +42,7 @@ async fn batch_does_not_wait_for_an_open_transaction() {
     admin.batch_execute("BEGIN; SELECT locks.open_key('k1', NULL)").await.unwrap();
     assert_eq!(confirmed(&provider, claims).await, [true, false, true]);
     admin.batch_execute("DELETE FROM locks.keys WHERE key = 'k0'").await.unwrap();
-    assert_eq!(confirmed(&provider, claims).await, [false; 3]);
+    assert_eq!(confirmed(&provider, claims).await, [false, false, true]);
     admin.batch_execute("COMMIT").await.unwrap();
     assert_eq!(confirmed(&provider, claims).await, [false, true, true]);
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use lock_core::{FencingToken, LockClient, LockProvider as _};
 use lock_postgres::tokio_postgres::Client;
 use lock_postgres::{PostgresConfig, PostgresProvider, fence, schema_sql, upgrade_sql};
+use lock_testkit::internals::batches::{confirmed, full_batch};
 
 use crate::support::contest::Contest;
 use crate::support::{
@@ -17,7 +18,7 @@ use crate::support::{
 pub(crate) const FIRST: &str = include_str!("../released/v1.sql");
 
 /// The hash of the SQL of each version, the newest last.
-const HASHES: [u64; 8] = [
+const HASHES: [u64; 9] = [
     0x4279_e92d_bc19_cdc2,
     0x7cb5_2ce2_90c0_319b,
     0xdc4f_9c97_c48c_8924,
@@ -26,6 +27,7 @@ const HASHES: [u64; 8] = [
     0xffba_f615_49cd_a9f6,
     0x69a5_b142_1c29_3b70,
     0x8cd3_1c29_dc15_cd06,
+    0x87a1_c2f0_1f7a_643e,
 ];
 
 /// The version that this crate creates.
@@ -201,8 +203,8 @@ async fn granted_privileges_survive_an_upgrade() {
     assert!(keys.contains("reader=r/") && keys.contains("granted=arwd/"), "{keys}");
     let table = [keys.replace("keys", "fenced_values")];
     let indexes = ["fenced_values_ends", "fenced_values_pkey"].map(str::to_owned);
-    let functions =
-        "apply_batch fingerprint is_listening prefer_lz4 read_value renew_batch swap_value";
+    let functions = "apply_batch fingerprint is_listening prefer_lz4 read_value renew_batch \
+        renew_unblocked swap_value";
     let functions: Vec<_> = functions.split(' ').map(granted).collect();
     let mut expected = [&table[..], &indexes, &functions].concat();
     expected.sort();
@@ -284,6 +286,14 @@ async fn only_an_upgraded_schema_gets_batches() {
         assert_eq!(provider.as_renew_batch().is_some(), has_batches);
         assert_eq!(provider.as_batch().is_some(), has_batches);
     }
+    // Schema 8 lacks the function that this client prefers.
+    let eighth = "DROP FUNCTION locks.renew_unblocked;
+        CREATE OR REPLACE FUNCTION locks.version() RETURNS int LANGUAGE sql AS 'SELECT 8'";
+    database.run(eighth).await;
+    let provider = PostgresProvider::connect(PostgresConfig::new(database.config())).await.unwrap();
+    let claims = full_batch(&provider).await;
+    assert!(confirmed(&provider, &claims).await.iter().all(|is_renewed| *is_renewed));
+
     let sixth = "CREATE OR REPLACE FUNCTION locks.version() RETURNS int LANGUAGE sql AS 'SELECT 6'";
     database.run(sixth).await;
     let provider = PostgresProvider::connect(PostgresConfig::new(database.config())).await.unwrap();

@@ -210,6 +210,33 @@ async fn retries_of_many_stuck_keys_delay_no_other_key() {
     release(healthy).await;
 }
 
+/// None of the stuck renewals has failed yet, so they are not retries.
+///
+/// Covers G3.
+#[tokio::test(start_paused = true)]
+async fn first_tries_of_many_stuck_keys_cost_no_other_lock() {
+    for (count, ttl) in [(1_000, TTL), (20, TTL / 3), (1, TTL / 50)] {
+        let (store, locks) = Store::new(Kind::Skipping, 10);
+        let _stuck = hold(&locks, "row", 300, TTL).await;
+        let healthy = hold(&locks, "k", count, ttl).await;
+        store.freeze("row");
+        assert!(slowest_acquisition(&locks, "free").await < 10 * LATENCY);
+        release(healthy).await;
+    }
+}
+
+/// Nine slots would be too few.
+///
+/// Covers G3, G6.
+#[tokio::test(start_paused = true)]
+async fn renewals_get_every_slot_of_a_store_that_is_merely_slow() {
+    let (store, locks) = Store::new(Kind::Unbatched, 10);
+    let guards = hold(&locks, "k", 1_000, TTL).await;
+    store.thaw(SECOND * 225 / 1_000);
+    sleep(3 * TTL).await;
+    assert!(guards.iter().all(|guard| guard.is_held()));
+}
+
 /// After a failed batch, one lock is renewed alone to see whether the store is down.
 ///
 /// Covers G3, T3.

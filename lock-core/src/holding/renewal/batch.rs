@@ -55,7 +55,8 @@ async fn request(holds: &[Arc<Hold>], mut report: impl FnMut(&Arc<Hold>, FollowU
     }
 
     let is_retry = holds.iter().all(|hold| hold.state().renewal().at_risk().is_some());
-    let demand = Demand { is_batch: true, is_retry, ..limits::demand(urgent, None) };
+    let ttl = holds.iter().map(|hold| hold.ttl()).min();
+    let demand = Demand { is_batch: true, is_retry, ttl, ..limits::demand(urgent, None) };
     let mut slot = match engine.enter(demand).await {
         Ok(slot) => slot,
         Err(error) => {
