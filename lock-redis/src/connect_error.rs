@@ -4,13 +4,12 @@ use lock_core::backend::Effect;
 use lock_core::{Error, ErrorKind};
 use redis::{ErrorKind as RedisKind, RedisError};
 
-use crate::error::{is_tls_alert, is_truncated, translate};
+use crate::error::{is_tls_alert, is_truncated, missing_command, translate};
 
 /// What the connection was made to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Peer {
     Server,
-    /// The driver contacts both the sentinels and their master, and does not say which one failed.
     #[cfg_attr(not(feature = "sentinel"), allow(dead_code))]
     Sentinels,
 }
@@ -27,7 +26,6 @@ pub(crate) fn explain(error: RedisError, peer: Peer, over_tls: Option<bool>) -> 
         return reject(ErrorKind::Unavailable, message.into()).with_source(error);
     }
 
-    // With sentinels, the driver applies short timeouts of its own, which no option raises.
     if peer == Peer::Server && error.is_timeout() {
         return lock_core::connection::timed_out().with_source(error);
     }
@@ -112,12 +110,7 @@ pub(crate) fn at_master(address: &str, error: &Error) -> Error {
 fn explain_sentinels(error: RedisError) -> Error {
     let translated = translate(error.clone());
 
-    let (kind, message) = if error.kind() == RedisKind::MasterNameNotFoundBySentinel {
-        // This also happens during a failover, so it is not necessarily a misconfiguration.
-        let message = "the sentinels have no working master with this name; check the name, and \
-            whether the master is down";
-        (ErrorKind::Unavailable, message.into())
-    } else if error.to_string().contains("not point to a sentinel") {
+    let (kind, message) = if missing_command(&error) == Some("SENTINEL") {
         let message = "this is a Redis server, not a sentinel; use the sentinel port, or connect \
             directly with `redis://`";
         (ErrorKind::Misconfigured, message.into())
@@ -128,15 +121,15 @@ fn explain_sentinels(error: RedisError) -> Error {
         );
         (ErrorKind::Denied, message)
     } else if error.is_timeout() {
-        let message = "the sentinels did not respond in time; the driver allows half a second for \
-            each response, and no option raises that";
+        let message = "the sentinels did not respond in time; raise `connect_timeout` if the link \
+            is slow";
         (ErrorKind::Unavailable, message.into())
     } else if error.is_connection_refusal() {
-        let message = "the sentinels or their master refused the connection";
+        let message = "the sentinels refused the connection";
         (ErrorKind::Unavailable, message.into())
     } else {
         return translated;
     };
 
-    Error::new(kind, message).with_effect(translated.effect()).with_source(error)
+    Error::new(kind, message).with_effect(Effect::NotApplied).with_source(error)
 }

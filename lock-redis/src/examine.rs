@@ -6,7 +6,11 @@ use lock_core::backend::{Examine, Finding};
 use redis::InfoDict;
 
 use crate::net::checks::serves_every_slot;
+#[cfg(feature = "sentinel")]
+use crate::net::endpoint::Endpoint;
 use crate::net::links::Links;
+#[cfg(feature = "sentinel")]
+use crate::net::sentinel::Deployment;
 use crate::provider::RedisProvider;
 
 const WITHOUT_INFO: &str = "the version, eviction policy, memory, persistence, replicas and \
@@ -34,6 +38,11 @@ impl Examine for RedisProvider {
             all.extend(examine_slots(links, infos.first().map(|(_, info)| info)).await?);
         }
 
+        #[cfg(feature = "sentinel")]
+        if let Some(Endpoint::Sentinel(deployment)) = links.endpoint() {
+            all.extend(examine_sentinels(deployment).await);
+        }
+
         // The driver leaves out the masters that it has no connection to.
         for address in links.silent_masters() {
             if infos.iter().all(|(examined, _)| *examined != address) {
@@ -46,6 +55,28 @@ impl Examine for RedisProvider {
         }
         Ok(all)
     }
+}
+
+/// Reports the sentinels that could start a failover without this client noticing.
+#[cfg(feature = "sentinel")]
+async fn examine_sentinels(deployment: &Deployment) -> Vec<Finding> {
+    let unfollowed = deployment.unfollowed().await;
+    if unfollowed.is_empty() {
+        return vec![Finding::fine("every sentinel announces its failovers to this client")];
+    }
+
+    let report = |(address, error): (String, lock_core::Error)| {
+        let remedy = if error.is_denied() {
+            "Permit `+subscribe &*` to the sentinels' user, and name every sentinel in the URL."
+        } else {
+            "Restore it, or name every sentinel in the URL by an address that clients can use."
+        };
+        Finding::problem(
+            format!("the events of the sentinel {address} cannot be followed: {error}"),
+            format!("A failover that it starts can give two holders, and lose writes. {remedy}"),
+        )
+    };
+    unfollowed.into_iter().map(report).collect()
 }
 
 /// Reports a single server that is a cluster node on which only some keys can be locked.

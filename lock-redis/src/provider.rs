@@ -91,7 +91,7 @@ impl RedisProvider {
         let provider = match config.is_cluster() {
             #[cfg(feature = "cluster")]
             true => Self::with_cluster(connector, options).await?,
-            _ => Self::with_endpoint(Endpoint::Config(connector), options).await?,
+            _ => Self::with_endpoint(Endpoint::configured(connector), options).await?,
         };
         Ok(Self { info: config.with_aliases(provider.info), ..provider })
     }
@@ -218,6 +218,7 @@ impl RedisProvider {
                 scripts,
                 prefix,
                 node_mark: None,
+                sightings: Some(Arc::default()),
                 migrations: Migrations::default(),
             }),
         }
@@ -235,7 +236,7 @@ impl RedisProvider {
             return misconfigured("a quorum node must be a single server, not a cluster");
         }
 
-        let endpoint = Endpoint::Config(Connector::new(config)?);
+        let endpoint = Endpoint::configured(Connector::new(config)?);
         options.reject_replicas("a node of a quorum")?;
         let prefix = Prefix::new(&options.prefix)?;
         // Waiters on a quorum poll, so there is no subscriber.
@@ -250,6 +251,8 @@ impl RedisProvider {
             scripts,
             prefix,
             node_mark,
+            // The quorum's other nodes remember what this one forgets.
+            sightings: None,
             has_slots: false.into(),
             // The quorum sends its batches through `NodeBatch`.
             coalesces: false,

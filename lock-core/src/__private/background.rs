@@ -26,7 +26,7 @@ thread_local! {
 }
 
 /// Returns the background runtime, starting it if necessary, or `None` if that fails.
-pub(crate) fn background() -> Option<Handle> {
+pub fn background() -> Option<Handle> {
     let mut runtime = lock(&RUNTIME);
     let process = process::id();
     if runtime.as_ref().is_none_or(|(owner, _)| *owner != process) {

@@ -11,8 +11,7 @@ pub use crate::error::{
     has_too_many_readers, incomplete_batch, is_partial, renewed_only_for, too_many_readers,
 };
 pub use crate::mutex::lock as locked;
-pub(crate) use background::background;
-pub use background::{is_in_background, spawn_may_block};
+pub use background::{background, is_in_background, spawn_may_block};
 pub use deadline::has_time_for;
 pub(crate) use deadline::within;
 pub use reports::{unless_unreadable, warn, without_settings};

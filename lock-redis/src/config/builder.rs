@@ -321,9 +321,17 @@ impl RedisConfig {
         }
     }
 
-    /// Whether the master is discovered through Sentinel, and so may differ between connections.
-    pub(crate) fn has_sentinels(&self) -> bool {
-        matches!(self.topology, Topology::Sentinel(_))
+    /// Returns the sentinels, if the master is discovered through them.
+    pub(crate) fn sentinels(&self) -> Option<&Sentinels> {
+        match &self.topology {
+            Topology::Sentinel(sentinels) => Some(sentinels),
+            _ => None,
+        }
+    }
+
+    #[cfg(feature = "sentinel")]
+    pub(crate) fn is_over_tls(&self) -> bool {
+        self.over_tls
     }
 }
 

@@ -1,12 +1,8 @@
 //! Builds `redis` clients from a [`RedisConfig`] and the current credentials.
 
-#[cfg(feature = "sentinel")]
-use std::collections::HashMap;
 use std::sync::Arc;
-#[cfg(any(feature = "cluster", feature = "sentinel"))]
+#[cfg(feature = "cluster")]
 use std::time::Duration;
-#[cfg(feature = "sentinel")]
-use std::time::Instant;
 
 use lock_core::connection::{Login, Secrets};
 use lock_core::{Error, ErrorKind, Result};
@@ -14,20 +10,14 @@ use lock_core::{Error, ErrorKind, Result};
 use redis::cluster::ClusterClientBuilder;
 use redis::io::tcp::TcpSettings;
 use redis::io::tcp::socket2::TcpKeepalive;
-#[cfg(feature = "sentinel")]
-use redis::sentinel::{SentinelClient, SentinelClientBuilder, SentinelServerType};
 use redis::{Client, ConnectionAddr, IntoConnectionInfo, ProtocolVersion, RedisConnectionInfo};
 
-#[cfg(feature = "sentinel")]
-use super::ask::Question;
 use super::builder::{NO_PASSWORD, RedisConfig};
 use super::timeouts::Timeouts;
 use super::tls;
 #[cfg(feature = "sentinel")]
 use super::topology::Sentinels;
 use super::topology::Topology;
-#[cfg(feature = "sentinel")]
-use crate::connect_error::{Peer, at_master, explain, explain_announced};
 use crate::error::{misconfigured, translate};
 
 /// Response timeout for the driver's own requests to a cluster node.
@@ -39,17 +29,10 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(1);
 #[cfg(feature = "cluster")]
 const RETRIES: u32 = 5;
 
-/// The driver's fixed timeouts when it asks the sentinels for their master, and verifies that.
-#[cfg(feature = "sentinel")]
-const DISCOVERY: Timeouts =
-    Timeouts { connect: Duration::from_secs(1), response: Duration::from_millis(500) };
-
-/// A validated configuration with its logins, shared by all of a provider's connections.
+/// A validated configuration with its login, shared by all of a provider's connections.
 pub(crate) struct Connector {
     pub(crate) config: RedisConfig,
     pub(crate) login: Login,
-    #[cfg(feature = "sentinel")]
-    sentinel_login: Login,
 }
 
 impl Connector {
@@ -63,7 +46,7 @@ impl Connector {
         if config.is_cluster() && !cfg!(feature = "cluster") {
             return missing("Cluster", "cluster");
         }
-        if config.has_sentinels() && !cfg!(feature = "sentinel") {
+        if config.sentinels().is_some() && !cfg!(feature = "sentinel") {
             return missing("Sentinel", "sentinel");
         }
 
@@ -75,50 +58,20 @@ impl Connector {
             login = login.with_files(config.files.clone());
         }
 
-        #[cfg(feature = "sentinel")]
-        let sentinel_login = match &config.topology {
-            Topology::Sentinel(sentinels) => Login::new(server, sentinels.login.clone())
-                .with_source(config.source.as_ref().and_then(|source| source.sentinel().cloned())),
-            _ => Login::new(server, Default::default()),
-        };
-
-        Ok(Arc::new(Self {
-            config,
-            login,
-            #[cfg(feature = "sentinel")]
-            sentinel_login,
-        }))
+        Ok(Arc::new(Self { config, login }))
     }
 
-    /// Calls `connect` with a client for the current master and credentials, and returns those too.
+    /// Calls `connect` with a client that has the current credentials, and returns those too.
     pub(crate) async fn open<T, F>(&self, connect: impl Fn(Client) -> F) -> Result<(T, Secrets)>
     where
         F: Future<Output = Result<T>>,
     {
         let config = &self.config;
         let connect = &connect;
-
-        // The driver does not say whether the sentinels or their master rejected a login, so the
-        // two logins are nested.
-        #[cfg(feature = "sentinel")]
-        if let Topology::Sentinel(sentinels) = &config.topology {
-            let open = |theirs: Secrets| {
-                self.login.open(move |secrets| {
-                    let theirs = theirs.clone();
-                    async move {
-                        let master = config.find_master(sentinels, &secrets, &theirs).await?;
-                        let address = master.get_connection_info().addr().to_string();
-                        let connected = connect(master).await;
-                        Ok((connected.map_err(|error| at_master(&address, &error))?, secrets))
-                    }
-                })
-            };
-            return self.sentinel_login.open(open).await;
-        }
-
         self.login
             .open(|secrets| async move {
-                Ok((connect(config.server_client(&secrets)?).await?, secrets))
+                let client = config.server_client(config.fixed_address()?, &secrets)?;
+                Ok((connect(client).await?, secrets))
             })
             .await
     }
@@ -151,7 +104,7 @@ fn auth(secrets: &Secrets) -> Result<(Option<&str>, Option<&str>)> {
 }
 
 /// Returns the settings for logging in to one server.
-pub(super) fn user(secrets: &Secrets) -> Result<RedisConnectionInfo> {
+pub(crate) fn user(secrets: &Secrets) -> Result<RedisConnectionInfo> {
     let (name, password) = auth(secrets)?;
     let mut user = RedisConnectionInfo::default()
         .set_protocol(ProtocolVersion::RESP3)
@@ -168,70 +121,17 @@ pub(super) fn user(secrets: &Secrets) -> Result<RedisConnectionInfo> {
 }
 
 impl RedisConfig {
-    /// Returns a client for the current master.
-    ///
-    /// There is no subscription to Sentinel events, because requests to a lost master start failing
-    /// at least as soon as an event would arrive.
+    /// Returns the login for the sentinels, which is separate from the master's.
     #[cfg(feature = "sentinel")]
-    async fn find_master(
-        &self,
-        sentinels: &Sentinels,
-        secrets: &Secrets,
-        sentinel_secrets: &Secrets,
-    ) -> Result<Client> {
-        let mut driver = self.sentinel_client(sentinels, secrets, sentinel_secrets)?;
-        let began = Instant::now();
-        let error = loop {
-            let asked = Instant::now();
-            let error = match driver.async_get_client().await {
-                Ok(client) => return Ok(client),
-                Err(error) => error,
-            };
-
-            // The driver ignores our timeouts here and allows one second to connect and half a
-            // second to respond, so retry until `connect_timeout` has elapsed.
-            //
-            // It sends `ROLE` and falls back to `INFO` if that is denied. If `INFO` then times out,
-            // it reports the denial instead of the timeout.
-            let is_denied = error.code() == Some("NOPERM");
-            let is_late =
-                error.is_timeout() || (is_denied && asked.elapsed() >= DISCOVERY.response);
-            if !is_late || began.elapsed() >= self.options.connect_timeout {
-                break error;
-            }
-        };
-
-        // The driver does not say which server failed. If a sentinel names a master, it was that.
-        if error.kind() != redis::ErrorKind::MasterNameNotFoundBySentinel
-            && let Some(address) = self.announced_master(sentinels, secrets, sentinel_secrets).await
-        {
-            return Err(at_master(&address, &explain_announced(error)));
-        }
-        Err(explain(error, Peer::Sentinels, Some(self.over_tls)))
+    pub(crate) fn sentinel_login(&self, sentinels: &Sentinels) -> Login {
+        let source = self.source.as_ref().and_then(|source| source.sentinel().cloned());
+        Login::new(self.topology.addresses().join(","), sentinels.login.clone()).with_source(source)
     }
 
-    /// Repeats the driver's requests to the sentinels, and returns the address of a working master.
-    ///
-    /// With longer timeouts than the driver's, this would get an answer from a sentinel that was
-    /// too slow for it, and its master would get the blame.
+    /// Returns a client for the master that the sentinels have named.
     #[cfg(feature = "sentinel")]
-    async fn announced_master(
-        &self,
-        sentinels: &Sentinels,
-        secrets: &Secrets,
-        login: &Secrets,
-    ) -> Option<String> {
-        let mut commands = redis::pipe();
-        commands.cmd("ROLE").ignore().cmd("SENTINEL").arg("MASTERS");
-        let question = Question { commands: &commands, login, secrets, timeouts: DISCOVERY };
-        let asking = self.ask::<(Vec<HashMap<String, String>>,)>(&sentinels.hosts, &question);
-        let (_, (masters,)) = asking.await.ok()?;
-
-        let master = masters.iter().find(|one| one.get("name") == Some(&sentinels.service))?;
-        if master.get("flags")?.contains("_down") {
-            return None;
-        }
-        Some(format!("{}:{}", master.get("ip")?, master.get("port")?))
+    pub(crate) fn master_client(&self, host: &str, port: u16, secrets: &Secrets) -> Result<Client> {
+        self.server_client(self.address(host, port), secrets)
     }
 
     pub(super) fn fixed_address(&self) -> Result<ConnectionAddr> {
@@ -244,7 +144,7 @@ impl RedisConfig {
         }
     }
 
-    pub(super) fn address(&self, host: &str, port: u16) -> ConnectionAddr {
+    pub(crate) fn address(&self, host: &str, port: u16) -> ConnectionAddr {
         let host = host.to_owned();
         if self.over_tls {
             ConnectionAddr::TcpTls { host, port, insecure: false, tls_params: None }
@@ -253,9 +153,9 @@ impl RedisConfig {
         }
     }
 
-    fn server_client(&self, secrets: &Secrets) -> Result<Client> {
+    fn server_client(&self, address: ConnectionAddr, secrets: &Secrets) -> Result<Client> {
         let user = user(secrets)?.set_db(self.database.into());
-        self.client(self.fixed_address()?, user, secrets)
+        self.client(address, user, secrets)
     }
 
     /// Returns a client for one server. Only the certificates are taken from `secrets`.
@@ -263,7 +163,7 @@ impl RedisConfig {
         not(feature = "tls-no-provider"),
         allow(unused_variables, reason = "there is no TLS")
     )]
-    pub(super) fn client(
+    pub(crate) fn client(
         &self,
         address: ConnectionAddr,
         user: RedisConnectionInfo,
@@ -277,51 +177,6 @@ impl RedisConfig {
             return Client::build_with_tls(info, certificates).map_err(translate);
         }
         Client::open(info).map_err(translate)
-    }
-
-    #[cfg(feature = "sentinel")]
-    fn sentinel_client(
-        &self,
-        sentinels: &Sentinels,
-        secrets: &Secrets,
-        sentinel_secrets: &Secrets,
-    ) -> Result<SentinelClient> {
-        let (name, password) = auth(secrets)?;
-        let addresses = sentinels.hosts.iter().map(|(host, port)| self.address(host, *port));
-        let master = SentinelServerType::Master;
-        let builder = SentinelClientBuilder::new(addresses, &sentinels.service, master);
-        let mut builder = builder
-            .map_err(translate)?
-            .set_client_to_redis_protocol(ProtocolVersion::RESP3)
-            .set_client_to_redis_db(self.database.into())
-            .set_client_to_redis_tcp_settings(tcp())
-            .set_client_to_sentinel_tcp_settings(tcp());
-
-        if let Some(name) = name {
-            builder = builder.set_client_to_redis_username(name);
-        }
-        if let Some(password) = password {
-            builder = builder.set_client_to_redis_password(password);
-        }
-
-        let (name, password) = auth(sentinel_secrets)?;
-        if let Some(name) = name {
-            builder = builder.set_client_to_sentinel_username(name);
-        }
-        if let Some(password) = password {
-            builder = builder.set_client_to_sentinel_password(password);
-        }
-
-        #[cfg(feature = "tls-no-provider")]
-        if self.over_tls {
-            let certificates = tls::certificates(&self.files, secrets.certificates())?;
-            builder = builder
-                .set_client_to_redis_tls_mode(redis::TlsMode::Secure)
-                .set_client_to_redis_certificates(certificates.clone())
-                .set_client_to_sentinel_tls_mode(redis::TlsMode::Secure)
-                .set_client_to_sentinel_certificates(certificates);
-        }
-        builder.build().map_err(translate)
     }
 
     /// Configures the cluster client.

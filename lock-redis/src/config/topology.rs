@@ -15,9 +15,9 @@ pub(super) enum Topology {
 
 /// The sentinels to query for the master, and their credentials.
 #[derive(Clone, Debug)]
-pub(super) struct Sentinels {
-    pub(super) service: String,
-    pub(super) hosts: Vec<(String, u16)>,
+pub(crate) struct Sentinels {
+    pub(crate) service: String,
+    pub(crate) hosts: Vec<(String, u16)>,
     pub(super) login: Credentials,
 }
 

@@ -6,12 +6,14 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{LazyLock, Mutex};
+use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 
 use lock_core::__private::locked;
 use redis::aio::ConnectionLike;
 use redis::{Arg, Cmd, ErrorKind, RedisError, RedisResult, ServerErrorKind, ToRedisArgs, Value};
+
+use super::identity::Process;
 
 /// How many times a call sends the digest before it stops relying on other calls' uploads. It can
 /// overtake one that is made by another thread or on another connection.
@@ -71,6 +73,10 @@ pub(crate) struct Call<'a> {
     names_process: bool,
     /// Whether to send `ASKING` in the same pipeline.
     is_asking: bool,
+    /// The only server process that the call may be sent to.
+    only_to: Option<Arc<Process>>,
+    /// The server process that the connection leads to, if that is known.
+    reached: Option<Arc<Process>>,
 }
 
 impl<'a> Call<'a> {
@@ -84,7 +90,14 @@ impl<'a> Call<'a> {
         let room = sha.len() + keys.iter().map(|key| key.len() + 12).sum::<usize>() + 80;
         let mut command = Cmd::with_capacity(2 * keys.len() + 6, room);
         command.arg("EVALSHA").arg(sha).arg(keys.len()).arg(keys);
-        Self { script, command, names_process: false, is_asking: false }
+        Self {
+            script,
+            command,
+            names_process: false,
+            is_asking: false,
+            only_to: None,
+            reached: None,
+        }
     }
 
     /// Returns the first key, which determines the slot of all keys.
@@ -116,11 +129,32 @@ impl<'a> Call<'a> {
         self.command
     }
 
-    /// Appends the run ID of the connected server, if it was asked for.
-    pub(crate) fn bind(&mut self, process: Option<&str>) {
+    /// Keeps the call from being sent to any other process than this. Its reply is then nil.
+    pub(crate) fn only_to(&mut self, process: Option<Arc<Process>>) {
+        self.only_to = process;
+    }
+
+    #[cfg(feature = "deadpool")]
+    pub(super) fn needs_process(&self) -> bool {
+        self.only_to.is_some()
+    }
+
+    /// Records the connection's server process, and appends its run ID if that was asked for.
+    pub(super) fn bind(&mut self, process: Option<&Arc<Process>>) {
         if self.names_process {
-            self.command.arg(process.unwrap_or_default());
+            self.command.arg(process.map_or("", |process| process.run_id()));
         }
+        self.reached = process.cloned();
+    }
+
+    pub(crate) fn into_reached(self) -> Option<Arc<Process>> {
+        self.reached
+    }
+
+    /// Returns the process that the call has reached, if it is not the one that it was meant for.
+    pub(crate) fn stranger(&self) -> Option<&Arc<Process>> {
+        let only_to = self.only_to.as_ref()?;
+        self.reached.as_ref().filter(|reached| *reached != only_to)
     }
 
     /// Runs the script on a single server.
@@ -150,6 +184,9 @@ impl<'a> Call<'a> {
         replicas: u32,
         limit: Duration,
     ) -> RedisResult<(Value, u32)> {
+        if self.stranger().is_some() {
+            return Ok((Value::Nil, 0));
+        }
         let mut wait = redis::cmd("WAIT");
         wait.arg(replicas).arg(limit.as_millis());
         let replies = self.send_or_upload(connection, || 0, Some(&wait)).await?;
@@ -163,6 +200,10 @@ impl<'a> Call<'a> {
         shard: impl Fn() -> u64,
         wait: Option<&Cmd>,
     ) -> RedisResult<Value> {
+        if self.stranger().is_some() {
+            return Ok(Value::Nil);
+        }
+
         for _ in 0..MAX_DIGESTS {
             let seen = self.script.uploads.load(Ordering::Relaxed);
             let reply = if wait.is_none() && !self.is_asking {

@@ -67,9 +67,8 @@ impl ServerChecks {
         Self::new(checks, Subject::Node(number, Arc::clone(processes)))
     }
 
-    /// Rejects a server that is unsafe for locks or is already another quorum node. Returns its run
-    /// ID.
-    pub(crate) fn check(&self, info: &InfoDict) -> Result<Arc<str>> {
+    /// Rejects a server that is unsafe for locks or is already another quorum node.
+    pub(crate) fn check(&self, info: &InfoDict) -> Result<()> {
         let if_demoted = match &self.subject {
             Subject::Server(was_master) => was_master.load(Ordering::Relaxed).then_some(
                 "the server is no longer a master; wait until it is promoted again or replaced at \
@@ -94,10 +93,10 @@ impl ServerChecks {
         let run_id = info.get::<String>("run_id").unwrap_or_default();
         let (node, processes) = match &self.subject {
             Subject::Node(node, processes) => (node, processes),
-            Subject::Master => return Ok(run_id.into()),
+            Subject::Master => return Ok(()),
             Subject::Server(was_master) => {
                 was_master.store(true, Ordering::Relaxed);
-                return Ok(run_id.into());
+                return Ok(());
             }
         };
 
@@ -117,8 +116,8 @@ impl ServerChecks {
             };
             return Err(Error::new(ErrorKind::Misconfigured, message));
         }
-        processes.insert(*node, run_id.clone());
-        Ok(run_id.into())
+        processes.insert(*node, run_id);
+        Ok(())
     }
 
     /// Warns, once, if the server is a cluster node on which only some keys can be locked.

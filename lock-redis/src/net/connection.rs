@@ -16,8 +16,8 @@ use redis::{ErrorKind, PushInfo, PushKind, RedisError, RedisResult, ServerErrorK
 use tokio::sync::oneshot;
 
 use super::checks::{ServerChecks, translate_info_error};
-use super::endpoint::Endpoint;
-use super::identity::Database;
+use super::endpoint::{Dialed, Endpoint};
+use super::identity::{Database, Process};
 use super::listener::{Hook, Listener};
 use super::opening::Opening;
 use super::slot::{Opened, Peers, Slot, State};
@@ -83,6 +83,17 @@ impl Connection {
         self.slot.lock().database.clone()
     }
 
+    /// Returns the server process of the most recent connection, if it was checked.
+    #[cfg(feature = "deadpool")]
+    pub(crate) fn process(&self) -> Option<Arc<Process>> {
+        self.slot.lock().process.clone()
+    }
+
+    #[cfg(feature = "sentinel")]
+    pub(super) fn endpoint(&self) -> &Endpoint {
+        &self.settings.endpoint
+    }
+
     /// Whether the connection is open, as far as the driver has reported.
     pub(crate) fn is_open(&self) -> bool {
         self.slot.lock().opened.is_some()
@@ -136,7 +147,7 @@ impl Connection {
     /// Runs a request, connecting first if necessary.
     pub(crate) async fn run<T>(
         &self,
-        request: impl AsyncFnOnce(&mut MultiplexedConnection, Option<&str>) -> RedisResult<T>,
+        request: impl AsyncFnOnce(&mut MultiplexedConnection, Option<&Arc<Process>>) -> RedisResult<T>,
     ) -> Result<T> {
         let (generation, mut opened) = match self.slot.opened() {
             Some((generation, opened)) if opened.silence.health() == Health::Responsive => {
@@ -147,7 +158,7 @@ impl Connection {
 
         let _in_flight = InFlight::begin(self, generation);
         let waiting = opened.silence.begin();
-        let reply = request(&mut opened.connection, opened.process.as_deref()).await;
+        let reply = request(&mut opened.connection, opened.process.as_ref()).await;
 
         if reply.as_ref().is_err_and(RedisError::is_timeout) {
             self.slot.change(generation, State::discard_as_silent);
@@ -217,12 +228,16 @@ impl Connection {
         let probes = Arc::clone(&self.probes);
         let task = tokio::spawn(async move {
             let _until_done = one_at_a_time;
-            let generation = slot.begin();
-            let began = Instant::now();
-            let opened = settings.open(&slot, generation).await?;
-            probes.record_opening(began.elapsed());
-            settings.install(&slot, generation, opened.clone());
-            Ok((generation, opened))
+            loop {
+                let generation = slot.begin();
+                let began = Instant::now();
+                let opened = settings.open(&slot, generation).await?;
+                if !opened.is_outdated() {
+                    probes.record_opening(began.elapsed());
+                    settings.install(&slot, generation, opened.clone());
+                    return Ok((generation, opened));
+                }
+            }
         });
 
         // The task is cancelled if its runtime shuts down while it is connecting. It panics if an
@@ -357,7 +372,8 @@ impl Settings {
         };
 
         let listens = self.listener.is_some();
-        let (mut connection, secrets) = self.endpoint.open(self.timeouts, listens, report).await?;
+        let Dialed { mut connection, secrets, term } =
+            self.endpoint.open(self.timeouts, listens, report).await?;
         if let Some(channel) = self.listener.as_ref().and_then(|listener| listener.channel()) {
             connection.subscribe(channel).await.map_err(translate)?;
         }
@@ -369,10 +385,14 @@ impl Settings {
                 Err(error) if has_hung_up(&error) => return Err(hung_up(error, None)),
                 Err(error) => return Err(translate_info_error(error)),
             };
-            process = Some(checks.check(&info)?);
+            checks.check(&info)?;
+            process = Some(Arc::new(Process::new(&info)));
             checks.check_slots(&info, &mut connection).await;
         }
-        Ok(Opened { connection, process, silence: Arc::default(), secrets })
+
+        // A subscription stays until the requests have reached another server.
+        let term = term.filter(|_| !listens);
+        Ok(Opened { connection, process, silence: Arc::default(), secrets, term })
     }
 }
 

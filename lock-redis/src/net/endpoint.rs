@@ -9,6 +9,9 @@ use redis::aio::MultiplexedConnection;
 use redis::io::tcp::TcpSettings;
 use redis::{AsyncConnectionConfig, Client, ConnectionAddr, ProtocolVersion, PushInfo, RedisError};
 
+#[cfg(feature = "sentinel")]
+use super::sentinel::Deployment;
+use super::slot::Term;
 use crate::config::driver::{Connector, keepalive};
 use crate::config::timeouts::Timeouts;
 use crate::connect_error::{Peer, explain};
@@ -22,9 +25,11 @@ const PROBES: u32 = 3;
 pub(crate) enum Endpoint {
     /// The server of the application's client.
     Client(Box<Client>),
-    /// Resolved from the configuration for each connection, because the master or the secrets may
-    /// change.
+    /// Resolved from the configuration for each connection, because the secrets may change.
     Config(Arc<Connector>),
+    /// Whichever server the sentinels name as their master.
+    #[cfg(feature = "sentinel")]
+    Sentinel(Arc<Deployment>),
     /// The server behind the application's pool. These connections do not count towards the pool's
     /// limit, so an exhausted pool cannot cause a held lock to be lost. The pool's manager opens
     /// them with its own settings, which means they cannot receive push messages.
@@ -32,19 +37,41 @@ pub(crate) enum Endpoint {
     Pool(deadpool_redis::Pool),
 }
 
+/// A new connection, with what it was opened for.
+pub(crate) struct Dialed {
+    pub(super) connection: MultiplexedConnection,
+    pub(super) secrets: Option<Arc<Secrets>>,
+    /// Set if the sentinels have named the server.
+    pub(super) term: Option<Term>,
+}
+
 impl Endpoint {
+    pub(crate) fn configured(connector: Arc<Connector>) -> Self {
+        #[cfg(feature = "sentinel")]
+        if let Some(sentinels) = connector.config.sentinels() {
+            return Self::Sentinel(Arc::new(Deployment::new(&connector, sentinels)));
+        }
+        Self::Config(connector)
+    }
+
+    fn connector(&self) -> Option<&Connector> {
+        match self {
+            Self::Config(connector) => Some(connector),
+            #[cfg(feature = "sentinel")]
+            Self::Sentinel(deployment) => Some(deployment.connector()),
+            _ => None,
+        }
+    }
+
     /// Whether every connection goes to the same address. The server at that address may still
     /// change.
     pub(crate) fn is_fixed(&self) -> bool {
-        match self {
-            Self::Config(connector) => !connector.config.has_sentinels(),
-            _ => true,
-        }
+        self.connector().is_none_or(|connector| connector.config.sentinels().is_none())
     }
 
     /// Whether its connections are certain to report their disconnection.
     pub(crate) fn reports_closure(&self) -> bool {
-        matches!(self, Self::Config(_))
+        self.connector().is_some()
     }
 
     /// Opens a connection that passes push messages and its own disconnection to `report`. The
@@ -54,30 +81,34 @@ impl Endpoint {
         timeouts: Timeouts,
         listens: bool,
         report: impl Fn(&PushInfo) + Send + Sync + 'static,
-    ) -> Result<(MultiplexedConnection, Option<Arc<Secrets>>)> {
+    ) -> Result<Dialed> {
         let report: Report = Arc::new(report);
         let connect = |client| connect(client, timeouts, listens, Arc::clone(&report));
-        Ok(match self {
-            Self::Client(client) => (connect(Client::clone(client)).await?, None),
+        let (connection, secrets, term) = match self {
+            Self::Client(client) => (connect(Client::clone(client)).await?, None, None),
             Self::Config(connector) => {
                 let (connection, secrets) = connector.open(connect).await?;
-                (connection, Some(Arc::new(secrets)))
+                (connection, Some(secrets), None)
+            }
+            #[cfg(feature = "sentinel")]
+            Self::Sentinel(deployment) => {
+                let (connection, secrets, term) = deployment.open(connect).await?;
+                (connection, Some(secrets), Some(term))
             }
             #[cfg(feature = "deadpool")]
             Self::Pool(pool) => {
                 let opened = deadpool::managed::Manager::create(pool.manager()).await;
-                (opened.map_err(crate::connect_error::explain_pooled)?, None)
+                (opened.map_err(crate::connect_error::explain_pooled)?, None, None)
             }
-        })
+        };
+        Ok(Dialed { connection, secrets: secrets.map(Arc::new), term })
     }
 
     /// Turns a denial into a disconnection if the credentials have changed since `used`.
     pub(crate) async fn after_denial(&self, used: Option<&Secrets>, error: Error) -> Error {
-        match (self, used) {
-            (Self::Config(connector), Some(used)) => {
-                connector.login.after_denial(used, error).await
-            }
-            _ => error,
+        match self.connector().zip(used) {
+            Some((connector, used)) => connector.login.after_denial(used, error).await,
+            None => error,
         }
     }
 }

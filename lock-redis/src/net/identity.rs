@@ -1,6 +1,50 @@
-//! Identifies the database that a provider uses, so that a quorum never counts it twice.
+//! Identifies a server's process and databases, so that a restart is noticed, and a quorum never
+//! counts a database twice.
+
+use std::time::{Duration, Instant};
 
 use lock_core::backend::ProviderInfo;
+use redis::InfoDict;
+
+/// One run of a server. Two are equal if they have the same run ID.
+#[derive(Debug)]
+pub(crate) struct Process {
+    run_id: String,
+    /// The uptime at `seen`. `None` if the server does not report it, or has been a replica.
+    uptime: Option<Duration>,
+    seen: Instant,
+}
+
+impl Process {
+    pub(crate) fn new(info: &InfoDict) -> Self {
+        // Since Redis 7, a master that loads a snapshot has a second replication ID too.
+        let was_replica = match info.get::<u64>("total_net_repl_input_bytes") {
+            Some(received) => received > 0,
+            None => info.get::<i64>("second_repl_offset").is_some_and(|offset| offset >= 0),
+        };
+        // The server subtracts whole seconds, which can add almost one.
+        let seconds = info.get::<u64>("uptime_in_seconds").filter(|_| !was_replica);
+        let uptime = seconds.map(|seconds| Duration::from_secs(seconds.saturating_sub(1)));
+        Self { run_id: info.get("run_id").unwrap_or_default(), uptime, seen: Instant::now() }
+    }
+
+    pub(crate) fn run_id(&self) -> &str {
+        &self.run_id
+    }
+
+    /// Returns how much longer a lease with this TTL may last, if it was granted before this
+    /// process started. That is zero for a promoted replica, which has its master's leases.
+    pub(crate) fn unknown_lease(&self, ttl: Duration) -> Duration {
+        let left = self.uptime.map(|uptime| ttl.saturating_sub(uptime));
+        left.unwrap_or_default().saturating_sub(self.seen.elapsed())
+    }
+}
+
+impl PartialEq for Process {
+    fn eq(&self, other: &Self) -> bool {
+        self.run_id == other.run_id
+    }
+}
 
 /// One database of a running server.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -21,7 +21,7 @@ use super::cluster::{Nodes, infos, request_infos};
 use super::connection::translate_request_error;
 use super::connection::{Connection, Settings};
 use super::endpoint::Endpoint;
-use super::identity::Database;
+use super::identity::{Database, Process};
 use super::listener::Hook;
 use super::scan::{self, Scanned};
 use super::slot::Peers;
@@ -90,6 +90,14 @@ impl Transport {
         }
     }
 
+    fn connection(&self) -> Option<&Connection> {
+        match self {
+            Self::Connection(connection) => Some(connection),
+            #[cfg(any(feature = "deadpool", feature = "cluster"))]
+            _ => None,
+        }
+    }
+
     /// Whether a request sent now is likely to get a quick response.
     fn is_responsive(&self) -> bool {
         matches!(self, Self::Connection(connection) if connection.is_responsive())
@@ -104,7 +112,7 @@ impl Transport {
                 #[cfg(feature = "deadpool")]
                 (false, Self::Pool(pool)) => match Box::pin(own.connect()).await {
                     Err(error) if error.is_unavailable() && pool.status().size > 0 => {
-                        return Box::pin(run_pooled(pool, call)).await?;
+                        return Box::pin(run_pooled(pool, call, Some(own))).await?;
                     }
                     connected => connected.map(|()| own)?,
                 },
@@ -112,15 +120,18 @@ impl Transport {
             },
             // Boxed so that the large connect future does not inflate every request's future.
             #[cfg(feature = "deadpool")]
-            (Self::Pool(pool), _) => match (Box::pin(run_pooled(pool, call)).await, spare) {
-                (Err(error), Self::Connection(spare)) if spare.can_stand_in(&error) => spare,
-                (reply, _) => return reply?,
-            },
+            (Self::Pool(pool), _) => {
+                let spare = spare.connection();
+                match (Box::pin(run_pooled(pool, call, spare)).await, spare) {
+                    (Err(error), Some(spare)) if spare.can_stand_in(&error) => spare,
+                    (reply, _) => return reply?,
+                }
+            }
             #[cfg(feature = "cluster")]
             (Self::Cluster(nodes), _) => return Box::pin(nodes.run(call)).await,
         };
 
-        let request = async |opened: &mut MultiplexedConnection, process: Option<&str>| {
+        let request = async |opened: &mut MultiplexedConnection, process: Option<&Arc<Process>>| {
             call.bind(process);
             call.run(opened).await
         };
@@ -130,10 +141,11 @@ impl Transport {
     async fn scan(&self, pattern: &str, from: &str) -> Result<Scanned> {
         match self {
             Self::Connection(connection) => {
-                let request = async |opened: &mut MultiplexedConnection, process: Option<&str>| {
+                let request = async |opened: &mut MultiplexedConnection,
+                                     process: Option<&Arc<Process>>| {
                     // A cursor is valid only for the process that issued it, so the scan restarts
                     // after a failover.
-                    let process = format!("{}@", process.unwrap_or_default());
+                    let process = format!("{}@", process.map_or("", |one| one.run_id()));
                     let from = from.strip_prefix(&process).unwrap_or("0");
                     let reply: Value = scan::command(pattern, from).query_async(opened).await?;
                     Ok((reply, process))
@@ -208,12 +220,14 @@ impl Links {
 
     /// Returns the databases that hold the locks, as far as the server checks have revealed them.
     pub(crate) fn databases(&self) -> Vec<Database> {
-        let single = match &self.hold {
-            Transport::Connection(connection) => connection.database(),
-            #[cfg(any(feature = "deadpool", feature = "cluster"))]
-            _ => None,
-        };
+        let single = self.hold.connection().and_then(Connection::database);
         self.masters.iter().cloned().chain(single).collect()
+    }
+
+    /// Returns where the connections to a single master are opened.
+    #[cfg(feature = "sentinel")]
+    pub(crate) fn endpoint(&self) -> Option<&Endpoint> {
+        self.hold.connection().map(Connection::endpoint)
     }
 
     /// Whether a single server has identified itself on either connection.
@@ -335,7 +349,7 @@ impl Links {
     ) -> Result<Option<T>> {
         match &self.acquire {
             Transport::Connection(connection) => {
-                let request = async |opened: &mut MultiplexedConnection, _: Option<&str>| {
+                let request = async |opened: &mut MultiplexedConnection, _: Option<&_>| {
                     unless_withheld(query.query_async(opened).await)
                 };
                 connection.run(request).await
@@ -411,7 +425,7 @@ impl Links {
         &self,
         Replicated { acquire, hold, replicas }: &Replicated,
         purpose: Purpose,
-        call: &Call<'_>,
+        call: &mut Call<'_>,
         what: &'static str,
     ) -> Result<(Value, Result<()>)> {
         let connection = match purpose {
@@ -420,7 +434,8 @@ impl Links {
         };
 
         let Replicas { count, limit } = *replicas;
-        let request = async |opened: &mut MultiplexedConnection, _: Option<&str>| {
+        let request = async |opened: &mut MultiplexedConnection, process: Option<&Arc<Process>>| {
+            call.bind(process);
             call.run_and_wait(opened, count, limit).await
         };
 
@@ -457,10 +472,26 @@ impl fmt::Debug for Links {
 
 /// Runs a script on a connection from the pool. The outer error means that the pool failed to open
 /// one.
+///
+/// Pooled connections are not checked, so they are taken to reach the same process as `dedicated`,
+/// unless the call depends on that.
 #[cfg(feature = "deadpool")]
-async fn run_pooled(pool: &Pool, call: &Call<'_>) -> Result<Result<Value>> {
+async fn run_pooled(
+    pool: &Pool,
+    call: &mut Call<'_>,
+    dedicated: Option<&Connection>,
+) -> Result<Result<Value>> {
+    let mut run = async |connection: &mut MultiplexedConnection| {
+        let process = if call.needs_process() {
+            Some(Arc::new(Process::new(&redis::cmd("INFO").query_async(connection).await?)))
+        } else {
+            dedicated.and_then(Connection::process)
+        };
+        call.bind(process.as_ref());
+        call.run(connection).await
+    };
     match pool.get().await {
-        Ok(mut connection) => Ok(call.run(&mut *connection).await.map_err(translate_request_error)),
+        Ok(mut connection) => Ok(run(&mut connection).await.map_err(translate_request_error)),
         Err(error @ deadpool_redis::PoolError::Backend(_)) => Err(translate_pool_error(error)),
         Err(error) => Ok(Err(translate_pool_error(error))),
     }

@@ -19,6 +19,8 @@ pub(crate) mod listener;
 mod node;
 mod opening;
 pub(crate) mod scan;
+#[cfg(feature = "sentinel")]
+pub(crate) mod sentinel;
 #[cfg(feature = "cluster")]
 mod shards;
 pub(crate) mod slot;

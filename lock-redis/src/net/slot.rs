@@ -8,9 +8,9 @@ use lock_core::__private::locked;
 use lock_core::__transport::{Health, Silence};
 use lock_core::connection::Secrets;
 use redis::aio::{ConnectionLike as _, MultiplexedConnection};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
-use super::identity::Database;
+use super::identity::{Database, Process};
 
 /// The connections that take the same route to a server, and therefore tend to go silent together.
 #[derive(Clone, Default)]
@@ -32,13 +32,25 @@ impl Peers {
     }
 }
 
-/// An open connection, with the server's run ID if the server was checked.
+/// The time from asking the sentinels for their master until they announce a failover.
+#[derive(Clone)]
+pub(super) struct Term(pub(super) watch::Receiver<()>);
+
+/// An open connection, with the server's process if the server was checked.
 #[derive(Clone)]
 pub(super) struct Opened {
     pub(super) connection: MultiplexedConnection,
-    pub(super) process: Option<Arc<str>>,
+    pub(super) process: Option<Arc<Process>>,
     pub(super) silence: Arc<Silence>,
     pub(super) secrets: Option<Arc<Secrets>>,
+    pub(super) term: Option<Term>,
+}
+
+impl Opened {
+    /// Returns whether the server may no longer be the master.
+    pub(super) fn is_outdated(&self) -> bool {
+        self.term.as_ref().is_some_and(|term| term.0.has_changed().unwrap_or(true))
+    }
 }
 
 /// The current connection and its state.
@@ -58,8 +70,8 @@ pub(super) struct State {
     pub(super) opened: Option<Opened>,
     /// When the connection was opened.
     since: Option<Instant>,
-    /// The run ID of the most recent server, if it was checked.
-    process: Option<Arc<str>>,
+    /// The process of the most recent server, if it was checked.
+    pub(super) process: Option<Arc<Process>>,
     /// The database of the last connection, if its server was checked.
     pub(super) database: Option<Database>,
     /// Dropped together with the connection. This ends the watch on its runtime.
@@ -71,8 +83,13 @@ pub(super) struct State {
 }
 
 impl Slot {
+    /// Locks the state, which never has an outdated connection.
     pub(super) fn lock(&self) -> MutexGuard<'_, State> {
-        locked(&self.0)
+        let mut state = locked(&self.0);
+        if state.opened.as_ref().is_some_and(Opened::is_outdated) {
+            state.discard();
+        }
+        state
     }
 
     pub(super) fn opened(&self) -> Option<(u64, Opened)> {
@@ -138,7 +155,7 @@ impl State {
     pub(super) fn open(&mut self, opened: Opened) -> bool {
         let process = opened.process.clone();
         let number = opened.connection.get_db();
-        self.database = process.as_deref().and_then(|run_id| Database::new(run_id, number));
+        self.database = process.as_ref().and_then(|one| Database::new(one.run_id(), number));
         let same = self.database.is_some() && process == self.process;
         self.opened = Some(opened);
         self.process = process;

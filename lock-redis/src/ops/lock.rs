@@ -18,8 +18,10 @@ use super::reply::{
     attempt, bad_fence, bare_tag, fencing, has_joined, is_foreign_string, split_tag, unexpected,
     value,
 };
+use super::sighting::{Expected, Witness};
 use super::store::Store;
 use crate::net::call::Call;
+use crate::net::identity::Process;
 use crate::net::links::Purpose;
 use crate::wait::waiters::Place;
 
@@ -28,16 +30,53 @@ pub(crate) struct RedisLock {
     /// The grant's fencing token, or zero until it is known. Renewals send it in case the key's
     /// counter has been deleted.
     token: AtomicU64,
+    witness: Witness,
+}
+
+/// What has become of an attempt.
+enum Sent {
+    /// It has this response, from this server process if that is known.
+    To(Option<Arc<Process>>, Attempt),
+    /// It was not sent, because the connection leads to this process instead of the expected one.
+    NotTo(Arc<Process>),
 }
 
 impl RedisLock {
     pub(crate) fn new(store: Arc<Store>, claim: Claim) -> Self {
-        Self { bound: BoundClaim { store, claim }, token: AtomicU64::new(0) }
+        let witness = Witness::new(&store, claim.key());
+        Self { bound: BoundClaim { store, claim }, token: AtomicU64::new(0), witness }
     }
 
     /// Tries to acquire the key. A newly issued fencing token is at least `floor`. If `wanted` is
     /// set, a rejected claim joins the queue.
     async fn attempt(&self, wanted: Option<Place>, floor: u64) -> Result<Attempt> {
+        loop {
+            let expected = match self.witness.expected(&self.bound) {
+                Expected::Process(process) => process,
+                Expected::Holder(left) => return Ok(Attempt::held(left)),
+            };
+            match self.send_attempt(wanted, floor, expected).await {
+                Ok(Sent::To(process, attempt)) => {
+                    self.witness.record(&self.bound, process, &attempt);
+                    return Ok(attempt);
+                }
+                Ok(Sent::NotTo(process)) => {
+                    Box::pin(self.witness.move_to(&self.bound, process)).await?;
+                }
+                Err(error) => {
+                    self.witness.record_failure();
+                    return Err(error);
+                }
+            }
+        }
+    }
+
+    async fn send_attempt(
+        &self,
+        wanted: Option<Place>,
+        floor: u64,
+        only_to: Option<Arc<Process>>,
+    ) -> Result<Sent> {
         let bound = &self.bound;
         let keys = bound.keys();
         let subscriber = bound.store.subscriber.as_ref();
@@ -47,15 +86,20 @@ impl RedisLock {
         let takes = place.map(|(_, place)| place);
 
         let mut joint = bound.is_joint();
-        let (reply, replicated) = loop {
+        let (reply, replicated, process) = loop {
             let mut call = bound.acquisition(joint, &keys, takes, floor);
+            call.only_to(only_to.clone());
             let (reply, replicated) = bound.store.links.grant(Purpose::Acquire, &mut call).await?;
+            if let Some(stranger) = call.stranger() {
+                return Ok(Sent::NotTo(Arc::clone(stranger)));
+            }
+
             // Readers and permits can come and go between calls, so either script may redirect an
             // exclusive claim to the other.
             match bare_tag(&reply) {
                 Some(b"joint") => joint = true,
                 Some(b"exclusive") => joint = false,
-                _ => break (reply, replicated),
+                _ => break (reply, replicated, call.into_reached()),
             }
         };
         if let Some((subscriber, _)) = place {
@@ -65,22 +109,19 @@ impl RedisLock {
         // An exclusive grant is a bare fencing token.
         if let Value::BulkString(_) = reply {
             let fencing = Some(self.remember(&reply)?);
-            return replicated.map(|()| Attempt::granted(fencing));
+            return replicated.map(|()| Sent::To(process, Attempt::granted(fencing)));
         }
-        match attempt(&reply)? {
-            Attempt::Granted(grant) => replicated.map(|()| Attempt::Granted(grant)),
-            Attempt::Held(busy) => {
-                // Another library does not notify our waiters when it releases the key.
-                if let Some((subscriber, _)) = place
-                    && is_foreign_string(&reply)
-                {
-                    let call = bound.acquisition(joint, &keys, takes, 0);
-                    subscriber.follow(bound.waiter(), &keys, call.command());
-                }
-                Ok(Attempt::Held(busy))
+        let attempt = attempt(&reply)?;
+        match (&attempt, place) {
+            (Attempt::Granted(_), _) => replicated?,
+            // Another library does not notify our waiters when it releases the key.
+            (Attempt::Held(_), Some((subscriber, _))) if is_foreign_string(&reply) => {
+                let call = bound.acquisition(joint, &keys, takes, 0);
+                subscriber.follow(bound.waiter(), &keys, call.command());
             }
-            Attempt::Undone => Ok(Attempt::Undone),
+            _ => {}
         }
+        Ok(Sent::To(process, attempt))
     }
 
     async fn renew_atomically(&self, ttl: Ttl) -> Result<Renewal> {

@@ -22,6 +22,7 @@ mod joint;
 pub(crate) mod lock;
 mod reply;
 pub(crate) mod scripts;
+pub(crate) mod sighting;
 pub(crate) mod split;
 pub(crate) mod store;
 mod values;

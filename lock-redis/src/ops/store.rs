@@ -13,6 +13,7 @@ use super::reply::{
     foreign, holder, joint_holders, joint_owner, owner, remaining, split_tag, unexpected,
 };
 use super::scripts::Scripts;
+use super::sighting::Sightings;
 use super::split::Migrations;
 use crate::keys::{Keys, Prefix};
 use crate::net::call::Call;
@@ -30,6 +31,8 @@ pub(crate) struct Store {
     /// For a quorum node: the key of the node mark, and how long the node grants nothing after
     /// finding it missing.
     pub(crate) node_mark: Option<(String, Ttl)>,
+    /// The holders that this provider's waiters have seen. `None` for a quorum node.
+    pub(crate) sightings: Option<Arc<Sightings>>,
     /// Whether a script's keys must share a slot. A service may hide shards behind one address,
     /// which only becomes apparent when it rejects a batch.
     pub(crate) has_slots: AtomicBool,

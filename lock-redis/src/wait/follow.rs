@@ -90,7 +90,7 @@ impl Followers {
 
         // Run in the background so that the attempt can return without waiting.
         spawn(async move {
-            let track_and_check = async |opened: &mut MultiplexedConnection, _: Option<&str>| {
+            let track_and_check = async |opened: &mut MultiplexedConnection, _: Option<&_>| {
                 let prepared = Prepared { command, connection: opened.clone() };
                 followers.add(&key, id.0, prepared);
                 followers.track(opened).await?;

@@ -8,7 +8,7 @@ use lock_harness::redis::{Cluster, PASSWORD, Server};
 use lock_harness::{Port, Proxy, Tls, allow_for_load, ca};
 use lock_redis::{RedisConfig, RedisOptions, RedisProvider};
 
-use crate::support::{Connect as _, TIMEOUT, config_of, soon};
+use crate::support::{Connect as _, TIMEOUT, config_of, soon, until};
 
 async fn failure(config: RedisConfig) -> Error {
     soon(RedisProvider::connect(config)).await.unwrap_err()
@@ -118,14 +118,27 @@ fn sentinel_of(master: u16) -> Server {
 async fn slow_sentinel_is_not_blamed_on_its_master() {
     let master = Server::start();
     let sentinel = sentinel_of(master.port);
-    let slow = Proxy::with_filter(Some(sentinel.port), |connection| {
-        connection.delay(Duration::from_millis(600));
-        |_, _: &[u8]| Action::Forward
-    });
+    let slow = Proxy::to(sentinel.port);
+    slow.mute(true);
 
     let error = failure(RedisConfig::sentinel("main", [("127.0.0.1", slow.port)])).await;
     assert!(error.is_unavailable(), "{error:#}");
     assert!(error.to_string().starts_with("the sentinels did not respond"), "{error:#}");
+}
+
+/// Covers W3.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn dead_master_is_not_blamed_on_a_dead_sentinel() {
+    let master = Port::reserve();
+    let sentinel = sentinel_of(master.number());
+    sentinel.ok(&["SENTINEL", "SET", "main", "down-after-milliseconds", "100"]);
+    until(|| sentinel.command("SENTINEL MASTERS").contains("s_down")).await;
+    let dead = Proxy::to(sentinel.port);
+    dead.mute(true);
+
+    let sentinels = [sentinel.port, dead.port].map(|port| ("127.0.0.1", port));
+    let error = failure(RedisConfig::sentinel("main", sentinels).connect_timeout(TIMEOUT)).await;
+    assert_says(&error, &["the master is down"]);
 }
 
 /// Covers W3.

@@ -30,8 +30,10 @@ mod planned_failover;
 mod redlock;
 mod redlock_batches;
 mod replicas;
+mod restarts;
 mod rotation;
 mod sentinel;
+mod sentinel_events;
 mod smoke;
 #[path = "../support/mod.rs"]
 mod support;
