@@ -12,7 +12,7 @@ use lock_core::{Error, ErrorKind, FencingToken, Holder, Metadata, Occupancy, Res
 use crate::contract::time::{Time, micros};
 use crate::record::Record;
 use crate::record::lease::Lease;
-use crate::record::wait_queue::{Joiner, Place};
+use crate::record::wait_queue::{ABANDONED_AFTER, Joiner, Place};
 
 /// How far a fencing floor may be ahead of the wall clock, in microseconds. Larger floors are
 /// ignored.
@@ -66,6 +66,17 @@ impl Record {
         self.undone.retain(|_, ends| now < *ends);
         self.queue.advance(&lapsed, |owner| self.undone.contains_key(owner), time);
         moved
+    }
+
+    /// Returns whether the head of the queue has had its turn for so long that no waiter can be
+    /// alive. Any of them would have written the record, which removes the expired leases.
+    fn is_queue_abandoned(&self, time: &Time) -> bool {
+        let Some(head) = self.queue.places().first() else { return false };
+        let long_ago = micros(time.lease().saturating_sub(ABANDONED_AFTER + time.error()));
+        let recent = self.holders.iter().filter(|lease| lease.ends > long_ago);
+        self.era == time.era()
+            && self.holders.iter().any(|lease| lease.ends <= long_ago)
+            && head.mode().fits(recent.map(Lease::mode))
     }
 
     /// Finds a claim's lease. A lease that the same owner holds in another mode does not count
@@ -150,8 +161,12 @@ impl Record {
         max_holders: Limit,
         time: &Time,
     ) -> Result<Step<Attempt>> {
-        let mut writes = self.advance(time);
         let owner = claim.owner_token().expose();
+        if self.is_queue_abandoned(time) && !self.queue.contains(owner) {
+            self.queue.clear();
+        }
+
+        let mut writes = self.advance(time);
         if self.undone.contains_key(owner) {
             return Ok(Step { result: Attempt::Undone, writes });
         }

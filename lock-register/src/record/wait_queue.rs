@@ -5,9 +5,10 @@
 //! confirmation window. Nobody passes a queued waiter. Each grant that lapses halves the window,
 //! and drops all places of that process.
 //!
-//! A record cannot tell that a process has died, so places expire. Old ones would otherwise make
-//! single attempts on an idle key fail. The queue is emptied when the store's clock restarts.
-//! Joining it is itself a compare-and-swap race, so a distant client occasionally misses a round.
+//! A record cannot tell that a process has died, so places expire, and a newcomer discards a queue
+//! that has not reacted to the end of a lease. Dead waiters would otherwise make single attempts on
+//! an idle key fail. The queue is also emptied when the store's clock restarts. Joining it is itself
+//! a compare-and-swap race, so a distant client occasionally misses a round.
 
 use std::time::Duration;
 
@@ -32,6 +33,10 @@ const BYTES_PER_PLACE: usize = 48 * 16;
 /// How long a place lasts unless its waiter's process extends it. Otherwise, a line of dead waiters
 /// would cost a confirmation window each, however long ago they died.
 pub(crate) const PLACE_TTL: Duration = Duration::from_secs(60);
+
+/// How long the waiters have to react to the end of a lease. That takes a poll and an attempt, and
+/// the request timeout allows the attempt two seconds.
+pub(crate) const ABANDONED_AFTER: Duration = Duration::from_secs(3);
 
 /// After this many grants in a row have lapsed, the queue is discarded and live waiters join again.
 const MAX_LAPSES: u32 = 4;
@@ -89,6 +94,14 @@ impl WaitQueue {
         &self.places
     }
 
+    pub(crate) fn contains(&self, owner: &str) -> bool {
+        self.places.iter().any(|place| place.owner == owner)
+    }
+
+    pub(crate) fn clear(&mut self) {
+        self.places.clear();
+    }
+
     /// Removes the places that have expired or belong to an owner with a tombstone.
     ///
     /// `lapsed` are the clients that failed to confirm a grant. They are probably dead, so their
@@ -118,7 +131,7 @@ impl WaitQueue {
         let client = joiner.client;
         let max_places = max_places(joiner.limits);
         let owner = claim.owner_token().expose();
-        if self.places.len() >= max_places || self.places.iter().any(|place| place.owner == owner) {
+        if self.places.len() >= max_places || self.contains(owner) {
             return Ok(false);
         }
         time.era().clone_into(&mut self.era);

@@ -122,10 +122,53 @@ async fn fresh_dead_waiters_delay_single_attempts_by_two_seconds() {
 /// Covers M3.
 #[tokio::test(start_paused = true)]
 async fn long_dead_waiters_do_not_fail_a_single_attempt() {
-    let (process, holder) = six_dead_waiters().await;
-    holder.release().await.unwrap();
-    sleep(HOUR).await;
+    // Each release offers the key to the first of them for a second.
+    for pause in [secs(4), HOUR] {
+        let (process, holder) = six_dead_waiters().await;
+        holder.release().await.unwrap();
+        sleep(pause).await;
+        assert!(process.locks.lock("k").try_acquire().await.is_ok(), "{pause:?}");
+    }
+}
+
+/// Covers M3.
+#[tokio::test(start_paused = true)]
+async fn waiter_that_died_with_the_holder_does_not_fail_a_single_attempt() {
+    let api = Api::start();
+    let process = api.connect(Options::default());
+    process.locks.lock("k").ttl(secs(30)).try_acquire().await.unwrap().forget();
+    abandon_a_place(&api, Options::default(), Mode::Exclusive).await;
+    sleep(secs(33)).await;
     assert!(process.locks.lock("k").try_acquire().await.is_ok());
+}
+
+/// The newcomer asks at each moment before the waiter's grant in turn.
+///
+/// Covers M3.
+#[tokio::test(start_paused = true)]
+async fn distant_waiter_keeps_its_place_after_an_expiry() {
+    for delay in (0..3_000).step_by(100) {
+        let api = Api::start();
+        let process = api.connect(Options::default());
+        process.locks.lock("k").ttl(secs(30)).try_acquire().await.unwrap().forget();
+        let asks = Instant::now() + secs(30) + ms(delay);
+        let distant = api.connect(Options { round_trip: ms(900), ..Options::default() });
+        let _waiter = wait(&distant).await;
+        tokio::time::sleep_until(asks).await;
+        assert!(process.locks.lock("k").try_acquire().await.is_err(), "after {delay} ms");
+    }
+}
+
+/// Covers M3.
+#[tokio::test(start_paused = true)]
+async fn expired_reader_does_not_end_the_wait_for_a_live_one() {
+    let api = Api::start();
+    let process = api.connect(Options::default());
+    let read = |ttl| process.locks.lock("k").shared().ttl(ttl).no_renewal().try_acquire();
+    let _readers = [read(HOUR).await.unwrap(), read(secs(1)).await.unwrap()];
+    let _writer = wait(&api.connect(Options::default())).await;
+    sleep(secs(10)).await;
+    assert!(read(HOUR).await.is_err(), "a reader has passed the writer");
 }
 
 /// Covers M3.
