@@ -20,15 +20,14 @@ pub(crate) struct Entry {
     pub(crate) lease: i64,
     /// `None` if another program wrote the key.
     pub(crate) record: Option<Record>,
-    /// Whether the key is neither a claim nor a lock of `etcdctl`, whose values are empty, and will
-    /// never expire.
+    /// Whether the key is an application's data rather than a lock.
     pub(crate) is_data: bool,
 }
 
 impl Entry {
     pub(crate) fn new(kv: KeyValue) -> Self {
         let record = Record::decode(&kv.value);
-        let is_data = record.is_none() && kv.lease == 0 && !kv.value.is_empty();
+        let is_data = record.is_none() && !may_be_lock(&kv);
         let created = kv.create_revision;
         let modified = kv.mod_revision;
         Self { key: kv.key, created, modified, lease: kv.lease, record, is_data }
@@ -53,6 +52,15 @@ impl Entry {
     pub(crate) fn is_waiting(&self) -> bool {
         self.record.as_ref().is_some_and(|record| record.hold.is_none())
     }
+}
+
+/// Returns whether a key without one of our records may be another program's lock.
+///
+/// The locks of `etcdctl` have no value, and its candidates are named after their lease. A later
+/// version of this crate may use another format.
+fn may_be_lock(kv: &KeyValue) -> bool {
+    let is_candidate = || kv.key.ends_with(format!("/{:x}", kv.lease).as_bytes());
+    kv.value.is_empty() || kv.lease != 0 && (kv.value.starts_with(b"leasehold/") || is_candidate())
 }
 
 /// The contents of a lock's range at one revision.

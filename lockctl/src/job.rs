@@ -130,8 +130,10 @@ pub(crate) async fn run(supervisor: &Supervisor<'_>, store: &Store, args: &RunAr
     let name = due.as_ref().map(|due| due.occurrence.to_string());
     let variables = Vec::from_iter(name.as_deref().map(|name| (OCCURRENCE, name)));
     let exit_code = Cell::new(None);
+    let is_etcd = Cell::new(false);
 
     let run_on_store = async |locks: &LockClient| {
+        is_etcd.set(locks.info().name() == "etcd");
         let job = build(locks, args, due.as_ref(), patience)?;
         let work = async |lease| {
             let code = supervisor.run_command(locks, lease, &variables).await?;
@@ -160,6 +162,15 @@ pub(crate) async fn run(supervisor: &Supervisor<'_>, store: &Store, args: &RunAr
     match (result, exit_code.get()) {
         (_, Some(code @ 1..)) => Ok(code),
         (Ok(Run::Done(())), _) => Ok(0),
+        (Ok(Run::Skipped(Skipped::TooSoon)), _) if is_etcd.get() => {
+            say::remark(&format!(
+                "skipped: the {} gap after the last run of `{}` has not ended; etcd restarts it \
+                 whenever it elects a leader, so use `--once-per` for work that must not be late",
+                say::brief(args.job.at_least.unwrap_or_default()),
+                args.key
+            ));
+            Ok(0)
+        }
         (Ok(Run::Skipped(why)), _) => skip(args, name.as_deref(), why),
         (Err(failure), Some(0)) if failure.code != end::LOST => {
             warn_unrecorded(failure);

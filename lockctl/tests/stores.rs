@@ -140,7 +140,15 @@ fn mysql() {
 #[test]
 fn etcd() {
     let cluster = etcd::Cluster::single(&[]);
-    excludes(&format!("{}&{PATIENT}", cluster.url()));
+    let url = format!("{}&{PATIENT}", cluster.url());
+    excludes(&url);
+
+    // An election restarts the gap, so the time of the last run is unknown.
+    let home = directory();
+    let spaced = || exits_with(0, run(home.path(), &url, &["job", "--at-least", "1h"], "true"));
+    spaced();
+    let skipped = spaced();
+    assert!(skipped.contains("elects a leader") && !skipped.contains("ago"), "{skipped}");
 }
 
 /// The fencing tokens of the other stores are timestamps. etcd's stay near the time of its first

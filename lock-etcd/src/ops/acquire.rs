@@ -229,20 +229,22 @@ impl EtcdLock {
     }
 
     /// Describes the holder. A subscriber does not need the remaining time, which costs a request,
-    /// because the watch reports an expiry.
+    /// because the watch reports an expiry. Without it, though, another program's lock would seem
+    /// never to expire.
     async fn busy(&self, line: &Line, is_subscribed: bool) -> Result<Busy> {
         let Some(holder) = line.entries.first() else { return Ok(Busy::new(None)) };
-        let remaining = if is_subscribed { None } else { self.store.remaining(holder).await? };
-        let busy = Busy::new(remaining);
-        Ok(if holder.record.is_none() { busy.contested(true) } else { busy })
+        let is_foreign = holder.record.is_none();
+        let needs_time = is_foreign || !is_subscribed;
+        let busy = Busy::new(if needs_time { self.store.remaining(holder).await? } else { None });
+        Ok(if is_foreign { busy.contested(true) } else { busy })
     }
 }
 
 fn reject_data(line: &Line) -> Result<()> {
     let Some(data) = line.entries.iter().find(|entry| entry.is_data) else { return Ok(()) };
     let message = format!(
-        "the etcd key `{}` is in the lock's range, but is not a lock and never expires; use \
-         another name or a `prefix`",
+        "the etcd key `{}` is in the lock's range, but is not a lock; use another name or a \
+         `prefix`",
         data.key.escape_ascii()
     );
     Err(Error::new(ErrorKind::Foreign, message))

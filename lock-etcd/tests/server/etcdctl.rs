@@ -108,3 +108,31 @@ async fn mixed_election_shares_the_lead_but_not_the_name() {
     let seen = follower.0.log();
     assert!(seen.contains("\nleasehold/1 exclusive held "), "{seen}");
 }
+
+/// A service registry leases its keys too, but never releases them.
+///
+/// Covers X1, W3.
+#[tokio::test]
+async fn leased_key_of_a_service_is_named_and_a_leased_lock_is_not_called_endless() {
+    let cluster = Cluster::common();
+    let prefix = unique_prefix();
+    let port = cluster.members[0].port;
+    let store = provider(&[port], &prefix).await;
+    let admin = Admin::new(port);
+    let line = format!("{prefix}orders/");
+
+    admin.replace(&line, "10.0.0.7:80", Some(TTL));
+    let lock = store.lock(claim("orders"));
+    let error = when_available(async || match lock.try_acquire().await {
+        Err(error) if !error.is_unavailable() => Ok(error),
+        response => response.map(|attempt| panic!("{attempt:?}")),
+    });
+    let error = error.await;
+    assert!(error.is_foreign() && error.to_string().contains("orders/theirs"), "{error}");
+
+    admin.replace(&line, "", Some(TTL));
+    let queue = lock.as_queue().unwrap();
+    let _subscription = queue.subscribe().await.unwrap();
+    let refusal = when_available(async || queue.try_acquire_or_enqueue().await).await;
+    assert!(matches!(refusal, Attempt::Held(busy) if busy.foreign && busy.remaining.is_some()));
+}
