@@ -209,7 +209,8 @@ async fn error_explains_how_to_replace_a_certificate_without_a_host_name() {
 async fn migrate_changes_nothing_if_the_tables_exist() {
     let server = Server::start();
     provider(server.config()).await;
-    server.run("DROP TABLE app.lock_resources");
+    // The compact format cannot index the long names of resources.
+    server.run("DROP TABLE app.lock_resources; SET GLOBAL innodb_default_row_format = compact");
     provider(server.config()).await;
     assert_eq!(server.run("SHOW TABLES FROM app"), "lock_records\nlock_resources");
 
