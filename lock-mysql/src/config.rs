@@ -67,7 +67,7 @@ impl MysqlConfig {
         Self {
             source,
             migrate: false,
-            queue: false,
+            queue: true,
             connections: 10,
             connect_timeout: Duration::from_secs(5),
             credentials: None,
@@ -85,11 +85,11 @@ impl MysqlConfig {
         self
     }
 
-    /// Sets whether waiters are served in arrival order, so that readers cannot starve a writer.
-    /// The default is `false`: waiters poll, and the fastest one gets the key.
+    /// Sets whether waiters are served in arrival order, which is the default. Otherwise they poll,
+    /// which is faster for very short holds, but lets a busy client starve the others.
     ///
-    /// **Enable this for all clients of the database.** Mixing is safe, but a client without the
-    /// queue gets a key only when nobody is queued for it.
+    /// Use the same setting in all clients of the database. Mixing is safe, but a client without
+    /// the queue gets a key only when nobody is queued for it.
     #[must_use]
     pub fn queue(mut self, queue: bool) -> Self {
         self.queue = queue;

@@ -42,7 +42,7 @@ impl MysqlConfig {
     /// | option | default | meaning |
     /// |---|---|---|
     /// | `migrate` | `off` | see [`migrate`](Self::migrate) |
-    /// | `queue` | `off` | see [`queue`](Self::queue) |
+    /// | `queue` | `on` | see [`queue`](Self::queue) |
     /// | `connections` | `10` | see [`connections`](Self::connections) |
     /// | `connect_timeout` | `5s` | see [`connect_timeout`](Self::connect_timeout) |
     /// | `socket` | none | the path of a Unix socket, instead of a host |

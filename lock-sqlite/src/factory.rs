@@ -14,7 +14,7 @@ use crate::provider::{SqliteProvider, info, store_name};
 /// [`ProviderRegistry`](lock_core::registry::ProviderRegistry).
 ///
 /// It accepts URLs with an absolute path, such as `sqlite:///var/lib/app/locks.db`. The option
-/// `queue=on` [serves waiters in arrival order](SqliteProvider::with_queue).
+/// `queue=off` makes waiters poll, instead of serving them in arrival order.
 ///
 /// # Examples
 ///
@@ -79,7 +79,7 @@ fn generic() -> RegisterFactory<Config> {
 }
 
 async fn open(config: Config) -> Result<SqliteProvider> {
-    let provider = SqliteProvider::open(config.path).await?;
+    let provider = SqliteProvider::open_without_queue(config.path).await?;
     Ok(if config.queue { provider.with_queue() } else { provider })
 }
 
@@ -88,7 +88,7 @@ fn parse(url: &ProviderUrl) -> Result<Config> {
     require_supported_system()?;
 
     let options = url.options_or(&["queue"], &[("mode", "mode")])?;
-    let queue = options.switch("queue")?.unwrap_or(false);
+    let queue = options.switch("queue")?.unwrap_or(true);
     // sqlx needs this option to create the file.
     if options.get("mode").is_some_and(|mode| mode != "rwc") {
         return Err(Error::misconfigured("the file is always created and written; remove `mode`"));

@@ -54,6 +54,10 @@ impl SqliteProvider {
     /// [`ErrorKind::Denied`]: lock_core::ErrorKind::Denied
     /// [`ErrorKind::Unsupported`]: lock_core::ErrorKind::Unsupported
     pub async fn open(path: impl AsRef<Path>) -> Result<Self> {
+        Ok(Self::open_without_queue(path).await?.with_queue())
+    }
+
+    pub(crate) async fn open_without_queue(path: impl AsRef<Path>) -> Result<Self> {
         require_supported_system()?;
         require_runtime()?;
         let path = path.as_ref().to_owned();
@@ -78,28 +82,8 @@ impl SqliteProvider {
         Ok(Self(provider))
     }
 
-    /// Serves waiters in arrival order, so that readers cannot starve a writer. By default, waiters
-    /// poll and the fastest one gets the key.
-    ///
-    /// **Enable this in all processes that use the file.** Mixing is safe, but a process without
-    /// the queue gets a key only when nobody is queued for it.
-    ///
-    /// # Examples
-    ///
-    /// ```
-    /// # mod leasehold { pub use lock_core::*; pub use lock_sqlite as sqlite; }
-    /// use leasehold::{Capability, LockClient};
-    /// use leasehold::sqlite::SqliteProvider;
-    ///
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> lock_core::Result<()> {
-    /// # let directory = tempfile::tempdir().unwrap();
-    /// # let path = directory.path().join("locks.db");
-    /// let locks = LockClient::new(SqliteProvider::open(path).await?.with_queue());
-    /// assert!(locks.capabilities().has(Capability::Queue));
-    /// # Ok(())
-    /// # }
-    /// ```
+    /// Serves waiters in arrival order. Every provider from [`open`](Self::open) does that, and
+    /// only a URL with `queue=off` gives one that does not.
     #[must_use]
     pub fn with_queue(self) -> Self {
         Self(self.0.with_queue())

@@ -18,8 +18,6 @@ pub(crate) struct Scenario {
     pub(crate) unit: Unit,
     pub(crate) processes: u32,
     pub(crate) rounds: usize,
-    /// Whether to turn the queue on where it is optional.
-    pub(crate) has_queue: bool,
     /// What each process runs, and for how long per round.
     load: Load,
     window: Duration,
@@ -43,7 +41,6 @@ pub(crate) const LATENCY: Scenario = Scenario {
     unit: Unit::Seconds,
     processes: 1,
     rounds: 9,
-    has_queue: false,
     load: Load::ALONE,
     window: Duration::from_millis(80),
     measure: |this, team| {
@@ -59,7 +56,6 @@ pub(crate) const THROUGHPUT: Scenario = Scenario {
     unit: Unit::PerSecond,
     processes: 1,
     rounds: 9,
-    has_queue: false,
     load: Load { tasks: 64, max_turns: 2_000, ..Load::ALONE },
     window: Duration::from_millis(250),
     measure: |this, team| {
@@ -74,7 +70,6 @@ pub(crate) const HANDOFF: Scenario = Scenario {
     unit: Unit::Seconds,
     processes: 2,
     rounds: 7,
-    has_queue: false,
     // Only used for warming up.
     load: Load { is_contended: true, hold_ms: 1, ..Load::ALONE },
     window: Duration::from_millis(300),
@@ -96,7 +91,6 @@ pub(crate) const CONTENTION: Scenario = Scenario {
     unit: Unit::Seconds,
     processes: 2,
     rounds: 3,
-    has_queue: false,
     load: Load { tasks: 8, is_contended: true, hold_ms: 5, ..Load::ALONE },
     window: Duration::from_millis(1_200),
     measure: |this, team| {
@@ -112,7 +106,6 @@ const REPLICAS: Scenario = Scenario {
     unit: Unit::Holds,
     processes: 10,
     rounds: 3,
-    has_queue: true,
     load: Load { tasks: 2, is_contended: true, hold_ms: 200, ..Load::ALONE },
     window: Duration::from_secs(10),
     measure: |this, team| {

@@ -34,19 +34,6 @@ pub(crate) struct Server {
     _running: Box<dyn Any>,
 }
 
-impl Server {
-    /// Returns the URL for a scenario.
-    pub(crate) fn url_for(&self, scenario: &Scenario) -> String {
-        let Self { url, .. } = self;
-        let polls = url.starts_with("mysql:") || url.starts_with("sqlite:");
-        if !(polls && scenario.has_queue) {
-            return url.clone();
-        }
-        let separator = if url.contains('?') { '&' } else { '?' };
-        format!("{url}{separator}queue=on")
-    }
-}
-
 pub(crate) const ALL: &[Store] = &[
     Store {
         name: "redis",

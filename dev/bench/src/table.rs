@@ -100,7 +100,7 @@ fn measure(
     let measure_on = |network| {
         let mut teams = Vec::new();
         for ((program, library), server) in &contenders {
-            let url = server.url_for(scenario);
+            let url = server.url.clone();
             let url = if network == DELAYED { relay::reroute(&url)? } else { url };
             let mut team = team::start(scenario.processes, program, *library, &url)?;
             scenario.warm_up(&mut team)?;

@@ -19,11 +19,11 @@ async fn a_reader_cannot_pass_a_queued_writer() {
         let provider = registry.provider(&format!("{url}{options}")).await.unwrap();
         LockClient::builder(provider).request_timeout(LONG).build().unwrap()
     };
-    for options in ["", "&connect=lazy", "&queue=off"] {
+    for options in ["&queue=off", "&queue=off&connect=lazy"] {
         assert!(!connect(options).await.capabilities().has(Capability::Queue), "{options}");
     }
-    let eager = connect("&queue=on").await;
-    let lazy = connect("&queue=on&connect=lazy").await;
+    let eager = connect("").await;
+    let lazy = connect("&connect=lazy").await;
     assert_eq!(eager.capabilities(), lazy.capabilities());
 
     let reader = eager.lock("queued").shared().ttl(LONG).acquire().await.unwrap();

@@ -200,7 +200,7 @@ impl Proxied {
 }
 
 pub(crate) fn client_subject(queue: bool) -> ClientSubject<Proxied> {
-    let options = if queue { "?queue=on" } else { "" };
+    let options = if queue { "" } else { "?queue=off" };
     ClientSubject::new(
         async move || Proxied::create(queue),
         async |it| it.db.connect(it.near.port).await,

@@ -3,7 +3,10 @@
 #![allow(dead_code, reason = "each test target uses different helpers")]
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
+use lock_core::LockProvider;
+use lock_core::registry::ProviderRegistry;
 use lock_core::{Capability, LockKey};
 use lock_sqlite::SqliteProvider;
 use lock_testkit::internals::record_name;
@@ -51,9 +54,12 @@ fn plant(path: &Path, key: &LockKey, foreign: Foreign) -> bool {
     true
 }
 
-async fn connect(path: &Path, queue: bool) -> lock_core::Result<SqliteProvider> {
-    let provider = SqliteProvider::open(path).await?;
-    Ok(if queue { provider.with_queue() } else { provider })
+async fn connect(path: &Path, queue: bool) -> lock_core::Result<Arc<dyn LockProvider>> {
+    if queue {
+        return Ok(Arc::new(SqliteProvider::open(path).await?));
+    }
+    let registry = ProviderRegistry::new().register(lock_sqlite::factory())?;
+    registry.provider(&format!("sqlite://{}?queue=off", path.display())).await
 }
 
 pub(crate) async fn subject(queue: bool) -> Subject {
@@ -97,7 +103,7 @@ pub(crate) async fn subject(queue: bool) -> Subject {
 }
 
 pub(crate) fn client_subject(queue: bool) -> ClientSubject<TempDir> {
-    let options = if queue { "?queue=on" } else { "" };
+    let options = if queue { "" } else { "?queue=off" };
     ClientSubject::new(
         async || tempfile::tempdir().unwrap(),
         async move |directory| connect(&directory.path().join("locks.db"), queue).await,

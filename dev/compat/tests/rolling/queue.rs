@@ -1,4 +1,4 @@
-//! The option `queue=on` of MariaDB and SQLite: what it gains, and how it mixes with older clients.
+//! The queue of MariaDB and SQLite: what it gains, and how it mixes with older clients.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -54,8 +54,8 @@ pub(crate) fn is_fair(kind: Kind) {
             let contenders: Vec<_> = modes.iter().map(|mode| (current, &*url, *mode)).collect();
             contend(&format!("{scenario}, queue {queue}"), &contenders)
         };
-        run("off", Store::url);
-        run("on", Store::url_with_queue)
+        run("off", |store| store.url_with_queue("off"));
+        run("on", Store::url)
     };
     let turns = compare("eight writers", &["writer"; 8]);
     assert!(jain(&turns) >= 0.99, "{turns:?}");
@@ -65,11 +65,10 @@ pub(crate) fn is_fair(kind: Kind) {
     assert!(turns.iter().all(|one| 2 * turns[4] > *one), "the writer was starved: {turns:?}");
 }
 
-/// Runs the released version beside a current one that queues.
+/// Runs the released version, which polls by default, beside a current one.
 pub(crate) fn mixes(store: &Store, [released, current]: [&Version; 2]) {
-    let plain = store.url();
-    let queued = store.url_with_queue();
-    let sides = [(released, &*plain), (current, &*queued)];
+    let url = store.url();
+    let sides = [(released, &*url), (current, &*url)];
 
     // The current version's sample has a place in a queue.
     for ((writer, write_url), (reader, read_url)) in [(sides[0], sides[1]), (sides[1], sides[0])] {
@@ -92,4 +91,10 @@ pub(crate) fn mixes(store: &Store, [released, current]: [&Version; 2]) {
     let writers = [0, 0, 1, 1].map(|side| (sides[side].0, sides[side].1, "writer"));
     let turns = contend("two released and two current writers", &writers);
     assert!(turns.iter().sum::<u32>() > 0);
+
+    // That is why the upgrade begins with `queue=on`.
+    let queued = store.url_with_queue("on");
+    let writers = [(released, &*queued, "writer"), (current, &*url, "writer")].repeat(2);
+    let turns = contend("the same with `queue=on` for the released ones", &writers);
+    assert!(jain(&turns) >= 0.9, "{turns:?}");
 }

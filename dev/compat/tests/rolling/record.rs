@@ -40,7 +40,7 @@ fn record_fixture() {
     };
     let version = Version::of_commit(commit);
     let store = Store::start(kind);
-    let url = if format == "mysql-queue" { store.url_with_queue() } else { store.url() };
+    let url = if format == "mysql-queue" { store.url_with_queue("on") } else { store.url() };
     if matches!(kind, Kind::DynamoDb | Kind::S3 | Kind::Azure) {
         peer(&version, &store, &["write-ticket", ""]).succeeds();
     }

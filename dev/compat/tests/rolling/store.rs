@@ -68,10 +68,10 @@ impl Store {
         }
     }
 
-    /// Returns the URL with `queue=on`, for MariaDB and SQLite.
-    pub(crate) fn url_with_queue(&self) -> String {
+    /// Returns the URL with the option `queue`, for MariaDB and SQLite.
+    pub(crate) fn url_with_queue(&self, value: &str) -> String {
         let url = self.url();
-        format!("{url}{}queue=on", if url.contains('?') { '&' } else { '?' })
+        format!("{url}{}queue={value}", if url.contains('?') { '&' } else { '?' })
     }
 
     pub(crate) fn has_queue(&self) -> bool {
