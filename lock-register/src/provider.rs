@@ -112,7 +112,8 @@ impl<R: Register> RegisterProvider<R> {
     ///
     /// A place expires a minute after its process has died. If its turn comes earlier, the next
     /// waiter is delayed by [one second](lock_core::backend::Signal::CONFIRM_WINDOW). That window
-    /// halves for each further dead process, and after four the live waiters queue up afresh.
+    /// halves for each further dead process, and after four the live waiters queue up afresh. A
+    /// newcomer discards a queue that has not reacted to the end of a lease for three seconds.
     ///
     /// **Enable this for all clients of a store, or for none.** Mixing them is safe, but those that
     /// do not queue get a key only when nobody is waiting for it.

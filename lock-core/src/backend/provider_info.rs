@@ -274,11 +274,12 @@ impl ProviderInfo {
     /// | all except renewals and releases | four fifths |
     /// | the renewals of one key; its releases; its other requests | a fifth each, growing while they get responses |
     /// | retries of failed requests, and lingering renewals | one less than four fifths |
+    /// | all renewals | all but one, unless their backlog keeps getting responses in order |
     ///
     /// A renewal that times out is *lingering*, and keeps its slot until it is dropped. A key may
     /// therefore always use two slots for renewals, the second for the retry. When half of the
     /// retries' share is in use, further lingering renewals are dropped after five seconds. A
-    /// renewal may exceed its key's share if that key's in-flight renewals all have longer TTLs.
+    /// renewal may exceed either of the renewals' shares if those in flight all have longer TTLs.
     ///
     /// A [batch](super::Batch) takes one slot, and also counts by its operations against the limit
     /// or 128, whichever is larger.

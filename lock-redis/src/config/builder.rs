@@ -77,7 +77,7 @@ impl RedisConfig {
     /// Creates a configuration for a master managed by Redis Sentinel.
     ///
     /// The sentinels are queried for the current master of `service` each time a connection is
-    /// opened.
+    /// opened, and their events make the provider leave a master before it is replaced.
     ///
     /// Requires the `sentinel` feature. Without it, connecting fails with
     /// [`Unsupported`](ErrorKind::Unsupported).
