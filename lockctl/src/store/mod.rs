@@ -13,7 +13,7 @@ use leasehold::backend::Finding;
 use leasehold::memory::MemoryProvider;
 use leasehold::registry::{LocksConfig, ProviderConfig, ProviderRegistry};
 use leasehold::{ClientBuilder, LockClient, LockProvider, OwnerToken};
-use percent_encoding::percent_decode_str;
+use lock_core::__private::percent_decode_str;
 
 use self::url::Url;
 use crate::args::{Database, StoreArgs};
