@@ -77,6 +77,8 @@ impl Record {
         self.era == time.era()
             && self.holders.iter().any(|lease| lease.ends <= long_ago)
             && head.mode().fits(recent.map(Lease::mode))
+            // A lease that was ended by hand can have any expiry time.
+            && head.last_seen(time) <= long_ago
     }
 
     /// Finds a claim's lease. A lease that the same owner holds in another mode does not count

@@ -83,6 +83,11 @@ impl Place {
     pub(crate) fn mode(&self) -> Mode {
         self.mode.into()
     }
+
+    /// Returns when the waiter took this place, or last extended it.
+    pub(crate) fn last_seen(&self, time: &Time) -> u64 {
+        self.ends.saturating_sub(micros(PLACE_TTL + time.error()))
+    }
 }
 
 impl WaitQueue {
