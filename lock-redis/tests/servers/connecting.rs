@@ -114,11 +114,12 @@ async fn connecting_to_the_wrong_kind_of_server_is_explained() {
     let sentinel = url.split(['/', ',', '?']).nth(2).unwrap();
     assert_fails(format!("redis://{sentinel}"), Misconfigured, "this is a sentinel").await;
     assert_fails(format!("redis+sentinel://{sentinel}/other"), Unavailable, "check the name").await;
+    deployment.sentinels[0].ok(&["ACL", "SETUSER", "default", &format!(">{PASSWORD}")]);
+    assert_fails(format!("redis+sentinel://{sentinel}/main"), Denied, "`sentinel_password`").await;
 
     let server = Server::start();
     server.command(&format!("CONFIG SET requirepass {PASSWORD}"));
     let address = format!("127.0.0.1:{}", server.port);
-    assert_fails(format!("redis+sentinel://{address}/main"), Denied, "`sentinel_password`").await;
     let open = format!("redis+sentinel://:{PASSWORD}@{address}/main?sentinel_password={PASSWORD}");
     assert_fails(open, Misconfigured, "not a sentinel").await;
 

@@ -154,7 +154,7 @@ async fn master_that_the_sentinels_announce_is_named() {
 
     for (port, cause) in [
         (closed.number(), "refused"),
-        (silent.port, "did not respond"),
+        (silent.port, "timed out connecting"),
         (full.port, "`maxclients`"),
         (master.port, "password"),
     ] {
