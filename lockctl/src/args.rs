@@ -20,7 +20,7 @@ use crate::status::{ResetArgs, StatusArgs};
 ///
 /// The store is selected by `--url`, `--provider` or the variable `LOCK_DEFAULT`. Otherwise, locks
 /// are kept in `~/.local/state/lockctl/locks.db`, which only excludes this user's processes on this
-/// host.
+/// host. That takes `--local` wherever another store was probably meant.
 ///
 /// A command and its descendants are ended before its lease expires, with SIGTERM and then SIGKILL.
 /// A paused host or a revoked lock can still cause an overlap, so have the command send
@@ -76,6 +76,9 @@ pub(crate) struct StoreArgs {
     #[arg(long, global = true, help_heading = GLOBAL, value_name = "NAME")]
     pub(crate) provider: Option<String>,
     /// Use this user's local file, even if other stores are configured.
+    ///
+    /// Unless another store is selected, this is required for `lead`, `cron` and a key that is an
+    /// absolute path, if any `LOCK_*_URL` is set, and under a lockctl that uses another store.
     #[arg(long, global = true, help_heading = GLOBAL)]
     pub(crate) local: bool,
     /// Drop a request to the store after this long. [default: 2s, or 5s on Kubernetes and the
@@ -255,6 +258,7 @@ pub(crate) enum Fair {
 }
 
 #[derive(Args, Debug)]
+#[command(mut_arg("ttl", |ttl| ttl.help("How long the lock lasts without `renew`. Required")))]
 pub(crate) struct AcquireArgs {
     /// The lock's key.
     pub(crate) key: String,

@@ -4,14 +4,16 @@
 
 use std::time::{Duration, SystemTime};
 
-use jiff::tz::TimeZone;
+use jiff::tz::{Offset, TimeZone};
 use jiff::{SignedDuration, Timestamp};
-use leasehold::recipes::Occurrence;
+use leasehold::recipes::{Occurrence, Schedule};
 
 use crate::args::positive_time;
-use crate::say;
+use crate::end::{self, Failure};
 
 pub(crate) const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+
+const YEAR: Duration = Duration::from_secs(366 * DAY.as_secs());
 
 /// A call this early belongs to the coming period, as it does for [`Occurrence::every`].
 const EARLY: SignedDuration = SignedDuration::from_millis(500);
@@ -102,27 +104,43 @@ pub(crate) fn zone(name: &str) -> Result<TimeZone, String> {
     zone.ok_or_else(|| "unknown time zone; use an IANA name such as `Europe/Berlin`".into())
 }
 
-/// Warns that UTC is being used, if this host's own zone suggests that was not intended.
+/// Fails if the host's time zone would change a schedule that has none, as `is_changed_by` tells
+/// for the size of each of the zone's offsets in the coming year.
 ///
 /// The host's zone cannot be the default, because replicas need not agree on it.
-pub(crate) fn warn_unless_host_is_utc() {
+pub(crate) fn require_same_as_utc(is_changed_by: impl Fn(Duration) -> bool) -> end::Result<()> {
     let host = TimeZone::system();
     let now = Timestamp::now();
-    let upcoming = host.following(now).next().map(|transition| transition.offset());
-    if upcoming.into_iter().chain([host.to_offset(now)]).any(|offset| offset.seconds() != 0) {
-        say::warn(&format!(
-            "using UTC rather than this host's time zone; pass `--timezone {}` or `--timezone \
-             UTC` on every host",
-            host.iana_name().unwrap_or("ZONE")
-        ));
+    let changes = host.following(now).take_while(|change| change.timestamp() < now + YEAR);
+    let offsets = changes.map(|change| change.offset()).chain([host.to_offset(now)]);
+    let mut shifts = offsets.map(|offset| offset.duration_since(Offset::UTC).unsigned_abs());
+    if !shifts.any(|shift| !shift.is_zero() && is_changed_by(shift)) {
+        return Ok(());
     }
+    Err(Failure::usage(format!(
+        "this host's time zone would change the schedule, so pass `--timezone {}` on every host; \
+         a job that already runs must use `--timezone UTC`, which keeps its schedule and markers",
+        host.iana_name().unwrap_or("ZONE")
+    )))
+}
+
+/// Returns whether a schedule in UTC would have other times on a clock that is off by `shift`.
+///
+/// A year can have millions of times, so this compares only the next ones from a few starting points
+/// a day. Those move through all times of the day.
+pub(crate) fn shifts_times(schedule: &Schedule, shift: Duration) -> bool {
+    const STEP: Duration = Duration::from_secs((7 * 60 + 7) * 60);
+
+    let now = SystemTime::now();
+    let starts = (0..).map(|step| now + STEP * step);
+    let is_shifted =
+        |start| schedule.after(start + shift) != schedule.after(start).map(|time| time + shift);
+    starts.take_while(|start| *start < now + YEAR).any(is_shifted)
 }
 
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
-
-    use leasehold::recipes::Schedule;
 
     use super::*;
 
@@ -176,6 +194,27 @@ mod tests {
                 unit.occurrence(time.try_into().unwrap(), zone.as_ref().unwrap()).to_string()
             });
             assert_eq!(names.collect::<BTreeSet<_>>().len(), runs, "{line} in {zone_name}");
+        }
+    }
+
+    #[test]
+    fn only_some_schedules_depend_on_the_zone() {
+        for (line, minutes, is_shifted) in [
+            ("*/5 * * * *", 330, false),
+            ("* * * * * *", 300, false),
+            ("0 * * * *", 60, false),
+            ("0 */2 * * *", 120, false),
+            ("0 */2 * * *", 60, true),
+            ("0 * * * *", 330, true),
+            ("0 7 * * *", 540, true),
+            ("* 0-22 * * *", 60, true),
+            ("* * * * MON-SAT", 60, true),
+            ("* * * 1-11 *", 60, true),
+            ("0 0 29 2 *", 60, true),
+        ] {
+            let schedule = Schedule::cron(line, "UTC").unwrap();
+            let shift = Duration::from_secs(60 * minutes);
+            assert_eq!(shifts_times(&schedule, shift), is_shifted, "{line}, {minutes}");
         }
     }
 

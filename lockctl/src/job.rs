@@ -41,7 +41,8 @@ pub(crate) struct JobArgs {
     #[arg(long, value_parser = Period::parse, value_name = "PERIOD")]
     #[arg(conflicts_with_all = CONFLICTS)]
     once_per: Option<Period>,
-    /// The time zone for `--once-per`, such as `Europe/Berlin`. `TZ` has no effect. [default: UTC]
+    /// The time zone for `--once-per`, such as `Europe/Berlin`. Required if this host's zone
+    /// would change the periods. [default: UTC]
     #[arg(long, value_parser = calendar::zone, value_name = "ZONE", requires = "once_per")]
     timezone: Option<TimeZone>,
     /// Run the command once for this name, across all hosts. The others wait for up to a day.
@@ -92,8 +93,9 @@ impl JobArgs {
                 Due { occurrence: Occurrence::named(name), remember, wait: remember.min(DAY) }
             }),
             Some(Period::Calendar(unit)) => {
-                if self.timezone.is_none() && unit.length() >= DAY {
-                    calendar::warn_unless_host_is_utc();
+                if self.timezone.is_none() {
+                    let length = unit.length().as_secs();
+                    calendar::require_same_as_utc(|by| by.as_secs() % length != 0)?;
                 }
 
                 let zone = self.timezone.clone().unwrap_or(TimeZone::UTC);
@@ -136,7 +138,7 @@ pub(crate) async fn run(supervisor: &Supervisor<'_>, store: &Store, args: &RunAr
         is_etcd.set(locks.info().name() == "etcd");
         let job = build(locks, args, due.as_ref(), patience)?;
         let work = async |lease| {
-            let code = supervisor.run_command(locks, lease, &variables).await?;
+            let code = supervisor.run_job(locks, lease, &variables).await?;
             exit_code.set(Some(code));
             // A failed run gets no marker, so another host may try again.
             if code == 0 { Ok(()) } else { Err(Failure::new(code, "")) }

@@ -76,6 +76,12 @@ pub(crate) fn describe(
 
 /// `lockctl acquire`
 pub(crate) async fn acquire(store: &Store, args: &AcquireArgs, json: bool) -> Result<u8> {
+    let ttl = args.lock.ttl.ok_or_else(|| {
+        Failure::usage(
+            "nothing renews this lock, so pass a `--ttl` that is longer than the work, such as \
+             `--ttl 30m`, or use `lockctl run`",
+        )
+    })?;
     let patience = Patience::start(&args.wait, Duration::ZERO);
     let locks = patience.retry(async || store.connect().await).await?;
 
@@ -97,7 +103,7 @@ pub(crate) async fn acquire(store: &Store, args: &AcquireArgs, json: bool) -> Re
         owner: owner.expose().to_owned(),
         shared: args.wait.shared,
         permits: args.wait.permits,
-        ttl_ms: args.lock.ttl.map(millis),
+        ttl_ms: Some(millis(ttl)),
     };
     // The file comes first, so that a held lock always has one that can release it.
     let _file = token.write(&args.token_file, store, &locks).await?;

@@ -43,7 +43,7 @@ use clap::Parser as _;
 use end::{Failure, Result};
 use leasehold::LockClient;
 use request::Wanted;
-use store::Store;
+use store::{Purpose, Store};
 
 /// How long to wait for background releases before exiting.
 pub(crate) const LAST_REQUESTS: Duration = Duration::from_secs(2);
@@ -114,11 +114,15 @@ fn end(result: Result<u8>) -> ExitCode {
 async fn dispatch(cli: Cli) -> Result<u8> {
     let json = cli.json;
     let select = || Store::select(&cli.store);
+    let select_for = |purpose: Purpose<'_>| Store::select_for(&cli.store, purpose);
 
     match cli.command {
-        Command::Run(args) => run::run(&select()?, &args).await,
-        Command::Lead(args) => run::lead(&select()?, &args).await,
-        Command::Cron(args) => cron::cron(&select()?, &args, json).await,
+        Command::Run(args) => run::run(&select_for(Purpose::Lock(&args.key))?, &args).await,
+        Command::Lead(args) => run::lead(&select_for(Purpose::Hosts)?, &args).await,
+        Command::Cron(args) => {
+            let purpose = if args.dry_run { Purpose::DryRun } else { Purpose::Hosts };
+            cron::cron(&select_for(purpose)?, &args, json).await
+        }
         Command::Status(args) => status::status(&select()?, &args, json).await,
         Command::History(args) => status::history(&select()?, &args.key, json).await,
         Command::Pause(args) => control::pause(&select()?, &args, json).await,
@@ -129,7 +133,9 @@ async fn dispatch(cli: Cli) -> Result<u8> {
             request::request(&select()?, &args.request, wanted, json).await
         }
         Command::Reset(args) => status::reset(&select()?, &args, json).await,
-        Command::Acquire(args) => lock::acquire(&select()?, &args, json).await,
+        Command::Acquire(args) => {
+            lock::acquire(&select_for(Purpose::Lock(&args.key))?, &args, json).await
+        }
         Command::Renew(args) => lock::renew(&cli.store, &args, json).await,
         Command::Release(args) => match &args.token_file {
             Some(path) => lock::release(&cli.store, &args.key, path, json).await,

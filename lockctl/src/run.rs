@@ -9,7 +9,7 @@ use rustix::process::getpid;
 use crate::end::{self, Failure, Result};
 use crate::lock::{describe, note};
 use crate::outage::Patience;
-use crate::run_args::{LeadArgs, RunArgs};
+use crate::run_args::{LeadArgs, Limits, RunArgs};
 use crate::store::Store;
 use crate::supervisor::{LIBRARY_GRACE, Supervisor, lost};
 use crate::{job, say};
@@ -19,7 +19,8 @@ const LEADER_PAUSE: Duration = Duration::from_secs(1);
 
 /// `lockctl run`
 pub(crate) async fn run(store: &Store, args: &RunArgs) -> Result<u8> {
-    let supervisor = Supervisor::new(&args.key, &args.command, args.at_most)?;
+    let limits = args.leftovers.limits(args.at_most);
+    let supervisor = Supervisor::new(store, &args.key, &args.command, limits)?;
     if args.job.is_job() {
         return job::run(&supervisor, store, args).await;
     }
@@ -40,7 +41,7 @@ pub(crate) async fn run(store: &Store, args: &RunArgs) -> Result<u8> {
 
 /// `lockctl lead`
 pub(crate) async fn lead(store: &Store, args: &LeadArgs) -> Result<u8> {
-    let supervisor = Supervisor::new(&args.key, &args.command, None)?;
+    let supervisor = Supervisor::new(store, &args.key, &args.command, Limits::default())?;
     let lead = async |locks: &LockClient| {
         let mut acquire =
             locks.lock(&*args.key).wait_forever().metadata(note(&args.lock, getpid()));

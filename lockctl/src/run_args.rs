@@ -56,6 +56,29 @@ pub(crate) enum SignalTo {
     Command,
 }
 
+// What becomes of the processes that outlive a successful command.
+#[derive(Args, Debug)]
+pub(crate) struct LeftoverArgs {
+    /// End the background processes that a successful command leaves behind, instead of keeping
+    /// the lock for up to ten minutes while they finish.
+    #[arg(long)]
+    kill_leftovers: bool,
+}
+
+impl LeftoverArgs {
+    pub(crate) fn limits(&self, at_most: Option<Duration>) -> Limits {
+        Limits { at_most, waits_for_helpers: !self.kill_leftovers }
+    }
+}
+
+/// How long one run of the command may last.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Limits {
+    pub(crate) at_most: Option<Duration>,
+    /// Whether the run includes the background processes that outlive a successful command.
+    pub(crate) waits_for_helpers: bool,
+}
+
 #[derive(Args, Debug)]
 pub(crate) struct RunArgs {
     /// The key to lock.
@@ -69,6 +92,8 @@ pub(crate) struct RunArgs {
     /// Stop the command if it runs for longer than this.
     #[arg(long, value_parser = positive_time, value_name = "TIME")]
     pub(crate) at_most: Option<Duration>,
+    #[command(flatten)]
+    pub(crate) leftovers: LeftoverArgs,
     #[command(flatten)]
     pub(crate) command: CommandArgs,
 }

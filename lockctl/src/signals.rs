@@ -22,6 +22,9 @@ use crate::terminal;
 /// The signals that end a wait for a lock.
 const ENDING: [Signal; 4] = [Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT];
 
+/// The signals that ask a command to end, as opposed to reloading or reporting.
+pub(crate) const STOP: [Signal; 3] = [Signal::INT, Signal::TERM, Signal::QUIT];
+
 /// The other signals that are forwarded to a command.
 const OTHERS: [Signal; 3] = [Signal::USR1, Signal::USR2, Signal::WINCH];
 
@@ -156,9 +159,9 @@ pub(crate) struct Signals(mpsc::UnboundedReceiver<Delivery>);
 impl Signals {
     pub(crate) fn new() -> io::Result<Self> {
         // A signal that `nohup` or a shell has set to be ignored stays ignored in the command.
-        let ignored = ignored();
-        let is_handled = |signal: &i32| (ignored >> (signal - 1)) & 1 == 0;
-        let handled = ENDING.into_iter().chain(OTHERS).map(Signal::as_raw).filter(is_handled);
+        let ignored = Ignored::by("self");
+        let is_handled = |signal: &Signal| !ignored.is_some_and(|set| set.contains(*signal));
+        let handled = ENDING.into_iter().chain(OTHERS).filter(is_handled).map(Signal::as_raw);
 
         let mut signals = SignalsInfo::<WithRawSiginfo>::new([0; 0])?;
         SigSet::all().thread_block()?;
@@ -213,9 +216,20 @@ fn is_from_terminal(signal: Signal, _: &siginfo_t) -> bool {
     [Signal::INT, Signal::QUIT, Signal::WINCH].contains(&signal) && terminal::is_in_foreground()
 }
 
-/// Returns a bit mask of the signals that this process ignores. Without `/proc`, it is empty.
-fn ignored() -> u64 {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or_default()
+/// The signals that a process ignores.
+#[derive(Clone, Copy)]
+pub(crate) struct Ignored(u64);
+
+impl Ignored {
+    /// Reads them from a directory in `/proc`. Returns `None` if that is missing or hidden.
+    pub(crate) fn by(process: impl std::fmt::Display) -> Option<Self> {
+        let status = std::fs::read(format!("/proc/{process}/status")).ok()?;
+        let status = String::from_utf8_lossy(&status);
+        let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"))?;
+        u64::from_str_radix(mask.trim(), 16).ok().map(Self)
+    }
+
+    pub(crate) fn contains(self, signal: Signal) -> bool {
+        (self.0 >> (signal.as_raw() - 1)) & 1 == 1
+    }
 }

@@ -20,7 +20,7 @@ use crate::end::{Failure, Result};
 use crate::job::OCCURRENCE;
 use crate::lock::note;
 use crate::outage::Patience;
-use crate::run_args::CommandArgs;
+use crate::run_args::{CommandArgs, LeftoverArgs};
 use crate::store::Store;
 use crate::supervisor::{LIBRARY_GRACE, Supervisor};
 use crate::{drain, say, signals, status};
@@ -48,7 +48,8 @@ pub(crate) struct CronArgs {
     /// A further expression for the same job. Can be repeated, and coinciding times run once.
     #[arg(long, value_name = "SCHEDULE")]
     also: Vec<String>,
-    /// The schedule's time zone, such as `Europe/Berlin`. `TZ` has no effect. [default: UTC]
+    /// The schedule's time zone, such as `Europe/Berlin`. Required if this host's zone would
+    /// change the times. [default: UTC]
     #[arg(long, value_parser = calendar::zone, value_name = "ZONE")]
     timezone: Option<TimeZone>,
     /// How often to attempt each occurrence, across all replicas. With 1, it runs at most once.
@@ -71,12 +72,14 @@ pub(crate) struct CronArgs {
     /// Stop the command if it runs for longer than this. That counts as a failed attempt.
     #[arg(long, value_parser = positive_time, value_name = "TIME")]
     at_most: Option<Duration>,
+    #[command(flatten)]
+    leftovers: LeftoverArgs,
     /// Do not look for `lockctl trigger` and `lockctl retry`, which saves a read every 5 seconds.
     #[arg(long)]
     ignore_requests: bool,
     /// Print the next five scheduled times and exit, without connecting.
     #[arg(long)]
-    dry_run: bool,
+    pub(crate) dry_run: bool,
     #[command(flatten)]
     lock: LockArgs,
     #[command(flatten)]
@@ -125,7 +128,8 @@ pub(crate) async fn cron(store: &Store, args: &CronArgs, json: bool) -> Result<u
         return Ok(0);
     }
 
-    let supervisor = Supervisor::new(&args.key, &args.command, args.at_most)?;
+    let supervisor =
+        Supervisor::new(store, &args.key, &args.command, args.leftovers.limits(args.at_most))?;
     let next = times.first().map_or_else(|| "never".into(), |time| local(*time));
     say::remark_later(&format!(
         "scheduling `{}` at `{schedule}` in {store}; next: {next}",
@@ -166,7 +170,7 @@ async fn serve(
         ];
 
         let attempt = Attempt::start(&run, args.attempts);
-        let result = match supervisor.run_command(locks, run.lease().clone(), &variables).await {
+        let result = match supervisor.run_job(locks, run.lease().clone(), &variables).await {
             Ok(0) => Ok(()),
             Ok(code) => Err(format!("exit code {code}")),
             Err(failure) => Err(failure.message),
@@ -193,12 +197,17 @@ impl CronArgs {
         }
 
         let mut schedule = self.parse(&self.schedule)?;
+        let mut expressions = (!is_interval(&self.schedule)).then(|| schedule.clone());
         for text in &self.also {
-            schedule = schedule.or(self.parse(text)?);
+            let more = self.parse(text)?;
+            if !is_interval(text) {
+                expressions = expressions.into_iter().chain([more.clone()]).reduce(Schedule::or);
+            }
+            schedule = schedule.or(more);
         }
 
-        if uses_zone && self.timezone.is_none() {
-            calendar::warn_unless_host_is_utc();
+        if let Some(expressions) = expressions.filter(|_| self.timezone.is_none()) {
+            calendar::require_same_as_utc(|shift| calendar::shifts_times(&expressions, shift))?;
         }
         Ok(schedule)
     }

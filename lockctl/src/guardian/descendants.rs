@@ -68,6 +68,10 @@ impl Descendants {
         }
     }
 
+    pub(super) fn command(&self) -> Option<i32> {
+        self.command
+    }
+
     pub(super) fn remove_command(&mut self) {
         self.command = None;
     }
@@ -84,10 +88,13 @@ impl Descendants {
             return !self.remembered.is_empty();
         }
         // A scan misses a process whose parent forks it and exits meanwhile, so confirm the result.
-        (0..2).any(|_| {
-            let table = self.table();
-            self.select(&table, scope, Signal::SIGKILL).iter().any(|process| !process.is_zombie)
-        })
+        (0..2).any(|_| !self.alive(scope).is_empty())
+    }
+
+    /// Returns the IDs of the live descendants in `scope`.
+    pub(super) fn alive(&self, scope: Scope) -> BTreeSet<i32> {
+        let selected = self.select(&self.table(), scope, Signal::SIGKILL).into_iter();
+        selected.filter(|process| !process.is_zombie).map(|process| process.id).collect()
     }
 
     /// Reads the process table, and adds the descendants that it hides, as far as they can be

@@ -12,16 +12,19 @@ use nix::errno::Errno;
 use nix::sys::signal::{SigSet, Signal, kill};
 use nix::sys::wait::{WaitPidFlag, waitpid};
 use nix::unistd::{Pid, getpid};
-use rustix::process::{WaitId, WaitIdOptions, waitid};
 use tokio::io::Interest;
 
 use super::descendants::Descendants;
+use super::process_table;
 use super::protocol::{self, Deadlines, Instruction, Report, Scope, Start};
 use super::spawn::{NEW_GROUP, Spawn, executable};
 use crate::{say, signals, terminal};
 
 /// How long dropping a [`Guardian`] blocks for processes that SIGKILL has not ended.
 const KILL_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How many processes a message names.
+const MAX_NAMED: usize = 5;
 
 /// A running guardian and its command. Dropping it kills the command and all its descendants, and
 /// blocks until they are gone.
@@ -47,7 +50,7 @@ impl Guardian {
         lease: Deadlines,
     ) -> io::Result<Self> {
         let mut descendants = Descendants::track();
-        if has_children() {
+        if super::has_children() {
             descendants.exclude_current_children();
         }
         signals::reap_children()?;
@@ -102,10 +105,40 @@ impl Guardian {
         Some(report)
     }
 
+    /// Returns whether the command will act on a signal, or `None` if this host does not tell.
+    ///
+    /// A command that is not running counts as doing so, since it may have just obeyed the signal.
+    pub(crate) fn command_heeds(&self, signal: rustix::process::Signal) -> Option<bool> {
+        if !process_table::has_proc() {
+            return None;
+        }
+        let Some(command) = self.descendants.command() else { return Some(true) };
+        match signals::Ignored::by(command) {
+            Some(ignored) => Some(!ignored.contains(signal)),
+            None => (kill(Pid::from_raw(command), None) == Err(Errno::ESRCH)).then_some(true),
+        }
+    }
+
+    /// Lists the first few processes in the command's session, by name and ID.
+    pub(crate) fn describe_session(&self) -> String {
+        let describe = |id| match process_table::name(id) {
+            Some(name) => format!("{name} {id}"),
+            None => id.to_string(),
+        };
+        let alive = self.descendants.alive(Scope::Session);
+        let mut names: Vec<_> = alive.iter().copied().take(MAX_NAMED).map(describe).collect();
+        match alive.len() {
+            0 => names.push("they cannot be listed".to_owned()),
+            1..=MAX_NAMED => {}
+            count => names.push(format!("and {} more", count - MAX_NAMED)),
+        }
+        names.join(", ")
+    }
+
     fn note(&mut self, report: Report) {
         match report {
             Report::Started { id, group } => self.descendants.add_command(id, group),
-            Report::Exited(_) => self.descendants.remove_command(),
+            Report::Exited { .. } => self.descendants.remove_command(),
             Report::Failed(_) | Report::Done => self.is_finished = true,
             Report::Expired | Report::EndedLeftovers | Report::Killed => {}
         }
@@ -167,10 +200,4 @@ impl Drop for Guardian {
 fn read_report(socket: &mut BufReader<UnixStream>, line: &mut Vec<u8>) -> io::Result<Report> {
     socket.read_until(b'\n', line)?;
     Ok(serde_json::from_slice(&std::mem::take(line))?)
-}
-
-/// Returns whether this process has children, such as a daemon that an earlier command left behind.
-fn has_children() -> bool {
-    let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
-    waitid(WaitId::All, options).is_ok()
 }

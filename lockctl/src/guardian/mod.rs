@@ -25,6 +25,8 @@ mod spawn;
 
 use std::process::ExitCode;
 
+use rustix::process::{WaitId, WaitIdOptions, waitid};
+
 pub(crate) use handle::Guardian;
 pub(crate) use protocol::{Deadlines, Instruction, Recipients, Report, Scope};
 
@@ -47,4 +49,10 @@ fn adopt_orphans() -> bool {
     return nix::sys::prctl::set_child_subreaper(true).is_ok();
     #[cfg(not(target_os = "linux"))]
     false
+}
+
+/// Returns whether this process has children, such as a daemon that an earlier command left behind.
+fn has_children() -> bool {
+    let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+    waitid(WaitId::All, options).is_ok()
 }

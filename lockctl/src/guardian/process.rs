@@ -36,7 +36,10 @@ enum Event {
     /// `lockctl` has died, or has abandoned the command.
     Disconnected,
     /// The command has exited, with this wait status.
-    Exited(i32),
+    Exited {
+        status: i32,
+        was_last: bool,
+    },
     /// This process has no children left.
     Childless,
 }
@@ -171,7 +174,8 @@ fn reap(command: Pid, events: &Sender<Event>) {
     loop {
         match wait(WaitOptions::empty()) {
             Ok(Some((child, status))) if child.as_raw_nonzero().get() == command.as_raw() => {
-                let _ = events.send(Event::Exited(status.as_raw()));
+                let was_last = !super::has_children();
+                let _ = events.send(Event::Exited { status: status.as_raw(), was_last });
             }
             Err(error) if error.raw_os_error() == Errno::ECHILD as i32 => break,
             _ => {}
@@ -233,11 +237,12 @@ impl Watch<'_> {
                 // `lockctl` has died or given up, so skip SIGTERM and kill everything at once.
                 self.end(Scope::All, Deadlines::after(Duration::MAX, Duration::ZERO));
             }
-            Event::Exited(status) => {
+            Event::Exited { status, was_last } => {
                 self.command = None;
                 self.poll = MIN_POLL;
                 self.descendants.remove_command();
-                self.report(Report::Exited(status));
+                let was_last = was_last && self.descendants.is_complete();
+                self.report(Report::Exited { status, was_last });
             }
             Event::Childless => self.is_childless = true,
         }

@@ -56,6 +56,12 @@ pub(super) fn children(id: i32) -> Vec<i32> {
         .collect()
 }
 
+/// Returns a process's name, if `/proc` shows it. Its arguments could contain a secret.
+pub(super) fn name(id: i32) -> Option<String> {
+    let name = has_proc().then(|| fs::read(format!("/proc/{id}/comm")))?.ok()?;
+    Some(String::from_utf8_lossy(name.trim_ascii_end()).into_owned())
+}
+
 /// Describes a process that the table lacks, if it exists.
 pub(super) fn hidden(id: i32, parent: i32) -> Option<Process> {
     let process = Some(Pid::from_raw(id));

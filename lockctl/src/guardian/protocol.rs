@@ -56,8 +56,9 @@ pub(crate) enum Report {
     Failed(i32),
     /// No renewal was announced in time, so the guardian is ending every descendant.
     Expired,
-    /// The command has exited, with this wait status. Its descendants may still be running.
-    Exited(i32),
+    /// The command has exited, with this wait status. Unless it was the last process, its
+    /// descendants may still be running.
+    Exited { status: i32, was_last: bool },
     /// Processes that the command left running have been sent SIGTERM.
     EndedLeftovers,
     /// Processes have been sent SIGKILL.

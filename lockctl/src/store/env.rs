@@ -6,13 +6,11 @@
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
-use std::path::Path;
 
 use leasehold::registry::{LocksConfig, ProviderConfig};
 
 use crate::end::{Failure, Result};
 use crate::input::tidy;
-use crate::say;
 
 /// Returns the variables that start with `LOCK_`, by the rest of their name in lower case.
 fn variables() -> impl Iterator<Item = (String, OsString)> {
@@ -35,7 +33,7 @@ fn provider_names() -> BTreeSet<String> {
     variables().filter_map(|(variable, _)| name(&variable)).collect()
 }
 
-fn listed(names: &BTreeSet<String>) -> String {
+pub(super) fn listed(names: &BTreeSet<String>) -> String {
     if names.is_empty() {
         "none".to_owned()
     } else {
@@ -47,22 +45,16 @@ pub(super) fn default_name() -> Option<String> {
     value_of("default")
 }
 
-/// Warns that the local file is being used although the environment defines stores.
-pub(super) fn warn_if_configured(path: &Path) {
-    let names = provider_names();
-    let path = path.display();
-    if !names.is_empty() {
-        say::warn(&format!(
-            "no store is selected, so using the local file {path}; set LOCK_DEFAULT or pass \
-             `--provider` to use a configured one ({}), or pass `--local`",
-            listed(&names)
-        ));
-    } else if value_of("url").is_some() {
-        say::warn(&format!(
-            "LOCK_URL is ignored, so using the local file {path}; set LOCK_APP_URL and \
-             LOCK_DEFAULT=app instead, or pass `--local`"
-        ));
-    }
+/// Returns the providers that have a URL or a file for one.
+pub(super) fn configured_names() -> BTreeSet<String> {
+    let mut names = provider_names();
+    names.retain(|name| has_url(&format!("{name}_")));
+    names
+}
+
+/// Returns whether `LOCK_<PREFIX>URL` or its `_FILE` variant has a value.
+pub(super) fn has_url(prefix: &str) -> bool {
+    ["url", "url_file"].iter().any(|suffix| value_of(&format!("{prefix}{suffix}")).is_some())
 }
 
 /// Returns a provider's normalized name and its configuration. `origin` is what asked for it.

@@ -80,13 +80,44 @@ fn resolve(path: &Path) -> PathBuf {
 /// Opens the file, creating it and its directory if necessary.
 #[cfg(feature = "sqlite")]
 pub(super) async fn open(path: &Path) -> Result<Arc<dyn LockProvider>> {
-    use std::os::unix::fs::DirBuilderExt as _;
-
-    let directory = path.parent().unwrap_or(path);
-    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(|error| {
-        Failure::config(format!("failed to create the directory {}: {error}", directory.display()))
+    if Uid::effective().is_root() && !path.exists() {
+        create_for_owner(path)?;
+    }
+    create_directory(path).map_err(|error| {
+        let directory = path.parent().unwrap_or(path).display();
+        Failure::config(format!("failed to create the directory {directory}: {error}"))
     })?;
     Ok(Arc::new(leasehold::sqlite::SqliteProvider::open(path).await?))
+}
+
+#[cfg(feature = "sqlite")]
+fn create_directory(file: &Path) -> std::io::Result<()> {
+    use std::os::unix::fs::DirBuilderExt as _;
+
+    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(file.parent().unwrap_or(file))
+}
+
+/// Has root create the file as the user whose directory it is in, as after `sudo -E`. That user
+/// would be locked out of root's files. SQLite gives its other files the same owner.
+///
+/// Unlike a `chown`, this cannot be redirected to someone else's file by a symbolic link.
+#[cfg(feature = "sqlite")]
+fn create_for_owner(file: &Path) -> Result<()> {
+    use std::os::unix::fs::MetadataExt as _;
+
+    use nix::unistd::{Gid, setegid, seteuid};
+
+    let directory = file.ancestors().find_map(|ancestor| ancestor.metadata().ok());
+    let Some(owner) = directory.filter(|directory| directory.uid() != 0) else { return Ok(()) };
+
+    // If the owner cannot create the file, root's does them no harm.
+    let group = Gid::effective();
+    if setegid(owner.gid().into()).and_then(|()| seteuid(owner.uid().into())).is_ok() {
+        let _ = create_directory(file).and_then(|()| std::fs::File::create_new(file));
+    }
+    seteuid(0.into()).and_then(|()| setegid(group)).map_err(|error| {
+        Failure::new(crate::end::OS, format!("failed to become root again: {error}"))
+    })
 }
 
 #[cfg(not(feature = "sqlite"))]

@@ -1,12 +1,13 @@
 //! Selecting the store, and connecting to it.
 
 mod env;
+mod fallback;
 mod local;
 mod url;
 
 use std::fmt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Once};
+use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold::backend::Finding;
@@ -15,10 +16,10 @@ use leasehold::registry::{LocksConfig, ProviderConfig, ProviderRegistry};
 use leasehold::{ClientBuilder, LockClient, LockProvider, OwnerToken};
 use lock_core::__private::percent_decode_str;
 
+pub(crate) use self::fallback::{IS_LOCAL, Purpose};
 use self::url::Url;
 use crate::args::{Database, StoreArgs};
 use crate::end::{Failure, Result};
-use crate::say;
 
 /// The label of the local file. Token files contain it, so it cannot be reworded.
 const LOCAL_LABEL: &str = "the file of this user";
@@ -35,30 +36,28 @@ pub(crate) struct Store {
 enum Source {
     Url(Url),
     Provider { name: String, url: Url, config: Box<ProviderConfig> },
-    Local { path: PathBuf, choice: Choice },
-}
-
-/// Why the local file is used.
-#[derive(Clone, Copy)]
-enum Choice {
-    /// `--local` or a token file asked for it.
-    Explicit,
-    /// No store was selected.
-    Fallback,
+    Local { path: PathBuf },
 }
 
 impl Store {
     /// Selects the store given by the arguments, or else by `LOCK_DEFAULT`, or else the local file.
+    ///
+    /// Fails instead of falling back if the environment suggests that another store was meant.
     pub(crate) fn select(args: &StoreArgs) -> Result<Self> {
+        Self::select_for(args, Purpose::Other)
+    }
+
+    /// Like [`select`](Self::select), but also fails if the local file cannot serve the purpose.
+    pub(crate) fn select_for(args: &StoreArgs, purpose: Purpose<'_>) -> Result<Self> {
         let store = match Self::from_args(args)? {
             Some(store) => store,
             None => match Self::from_default()? {
                 Some(store) => store,
                 None => {
+                    fallback::check(purpose)?;
                     let path = local::path()?;
-                    env::warn_if_configured(&path);
                     local::warn_if_cron_differs(&path);
-                    Self::local(path, Choice::Fallback)
+                    Self::local(path)
                 }
             },
         };
@@ -76,7 +75,7 @@ impl Store {
     ) -> Result<Option<Self>> {
         let store = if label == LOCAL_LABEL && args.url.is_none() && args.provider.is_none() {
             let recorded = location.map(PathBuf::from).filter(|path| path.is_file());
-            Some(Self::local(recorded.map_or_else(local::path, Ok)?, Choice::Explicit))
+            Some(Self::local(recorded.map_or_else(local::path, Ok)?))
         } else if let Some(store) = Self::from_args(args)? {
             // A URL's label changes with its password, but its location does not.
             (store.has_label(label) || location.is_some_and(|it| store.is_at(it))).then_some(store)
@@ -107,7 +106,7 @@ impl Store {
                 request_timeout: None,
             },
             (None, Some(name), false) => Self::provider(name, "`--provider`")?,
-            (None, None, true) => Self::local(local::path()?, Choice::Explicit),
+            (None, None, true) => Self::local(local::path()?),
             _ => return Err(Failure::usage("use only one of `--url`, `--provider` and `--local`")),
         }))
     }
@@ -121,9 +120,9 @@ impl Store {
         Ok(Self { source: Source::Provider { name, url, config }, label, request_timeout: None })
     }
 
-    fn local(path: PathBuf, choice: Choice) -> Self {
+    fn local(path: PathBuf) -> Self {
         Self {
-            source: Source::Local { path, choice },
+            source: Source::Local { path },
             label: LOCAL_LABEL.to_owned(),
             request_timeout: None,
         }
@@ -142,7 +141,7 @@ impl Store {
     pub(crate) fn location(&self) -> String {
         match &self.source {
             Source::Url(url) | Source::Provider { url, .. } => url.location(),
-            Source::Local { path, .. } => path.display().to_string(),
+            Source::Local { path } => path.display().to_string(),
         }
     }
 
@@ -151,6 +150,12 @@ impl Store {
         let own = self.location();
         own == location
             || self.url().is_some() && percent_decode_str(&own).eq(percent_decode_str(location))
+    }
+
+    /// Returns whether the store is the local file, even if a URL names it.
+    pub(crate) fn is_local(&self) -> bool {
+        let is_local = |file| local::path().is_ok_and(|local| local == file);
+        self.url().is_none_or(|url| url.file().is_some_and(is_local))
     }
 
     fn url(&self) -> Option<&Url> {
@@ -201,7 +206,7 @@ impl Store {
     pub(crate) fn is_missing(&self) -> bool {
         let is_missing = |path: &Path| path.try_exists().is_ok_and(|exists| !exists);
         match &self.source {
-            Source::Local { path, .. } => is_missing(path),
+            Source::Local { path } => is_missing(path),
             _ => self.url().and_then(Url::file).is_some_and(|path| is_missing(&path)),
         }
     }
@@ -221,7 +226,7 @@ impl Store {
             None => customize(client),
         };
 
-        let locks = match &self.source {
+        Ok(match &self.source {
             Source::Provider { name, url, config } => {
                 let own = config.clone().with_url(url.expose());
                 let config = LocksConfig::new().with(name, own);
@@ -229,10 +234,7 @@ impl Store {
                 clients.get(name)?.clone()
             }
             _ => customize(LockClient::builder(self.connect_provider().await?)).build()?,
-        };
-
-        self.warn_if_nested(&locks).await;
-        Ok(locks)
+        })
     }
 
     /// Connects without creating a SQLite file, for subcommands that only deal with existing locks.
@@ -249,9 +251,7 @@ impl Store {
                  `lockctl migrate`"
             )));
         }
-        let empty = LockClient::new(MemoryProvider::new());
-        self.warn_if_nested(&empty).await;
-        Ok(empty)
+        Ok(LockClient::new(MemoryProvider::new()))
     }
 
     /// Connects to the store without wrapping it in a client.
@@ -261,27 +261,7 @@ impl Store {
             Source::Provider { url, config, .. } => {
                 Ok(registry().provider_for(&config.clone().with_url(url.expose())).await?)
             }
-            Source::Local { path, .. } => local::open(path).await,
-        }
-    }
-
-    /// Warns if this process fell back to the local file while running under a `lockctl` whose lock
-    /// is elsewhere. It is easy to assume that the outer one's `--url` is inherited.
-    async fn warn_if_nested(&self, locks: &LockClient) {
-        static WARNED: Once = Once::new();
-        if let Source::Local { choice: Choice::Fallback, .. } = self.source
-            && let Ok(key) = std::env::var("LOCK_HELD_KEY")
-            && let Ok(owner) = std::env::var("LOCK_HELD_OWNER")
-            && let Ok(found) = locks.inspect(&*key).await
-            && found.live() == found.holders().len()
-            && found.holders().iter().all(|holder| holder.owner().to_string() != owner)
-        {
-            WARNED.call_once(|| {
-                say::warn(&format!(
-                    "using {self}, although the enclosing lock `{key}` is not held there; the \
-                     store is not inherited, so pass `--url`, `--provider` or `--local`"
-                ));
-            });
+            Source::Local { path } => local::open(path).await,
         }
     }
 }

@@ -13,9 +13,10 @@ use nix::errno::Errno;
 use rustix::process::Signal;
 use tokio::sync::mpsc::UnboundedReceiver;
 
+use super::helpers::{HelperWait, stopped_by};
 use crate::end::{self, Failure, Result};
 use crate::guardian::{Deadlines, Guardian, Instruction, Recipients, Report, Scope};
-use crate::run_args::{CommandArgs, SignalTo};
+use crate::run_args::{CommandArgs, Limits, SignalTo};
 use crate::say;
 use crate::signals::{self, Delivery};
 
@@ -32,19 +33,34 @@ const KILLED: &str = "killed processes that were still running at the end of the
 
 const NEVER: Duration = Duration::MAX;
 
-/// The signals that ask the command to end, as opposed to reloading or reporting.
-const STOP_SIGNALS: [Signal; 3] = [Signal::INT, Signal::TERM, Signal::QUIT];
+/// A signal that this process has received while the command was running.
+pub(super) struct Forwarded {
+    pub(super) delivery: Delivery,
+    /// Whether it has asked this process to end.
+    pub(super) is_shutdown: bool,
+}
+
+/// How the command has ended.
+pub(super) struct Exit {
+    pub(super) code: u8,
+    /// The signal that has cut its work short, whatever the code says.
+    pub(super) interrupted_by: Option<Signal>,
+}
 
 pub(super) struct Execution<'a> {
     locks: &'a LockClient,
     lease: &'a Lease,
     args: &'a CommandArgs,
+    limits: Limits,
     guardian: Guardian,
     /// The end of the lease that the guardian knows about.
     announced: Option<Moment>,
     has_started: bool,
-    /// Whether another process has asked for the command to end.
-    is_stopping: bool,
+    /// The last signal by which another process has asked for the command to end.
+    stop: Option<Signal>,
+    interrupted_by: Option<Signal>,
+    /// Set from the exit of a successful command until its helpers are told to end.
+    helpers: Option<HelperWait>,
     /// What to say about the processes that had to be ended.
     warning: Option<&'static str>,
     status: Option<ExitStatus>,
@@ -57,6 +73,7 @@ impl<'a> Execution<'a> {
         locks: &'a LockClient,
         lease: &'a Lease,
         args: &'a CommandArgs,
+        limits: Limits,
         environment: &[(OsString, OsString)],
     ) -> Result<Self> {
         let announced = lease.held_until();
@@ -69,25 +86,27 @@ impl<'a> Execution<'a> {
             locks,
             lease,
             args,
+            limits,
             guardian,
             announced,
             has_started: false,
-            is_stopping: false,
+            stop: None,
+            interrupted_by: None,
+            helpers: None,
             warning: None,
             status: None,
             failure: None,
         })
     }
 
-    /// Waits until the command and its leftovers have ended, and returns the command's exit code.
+    /// Waits until the command and its leftovers have ended.
     ///
-    /// Nothing is printed until then, because printing can block indefinitely.
+    /// Until then, nothing waits for standard error, because printing can block indefinitely.
     pub(super) async fn finish(
         mut self,
-        at_most: Option<Duration>,
-        signals: &mut UnboundedReceiver<Delivery>,
-    ) -> Result<u8> {
-        let time_limit = tokio::time::sleep(at_most.unwrap_or(NEVER));
+        signals: &mut UnboundedReceiver<Forwarded>,
+    ) -> Result<Exit> {
+        let time_limit = tokio::time::sleep(self.limits.at_most.unwrap_or(NEVER));
         tokio::pin!(time_limit);
         // A lease does not announce its renewals, so poll it many times per TTL.
         let interval = (self.lease.ttl() / 50).min(Duration::from_millis(500));
@@ -104,19 +123,41 @@ impl<'a> Execution<'a> {
                 }
                 loss = self.lease.lost(), if !is_lost => {
                     is_lost = true;
+                    self.helpers = None;
                     self.failure = Some(lost(loss.as_ref()));
                     // The guardian shortens this to what is left of the lease.
                     self.end(Scope::All, Duration::ZERO, self.args.grace.unwrap_or(NEVER));
                 }
-                () = &mut time_limit, if self.failure.is_none() && self.status.is_none() => {
-                    let message = "the command was stopped because it exceeded `--at-most`";
-                    self.failure = Some(Failure::new(end::LOST, message));
-                    self.end(Scope::All, Duration::ZERO, self.args.grace.unwrap_or(DEFAULT_GRACE));
+                () = &mut time_limit, if self.is_working() => self.enforce_time_limit(),
+                () = HelperWait::due(self.helpers.as_ref()) => {
+                    let failure = self.helpers.as_mut().and_then(|one| one.advance(&self.guardian));
+                    failure.into_iter().for_each(|failure| self.end_helpers(failure));
                 }
-                Some(delivery) = signals.recv() => self.forward(delivery),
+                Some(Forwarded { delivery, is_shutdown }) = signals.recv() => {
+                    if is_shutdown && self.helpers.is_some() {
+                        self.end_helpers(stopped_by(delivery.signal));
+                    } else {
+                        self.forward(delivery);
+                    }
+                }
                 () = tokio::time::sleep(interval) => {}
             }
         }
+    }
+
+    /// Returns whether the command or its helpers are running, and the run can still succeed.
+    fn is_working(&self) -> bool {
+        self.failure.is_none() && (self.status.is_none() || self.helpers.is_some())
+    }
+
+    fn enforce_time_limit(&mut self) {
+        if self.helpers.is_some() {
+            let message = "the command's background processes were stopped at `--at-most`";
+            return self.end_helpers(Failure::new(end::LOST, message));
+        }
+        let message = "the command was stopped because it exceeded `--at-most`";
+        self.failure = Some(Failure::new(end::LOST, message));
+        self.end(Scope::All, Duration::ZERO, self.args.grace.unwrap_or(DEFAULT_GRACE));
     }
 
     fn announce_renewal(&mut self) {
@@ -128,15 +169,21 @@ impl<'a> Execution<'a> {
     }
 
     /// Handles a report, and returns the result of the run if it was the last one.
-    fn handle(&mut self, report: Option<Report>) -> Option<Result<u8>> {
+    fn handle(&mut self, report: Option<Report>) -> Option<Result<Exit>> {
         match report {
             Some(Report::Started { .. }) => self.has_started = true,
             Some(Report::EndedLeftovers) => self.warning = self.warning.or(Some(ENDED_LEFTOVERS)),
             Some(Report::Killed) => self.warning = Some(KILLED),
             Some(Report::Expired) => {
+                self.helpers = None;
                 self.failure.get_or_insert_with(|| lost(None));
             }
-            Some(Report::Exited(status)) => self.end_leftovers(ExitStatus::from_raw(status)),
+            Some(Report::Exited { status, was_last }) => {
+                self.record_exit(ExitStatus::from_raw(status));
+                if !was_last {
+                    self.handle_leftovers(ExitStatus::from_raw(status));
+                }
+            }
             Some(Report::Failed(errno)) => return Some(Err(self.start_failure(errno))),
             Some(Report::Done) => return Some(self.conclude()),
             None => {
@@ -162,34 +209,68 @@ impl<'a> Execution<'a> {
     }
 
     /// Returns the result of a run that has ended. A failure overrides the command's exit code.
-    fn conclude(&mut self) -> Result<u8> {
-        match (self.failure.take(), self.status) {
+    fn conclude(&mut self) -> Result<Exit> {
+        let missed = self.helpers.as_ref().and_then(HelperWait::missed_signal);
+        match (self.failure.take().or(missed.map(stopped_by)), self.status) {
             (None, Some(status)) => {
                 self.warning.into_iter().for_each(say::warn);
-                Ok(exit_code(status))
+                // The command may have ignored the signal, but its helpers were ended all the same.
+                let has_cut_helpers = self.limits.waits_for_helpers && self.warning.is_some();
+                let interrupted_by = self.interrupted_by.or(self.stop.filter(|_| has_cut_helpers));
+                Ok(Exit { code: exit_code(status), interrupted_by })
             }
             (failure, _) => Err(failure.unwrap_or_else(|| lost(None))),
         }
     }
 
-    /// Ends what the command has left behind, so that it cannot overlap with the next holder.
-    fn end_leftovers(&mut self, status: ExitStatus) {
+    fn record_exit(&mut self, status: ExitStatus) {
         self.status = Some(status);
+        // A signal to the whole service can end the command before it has been forwarded.
+        if self.stop.is_none() && signals::was_received(Signal::TERM) {
+            self.record_interruption(Signal::TERM);
+        }
+    }
+
+    /// Waits for what the command has left behind, or ends it, so that it cannot overlap with the
+    /// next holder.
+    fn handle_leftovers(&mut self, status: ExitStatus) {
         // Only a command that has finished normally can have meant to leave a daemon running. An
         // interactive one may have carried on after Ctrl-C.
         let was_stopped = status.signal().is_some()
-            || self.is_stopping
+            || self.stop.is_some()
             || signals::was_received(Signal::TERM)
-            || !status.success() && STOP_SIGNALS.into_iter().any(signals::was_received);
+            || !status.success() && signals::STOP.into_iter().any(signals::was_received);
+        if self.limits.waits_for_helpers
+            && status.success()
+            && !was_stopped
+            && self.failure.is_none()
+        {
+            self.helpers = Some(HelperWait::begin());
+            return self.end(Scope::Session, NEVER, NEVER);
+        }
+
         let scope = if was_stopped { Scope::All } else { Scope::Session };
         // Processes that were sent the same signal as the command get the same time.
-        let were_asked = self.is_stopping && matches!(self.args.signal_to, SignalTo::All);
+        let were_asked = self.stop.is_some() && matches!(self.args.signal_to, SignalTo::All);
         let grace = self.args.grace.unwrap_or(if were_asked { NEVER } else { DEFAULT_GRACE });
         self.end(scope, EXIT_TIME, EXIT_TIME.saturating_add(grace));
     }
 
+    fn end_helpers(&mut self, failure: Failure) {
+        self.helpers = None;
+        self.failure = Some(failure);
+        self.end(Scope::Session, Duration::ZERO, self.args.grace.unwrap_or(DEFAULT_GRACE));
+    }
+
+    /// Notes that the command is being told to stop, unless it ignores this signal.
+    fn record_interruption(&mut self, signal: Signal) {
+        if self.guardian.command_heeds(signal) == Some(true) {
+            self.interrupted_by = Some(signal);
+        }
+    }
+
     fn forward(&mut self, Delivery { signal, from_terminal }: Delivery) {
-        let is_stop = STOP_SIGNALS.contains(&signal);
+        let is_stop = signals::STOP.contains(&signal);
         let to = match self.args.signal_to {
             // The terminal misses descendants in other groups, such as those under `timeout`.
             _ if is_stop && from_terminal => Recipients::Descendants(Scope::Session),
@@ -199,7 +280,10 @@ impl<'a> Execution<'a> {
 
         // An interactive program may well carry on after Ctrl-C, so that starts no grace period.
         if is_stop && !from_terminal {
-            self.is_stopping = true;
+            self.stop = Some(signal);
+            if self.status.is_none() {
+                self.record_interruption(signal);
+            }
             self.end(Scope::All, NEVER, self.args.grace.unwrap_or(NEVER));
         }
 

@@ -6,6 +6,7 @@
 
 mod environment;
 mod execution;
+mod helpers;
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -15,13 +16,13 @@ use leasehold::{CancellationToken, Lease, LockClient};
 use rustix::process::Signal;
 use tokio::sync::{Mutex, mpsc};
 
-use self::execution::Execution;
 pub(crate) use self::execution::lost;
+use self::execution::{Execution, Exit, Forwarded};
 use crate::end::{self, Failure, Result};
 use crate::outage::Patience;
-use crate::run_args::CommandArgs;
+use crate::run_args::{CommandArgs, Limits};
 use crate::signals::{self, Delivery, Signals, stop_waiting};
-use crate::store::Store;
+use crate::store::{IS_LOCAL, Store};
 use crate::{drain, progress, say, terminal};
 
 /// The grace period to give to the library. The supervisor enforces `--grace` itself, so the
@@ -44,23 +45,25 @@ enum Phase {
 pub(crate) struct Supervisor<'a> {
     key: &'a str,
     command: &'a CommandArgs,
-    at_most: Option<Duration>,
+    limits: Limits,
+    is_local: bool,
     had_terminal: bool,
     phase: Cell<Phase>,
     /// The last signal that asked this process to end.
     ended_by: Cell<Option<Signal>>,
     shutdown: CancellationToken,
     signals: Mutex<Signals>,
-    forward: mpsc::UnboundedSender<Delivery>,
-    forwarded: Mutex<mpsc::UnboundedReceiver<Delivery>>,
+    forward: mpsc::UnboundedSender<Forwarded>,
+    forwarded: Mutex<mpsc::UnboundedReceiver<Forwarded>>,
 }
 
 impl<'a> Supervisor<'a> {
-    /// Takes over signal handling. `at_most` limits each run of the command.
+    /// Takes over signal handling.
     pub(crate) fn new(
+        store: &Store,
         key: &'a str,
         command: &'a CommandArgs,
-        at_most: Option<Duration>,
+        limits: Limits,
     ) -> Result<Self> {
         let signals = Signals::new().map_err(|error| {
             Failure::new(end::OS, format!("failed to install signal handlers: {error}"))
@@ -70,7 +73,8 @@ impl<'a> Supervisor<'a> {
         Ok(Self {
             key,
             command,
-            at_most,
+            limits,
+            is_local: store.is_local(),
             had_terminal: terminal::is_present(),
             phase: Cell::new(Phase::Waiting),
             ended_by: Cell::new(None),
@@ -145,6 +149,32 @@ impl<'a> Supervisor<'a> {
         lease: Lease,
         variables: &[(&str, &str)],
     ) -> Result<u8> {
+        Ok(self.execute(locks, lease, variables).await?.code)
+    }
+
+    /// Like [`run_command`](Self::run_command), but also fails if the command has exited with 0
+    /// because it was told to stop.
+    pub(crate) async fn run_job(
+        &self,
+        locks: &LockClient,
+        lease: Lease,
+        variables: &[(&str, &str)],
+    ) -> Result<u8> {
+        match self.execute(locks, lease, variables).await? {
+            Exit { code: 0, interrupted_by: Some(signal) } => {
+                let message = "the command was told to stop, so its run does not count as done";
+                Err(Failure::new(signals::exit_code(signal.as_raw()), message))
+            }
+            exit => Ok(exit.code),
+        }
+    }
+
+    async fn execute(
+        &self,
+        locks: &LockClient,
+        lease: Lease,
+        variables: &[(&str, &str)],
+    ) -> Result<Exit> {
         if let Some(signal) = self.ended_by.get() {
             return Err(stop_waiting(signal));
         }
@@ -152,9 +182,11 @@ impl<'a> Supervisor<'a> {
         while forwarded.try_recv().is_ok() {} // these were meant for an earlier command
         let _running = Running::enter(&self.phase);
         say::end_progress();
-        let environment = environment::build(locks, &lease, self.command, variables);
-        let execution = Execution::start(locks, &lease, self.command, &environment)?;
-        execution.finish(self.at_most, &mut forwarded).await
+
+        let variables = [variables, &[(IS_LOCAL, if self.is_local { "1" } else { "0" })]].concat();
+        let environment = environment::build(locks, &lease, self.command, &variables);
+        let execution = Execution::start(locks, &lease, self.command, self.limits, &environment)?;
+        execution.finish(&mut forwarded).await
     }
 
     async fn handle_signals<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
@@ -208,7 +240,7 @@ impl<'a> Supervisor<'a> {
             self.shutdown.cancel();
         }
         if is_running {
-            let _ = self.forward.send(delivery);
+            let _ = self.forward.send(Forwarded { delivery, is_shutdown });
         }
     }
 

@@ -100,7 +100,7 @@ fn write_errors_are_reported() {
         "completions bash",
         "schema postgres",
         "--help",
-        "acquire other --json --token-file token",
+        "acquire other --json --ttl 10m --token-file token",
     ] {
         let ended = home.bash(&format!(r#"timeout 30 "$PROGRAM" {args} >/dev/full"#));
         ended.assert(74, "failed to write to standard output");
@@ -138,7 +138,7 @@ fn misplaced_url_does_not_reveal_its_password() {
             "run k --uri=URL -- true",
             "run k -- URL",
             "renew k --token-file URL",
-            "acquire URL --token-file token -v",
+            "acquire URL --ttl 10m --token-file token -v",
         ] {
             let ended = home.run(&args.replace("URL", url));
             assert!(!format!("{ended:?}").contains("s3cret"), "{args}: {ended:?}");

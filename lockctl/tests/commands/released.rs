@@ -54,12 +54,12 @@ fn renew_and_release(commit: &str) {
         fs::copy(fixture.join(format!("{key}.json")), home.join(key)).unwrap();
         lockctl(home, &format!("{store} renew {key} --token-file {key}"), 0);
 
-        let output = lockctl(home, &format!("inspect {key} --json"), 0);
+        let output = lockctl(home, &format!("--local inspect {key} --json"), 0);
         let json: Value = serde_json::from_str(&output).unwrap();
         let left = json["holders"][0]["ends_in_s"].as_f64().unwrap();
         assert!(seconds.contains(&left), "{output}");
 
         lockctl(home, &format!("{store} release {key} --token-file {key}"), 0);
-        lockctl(home, &format!("inspect {key}"), 1);
+        lockctl(home, &format!("--local inspect {key}"), 1);
     }
 }

@@ -61,10 +61,12 @@ fn held_key_has_a_dedicated_exit_code() {
 fn environment_describes_the_lock_without_secrets() {
     let home = Home::new();
     let ended = home.run("run jobs/nightly --permits 2 -- env");
-    for name in ["KEY=jobs/nightly", "FENCING_TOKEN=", "OWNER=#", "SEAT=0", "PROVIDER=sqlite"] {
+    for name in
+        ["KEY=jobs/nightly", "FENCING_TOKEN=", "OWNER=#", "SEAT=0", "PROVIDER=sqlite", "LOCAL=1"]
+    {
         assert!(ended.out.contains(&format!("LOCK_HELD_{name}")), "{name}: {ended:?}");
     }
-    assert_eq!(ended.out.matches("LOCK_").count(), 5, "{ended:?}");
+    assert_eq!(ended.out.matches("LOCK_").count(), 6, "{ended:?}");
 }
 
 #[test]

@@ -32,7 +32,9 @@ fn own_grant_is_not_reported_as_another_holder() {
 fn another_holder_with_the_same_note_is_reported() {
     let home = Home::new();
     home.run("acquire k --ttl 10m --token-file first --note backup").assert(0, "");
-    for waiter in ["run k --note backup --wait 3s -- true", "acquire k --token-file t --wait 3s"] {
+    for waiter in
+        ["run k --note backup --wait 3s -- true", "acquire k --ttl 10m --token-file t --wait 3s"]
+    {
         home.run(waiter).assert(75, "backup holds the lock; waiting");
     }
 }

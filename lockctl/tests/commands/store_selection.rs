@@ -39,36 +39,78 @@ fn lock_default_selects_a_provider_unless_an_option_overrides_it() {
 }
 
 #[test]
-fn falling_back_to_the_local_file_warns_if_stores_are_configured() {
+fn local_file_is_refused_if_stores_are_configured() {
     let home = Home::new();
-    let ran = home.bash(&format!("{JOBS}; LOCK_DEFAULT= lockctl -q run k --no-wait -- true"));
-    assert!(ran.assert(0, "no store is selected").err.contains("lockctl/locks.db"));
-    home.bash("LOCK_URL=sqlite://$PWD/jobs.db lockctl list").assert(0, "LOCK_URL is ignored");
-    assert_eq!(home.run("run k -- true").assert(0, "").err, "");
+    for (variable, advice) in [("JOBS_URL", "(jobs)"), ("JOBS_URL_FILE", "(jobs)"), ("URL", "APP")]
+    {
+        for args in ["run k -- true", "list", "doctor", "migrate"] {
+            let ended = home.bash(&format!("LOCK_{variable}=x LOCK_DEFAULT= lockctl -q {args}"));
+            assert!(ended.assert(64, advice).err.contains("`--local`"));
+        }
+    }
+    assert!(!home.path(".local").exists());
+
+    home.run("acquire k --ttl 10m --token-file token").assert(0, "");
+    for args in
+        ["release k --token-file token", "--local list", "cron k '@every 1h' --dry-run -- x"]
+    {
+        home.bash(&format!("LOCK_JOBS_URL=x lockctl {args}")).assert(0, "");
+    }
+    assert_eq!(home.bash("LOCK_JOBS_URL= lockctl -q run k -- true").assert(0, "").err, "");
 }
 
 #[test]
-fn nested_invocation_warns_if_it_leaves_the_enclosing_store() {
+fn local_file_is_refused_for_several_hosts_and_for_a_path() {
     let home = Home::new();
-    let inner = r#"run a -- "$PROGRAM" run b -- true"#;
-    home.bash(&format!("lockctl --url sqlite://$PWD/jobs.db {inner}")).assert(0, "lock `a`");
-    assert_eq!(home.bash(&format!("lockctl {inner}")).assert(0, "").err, "");
+    for args in ["lead k -- true", "cron k @hourly -- true"] {
+        home.run(args).assert(64, "other hosts");
+    }
+    for args in ["run /run/lock/k -- true", "acquire /run/lock/k --ttl 1m --token-file token"] {
+        home.run(args).assert(64, "other users");
+        home.run(&format!("--local {args}")).assert(0, "");
+    }
+}
+
+#[test]
+fn nested_invocation_is_refused_if_it_would_leave_the_enclosing_store() {
+    let home = Home::new();
+    let nested = |outer: &str, inner: &str| {
+        home.bash(&format!(r#"lockctl -q {outer} run a -- "$PROGRAM" -q {inner} run b -- true"#))
+    };
+    nested("--url sqlite://$PWD/jobs.db", "").assert(64, "not inherited");
+    nested("--url sqlite://$PWD/jobs.db", "--local").assert(0, "");
+    for outer in ["", "--local", "--url sqlite://$PWD/.local/state/lockctl/locks.db"] {
+        assert_eq!(nested(outer, "").assert(0, "").err, "");
+    }
+    // Older versions set only this variable.
+    home.bash("LOCK_HELD_PROVIDER=redis lockctl run b -- true").assert(64, "not inherited");
+}
+
+/// This is what `sudo -E` does. Any other user owns what it creates anyway.
+#[test]
+fn local_file_belongs_to_the_owner_of_the_home() {
+    let home = Home::new();
+    if Uid::effective().is_root() {
+        std::os::unix::fs::chown(home.0.path(), Some(4242), Some(4242)).unwrap();
+    }
+    let script = "lockctl -q run k -c 'find . -printf \"%U:%G\\n\"' | sort -u";
+    assert_eq!(home.bash(script).assert(0, "").out.lines().count(), 1);
+    assert!(home.path(".local/state/lockctl/locks.db").exists());
 }
 
 #[test]
 fn provider_settings_apply_and_other_providers_are_ignored() {
     let home = Home::new();
-    let acquire = |variables: &str| {
+    let run = |variables: &str| {
         home.bash(&format!(
-            "LOCK_JOBS_URL=sqlite://$PWD/jobs.db {variables} \
-             lockctl --provider jobs acquire k --token-file token"
+            "LOCK_JOBS_URL=sqlite://$PWD/jobs.db {variables} lockctl --provider jobs run k \
+             -c '\"$PROGRAM\" --url $LOCK_JOBS_URL --json inspect k'"
         ))
     };
-    acquire("LOCK_JOBS_TLL=1h").assert(78, "LOCK_JOBS_TLL");
+    run("LOCK_JOBS_TLL=1h").assert(78, "LOCK_JOBS_TLL");
     let broken = "LOCK_OTHER_URL_FILE=missing LOCK_JOBS_OLD_URL= LOCK_JOBS_OLD_TTL=soon";
-    acquire(&format!("LOCK_JOBS_TTL=1h {broken}")).assert(0, "1 h");
-    home.run(&format!("--url {} inspect k", home.url("jobs.db"))).assert(0, "");
-    home.run("inspect k").assert(1, "");
+    let shown = run(&format!("LOCK_JOBS_TTL=1h {broken}")).assert(0, "").out;
+    assert!(shown.contains(r#""ends_in_s":35"#), "{shown}");
 }
 
 #[test]

@@ -13,7 +13,7 @@ fn mode(home: &Home, file: &str) -> u32 {
 #[test]
 fn lock_is_kept_between_invocations() {
     let home = Home::new();
-    let acquired = home.run("-vv acquire deploy --token-file token --ttl 10m").assert(0, "");
+    let acquired = home.run("-vv acquire deploy --ttl 10m --token-file token").assert(0, "");
     assert_eq!(mode(&home, "token"), 0o600);
     let token: serde_json::Value = serde_json::from_str(&home.read("token")).unwrap();
     let secret = token["owner"].as_str().unwrap();
@@ -39,17 +39,17 @@ fn file_in_use_is_never_overwritten() {
     for (acquire, file) in [("acquire b", "token"), (&other_store, "token"), ("acquire b", "notes")]
     {
         let before = home.read(file);
-        home.run(&format!("{acquire} --token-file {file}")).assert(64, "exists");
+        home.run(&format!("{acquire} --ttl 10m --token-file {file}")).assert(64, "exists");
         assert_eq!(home.read(file), before);
     }
-    home.run("acquire b --token-file /dev/null").assert(64, "exists");
+    home.run("acquire b --ttl 10m --token-file /dev/null").assert(64, "exists");
 }
 
 #[test]
 fn failed_acquisition_leaves_no_file() {
     let home = Home::new();
     home.run("acquire a --ttl 10m --token-file token").assert(0, "");
-    home.run("acquire a --token-file other --no-wait").assert(75, "");
+    home.run("acquire a --ttl 10m --token-file other --no-wait").assert(75, "");
     assert!(!home.path("other").exists());
     home.run("release a --token-file other").assert(64, "other");
 }
@@ -66,7 +66,8 @@ fn file_of_an_expired_lock_is_replaced() {
 #[test]
 fn empty_file_is_accepted_and_made_private() {
     let home = Home::new();
-    home.bash("umask 022; touch token; lockctl acquire k --token-file token").assert(0, "");
+    home.bash("umask 022; touch token; lockctl acquire k --ttl 10m --token-file token")
+        .assert(0, "");
     assert_eq!(mode(&home, "token"), 0o600);
 }
 
@@ -75,10 +76,10 @@ fn empty_file_is_accepted_and_made_private() {
 fn waiter_keeps_its_file_until_a_signal_cancels_the_wait() {
     let home = Home::new();
     home.run("acquire k --ttl 10m --token-file token").assert(0, "");
-    let mut command = home.lockctl(["acquire", "k", "--token-file", "other", "--forever"]);
+    let mut command = home.lockctl("acquire k --ttl 10m --token-file other --forever".split(' '));
     let waiter = Running(command.stderr(Stdio::null()).spawn().unwrap());
     let before = home.read("other");
-    home.run("acquire k --token-file other --no-wait").assert(64, "exists");
+    home.run("acquire k --ttl 10m --token-file other --no-wait").assert(64, "exists");
     assert_eq!(home.read("other"), before);
     waiter.signal("-TERM");
     assert_eq!(waiter.end().code, None, "it terminates by the signal");
@@ -91,7 +92,7 @@ fn waiter_names_the_holder_and_can_be_suspended() {
 
     let home = Home::new();
     home.run("acquire k --ttl 10m --token-file token --note backup@host-3").assert(0, "");
-    let mut command = home.lockctl(["acquire", "k", "--token-file", "other", "--forever"]);
+    let mut command = home.lockctl("acquire k --ttl 10m --token-file other --forever".split(' '));
     command.process_group(0).stderr(fs::File::create(home.path("log")).unwrap());
     let waiter = Running(command.spawn().unwrap());
     let process = waiter.0.id().to_string();
@@ -129,7 +130,7 @@ fn file_survives_a_password_change() {
 fn file_reaches_its_store_after_the_default_has_changed() {
     let script = r#"set -e
         export LOCK_A_URL=sqlite://$PWD/a.db LOCK_B_URL=sqlite://$PWD/b.db
-        lockctl acquire k --ttl 10m --token-file local
+        lockctl --local acquire k --ttl 10m --token-file local
         lockctl --provider a acquire k --ttl 10m --token-file a
         export LOCK_DEFAULT=b XDG_STATE_HOME=$PWD/elsewhere
         lockctl renew k --token-file local
@@ -148,7 +149,7 @@ fn file_is_kept_if_its_provider_now_leads_elsewhere() {
     with("new.db", "run other -- true").assert(0, "");
     for moved in ["new.db", "old.db?prefix=other"] {
         with(moved, "release k --token-file token").assert(76, "old.db and may still be held");
-        with(moved, "acquire k --token-file token").assert(64, "exists");
+        with(moved, "acquire k --ttl 10m --token-file token").assert(64, "exists");
     }
     // Another address of the same store still works.
     std::os::unix::fs::symlink("old.db", home.path("alias.db")).unwrap();
@@ -167,4 +168,11 @@ fn edited_file_is_read_correctly_or_rejected() {
     renew(format!("\u{feff}{original}\r\n")).assert(0, "10 min");
     renew(original.replace("600000", "\"600000\"")).assert(64, "not a token file");
     home.bash("lockctl renew k --token-file <(cat token)").assert(0, "10 min");
+}
+
+#[test]
+fn acquire_requires_a_ttl() {
+    let home = Home::new();
+    home.run("acquire k --token-file token").assert(64, "`--ttl`");
+    assert_eq!(std::fs::read_dir(home.0.path()).unwrap().count(), 0);
 }

@@ -129,10 +129,24 @@ fn shutdown_hands_the_occurrence_over_without_costing_an_attempt() {
 }
 
 #[test]
-fn command_that_finishes_during_a_shutdown_is_done() {
+fn command_that_obeys_a_shutdown_is_run_again() {
     let site = Site::new();
-    let mut replica = site.spawn(&format!("{EVERY_SECOND} -c '{POLITE}'"));
+    let mut replica = site.spawn(&format!("{EVERY_SECOND} -c '{LOG}; {POLITE}'"));
     site.process("pid");
+    assert_contains(&stop(&mut replica), "stopped by the shutdown");
+
+    let _successor = site.spawn(&format!("{EVERY_SECOND} -c '{LOG}'"));
+    let [first, second] = runs(&site);
+    assert_eq!(first, second);
+}
+
+#[test]
+fn command_that_ignores_a_shutdown_is_done() {
+    let site = Site::new();
+    // The witness shows when the signal has been forwarded.
+    let script = r#"trap "" TERM; env --default-signal idle witness; exit 0"#;
+    let mut replica = site.spawn(&format!("{EVERY_SECOND} -c '{script}'"));
+    site.process("witness");
     stop(&mut replica);
     assert_eq!(site.json("status k")["succeeded"], 1);
 }

@@ -60,21 +60,23 @@ fn markers_have_stable_keys_and_outlast_their_period() {
 }
 
 #[test]
-fn zone_of_the_host_is_ignored_with_a_warning() {
+fn time_zone_is_required_if_the_hosts_would_change_the_schedule() {
     let site = Site::new();
-    let run = |zone: &str, args: &str| {
-        let store = &site.url;
-        site.run(&format!("TZ={zone} lockctl --url {store} run {zone} --once-per {args}"), 0)
-    };
-    for zone in ["Etc/GMT+12", "Pacific/Kiritimati", "Europe/London"] {
-        let today = || Timestamp::now().strftime("%F\n").to_string();
-        let before = today();
-        let output = run(zone, &format!("day {PRINT}; sleep 0.5"));
-        assert!(output.ends_with(&before) || output.ends_with(&today()), "{output}");
-        assert_contains(&output, &format!("--timezone {zone}"));
+    for (zone, args, code) in [
+        ("Etc/GMT+12", "run k --once-per day", 64),
+        ("Europe/London", "run k --once-per month", 64),
+        ("Asia/Kolkata", "run k --once-per hour", 64),
+        ("Asia/Tokyo", "cron k '@every 1m' --also '0 7 * * *' --dry-run", 64),
+        ("Europe/Berlin", "cron k '*/5 * * * *' --also '@every 7m' --dry-run", 0),
+        ("Europe/Berlin", "run k --once-per hour", 0),
+        ("Europe/Berlin", "run k --once-per day --timezone UTC", 0),
+        ("UTC", "run k --once-per week", 0),
+    ] {
+        let output =
+            site.run(&format!("TZ={zone} lockctl --url {} {args} -- true", site.url), code);
+        assert_eq!(output.contains(&format!("--timezone {zone}")), code == 64, "{args}: {output}");
+        assert_eq!(output.contains("--timezone UTC"), code == 64, "{args}: {output}");
     }
-    assert_eq!(run("Europe/Berlin", "day --timezone UTC -- true"), "");
-    assert_eq!(run("UTC", "day -- true"), "");
 }
 
 #[test]
@@ -124,6 +126,8 @@ fn call_that_had_to_wait_is_told_its_own_period() {
     server.take_down();
     let for_store = start("waiting for the store");
     server.start_again();
+    // A waiter that finds the key gone cannot tell that the server has kept its data.
+    wait("both have seen the holder again", || server.command("PUBSUB CHANNELS").starts_with("*2"));
     site.lockctl("release k --token-file token", 0);
 
     let limits = [for_lock, for_store].map(|(mut call, called_by)| {
@@ -146,11 +150,14 @@ fn outage_after_the_command_does_not_change_its_exit_code() {
         let call = site.spawn(&format!("run {code} --once-per 1d -c '{script}'"));
         (call, site.process(&code.to_string()))
     });
+    let guardian = calls[0].1.parent();
     server.kill();
     std::fs::write(site.path("go"), "").unwrap();
 
-    let [(success, command), (failure, _)] = &mut calls;
-    wait("the command has exited", || !command.is_alive());
+    // Until lockctl has seen the command exit, the signal could be what has ended it.
+    let [(success, _), (failure, _)] = &mut calls;
+    wait("the guardian has exited", || !guardian.is_alive());
+    wait("lockctl has read its report", || success.process().status("State").starts_with('S'));
     // Otherwise, it would keep trying for a minute.
     success.process().signal(SIGTERM);
     assert_contains(&success.exits_with(0), "succeeded, but that was not recorded, so it may run");
@@ -162,6 +169,22 @@ fn command_that_exits_cleanly_on_a_timeout_is_not_done() {
     let site = Site::new();
     site.lockctl(&format!("run k --occurrence a --at-most 1s -c '{POLITE}'"), 76);
     assert_eq!(site.lockctl("run k --occurrence a -- echo again", 0), "again\n");
+}
+
+#[test]
+fn command_that_exits_cleanly_on_a_signal_is_not_done() {
+    for job in ["--occurrence a", ""] {
+        let site = Site::new();
+        let mut run = site.spawn(&format!("run k {job} -c '{POLITE}'"));
+        site.process("pid");
+        run.process().signal(SIGTERM);
+        if job.is_empty() {
+            run.exits_with(0);
+        } else {
+            run.dies_by(SIGTERM);
+        }
+        assert_eq!(site.lockctl("run k --occurrence a -- echo again", 0), "again\n");
+    }
 }
 
 #[test]

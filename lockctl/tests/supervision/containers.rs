@@ -18,7 +18,7 @@ fn init(host: &Host, unshare: &Running) -> Process {
 fn pid_1_reaps_orphans_and_stops_on_sigterm() {
     let host = Host::new();
     let mut unshare = host.start(&format!(
-        "{PID_NAMESPACE} --mount-proc lockctl lead k -c 'for i in $(seq 50); do \
+        "{PID_NAMESPACE} --mount-proc lockctl --local lead k -c 'for i in $(seq 50); do \
          (true & echo $! >> orphans); done; \
          for i in $(cat orphans); do while [ -e /proc/$i ]; do sleep 0.05; done; done; \
          exec idle reaped'"
@@ -33,7 +33,7 @@ fn pid_1_reaps_orphans_and_stops_on_sigterm() {
 #[test]
 #[ignore = "needs user namespaces"]
 fn every_subcommand_acts_as_init() {
-    for args in ["watch k", "lead k -- true"] {
+    for args in ["watch k", "--local lead k -- true"] {
         let host = Host::new();
         host.run("lockctl acquire k --ttl 10m --note holder --token-file token", 0);
         let mut unshare = host.start(&format!(

@@ -61,7 +61,7 @@ fn nested_command_ends_with_the_outer_lock() {
 fn nested_lockctl_that_is_left_behind_takes_its_descendants_with_it() {
     let host = Host::new();
     host.install("inner", "#!/bin/sh\ntrap '' TERM; lockctl run b -c 'escape ready; sleep 1000'");
-    host.run("lockctl run a --grace 100ms -c 'inner & until [ -s ready ]; do sleep 0.05; done'", 0);
+    host.run("lockctl run a --kill-leftovers --grace 100ms -c 'inner & until [ -s ready ]; do sleep 0.05; done'", 0);
     wait("all processes have ended", || host.processes().is_empty());
 }
 
@@ -165,12 +165,12 @@ fn guardian_is_not_named_after_lockctl_or_the_command() {
 }
 
 #[test]
-fn normal_exit_ends_leftovers_but_spares_daemons() {
+fn failure_ends_leftovers_but_spares_daemons() {
     for start in [Host::start, Host::start_in_terminal] {
         let host = Host::new();
         let script = "exec lockctl run k --grace 100ms -c 'stubborn plain & escape ready; \
-                      until [ -s plain ]; do sleep 0.05; done'";
-        start(&host, script).exits_with(0);
+                      until [ -s plain ]; do sleep 0.05; done; exit 3'";
+        start(&host, script).exits_with(3);
         host.assert_ended(&["plain", "grouped"]);
         assert!(host.process("detached").is_alive() && host.process("orphaned").is_alive());
     }
@@ -180,7 +180,7 @@ fn normal_exit_ends_leftovers_but_spares_daemons() {
 fn lock_is_held_until_the_leftovers_have_ended() {
     let host = Host::new();
     let mut holder = host.start(
-        "exec lockctl run k --grace 10m -c 'echo $$ > command; timeout 1h stubborn leftover & \
+        "exec lockctl run k --kill-leftovers --grace 10m -c 'echo $$ > command; timeout 1h stubborn leftover & \
          until [ -s leftover ]; do sleep 0.05; done'",
     );
     let command = host.process("command");
@@ -196,7 +196,7 @@ fn standby_starts_its_command_after_the_binary_was_deleted() {
     let host = Host::new();
     host.run(&format!("cp '{}' lockctl", binary().display()), 0);
     host.run("lockctl acquire k --ttl 10m --token-file token", 0);
-    let mut standby = host.start("exec ./lockctl lead k -- true");
+    let mut standby = host.start("exec ./lockctl --local lead k -- true");
     standby.process().wait_for_handlers();
     host.run("rm lockctl; lockctl release k --token-file token", 0);
     standby.exits_with(0);

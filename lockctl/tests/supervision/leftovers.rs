@@ -35,7 +35,10 @@ fn ending_a_leftover_prints_a_warning() {
     let run = |program: &str| {
         let script = format!("{program} {program} & until [ -s {program} ]; do sleep 0.05; done");
         let grace = if program == "stubborn" { "100ms" } else { "10m" };
-        host.run(&format!("lockctl --quiet run k --grace {grace} -c '{script}'"), 0)
+        host.run(
+            &format!("lockctl --quiet run k --kill-leftovers --grace {grace} -c '{script}'"),
+            0,
+        )
     };
     assert!(run("idle").contains("warning: ended processes that the command left running"));
     assert!(run("stubborn").contains("warning: killed processes"));

@@ -11,6 +11,7 @@
 
 mod containers;
 mod descendants;
+mod helpers;
 mod host;
 mod leftovers;
 mod limits;

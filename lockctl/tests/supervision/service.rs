@@ -25,7 +25,7 @@ fn waits_for_a_store_that_starts_late() {
         "run b --forever -- true",
         "run c --wait 10m -- true",
         "run d --once-per 365d -- true",
-        "acquire e --forever --token-file token",
+        "acquire e --forever --ttl 10m --token-file token",
     ]
     .map(|args| host.start(&format!("exec lockctl --url {url} {args}")));
     waiters.iter_mut().for_each(|waiter| waiter.wait_for("waiting for the store"));
@@ -45,6 +45,8 @@ fn waits_for_a_store_that_goes_away() {
     server.take_down();
     waiters.iter_mut().for_each(|waiter| waiter.wait_for("waiting for the store"));
     server.start_again();
+    // A waiter that finds the key gone cannot tell that the server has kept its data.
+    wait("both have seen the holder again", || server.command("PUBSUB CHANNELS").starts_with("*2"));
     host.run(&format!("{lockctl} release k --token-file token"), 0);
     waiters.iter_mut().for_each(|waiter| drop(waiter.exits_with(0)));
 }
@@ -72,7 +74,7 @@ fn reload_signals_reach_only_the_command() {
     let host = Host::new();
     host.install("server", SERVER);
     // A reload must not start the grace period either.
-    let leader = host.start("exec lockctl lead k --grace 1ms -- server");
+    let leader = host.start("exec lockctl --local lead k --grace 1ms -- server");
     host.process("server");
     let worker = host.process("worker");
     for signal in [SIGHUP, SIGUSR1, SIGUSR2] {
@@ -86,7 +88,7 @@ fn reload_signals_reach_only_the_command() {
 fn sigterm_can_be_left_to_the_command() {
     let host = Host::new();
     host.install("server", SERVER);
-    let mut leader = host.start("exec lockctl lead k --signal-to command -- server");
+    let mut leader = host.start("exec lockctl --local lead k --signal-to command -- server");
     let _ = (host.process("server"), host.process("worker"));
     leader.process().signal(SIGTERM);
     leader.exits_with(0);
@@ -109,7 +111,7 @@ fn sigterm_reaches_every_descendant_by_default() {
 fn reload_signals_do_not_end_a_standby() {
     let host = Host::new();
     host.run("lockctl acquire k --ttl 10m --token-file token", 0);
-    let mut standby = host.start("exec lockctl lead k -- true");
+    let mut standby = host.start("exec lockctl --local lead k -- true");
     standby.process().wait_for_handlers();
     [SIGHUP, SIGUSR1, SIGUSR2].into_iter().for_each(|signal| standby.process().signal(signal));
     host.run("lockctl release k --token-file token", 0);
@@ -131,7 +133,7 @@ fn grace_period_after_a_signal_ends_in_sigkill() {
 fn lockctl_terminates_by_the_signal_that_stopped_it() {
     for signal in [SIGTERM, SIGINT] {
         let host = Host::new();
-        let mut leader = host.start("exec lockctl lead k -- idle command");
+        let mut leader = host.start("exec lockctl --local lead k -- idle command");
         host.process("command");
         let mut standby = host.start("exec lockctl run k --forever -- touch wrong");
         standby.process().wait_for_handlers();
@@ -147,7 +149,7 @@ fn lockctl_terminates_by_the_signal_that_stopped_it() {
 #[test]
 fn command_can_signal_lockctl_as_its_parent() {
     let host = Host::new();
-    host.start("exec lockctl lead k -c 'kill $PPID; exec sleep 1000'").dies_by(SIGTERM);
+    host.start("exec lockctl --local lead k -c 'kill $PPID; exec sleep 1000'").dies_by(SIGTERM);
 }
 
 #[test]
@@ -163,7 +165,7 @@ fn sigquit_is_forwarded_without_a_core_dump_of_lockctl() {
 #[test]
 fn sigterm_to_every_process_is_a_clean_stop() {
     let host = Host::new();
-    let mut leader = host.start("exec lockctl lead k -- idle command");
+    let mut leader = host.start("exec lockctl --local lead k -- idle command");
     let command = host.process("command");
     for process in [leader.process(), command.parent(), command] {
         // By now, the process may have ended.
@@ -176,7 +178,7 @@ fn sigterm_to_every_process_is_a_clean_stop() {
 fn leader_that_loses_the_lock_leads_again() {
     let host = Host::new();
     let mut leader = host.start(
-        "exec lockctl lead k --ttl 6s -c 'echo $LOCK_HELD_FENCING_TOKEN >> terms; exec sleep 1000'",
+        "exec lockctl --local lead k --ttl 6s -c 'echo $LOCK_HELD_FENCING_TOKEN >> terms; exec sleep 1000'",
     );
     let first = host.read("terms");
     host.run(&format!("lockctl release k --force --yes --fencing-token {first}"), 0);

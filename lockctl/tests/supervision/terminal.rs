@@ -191,8 +191,11 @@ fn ctrl_c_ends_the_enclosing_script() {
 
 #[test]
 fn ctrl_c_ends_a_script_that_waits_for_the_lock() {
-    for args in ["run k --forever -- true", "lead k -- true", "acquire k --forever --token-file b"]
-    {
+    for args in [
+        "run k --forever -- true",
+        "--local lead k -- true",
+        "acquire k --forever --ttl 10m --token-file b",
+    ] {
         let host = Host::new();
         host.run("lockctl acquire k --ttl 10m --token-file a", 0);
         host.install("waiter", &format!("#!/bin/sh\necho $$ > waiter; exec lockctl {args}"));
@@ -208,9 +211,9 @@ fn ctrl_c_ends_a_script_that_waits_for_the_lock() {
 #[test]
 fn closing_the_terminal_ends_a_leader_and_a_standby() {
     let host = Host::new();
-    let mut leader = host.start_in_terminal("exec lockctl lead k -- idle command");
+    let mut leader = host.start_in_terminal("exec lockctl --local lead k -- idle command");
     host.process("command");
-    let mut standby = host.start_in_terminal("exec lockctl lead k -- true");
+    let mut standby = host.start_in_terminal("exec lockctl --local lead k -- true");
     standby.wait_for("waiting");
     for session in [&mut standby, &mut leader] {
         session.close_terminal();

@@ -231,7 +231,7 @@ fn token_files(version: &Version) {
     let target = format!("lockctl/tests/released/{}", version.name);
     fs::create_dir_all(repository().join(&target)).unwrap();
     for (key, options) in [
-        ("permit", "--permits 2".to_owned()),
+        ("permit", "--permits 2 --ttl 30s --local".to_owned()),
         ("shared", "--shared --ttl 1h --provider Jobs".to_owned()),
         ("exclusive", format!("--ttl 1h --url {URL}")),
     ] {
