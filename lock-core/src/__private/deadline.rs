@@ -19,6 +19,11 @@ pub(crate) fn within<F: Future>(limit: Duration, batch: F) -> impl Future<Output
 /// Returns whether the caller's batch can take this much longer, with a margin for a slower
 /// response.
 pub fn has_time_for(time: Duration) -> bool {
+    time + time / 4 < batch_time_left()
+}
+
+/// Returns the time until the members of the caller's batch time out.
+pub fn batch_time_left() -> Duration {
     let deadline = DEADLINE.try_with(|deadline| *deadline).ok().flatten();
-    deadline.is_none_or(|deadline| Instant::now() + time + time / 4 < deadline)
+    deadline.map_or(Duration::MAX, |deadline| deadline.saturating_duration_since(Instant::now()))
 }

@@ -12,8 +12,8 @@ pub use crate::error::{
 };
 pub use crate::mutex::lock as locked;
 pub use background::{background, is_in_background, spawn_may_block};
-pub use deadline::has_time_for;
 pub(crate) use deadline::within;
+pub use deadline::{batch_time_left, has_time_for};
 pub use percent_encoding::percent_decode_str;
 pub use reports::{unless_unreadable, warn, without_settings};
 pub use task::{spawn, spawn_on};

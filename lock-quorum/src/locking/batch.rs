@@ -8,6 +8,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use lock_core::__private::batch_time_left;
 use lock_core::backend::{Claim, Grant, limited};
 use lock_core::clock::Moment;
 use lock_core::{Error, LockKey, Result};
@@ -97,7 +98,8 @@ pub(crate) async fn renew(members: &Arc<Members>, claims: &[Claim]) -> Result<Gr
             grants.iter().any(Option::is_some) || batch.has_partial_renewal.load(Ordering::Relaxed);
         if give_up == Moment::NEVER && is_holding_up {
             let now = members.clock.now();
-            give_up = now.after(members.node_timeout.max(2 * now.since(began)));
+            let patience = members.node_timeout.max(2 * now.since(began));
+            give_up = now.after(patience.min(batch_time_left() / 2));
         }
     }
 

@@ -7,6 +7,7 @@ use super::interval::After;
 use super::last::wait_for_detachment;
 use super::lingering::Unanswered;
 use super::{home, limits};
+use crate::__private::within;
 use crate::backend::{Claim, Grant};
 use crate::engine::{Engine, batch};
 use crate::error::{Error, Result};
@@ -86,7 +87,7 @@ async fn request(holds: &[Arc<Hold>], mut report: impl FnMut(&Arc<Hold>, FollowU
     let unanswered = Unanswered::new();
     let timeout = slot.budget.limit();
     let request = |_| {
-        let request = send(Arc::clone(engine), Arc::clone(&members));
+        let request = within(timeout, send(Arc::clone(engine), Arc::clone(&members)));
         unanswered.run(urgent.now(), home::send(urgent, timeout, request))
     };
     let needless = async {
