@@ -8,11 +8,15 @@ use std::time::Duration;
 
 use crate::error::{Error, Result};
 
-/// The size limit of a URL file or certificate file, which is ample for a bundle of all roots.
+/// The size limit of a file, which is ample for a bundle of all root certificates.
 const MAX_FILE_MIB: u64 = 16;
 
 /// Reads a file that the user has named. A wrong path, such as `/dev/zero`, fails quickly.
-pub(crate) fn read_file(path: &Path) -> io::Result<Vec<u8>> {
+///
+/// # Errors
+///
+/// Fails if the file cannot be read, or is too large.
+pub fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     let mut file = File::open(path)?.take((MAX_FILE_MIB << 20) + 1);
     let mut contents = Vec::new();
     file.read_to_end(&mut contents)?;
@@ -23,12 +27,16 @@ pub(crate) fn read_file(path: &Path) -> io::Result<Vec<u8>> {
 }
 
 /// Like [`read_file`], for UTF-8 text.
-pub(crate) fn read_text(path: &Path) -> io::Result<String> {
+///
+/// # Errors
+///
+/// Also fails if the file has another encoding.
+pub fn read_text(path: &Path) -> io::Result<String> {
     String::from_utf8(read_file(path)?).map_err(|_| io::Error::other("it is not UTF-8 text"))
 }
 
 /// Strips surrounding whitespace, and any quotes that a shell would have removed.
-pub(crate) fn tidy(text: &str) -> &str {
+pub fn tidy(text: &str) -> &str {
     let text = trim(text);
     let unquoted = |quote| text.strip_prefix(quote)?.strip_suffix(quote);
     unquoted('"').or_else(|| unquoted('\'')).map_or(text, trim)

@@ -4,7 +4,6 @@ use std::sync::{Arc, Mutex};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use kube::config::{AuthInfo, ExecConfig};
 use kube::{Client, Config};
 use lock_core::__private::locked;
 use lock_core::__transport::tls;
@@ -13,6 +12,7 @@ use lock_core::Result;
 use crate::config::KubernetesConfig;
 use crate::error;
 use crate::kubeconfig::load;
+use crate::kubeconfig::user::{load_secrets, plugin_of};
 use crate::plugin::{Issued, Plugin};
 
 /// The cluster that a provider connected to.
@@ -67,7 +67,7 @@ impl Cluster {
             user.client_certificate_data = None;
             user.client_key = None;
             user.client_key_data = None;
-            user.token = Some(token.trim().to_owned().into());
+            user.token = Some(token.into());
         }
 
         if let Some((certificate, key)) = issued.and_then(|issued| issued.certificate.as_ref()) {
@@ -76,17 +76,9 @@ impl Cluster {
         }
         // The plugin runs separately, so the client library must not run it too.
         user.exec = None;
+        load_secrets(user)?;
 
         tls::install_provider().ok_or_else(lock_core::connection::no_crypto_provider)?;
         Client::try_from(config).map_err(error::building)
     }
-}
-
-/// Returns a user's plugin, unless other credentials take precedence.
-fn plugin_of(user: &AuthInfo) -> Option<&ExecConfig> {
-    let has_others = user.auth_provider.is_some()
-        || user.token.is_some()
-        || user.token_file.is_some()
-        || user.username.is_some() && user.password.is_some();
-    user.exec.as_ref().filter(|_| !has_others)
 }

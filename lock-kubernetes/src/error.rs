@@ -156,9 +156,5 @@ fn causes(error: &kube::Error) -> impl Iterator<Item = &(dyn std::error::Error +
 }
 
 pub(crate) fn kubeconfig(error: KubeconfigError) -> Error {
-    Error::misconfigured(match error {
-        // The parser quotes the file, which holds secrets.
-        KubeconfigError::Parse(_) => "the kubeconfig is malformed; try it with `kubectl`".into(),
-        other => format!("unusable kubeconfig: {other}"),
-    })
+    Error::misconfigured(format!("unusable kubeconfig: {error}"))
 }

@@ -143,7 +143,7 @@ impl MysqlConfig {
     /// Fails if a clear-text password could reach `server` without TLS.
     pub(crate) fn check_cleartext(&self, server: &Opts) -> Result<()> {
         let requires_tls = match &self.tls {
-            Some(tls) => !tls.is_optional,
+            Some(tls) => tls.is_strict(),
             // The driver skips TLS on a Unix socket.
             None => server.ssl_opts().is_some() && server.socket().is_none(),
         };

@@ -101,6 +101,11 @@ impl Connections {
         self.dialer.get().map(Dialer::server)
     }
 
+    /// Returns whether the connections are encrypted, once that is known.
+    pub(crate) fn is_encrypted(&self) -> Option<bool> {
+        self.dialer.get().map(Dialer::is_encrypted)
+    }
+
     pub(crate) fn pool_prefers_socket(&self) -> bool {
         self.pool_prefers_socket.get() == Some(&true)
     }

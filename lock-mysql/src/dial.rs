@@ -1,14 +1,15 @@
 //! Opens dedicated connections with the current credentials and certificates.
 
-use std::sync::Once;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use lock_core::Result;
 use lock_core::connection::{Credentials, Login, Secrets, timed_out};
-use mysql_async::{DriverError, Opts, OptsBuilder};
+use mysql_async::{Opts, OptsBuilder};
 use tokio::time::timeout;
 
 use crate::config::MysqlConfig;
+use crate::error::{is_tls_unusable, suggests_another_server};
 use crate::session::Session;
 use crate::tls::{self, Tls};
 
@@ -21,15 +22,21 @@ pub(crate) struct Dialer {
     pub(crate) login: Login,
     tls: Option<Tls>,
     timeout: Duration,
-    fallback_warning: Once,
+    /// Whether TLS has turned out not to work with the server. It is then not tried again, because
+    /// the server logs each aborted connection, and blocks a host that makes too many.
+    lacks_tls: AtomicBool,
 }
 
 impl Dialer {
     /// Creates a dialer for `server`, overriding the driver options that are unsafe for locks.
     pub(crate) fn new(server: &Opts, config: &MysqlConfig) -> Result<Self> {
         config.check_cleartext(server)?;
-        if config.tls.is_some() || server.ssl_opts().is_some() {
-            tls::ensure_crypto_provider()?;
+        let mut tls = config.tls.clone();
+        if tls.is_some() || server.ssl_opts().is_some() {
+            match tls::ensure_crypto_provider() {
+                Err(_) if tls.as_ref().is_some_and(|tls| tls.asked.is_none()) => tls = None,
+                outcome => outcome?,
+            }
         }
 
         let mut credentials = Credentials::default();
@@ -51,15 +58,21 @@ impl Dialer {
         Ok(Self {
             server: hardened.into(),
             login,
-            tls: config.tls.clone(),
+            tls,
             timeout: config.connect_timeout,
-            fallback_warning: Once::new(),
+            lacks_tls: AtomicBool::new(false),
         })
     }
 
     /// Returns the driver options, with the credentials that were originally configured.
     pub(crate) fn server(&self) -> &Opts {
         &self.server
+    }
+
+    /// Returns whether new connections are encrypted.
+    pub(crate) fn is_encrypted(&self) -> bool {
+        let wants_tls = self.tls.is_some() || self.server.ssl_opts().is_some();
+        wants_tls && self.server.socket().is_none() && !self.lacks_tls.load(Ordering::Relaxed)
     }
 
     /// Records that the application's pool has logged in, so that a later rejection counts as a
@@ -85,18 +98,22 @@ impl Dialer {
         };
         let Some(tls) = &self.tls else { return open(&self.server).await };
 
-        // Clones of these options share the driver's TLS connector.
-        let secure = secrets.certificates().connector(|files| tls.apply(&self.server, files))?;
-        match open(&secure).await {
-            Err(error) if tls.is_optional && offers_no_tls(&error) => {
-                self.fallback_warning.call_once(|| {
-                    let server = address(&self.server);
-                    tracing::warn!(%server, "`sslmode=prefer`: no TLS offered; using plain text");
-                });
-                open(&self.server).await
+        if !self.lacks_tls.load(Ordering::Relaxed) {
+            // Clones of these options share the driver's TLS connector.
+            let secure =
+                secrets.certificates().connector(|files| tls.apply(&self.server, files))?;
+            match open(&secure).await {
+                Err(error) if tls.is_optional() && is_tls_unusable(&error) => {
+                    tracing::debug!(%error, "trying again without TLS");
+                }
+                outcome => return outcome,
             }
-            outcome => outcome,
         }
+
+        let outcome = open(&self.server).await;
+        let is_settled = !outcome.as_ref().is_err_and(suggests_another_server);
+        self.lacks_tls.store(is_settled, Ordering::Relaxed);
+        outcome
     }
 }
 
@@ -108,9 +125,4 @@ fn address(server: &Opts) -> String {
         }
         (None, host, port) => format!("{host}:{port}"),
     }
-}
-
-fn offers_no_tls(error: &lock_core::Error) -> bool {
-    let cause = std::error::Error::source(error).and_then(|cause| cause.downcast_ref());
-    matches!(cause, Some(mysql_async::Error::Driver(DriverError::NoClientSslFlagFromServer)))
 }

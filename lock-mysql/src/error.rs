@@ -1,7 +1,7 @@
 //! Translates server and driver errors into lock errors.
 
 use std::any::Any;
-use std::io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
+use std::io::ErrorKind::{BrokenPipe, ConnectionReset, InvalidData, UnexpectedEof};
 
 use lock_core::backend::{Effect, explain_tls};
 use lock_core::connection::{explain, no_crypto_provider, wrong_protocol};
@@ -45,8 +45,31 @@ pub(crate) fn is_out_of_statements(error: &mysql_async::Error) -> bool {
 
 /// Returns `true` if a connection was rejected because the server or the user has too many.
 pub(crate) fn is_full(error: &Error) -> bool {
-    let cause = std::error::Error::source(error).and_then(|cause| cause.downcast_ref());
-    matches!(cause.and_then(code), Some(1040 | 1203 | 1226))
+    matches!(cause(error).and_then(code), Some(1040 | 1203 | 1226))
+}
+
+fn cause(error: &Error) -> Option<&mysql_async::Error> {
+    std::error::Error::source(error)?.downcast_ref()
+}
+
+/// Returns `true` if the server offers no TLS, or the handshake failed. No password has been sent.
+pub(crate) fn is_tls_unusable(error: &Error) -> bool {
+    match cause(error) {
+        Some(mysql_async::Error::Driver(DriverError::NoClientSslFlagFromServer)) => true,
+        #[cfg(feature = "tls-no-provider")]
+        Some(mysql_async::Error::Io(mysql_async::IoError::Tls(_))) => true,
+        // rustls reports invalid data, unless an old server hangs up without an alert.
+        Some(mysql_async::Error::Io(mysql_async::IoError::Io(cause))) => {
+            cause.kind() == InvalidData || cause.to_string() == "tls handshake eof"
+        }
+        _ => false,
+    }
+}
+
+/// Returns `true` if the server may have been restarted or replaced, given the error of a connection
+/// in plain text: it did not respond, or it requires TLS.
+pub(crate) fn suggests_another_server(error: &Error) -> bool {
+    matches!(cause(error).and_then(code), None | Some(3159))
 }
 
 /// Returns `true` if the server or the driver rejected a packet because of `max_allowed_packet`.
@@ -112,13 +135,6 @@ pub(crate) fn translate(error: mysql_async::Error) -> Error {
 
 /// Translates an error that occurred while connecting, before any statement was sent.
 pub(crate) fn translate_connecting(error: mysql_async::Error) -> Error {
-    // The parser's error can quote a line of a private key, so it is not attached.
-    #[cfg(feature = "tls-no-provider")]
-    if let mysql_async::Error::Io(mysql_async::IoError::Tls(mysql_async::TlsError::Pem(_))) = error
-    {
-        return Error::misconfigured("`ca`, `cert` or `key` is not valid PEM");
-    }
-
     let explained = match classify_tls(&error).or_else(|| classify_login(&error)) {
         Some(explained) => explained,
         None => match &error {

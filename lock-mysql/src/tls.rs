@@ -10,9 +10,8 @@ use mysql_async::Opts;
 #[derive(Clone)]
 pub(crate) struct Tls {
     pub(crate) files: TlsFiles,
-    /// Whether to use plain text if the server offers no TLS. An impostor could exploit that, so
-    /// verifying its certificate would protect nothing, and is done only if `ca` is set.
-    pub(crate) is_optional: bool,
+    /// The mode in the URL. The default is like `prefer`, but needs no crypto provider.
+    pub(crate) asked: Option<TlsMode>,
 }
 
 impl Tls {
@@ -20,25 +19,35 @@ impl Tls {
     pub(crate) fn from_options(options: &UrlOptions) -> Result<Option<Self>> {
         let files = options.tls_files()?;
         let has_socket = options.get("socket").is_some();
+        let has_tls = cfg!(feature = "tls-no-provider");
 
-        match options.tls_mode()?.unwrap_or(TlsMode::Disable) {
-            TlsMode::Disable if files.is_empty() => Ok(None),
-            TlsMode::Disable => Err(Error::misconfigured(
+        match options.tls_mode()? {
+            None | Some(TlsMode::Disable) if !files.is_empty() => Err(Error::misconfigured(
                 "`ca`, `cert` and `key` require TLS; add `sslmode=require`",
             )),
-            TlsMode::Prefer if has_socket => Ok(None),
+            Some(TlsMode::Disable) => Ok(None),
+            None | Some(TlsMode::Prefer) if has_socket => Ok(None),
             _ if has_socket => {
                 Err(Error::misconfigured("TLS is not used over a Unix `socket`; remove `sslmode`"))
             }
-            TlsMode::Prefer if cfg!(not(feature = "tls-no-provider")) && files.is_empty() => {
+            asked if has_tls => Ok(Some(Self { files, asked })),
+            None => Ok(None),
+            Some(TlsMode::Prefer) if files.is_empty() => {
                 tracing::warn!("`sslmode=prefer`: this build has no TLS; using plain text");
                 Ok(None)
             }
-            _ if cfg!(not(feature = "tls-no-provider")) => {
-                Err(connection::tls_not_enabled("lock-mysql"))
-            }
-            mode => Ok(Some(Self { files, is_optional: mode == TlsMode::Prefer })),
+            Some(_) => Err(connection::tls_not_enabled("lock-mysql")),
         }
+    }
+
+    /// Returns whether the mode is `require`, which verifies the certificate even without `ca`.
+    pub(crate) fn is_strict(&self) -> bool {
+        self.asked == Some(TlsMode::Require)
+    }
+
+    /// Returns whether to use plain text if TLS does not work with the server.
+    pub(crate) fn is_optional(&self) -> bool {
+        !self.is_strict() && self.files.is_empty()
     }
 
     #[cfg(not(feature = "tls-no-provider"))]
@@ -50,25 +59,18 @@ impl Tls {
     /// Returns `server` with TLS enabled, given the current contents of the files.
     #[cfg(feature = "tls-no-provider")]
     pub(crate) fn apply(&self, server: &Opts, contents: &Certificates) -> Result<Opts> {
+        use lock_core::__transport::{pem, tls};
         use mysql_async::{ClientIdentity, OptsBuilder, SslOpts};
 
-        let is_unverified = self.is_optional && contents.ca().is_none();
-        if is_unverified {
-            tracing::warn!(
-                "`sslmode=prefer`: the server's certificate is not verified without `ca`"
-            );
-        }
-
-        let roots = match contents.ca() {
-            Some(ca) => vec![self.check_ca(ca)?.to_vec().into()],
+        // Verifying a certificate protects nothing if an impostor could decline TLS.
+        let is_unverified = !self.is_strict() && contents.ca().is_none();
+        let roots = match pem::roots(contents)? {
+            Some(ca) => vec![ca.encode().into()],
             None if is_unverified => Vec::new(),
-            None => lock_core::__transport::tls::system_roots()
-                .map(|root| root.to_vec().into())
-                .collect(),
+            None => tls::system_roots().map(|root| root.to_vec().into()).collect(),
         };
-        let identity = contents.client().map(|(certificate, key)| {
-            ClientIdentity::new(certificate.to_vec().into(), key.to_vec().into())
-        });
+        let identity = pem::identity(contents)?
+            .map(|(chain, key)| ClientIdentity::new(chain.encode().into(), key.encode().into()));
 
         let tls = SslOpts::default()
             .with_root_certs(roots)
@@ -76,20 +78,6 @@ impl Tls {
             .with_danger_accept_invalid_certs(is_unverified)
             .with_client_identity(identity);
         Ok(OptsBuilder::from_opts(server.clone()).ssl_opts(tls).into())
-    }
-
-    /// The driver treats anything that is not PEM as DER, and then blames the server.
-    #[cfg(feature = "tls-no-provider")]
-    fn check_ca<'a>(&self, ca: &'a [u8]) -> Result<&'a [u8]> {
-        let is_der = ca.starts_with(&[0x30]);
-        if is_der || String::from_utf8_lossy(ca).contains("BEGIN CERTIFICATE") {
-            return Ok(ca);
-        }
-        // Inline PEM text is left out, since it may be a private key.
-        let path = self.files.ca.as_deref().map(std::path::Path::to_string_lossy);
-        let path = path.filter(|path| !path.contains("-----BEGIN")).unwrap_or("…".into());
-        let message = format!("the `ca` file `{path}` has no certificate; use a PEM file");
-        Err(Error::misconfigured(message))
     }
 }
 

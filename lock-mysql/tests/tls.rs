@@ -11,7 +11,7 @@ use std::time::Duration;
 use lock_core::LockClient;
 use lock_core::registry::ProviderRegistry;
 use lock_harness::mysql::Server;
-use lock_harness::{Tls, ca, certificate, directory};
+use lock_harness::{Tls, ca, certificate, directory, untidy_certificate};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -55,7 +55,67 @@ async fn error_names_a_ca_file_without_certificates() {
     let url = format!("{}?sslmode=require&ca={}", server.url(), key.display());
     let registry = ProviderRegistry::new().register(lock_mysql::factory()).unwrap();
     let error = registry.connect(&url).await.unwrap_err();
-    assert!(error.to_string().contains("ca.key` has no certificate"), "{error}");
+    assert!(error.to_string().contains("ca.key` has no `CERTIFICATE` section"), "{error}");
+}
+
+fn url(server: &Server, options: &str) -> String {
+    format!("{}?migrate=on&connect_timeout=60{options}", server.url())
+}
+
+/// Connects, and returns whether the findings report encryption.
+async fn reports_encryption(url: &str) -> bool {
+    let findings = client(url).await.examine().await.unwrap();
+    let finding = findings.iter().find(|finding| finding.what.ends_with("encrypted")).unwrap();
+    finding.what == "the connection is encrypted"
+}
+
+#[tokio::test]
+async fn tls_is_used_by_default() {
+    // This server accepts nothing else.
+    assert!(reports_encryption(&url(&Server::tls(Tls::ANY.presenting("nameless")), "")).await);
+}
+
+#[tokio::test]
+async fn server_without_usable_tls_gets_one_aborted_connection() {
+    let [cert, key] = ["old.crt", "old.key"].map(certificate);
+    let version_1 =
+        [format!("--ssl-cert={}", cert.display()), format!("--ssl-key={}", key.display())];
+    let mut server = Server::start();
+    let without_tls = if server.is_mariadb() { "--skip-ssl" } else { "--tls-version=" };
+    for arguments in [&[without_tls][..], &[&*version_1[0], &version_1[1]]] {
+        server = server.restart_with(arguments);
+        let aborted = || {
+            let row = server.run("SHOW GLOBAL STATUS LIKE 'Aborted_connects'");
+            row.split_whitespace().last().unwrap().parse::<u32>().unwrap()
+        };
+        let before = aborted();
+
+        let locks = client(&url(&server, "")).await;
+        for _ in 0..3 {
+            let sessions =
+                server.run("SELECT id FROM information_schema.processlist WHERE user = 'app'");
+            for id in sessions.split_whitespace() {
+                server.run(&format!("KILL {id}"));
+            }
+            locks.lock("k").acquire().await.unwrap().release().await.unwrap();
+        }
+        assert_eq!(aborted() - before, 1, "{arguments:?}");
+        assert!(!reports_encryption(&url(&server, "")).await);
+
+        let registry = ProviderRegistry::new().register(lock_mysql::factory()).unwrap();
+        let named = url(&server, &format!("&sslmode=prefer&ca={}", ca().display()));
+        assert!(registry.connect(&named).await.unwrap_err().is_misconfigured());
+    }
+}
+
+#[tokio::test]
+async fn untidy_files_are_read() {
+    let server = Server::tls(Tls::ANY);
+    server.run("ALTER USER app REQUIRE X509");
+    let [ca, cert, key] = ["ca.crt", "server.crt", "server.key"].map(untidy_certificate);
+    let [ca, cert, key] = [ca.display(), cert.display(), key.display()];
+    let url = url(&server, &format!("&sslmode=require&ca={ca}&cert={cert}&key={key}"));
+    assert!(reports_encryption(&url.replace("127.0.0.1", "localhost")).await);
 }
 
 /// Runs again in a child process, whose system roots are the test CA and an invalid certificate.

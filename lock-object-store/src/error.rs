@@ -63,6 +63,8 @@ pub(crate) enum Refusal {
     /// was frozen after signing.
     Login,
     Permission,
+    /// A Google bucket's retention policy forbids replacing the object.
+    Retained,
     NoBucket,
     WrongRegion,
     /// The blob has one of Azure's own leases.
@@ -112,6 +114,7 @@ impl Refusal {
                 | "AuthenticationFailed"
                 | "InvalidAuthenticationInfo",
             ) => Self::Login,
+            (403, "RetentionPolicyNotMet") => Self::Retained,
             (403, code) if !code.is_empty() => Self::Permission,
             (404, "NoSuchBucket" | "ContainerNotFound") => Self::NoBucket,
             (301, "PermanentRedirect")
@@ -153,9 +156,16 @@ pub(crate) fn explain(response: &Response<Bytes>, place: &str, needs: &str) -> E
             ErrorKind::Denied,
             format!("the store rejected the credentials with {status} `{code}`; renew them"),
         ),
-        Refusal::Permission => (
-            ErrorKind::Denied,
-            format!("access to {place} was denied with `{code}`: {detail}; {needs}"),
+        Refusal::Permission => {
+            // Google gives the reason only here, such as a read-only scope or the account's name.
+            let reason =
+                element(response, "Details").map(|it| format!(" {it}")).unwrap_or_default();
+            let message = format!("access to {place} was denied with `{code}`: {detail}{reason}");
+            (ErrorKind::Denied, format!("{message}; {needs}"))
+        }
+        Refusal::Retained => (
+            ErrorKind::Misconfigured,
+            format!("{place} has a retention policy, but locks must be rewritten; use one without"),
         ),
         Refusal::NoBucket => {
             (ErrorKind::Misconfigured, format!("{place} does not exist; create it first"))

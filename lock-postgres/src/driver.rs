@@ -3,16 +3,40 @@
 //! Every driver exchanges values in PostgreSQL's binary format, so all of them use the conversions
 //! of `tokio_postgres::types`.
 
+use std::fmt;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use bytes::BytesMut;
 use lock_core::{Error, ErrorKind, Result};
-use tokio_postgres::types::{FromSql, ToSql, Type};
+use tokio_postgres::types::{FromSql, IsNull, ToSql, Type, to_sql_checked};
 
 use crate::error::server_error;
 
 /// A statement argument. With explicit types, a statement can run without being prepared first.
 pub(crate) type Argument<'a> = (&'a (dyn ToSql + Sync), Type);
+
+/// An argument that hides its contents from the driver, which logs arguments at `debug`.
+#[derive(Clone, Copy)]
+pub(crate) struct Redacted<T>(pub(crate) T);
+
+impl<T> fmt::Debug for Redacted<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("<redacted>")
+    }
+}
+
+impl<T: ToSql> ToSql for Redacted<T> {
+    fn to_sql(&self, kind: &Type, out: &mut BytesMut) -> Result<IsNull, DriverError> {
+        self.0.to_sql(kind, out)
+    }
+
+    fn accepts(kind: &Type) -> bool {
+        T::accepts(kind)
+    }
+
+    to_sql_checked!();
+}
 
 /// Returns whether no transaction was open. It must be sent as a simple query, because the extended
 /// protocol restarts the statement's timestamp with each message.
@@ -35,6 +59,11 @@ pub(crate) trait Driver: Send + Sync {
 
     /// Gets rid of idle connections that may have gone silent within the last `time`.
     fn evict_silent(&self, time: Duration);
+
+    /// Returns whether the latest connection is encrypted, unless the application opened it.
+    fn is_encrypted(&self) -> Option<bool> {
+        None
+    }
 }
 
 /// A connection. An error [is disconnected](Error::is_disconnected) unless it can be reused.
@@ -84,10 +113,10 @@ pub(crate) enum Row {
     Sqlx09(sqlx09_postgres::PgRow),
 }
 
-type DecodeError = Box<dyn std::error::Error + Send + Sync>;
+type DriverError = Box<dyn std::error::Error + Send + Sync>;
 
 pub(crate) fn column<'a, T: FromSql<'a>>(row: &'a Row, name: &str) -> Result<T> {
-    let value: Result<T, DecodeError> = match row {
+    let value: Result<T, DriverError> = match row {
         Row::Native(row) => row.try_get(name).map_err(Into::into),
         #[cfg(feature = "sqlx08")]
         Row::Sqlx08(row) => sqlx08::decode(row, name),
@@ -108,7 +137,7 @@ macro_rules! sqlx_version {
             use $core::{row::Row as _, value::ValueRef as _};
             use $postgres::{PgDatabaseError, PgRow};
 
-            use super::{DecodeError, Error, FromSql, Row, Type};
+            use super::{DriverError, Error, FromSql, Row, Type};
 
             impl From<PgRow> for Row {
                 fn from(row: PgRow) -> Self {
@@ -119,7 +148,7 @@ macro_rules! sqlx_version {
             pub(super) fn decode<'a, T: FromSql<'a>>(
                 row: &'a PgRow,
                 name: &str,
-            ) -> Result<T, DecodeError> {
+            ) -> Result<T, DriverError> {
                 let value = row.try_get_raw(name)?;
                 let kind = value.type_info().oid().and_then(|oid| Type::from_oid(oid.0));
                 let kind = kind.filter(T::accepts).ok_or("unexpected type")?;

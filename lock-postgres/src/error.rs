@@ -8,7 +8,6 @@ use deadpool::managed::PoolError;
 use lock_core::backend::Effect;
 use lock_core::{Error, ErrorKind, connection};
 use tokio_postgres::error::{DbError, Severity, SqlState};
-use tokio_postgres::tls::NoTlsError;
 
 /// Returns whether only the statement failed, so that the connection can be reused.
 fn is_statement_error(error: &DbError) -> bool {
@@ -104,10 +103,26 @@ fn explain(error: &tokio_postgres::Error) -> Option<Error> {
     })
 }
 
-/// Returns whether connecting failed because TLS is unavailable on the server or in this build.
-pub(crate) fn lacks_tls(error: &tokio_postgres::Error) -> bool {
-    error.source().is_some_and(|cause| {
-        cause.is::<NoTlsError>() || cause.to_string() == "server does not support TLS"
+/// Returns whether a connection that began with TLS failed in a way that plain text may avoid.
+///
+/// A rejected password is no such failure, because plain text would expose it.
+pub(crate) fn may_be_due_to_tls(error: &tokio_postgres::Error) -> bool {
+    is_excluded(error)
+        || error.to_string() == "error performing TLS handshake"
+        || error.source().is_some_and(|cause| cause.to_string() == "password missing")
+}
+
+/// Returns whether a connection failed without a report from the server. With TLS 1.3, that is how
+/// a rejected client certificate shows.
+pub(crate) fn is_cut_off(error: &tokio_postgres::Error) -> bool {
+    error.is_closed() || error.to_string() == "error communicating with the server"
+}
+
+/// Returns whether the rules in `pg_hba.conf` have rejected a connection before any password.
+pub(crate) fn is_excluded(error: &tokio_postgres::Error) -> bool {
+    // The server's messages may be translated, and its code is also used for failed logins.
+    error.as_db_error().is_some_and(|error| {
+        error.routine() == Some("ClientAuthentication") || error.message() == "login rejected"
     })
 }
 

@@ -10,8 +10,8 @@ use std::time::Duration;
 use lock_core::LockClient;
 use lock_core::backend::ProviderUrl;
 use lock_core::registry::ProviderRegistry;
-use lock_harness::postgres::Server;
-use lock_harness::{Tls, ca, certificate};
+use lock_harness::postgres::{Pooler, Server};
+use lock_harness::{Tls, ca, certificate, untidy_certificate};
 use lock_postgres::rustls::pki_types::{CertificateDer, pem::PemObject as _};
 use lock_postgres::{PostgresConfig, PostgresProvider, rustls};
 
@@ -60,20 +60,102 @@ fn config(server: &Server, options: &str) -> PostgresConfig {
     PostgresConfig::from_url(&ProviderUrl::parse(&url(server, options)).unwrap()).unwrap()
 }
 
+async fn connect(url: &str) -> lock_core::Result<LockClient> {
+    ProviderRegistry::new().register(lock_postgres::factory()).unwrap().connect(url).await
+}
+
+/// Connects, and returns whether the findings report encryption.
+async fn reports_encryption(url: &str) -> (bool, LockClient) {
+    let locks = client(url).await;
+    let findings = locks.examine().await.unwrap();
+    let finding = findings.iter().find(|finding| finding.what.ends_with("encrypted")).unwrap();
+    (finding.what == "the connection is encrypted", locks)
+}
+
+/// Returns whether a URL's connections are encrypted, on which the server and the findings agree.
+async fn is_encrypted(server: &Server, options: &str) -> bool {
+    let name = fastrand::u64(..);
+    let url = url(server, &format!("{options}&application_name={name}"));
+    let (is_reported, _locks) = reports_encryption(&url).await;
+    let seen = server.psql(&format!(
+        "SELECT DISTINCT ssl FROM pg_stat_ssl JOIN pg_stat_activity USING (pid) \
+         WHERE application_name = '{name}'"
+    ));
+    assert_eq!(seen.trim(), if is_reported { "t" } else { "f" });
+    is_reported
+}
+
 #[tokio::test]
-async fn prefer_falls_back_only_if_the_server_has_no_tls() {
+async fn tls_is_used_by_default_wherever_it_works() {
+    for (name, expected) in [("self", true), ("old", true), ("p521", false)] {
+        let server = Server::tls(Tls::ANY.presenting(name), &[]);
+        assert_eq!(is_encrypted(&server, "").await, expected, "{name}");
+        assert_eq!(is_encrypted(&server, "&sslmode=prefer").await, expected, "{name}");
+        assert!(!is_encrypted(&server, "&sslmode=disable").await);
+
+        server.add_rule("hostssl all all all reject");
+        assert!(!is_encrypted(&server, "").await);
+    }
+    assert!(!is_encrypted(&Server::start(), "").await);
+}
+
+#[tokio::test]
+async fn encryption_is_that_of_the_link_to_a_pooler() {
+    let server = Server::start();
+    let settings = format!(
+        "client_tls_sslmode = prefer\nclient_tls_cert_file = {}\nclient_tls_key_file = {}",
+        certificate("self.crt").display(),
+        certificate("self.key").display(),
+    );
+    for (settings, expected) in [("", false), (&*settings, true)] {
+        let pooler = Pooler::with(&server, settings);
+        let url = url(&server, "").replace(&server.port.to_string(), &pooler.port.to_string());
+        assert_eq!(reports_encryption(&url).await.0, expected);
+    }
+}
+
+#[tokio::test]
+async fn rejected_password_is_not_repeated_in_plain_text() {
+    let server = Server::tls(Tls::ANY, &["log_connections=on"]);
+    server.psql("CREATE ROLE locks LOGIN SUPERUSER PASSWORD 'right'");
+    server.add_rule("host all locks all password");
+    let error = connect(&url(&server, "").replace("postgres@", "locks:wrong@")).await.unwrap_err();
+    assert!(error.is_denied(), "{error}");
+    assert_eq!(server.log().matches("password authentication failed").count(), 1);
+}
+
+#[tokio::test]
+async fn url_that_names_a_ca_never_connects_in_plain_text() {
+    let option = format!("&sslrootcert={}", ca().display());
     let plain = Server::start();
-    client(&url(&plain, "&sslmode=prefer")).await.inspect("k").await.unwrap();
+    let rejecting = Server::tls(Tls::ANY, &[]);
+    rejecting.add_rule("hostssl all all all reject");
+    let impostor = Server::tls(Tls::ANY.presenting("self"), &[]);
 
-    let server = Server::tls(Tls::ANY.presenting("self"), &[]);
-    let locks = client(&url(&server, "&sslmode=prefer")).await;
-    let encrypted = "SELECT bool_and(ssl) FROM pg_stat_ssl JOIN pg_stat_activity USING (pid) \
-                     WHERE application_name = 'lock-postgres'";
-    assert_eq!(server.psql(encrypted).trim(), "t");
-    drop(locks);
+    for server in [&plain, &rejecting, &impostor] {
+        for mode in ["", "&sslmode=prefer", "&sslmode=allow"] {
+            let error = connect(&url(server, &format!("{option}{mode}"))).await.unwrap_err();
+            assert!(error.is_misconfigured() || error.is_denied(), "{mode}: {error}");
+        }
+        assert!(!is_encrypted(server, &format!("{option}&sslmode=disable")).await);
+    }
 
-    let wrong_ca = config(&server, "&sslmode=prefer").ca(ca());
-    assert!(PostgresProvider::connect(wrong_ca).await.unwrap_err().is_misconfigured());
+    // As in libpq, it takes a mode to check the name.
+    let nameless = Server::tls(Tls::ANY.presenting("nameless"), &[]);
+    assert!(is_encrypted(&nameless, &option).await);
+    let error = connect(&url(&nameless, &format!("{option}&sslmode=require"))).await.unwrap_err();
+    assert!(error.to_string().contains("name"), "{error}");
+}
+
+#[tokio::test]
+async fn untidy_files_are_read() {
+    let server = Server::tls(Tls::ANY, &[&format!("ssl_ca_file={}", ca().display())]);
+    server.add_rule("hostssl all all all trust clientcert=verify-ca");
+    let [ca, cert, key] = ["ca.crt", "server.crt", "server.key"].map(untidy_certificate);
+    let [ca, cert, key] = [ca.display(), cert.display(), key.display()];
+    assert!(
+        is_encrypted(&server, &format!("&sslmode=require&ca={ca}&cert={cert}&key={key}")).await
+    );
 }
 
 #[tokio::test]
@@ -146,7 +228,7 @@ async fn process_environment_and_crypto_provider_are_used() {
         client(&url).await;
         return;
     }
-    let server = Server::tls(Tls::V1_2, &[]);
+    let server = Server::tls(Tls::V1_2, &[&format!("ssl_ca_file={}", ca().display())]);
     server.psql("CREATE ROLE locks LOGIN SUPERUSER PASSWORD 'se:cret'");
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, r"localhost:*:postgres:locks:se\:cret").unwrap();
@@ -154,8 +236,15 @@ async fn process_environment_and_crypto_provider_are_used() {
     let password = ("PGPASSWORD", "se:cret");
     let verify = ("PGSSLMODE", "verify-full");
     let root = ("PGSSLROOTCERT", ca.to_str().unwrap());
+    let garbage = file.path().to_str().unwrap();
+    let [cert, key] = ["self.crt", "self.key"].map(certificate);
+    let untrusted = [("PGSSLCERT", cert.to_str().unwrap()), ("PGSSLKEY", key.to_str().unwrap())];
     for (vars, expected) in [
-        (&[password, verify][..], "unknown authority"),
+        (&[password, ("PGSSLROOTCERT", garbage)][..], "1 passed"),
+        (&[password, ("PGSSLCERT", garbage), ("PGSSLKEY", garbage)], "1 passed"),
+        (&[password, ("PGSSLCERT", "/"), ("PGSSLKEY", "/dev/zero")], "1 passed"),
+        (&[password, untrusted[0], untrusted[1]], "1 passed"),
+        (&[password, verify], "unknown authority"),
         (&[password, verify, root], "1 passed"),
         (&[password, verify, root, ("CHILD_TLS_1_3", "on")], "Misconfigured"),
         (&[("PGPASSFILE", file.path().to_str().unwrap())], "1 passed"),

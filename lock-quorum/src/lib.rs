@@ -11,4 +11,6 @@ mod quorum;
 
 #[doc(hidden)]
 pub use locking::coalesce::NodeBatch;
+#[doc(hidden)]
+pub use nodes::members::check_node_count;
 pub use quorum::Quorum;

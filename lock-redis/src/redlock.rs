@@ -211,6 +211,8 @@ impl RedlockConfig {
         if self.nodes.is_empty() {
             return misconfigured("the quorum has no nodes; write `redlock://host1,host2,host3`");
         }
+        lock_quorum::check_node_count(self.nodes.len())?;
+
         let settle = self.settle.map(Ttl::new).transpose()?;
         let processes = Arc::new(NodeProcesses::default());
         let mut nodes = Vec::new();

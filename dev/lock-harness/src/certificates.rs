@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::sync::LazyLock;
 
-use tempfile::TempDir;
+use tempfile::{NamedTempFile, TempDir};
 
 use crate::process::run;
 
@@ -50,10 +50,21 @@ pub fn ca() -> PathBuf {
 /// | `server` | for `localhost` only, signed by the [`ca`] |
 /// | `chain` | RSA, for `127.0.0.1`, followed by its intermediate CA |
 /// | `nameless` | for no host name, signed by the [`ca`] |
+/// | `old` | X.509 version 1, signed by the [`ca`] |
+/// | `p521` | self-signed, with a key that `ring` does not support |
 /// | `self` | self-signed, with the common name `localhost` |
 pub fn certificate(file: &str) -> PathBuf {
     static DIRECTORY: LazyLock<TempDir> = LazyLock::new(generate);
     DIRECTORY.path().join(file)
+}
+
+/// Like [`certificate`], for a copy that is indented, and has a byte order mark and Windows line
+/// endings.
+pub fn untidy_certificate(file: &str) -> PathBuf {
+    let text = fs::read_to_string(certificate(file)).unwrap().replace('\n', "\r\n  ");
+    let (_, path) = NamedTempFile::new_in(certificate("")).unwrap().keep().unwrap();
+    fs::write(&path, format!("\u{feff}{text}")).unwrap();
+    path
 }
 
 fn generate() -> TempDir {
@@ -80,6 +91,9 @@ fn generate() -> TempDir {
     };
     request("ca", ec, "authority", "-x509 -days 2 -out ca.crt");
     request("self", ec, "localhost", "-x509 -days 2 -out self.crt");
+    request("p521", &ec.replace("256", "521"), "localhost", "-x509 -days 2 -out p521.crt");
+    request("old", ec, "localhost", "-out request");
+    openssl("x509 -req -in request -CA ca.crt -CAkey ca.key -CAcreateserial -out old.crt".into());
     issue("server", ec, "localhost", "ca", "subjectAltName=DNS:localhost");
     issue("nameless", ec, "nameless", "ca", "basicConstraints=CA:FALSE");
     issue("intermediate", ec, "intermediate", "ca", "basicConstraints=critical,CA:TRUE");

@@ -43,7 +43,7 @@ pub mod redis;
 mod shared;
 mod wait;
 
-pub use certificates::{Tls, ca, certificate};
+pub use certificates::{Tls, ca, certificate, untidy_certificate};
 pub use directory::directory;
 pub use isolated::run_isolated;
 pub use load::{allow_for_load, is_soak};

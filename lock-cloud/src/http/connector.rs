@@ -54,9 +54,7 @@ impl Connector {
 fn read_roots(ca: &Path) -> Result<RootCertStore> {
     let mut files = TlsFiles::default();
     files.ca = Some(ca.to_owned());
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(tls::certificates("ca", files.read()?.ca().unwrap_or(&[]))?);
-    if roots.is_empty() { Err(tls::no_roots()) } else { Ok(roots) }
+    tls::roots(&files.read()?)
 }
 
 impl Settings {

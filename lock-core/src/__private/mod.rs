@@ -11,9 +11,10 @@ pub use crate::error::{
     has_too_many_readers, incomplete_batch, is_partial, renewed_only_for, too_many_readers,
 };
 pub use crate::mutex::lock as locked;
+pub use crate::text::{read_file, read_text, tidy};
 pub use background::{background, is_in_background, spawn_may_block};
 pub(crate) use deadline::within;
 pub use deadline::{batch_time_left, has_time_for};
 pub use percent_encoding::percent_decode_str;
-pub use reports::{unless_unreadable, warn, without_settings};
+pub use reports::{encryption_finding, unless_unreadable, warn, without_settings};
 pub use task::{spawn, spawn_on};

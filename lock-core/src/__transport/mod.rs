@@ -4,6 +4,8 @@
 mod allowance;
 mod lasting;
 mod link;
+#[cfg(feature = "__tls")]
+pub mod pem;
 mod renewing;
 mod sessions;
 mod silence;

@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use rustls::client::WantsClientCert;
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::pem::{self, PemObject as _};
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, ConfigBuilder, RootCertStore, WantsVerifier};
 
+use super::pem;
+use crate::connection::Certificates;
 use crate::error::{Error, Result};
 
 /// Returns the process's crypto provider, or else ring if a store's `tls` feature has enabled it.
@@ -46,18 +47,20 @@ pub fn builder(
         .map_err(|error| Error::misconfigured("unusable crypto provider").with_source(error))
 }
 
-/// Completes a configuration with the client's certificate and key in PEM, if it has any.
+/// Completes a configuration with the client's certificate and key, if `files` has them.
 ///
 /// # Errors
 ///
 /// Fails if either is unusable, or if they do not belong together.
 pub fn identify(
     builder: ConfigBuilder<ClientConfig, WantsClientCert>,
-    client: Option<(&[u8], &[u8])>,
+    files: &Certificates,
 ) -> Result<ClientConfig> {
-    let Some((chain, key)) = client else { return Ok(builder.with_no_client_auth()) };
-    let key = PrivateKeyDer::from_pem_slice(key).map_err(|error| invalid_pem("key", &error))?;
-    builder.with_client_auth_cert(certificates("cert", chain)?, key).map_err(|error| {
+    let Some((chain, key)) = pem::identity(files)? else {
+        return Ok(builder.with_no_client_auth());
+    };
+    let key = key.into_key().ok_or_else(|| Error::misconfigured("the key in `key` is damaged"))?;
+    builder.with_client_auth_cert(chain.into_certificates(), key).map_err(|error| {
         let cause = error.to_string();
         let message = if cause.contains("UnsupportedCertVersion") {
             "the certificate in `cert` is X.509 version 1; reissue it with extensions"
@@ -70,14 +73,18 @@ pub fn identify(
     })
 }
 
-/// Parses the certificates in the file that `option` names.
+/// Returns the roots in `ca`, or the system's if that is not set.
 ///
 /// # Errors
 ///
-/// Fails if a PEM section is malformed.
-pub fn certificates(option: &str, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>> {
-    let all: Result<_, _> = CertificateDer::pem_slice_iter(pem).collect();
-    all.map_err(|error| invalid_pem(option, &error))
+/// Fails if there is no usable root.
+pub fn roots(files: &Certificates) -> Result<RootCertStore> {
+    let mut roots = RootCertStore::empty();
+    match pem::roots(files)? {
+        Some(ca) => roots.add_parsable_certificates(ca.into_certificates()),
+        None => roots.add_parsable_certificates(system_roots()),
+    };
+    if roots.is_empty() { Err(no_roots()) } else { Ok(roots) }
 }
 
 /// Loads the system's root certificates, except those that rustls cannot parse.
@@ -90,12 +97,4 @@ pub fn system_roots() -> impl Iterator<Item = CertificateDer<'static>> {
 pub fn no_roots() -> Error {
     let message = "found no root certificate to verify the server with; set `ca` to a PEM file";
     Error::misconfigured(message)
-}
-
-/// Omits the parser's error, which can quote a line of a private key.
-fn invalid_pem(option: &str, error: &pem::Error) -> Error {
-    Error::misconfigured(match error {
-        pem::Error::NoItemsFound => format!("`{option}` contains no unencrypted private key"),
-        _ => format!("`{option}` is not valid PEM"),
-    })
 }

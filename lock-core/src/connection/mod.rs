@@ -52,4 +52,6 @@ pub use credentials::{CredentialRequest, CredentialSource, Credentials};
 pub use errors::{explain, no_crypto_provider, timed_out, tls_not_enabled, wrong_protocol};
 pub use login::Login;
 pub use secrets::Secrets;
+#[cfg(feature = "__tls")]
+pub(crate) use tls::describe;
 pub use tls::{Certificates, TlsFiles, TlsMode};

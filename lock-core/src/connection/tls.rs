@@ -8,14 +8,14 @@ use std::sync::OnceLock;
 use crate::__private::without_settings;
 use crate::error::{Error, Result};
 
-/// Whether connections use TLS. No mode skips certificate verification.
+/// Whether connections use TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TlsMode {
     /// Plain text.
     Disable,
-    /// TLS if the server offers it, and otherwise plain text with a warning. A certificate is
-    /// rejected only if `ca` is set, since an impostor could decline TLS anyway. A store whose
-    /// protocol cannot negotiate TLS rejects this mode.
+    /// TLS if it works with the server, and otherwise plain text. The certificate is not verified,
+    /// since an impostor could decline TLS anyway. Setting `ca` or `cert` rules out plain text, and
+    /// `ca` is verified against. A store whose protocol cannot negotiate TLS rejects this mode.
     Prefer,
     /// TLS only, with the certificate and host name verified.
     Require,
@@ -84,7 +84,7 @@ impl TlsFiles {
             Some((certificate, key)) => Some((read("cert", certificate)?, read("key", key)?)),
             None => None,
         };
-        Ok(Certificates { ca, client, connector: OnceLock::new() })
+        Ok(Certificates { files: self.clone(), ca, client, connector: OnceLock::new() })
     }
 }
 
@@ -94,14 +94,25 @@ pub(super) fn is_stream(file: &Path) -> bool {
 }
 
 fn read(option: &str, file: &Path) -> Result<Vec<u8>> {
-    if let Some(pem) = file.to_str().filter(|text| text.contains("-----BEGIN")) {
+    if let Some(pem) = inline(file) {
         return Ok(pem.trim().into());
     }
     crate::text::read_file(file).map_err(|error| {
-        let file = file.to_string_lossy();
-        let message = format!("the `{option}` file `{}` cannot be read", without_settings(&file));
-        Error::misconfigured(message).with_source(error)
+        Error::misconfigured(format!("{} cannot be read", describe(option, file)))
+            .with_source(error)
     })
+}
+
+fn inline(file: &Path) -> Option<&str> {
+    file.to_str().filter(|text| text.contains("-----BEGIN"))
+}
+
+/// Names a file in an error, without quoting inline PEM text, which may be a private key.
+pub(crate) fn describe(option: &str, file: &Path) -> String {
+    match inline(file) {
+        Some(_) => format!("the text in `{option}`"),
+        None => format!("the `{option}` file `{}`", without_settings(&file.to_string_lossy())),
+    }
 }
 
 impl fmt::Debug for TlsFiles {
@@ -114,6 +125,8 @@ impl fmt::Debug for TlsFiles {
 
 /// The contents of [`TlsFiles`], not yet parsed.
 pub struct Certificates {
+    #[cfg_attr(not(feature = "__tls"), allow(dead_code, reason = "it is for parsing errors"))]
+    pub(crate) files: TlsFiles,
     ca: Option<Vec<u8>>,
     client: Option<(Vec<u8>, Vec<u8>)>,
     connector: OnceLock<Box<dyn Any + Send + Sync>>,

@@ -8,8 +8,8 @@ use std::task::{Context, Poll};
 use lock_core::__transport::tls;
 use lock_core::connection::{Certificates, no_crypto_provider};
 use lock_core::{Error, Result};
+use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
-use rustls::{ClientConfig, RootCertStore};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -30,16 +30,9 @@ pub(super) fn server_name(host: &str) -> Result<ServerName<'static>> {
 }
 
 fn config(files: &Certificates) -> Result<ClientConfig> {
-    let mut roots = RootCertStore::empty();
-    match files.ca() {
-        Some(pem) => roots.add_parsable_certificates(tls::certificates("ca", pem)?),
-        None => roots.add_parsable_certificates(tls::system_roots()),
-    };
-    if roots.is_empty() {
-        return Err(tls::no_roots());
-    }
+    let roots = tls::roots(files)?;
     let builder = tls::builder(tls::provider().ok_or_else(no_crypto_provider)?)?;
-    tls::identify(builder.with_root_certificates(roots), files.client())
+    tls::identify(builder.with_root_certificates(roots), files)
 }
 
 /// A socket that reports its closure only to readers.

@@ -106,6 +106,11 @@ async fn unusable_kubeconfigs_are_explained_without_their_secrets() {
         (&token, plugin("echo $SECRET; exit 3"), ErrorKind::Denied, "plugin failed"),
         (&token, plugin("echo $SECRET"), ErrorKind::Denied, "returned no credentials"),
         (&token, "tokenFile: /no/such/file".into(), ErrorKind::Denied, "/no/such/file"),
+        (&token, "tokenFile: /dev/zero".into(), ErrorKind::Denied, "larger than 16 MiB"),
+        (&token, "tokenFile: /dev/null".into(), ErrorKind::Denied, "`/dev/null` is empty"),
+        (&token, format!("token: \"{WRONG}\\n.\""), ErrorKind::Denied, "a single line"),
+        (&token, "client-key: /dev/zero".into(), ErrorKind::Misconfigured, "larger than 16 MiB"),
+        ("ca.crt", "ca.key".into(), ErrorKind::Misconfigured, "ca.key` has no `CERTIFICATE`"),
         (&token, plugin("").replace("command: sh", "command: gone"), ErrorKind::Denied, "`gone`"),
         (&token, "as-uid: ''".into(), ErrorKind::Denied, "no credentials"),
         ("current-context: test", "current-context: gone".into(), ErrorKind::Misconfigured, "gone"),
@@ -118,6 +123,50 @@ async fn unusable_kubeconfigs_are_explained_without_their_secrets() {
         assert!(error.kind() == kind && error.to_string().contains(says), "{new}: {error:#}");
         let shown = format!("{error:#} {error:?}");
         assert!(!shown.contains(WRONG) && !shown.contains("104, 117, 110"), "{shown}");
+    }
+}
+
+#[tokio::test]
+async fn kubeconfigs_that_kubectl_accepts_connect() {
+    let namespace = Namespace::create().await;
+    let server = &namespace.server;
+    let token = format!("token: '{}'", server.token);
+    let original = server.kubeconfig(server.port, &server.token);
+    let text = std::fs::read_to_string(&original).unwrap();
+
+    let token_file = original.with_extension("token");
+    std::fs::write(&token_file, format!("\u{feff}{}\r\n", server.token)).unwrap();
+    let credential =
+        format!(r#"{{"kind":"ExecCredential","status":{{"token":"{}"}}}}"#, server.token);
+    let plugin = format!(
+        "exec: {{apiVersion: client.authentication.k8s.io/v1, command: echo, args: ['{credential}']}}"
+    );
+    let [ca, untidy_ca] = [lock_harness::ca(), lock_harness::untidy_certificate("ca.crt")];
+
+    let edited = [
+        ("contexts: [", "contexts: [{name: unused, context: {user: gone}}, ".to_owned()),
+        (
+            "users: [",
+            "users: [{name: unused, user: {auth-provider: {name: gcp, config: null}}}, ".into(),
+        ),
+        (&token, format!("token: '', {plugin}")),
+        (&token, format!("{token}, username: '', password: ''")),
+        (&token, format!("{token}, client-certificate: '', client-key-data: ''")),
+        (&token, format!("tokenFile: {}", token_file.file_name().unwrap().display())),
+        ("namespace: ", "namespace: '', ignored: ".into()),
+        ("certificate-authority:", "certificate-authority-data: '', certificate-authority:".into()),
+        (ca.to_str().unwrap(), untidy_ca.display().to_string()),
+    ]
+    .map(|(old, new)| text.replace(old, &new).into_bytes());
+    let marked = format!("\u{feff}{}", text.replace('\n', "\r\n"));
+    let utf16 = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+
+    for (number, bytes) in edited.into_iter().chain([utf16, marked.into_bytes()]).enumerate() {
+        assert_ne!(bytes, text.as_bytes());
+        let file = original.with_extension(number.to_string());
+        std::fs::write(&file, bytes).unwrap();
+        let locks = patient(namespace.config_at(server.port).kubeconfig(file)).await;
+        locks.lock("k").try_acquire().await.unwrap().release().await.unwrap();
     }
 }
 

@@ -66,13 +66,12 @@ fn is_credential(key: GoogleConfigKey) -> bool {
     matches!(key, ApplicationCredentials | BearerToken | ServiceAccount | ServiceAccountKey)
 }
 
-/// Earlier versions ignore this variable, so obeying it would put a client's locks elsewhere.
+/// Obeying this variable would move the locks of a client that has it set for other data.
 fn warn_of_ignored_emulator(endpoint: Option<&str>) {
     let Some(emulator) = variable("STORAGE_EMULATOR_HOST") else { return };
     if !endpoint.is_some_and(|endpoint| endpoint.ends_with(emulator.trim_end_matches('/'))) {
         tracing::warn!(
-            "`STORAGE_EMULATOR_HOST` is ignored; to use an emulator, add `endpoint` to the URL or \
-             set `GOOGLE_BASE_URL`"
+            "`STORAGE_EMULATOR_HOST` is ignored; to use an emulator, add `endpoint` to the URL"
         );
     }
 }
@@ -100,9 +99,15 @@ impl Options for Gcs {
     async fn open(&self, config: &ObjectStoreConfig) -> Result<Opened> {
         let settings = &config.settings;
         let environment = from_environment().with_bucket_name(&config.bucket);
-        let configured = environment.get_config_value(&GoogleConfigKey::BaseUrl);
-        let endpoint = settings.endpoint.clone().or(configured);
-        let endpoint = endpoint.map(|url| url.trim_end_matches('/').to_owned());
+        let endpoint = settings.endpoint.as_ref().map(|url| url.trim_end_matches('/').to_owned());
+        // The variable often names an AI gateway, which must not get the machine's token.
+        let base_url = environment.get_config_value(&GoogleConfigKey::BaseUrl);
+        if endpoint.is_none() && base_url.is_some_and(|url| !url.is_empty()) {
+            return Err(Error::misconfigured(format!(
+                "`GOOGLE_BASE_URL` is set, but may be meant for another service; unset it, or add \
+                 `endpoint={SERVER}` to the URL, or the address of the server that has the locks"
+            )));
+        }
         settings.check_endpoint(endpoint.as_deref())?;
         warn_of_ignored_emulator(endpoint.as_deref());
 

@@ -200,12 +200,22 @@ fn empty_credentials_count_as_unset() {
 
     // An empty endpoint is still an error, rather than a way to the cloud's own servers.
     let proxy = ("HTTPS_PROXY", &*metadata.url());
-    for (url, name) in
-        [("gs://locks", "GOOGLE_BASE_URL"), ("az://locks?account=acme", "AZURE_STORAGE_ENDPOINT")]
-    {
-        let result = run(url, &[proxy, (name, "")]);
-        assert!(result.starts_with("Misconfigured: invalid `endpoint`"), "{result}");
-    }
+    let result = run("az://locks?account=acme", &[proxy, ("AZURE_STORAGE_ENDPOINT", "")]);
+    assert!(result.starts_with("Misconfigured: invalid `endpoint`"), "{result}");
+}
+
+#[test]
+fn google_base_url_never_gets_a_request() {
+    let metadata = Relay::new(|_| Some(token()));
+    let gateway = Relay::new(|_| Some(refusal(403, "Gateway")));
+    let store = Relay::new(|_| Some(refusal(403, "AccessDenied")));
+    let variables = [("GOOGLE_BASE_URL", &*gateway.url()), ("HTTPS_PROXY", &*gateway.url())];
+
+    let result = run_with(&metadata, "gs://locks?", &variables);
+    assert!(result.starts_with("Misconfigured: `GOOGLE_BASE_URL` is set"), "{result}");
+    let result = run_with(&metadata, &format!("gs://locks?endpoint={}", store.url()), &variables);
+    assert!(result.contains("AccessDenied"), "{result}");
+    assert!(gateway.take_requests().is_empty());
 }
 
 #[test]

@@ -88,6 +88,7 @@ async fn errors_are_classified_by_their_code() {
         (400, "InvalidRequest", Misconfigured, Unknown, "`InvalidRequest`"),
         (400, "NotImplemented", Misconfigured, Unknown, "does not support"),
         (409, "BlobImmutableDueToPolicy", Misconfigured, Unknown, "Object Lock"),
+        (403, "RetentionPolicyNotMet", Misconfigured, NotApplied, "retention policy"),
         (404, "SomethingNew", Unavailable, Unknown, "404"),
         (409, "OperationAborted", Unavailable, Unknown, "409"),
         (412, "SomethingNew", Unavailable, Unknown, "412"),
@@ -266,6 +267,17 @@ async fn a_connection_is_not_used_after_a_failed_condition() {
     });
     // The probe has dozens of failed conditions, and repeats no request.
     support::connect(&place.service.url(&place.name, proxy.port)).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_denial_includes_its_details() {
+    let place = Place::new(Service::S3);
+    let locks = place.client().await;
+    let details = "Provided scope(s) are not authorized";
+    let body = format!("<Error><Code>AccessDenied</Code><Details>{details}</Details></Error>");
+    place.answer("PUT", u32::MAX, move |_| Some(refusal(403, "").with_body(&body)));
+    let error = locks.lock("k").acquire().await.unwrap_err();
+    assert!(error.is_denied() && error.to_string().contains(details), "{error}");
 }
 
 #[tokio::test]

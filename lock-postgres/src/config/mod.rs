@@ -7,6 +7,8 @@ pub(crate) mod identity;
 pub(crate) mod pgpass;
 pub(crate) mod tls;
 pub(crate) mod url;
+#[cfg(feature = "tls-no-provider")]
+mod verifier;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -68,9 +70,10 @@ pub(crate) enum Source {
 impl PostgresConfig {
     /// Configures a provider that opens its own connection pool.
     ///
-    /// **TLS is used only if the [`SslMode`] is `Require`**, or if you call `tls_config`. If there
-    /// are several hosts, or a name resolves to several addresses, the provider connects to the
-    /// primary. Unlike [`from_url`](Self::from_url), this ignores environment variables.
+    /// With the `tls` feature, the default [`SslMode`] encrypts if the server can, and `Require`
+    /// also verifies its certificate. If there are several hosts, or a name resolves to several
+    /// addresses, the provider connects to the primary. Unlike [`from_url`](Self::from_url), this
+    /// ignores environment variables.
     pub fn new(server: Config) -> Self {
         Self::with_source(Source::Server(Box::new(server)))
     }
@@ -179,20 +182,21 @@ impl PostgresConfig {
     /// Sets the PEM file with the root certificates that verify the server. The default is the
     /// system's roots.
     ///
-    /// This does not turn TLS on; set the [`SslMode`] to `Require`. The file is read again after a
-    /// failed login.
+    /// TCP connections then require TLS, unless the [`SslMode`] is `Disable`. `Require` also checks
+    /// the host name. The file is read again after a failed login.
     #[cfg(feature = "tls-no-provider")]
     #[cfg_attr(docsrs, doc(cfg(any(feature = "tls", feature = "tls-no-provider"))))]
     pub fn ca(mut self, file: impl Into<PathBuf>) -> Self {
         self.tls.files.ca = Some(file.into());
         self.tls.keeps_system_roots = false;
+        self.tls.has_own_files = true;
         self
     }
 
     /// Sets the PEM files with the client certificate and its key, for servers that require one.
     ///
-    /// This does not turn TLS on; set the [`SslMode`] to `Require`. The files are read again after
-    /// a failed login.
+    /// TCP connections then require TLS, unless the [`SslMode`] is `Disable`. The files are read
+    /// again after a failed login.
     #[cfg(feature = "tls-no-provider")]
     #[cfg_attr(docsrs, doc(cfg(any(feature = "tls", feature = "tls-no-provider"))))]
     pub fn client_certificate(
@@ -201,6 +205,8 @@ impl PostgresConfig {
         key: impl Into<PathBuf>,
     ) -> Self {
         self.tls.files.client = Some((certificate.into(), key.into()));
+        self.tls.has_optional_client = false;
+        self.tls.has_own_files = true;
         self
     }
 

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use lock_core::__private::read_file;
 use tokio_postgres::Config;
 use tokio_postgres::config::Host;
 
@@ -44,7 +45,11 @@ fn read(file: &Path) -> Option<String> {
     }
     #[cfg(not(unix))]
     let _ = metadata;
-    Some(String::from_utf8_lossy(&std::fs::read(file).ok()?).into_owned())
+
+    let ignore =
+        |error: &_| tracing::warn!(file = %file.display(), %error, "ignoring a password file");
+    let bytes = read_file(file).inspect_err(ignore).ok()?;
+    Some(String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').to_owned())
 }
 
 /// Returns the password of the first line that matches the host, port, database and user.

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use lock_core::backend::{ProviderUrl, UrlOptions};
-use lock_core::connection::{Credentials, TlsMode};
+use lock_core::connection::{Credentials, TlsFiles, TlsMode};
 use lock_core::{Error, Result};
 use tokio_postgres::Config;
 use tokio_postgres::config::{ChannelBinding, SslMode};
@@ -68,8 +68,8 @@ impl PostgresConfig {
     /// | `idle_ttl` (such as `1h`) | [`idle_ttl`](Self::idle_ttl) |
     /// | `connections` (a number) | [`connections`](Self::connections) |
     /// | `connect_timeout` (such as `500ms`, or a number of seconds; `2s` by default) | the timeout for opening a connection |
-    /// | `sslmode` | `disable` (the default): no TLS. `require`, `verify-ca` or `verify-full`: TLS with a verified certificate. `prefer`: TLS if available, verified only if `ca` is set |
-    /// | `ca` (a path) | the root certificates to use instead of the system's. `system` without an `sslmode` means `sslmode=require` |
+    /// | `sslmode` | `prefer` (the default with the `tls` feature): TLS if available, unverified. `require`, `verify-ca` or `verify-full`: TLS with a verified certificate. `disable`: no TLS |
+    /// | `ca` (a path) | the root certificates to use instead of the system's, which rules out plain text. `system` without an `sslmode` means `sslmode=require` |
     /// | `cert` and `key` (paths) | the client certificate |
     /// | `listen` (`[user[:password]@]host[:port][/database]`, or several hosts with commas) | [`listen`](Self::listen); omitted parts are taken from the URL |
     /// | `application_name` (`lock-postgres` by default) | the session name in `pg_stat_activity` and the server log |
@@ -156,13 +156,10 @@ impl PostgresConfig {
 
 /// Collects the certificate files.
 fn tls(mode: Option<TlsMode>, given: &UrlOptions, env: Env<'_>) -> Result<Tls> {
-    let mut tls = Tls { files: given.tls_files()?, ..Tls::default() };
-    if mode.is_none() && tls.files.client.is_some() {
-        return Err(Error::misconfigured("`cert` and `key` require TLS; add `sslmode=require`"));
-    }
-
-    if matches!(mode, None | Some(TlsMode::Disable)) {
-        if !tls.files.is_empty() {
+    let files = given.tls_files()?;
+    let mut tls = Tls { has_own_files: !files.is_empty(), files, asked: mode, ..Tls::default() };
+    if rules_out_tls(given)? {
+        if tls.has_own_files {
             let option = if tls.files.ca.is_some() { "ca" } else { "cert" };
             tracing::warn!(
                 "`{option}` has no effect without `sslmode=require`: connections are not encrypted"
@@ -171,14 +168,32 @@ fn tls(mode: Option<TlsMode>, given: &UrlOptions, env: Env<'_>) -> Result<Tls> {
         return Ok(tls);
     }
 
-    tls.is_preferred = mode == Some(TlsMode::Prefer);
+    if matches!(mode, None | Some(TlsMode::Disable)) {
+        if tls.files.client.is_some() {
+            return Err(Error::misconfigured(
+                "`cert` and `key` require TLS; add `sslmode=require`",
+            ));
+        }
+        // Nobody asked for TLS, so files that cannot be used deserve no warning.
+        let file = |name| env(name).map(PathBuf::from).filter(|file| file.is_file());
+        let mut ambient = TlsFiles::default();
+        ambient.client = file("PGSSLCERT").zip(file("PGSSLKEY"));
+        tls.files.client = ambient.read().ok().and(ambient.client);
+        tls.has_optional_client = true;
+        return Ok(tls);
+    }
+
+    let is_preferred = mode == Some(TlsMode::Prefer);
+    if is_preferred && cfg!(not(feature = "tls-no-provider")) && !tls.has_own_files {
+        tracing::warn!("`sslmode=prefer`: this build has no TLS; using plain text");
+    }
     let spelled = given.get("sslmode").map(str::to_owned).or_else(|| env("PGSSLMODE"));
     let spelled = spelled.unwrap_or_default().to_lowercase().replace('_', "-");
     tls.checks_pinned_name = matches!(spelled.trim(), "verify-full" | "verify-identity");
 
     // As in sqlx, the variable adds a root, and has no effect on `prefer`. It may be meant for
     // another server, so it must not break a connection that works without it.
-    if !tls.is_preferred && given.get("ca").is_none() {
+    if !is_preferred && given.get("ca").is_none() {
         tls.files.ca = env("PGSSLROOTCERT").filter(|ca| ca != "system").and_then(if_readable);
         tls.keeps_system_roots = true;
     }
@@ -264,20 +279,23 @@ fn add_settings(server: &mut Config, given: &UrlOptions, env: Env<'_>) -> Result
     let mode = given.tls_mode()?.filter(|_| given.get("sslmode").is_some() || !is_socket(server));
     let mode = match (mode, env("PGSSLMODE")) {
         // libpq also ignores the variable for a Unix socket.
-        (None, Some(mode)) if !is_socket(server) => {
-            // The variable must not turn off TLS that the application turns on in code.
-            Some(TlsMode::parse("PGSSLMODE", &mode)?).filter(|mode| *mode != TlsMode::Disable)
-        }
+        (None, Some(mode)) if !is_socket(server) => Some(TlsMode::parse("PGSSLMODE", &mode)?),
         (mode, _) => mode,
     };
 
     server.ssl_mode(match mode {
-        Some(TlsMode::Disable) => SslMode::Disable,
         Some(TlsMode::Require) => SslMode::Require,
-        // `Tls::mode` tells these two apart.
-        Some(TlsMode::Prefer) | None => SslMode::Prefer,
+        _ if rules_out_tls(given)? => SslMode::Disable,
+        // `Tls::mode` decides, since the application may still turn TLS on.
+        _ => SslMode::Prefer,
     });
     Ok(mode)
+}
+
+/// Returns whether the URL itself rules out TLS. `allow` does not if the URL names a certificate.
+fn rules_out_tls(given: &UrlOptions) -> Result<bool> {
+    let is_allow = given.get("sslmode").is_some_and(|mode| mode.eq_ignore_ascii_case("allow"));
+    Ok(given.tls_mode()? == Some(TlsMode::Disable) && (!is_allow || given.tls_files()?.is_empty()))
 }
 
 /// Adds the server's own settings, given as `options=…` or `options[name]=value`.

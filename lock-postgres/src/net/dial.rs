@@ -1,6 +1,7 @@
 //! Opens single connections with the current credentials, trying every address.
 
 use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
@@ -11,7 +12,9 @@ use lock_core::connection::{
     CredentialSource, Credentials, Login, Secrets, TlsFiles, TlsMode, timed_out,
 };
 use tokio::time::timeout;
-use tokio_postgres::config::{Host, SslMode};
+#[cfg(feature = "tls-no-provider")]
+use tokio_postgres::config::ChannelBinding as Binding;
+use tokio_postgres::config::{Host, SslMode, SslNegotiation};
 use tokio_postgres::tls::MakeTlsConnect;
 use tokio_postgres::{AsyncMessage, Client, Config, Error, NoTls, Socket};
 
@@ -19,7 +22,10 @@ use crate::config::addresses;
 use crate::config::pgpass;
 use crate::config::tls::{Tls, connector};
 use crate::config::{PostgresConfig, Source};
-use crate::error::{is_unreachable, lacks_tls, translate_connecting};
+use crate::error::{
+    is_cut_off, is_excluded, is_unreachable, may_be_due_to_tls, translate_connecting,
+};
+use crate::net::handshake::Observed;
 
 /// How long opening a connection may take, unless configured.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -31,6 +37,9 @@ const KEEPALIVE: Duration = Duration::from_secs(3);
 pub(crate) fn connect_timeout(server: &Config) -> Duration {
     server.get_connect_timeout().copied().unwrap_or(CONNECT_TIMEOUT)
 }
+
+/// The two halves of a connection.
+type Opened = (Client, Messages);
 
 /// The I/O half of a connection. Requests make progress only while it is polled.
 pub(crate) struct Messages(Box<PollMessage>);
@@ -53,8 +62,8 @@ pub(crate) struct Dialer {
     pub(super) login: Arc<Login>,
     account: Account,
     tls: Tls,
-    /// Whether `prefer` has already fallen back to plain text.
-    has_fallen_back: Arc<AtomicBool>,
+    /// Whether the latest connection is encrypted.
+    is_encrypted: Arc<AtomicBool>,
 }
 
 /// Chooses the user and the database of each connection.
@@ -132,6 +141,18 @@ impl Dialer {
         if server.get_application_name().is_none() {
             server.application_name("lock-postgres");
         }
+        if server.get_hosts().is_empty() {
+            // The driver needs a host for TLS.
+            for address in server.get_hostaddrs().to_vec() {
+                server.host(address.to_string());
+            }
+        }
+        // Binding proves nothing to a client that lets any server decline it, and it fails behind a
+        // proxy that presents a certificate of its own.
+        #[cfg(feature = "tls-no-provider")]
+        if config.tls.is_unverified(&server) && server.get_channel_binding() == Binding::Prefer {
+            server.channel_binding(Binding::Disable);
+        }
         server.keepalives_idle(KEEPALIVE).keepalives_interval(KEEPALIVE).keepalives_retries(2);
         if cfg!(target_os = "linux") {
             server.tcp_user_timeout(2 * KEEPALIVE);
@@ -142,7 +163,7 @@ impl Dialer {
             login: Arc::new(login),
             account,
             tls: config.tls.clone(),
-            has_fallen_back: Arc::default(),
+            is_encrypted: Arc::default(),
         }
     }
 
@@ -158,33 +179,46 @@ impl Dialer {
         connect_timeout(&self.server)
     }
 
+    /// Returns whether the latest connection is encrypted.
+    pub(crate) fn is_encrypted(&self) -> bool {
+        self.is_encrypted.load(Ordering::Relaxed)
+    }
+
     /// Opens a connection and logs in.
-    pub(crate) async fn open(&self) -> Result<(Client, Messages)> {
+    pub(crate) async fn open(&self) -> Result<Opened> {
         Ok(self.open_with_secrets().await?.0)
     }
 
     /// Like [`open`](Self::open), but also returns what the connection logged in with.
-    pub(crate) async fn open_with_secrets(&self) -> Result<((Client, Messages), Secrets)> {
+    pub(crate) async fn open_with_secrets(&self) -> Result<(Opened, Secrets)> {
         self.login.open(|secrets| async move { Ok((self.attempt(&secrets).await?, secrets)) }).await
     }
 
-    async fn attempt(&self, secrets: &Secrets) -> Result<(Client, Messages)> {
+    async fn attempt(&self, secrets: &Secrets) -> Result<Opened> {
         let mut server = self.account.apply(&self.server, secrets.user());
         if let Some(password) = secrets.password() {
             server.password(password);
         }
 
         let mode = self.tls.mode(&server);
-        let tls = (mode != TlsMode::Disable)
-            .then(|| connector(&self.tls, mode, secrets.certificates()))
-            .transpose()?;
+        let tls = || connector(&self.tls, &server, secrets.certificates());
+        let tls = match mode {
+            TlsMode::Disable => None,
+            // The process may have no crypto provider.
+            TlsMode::Prefer if self.tls.asked.is_none() => tls().ok(),
+            _ => Some(tls()?),
+        };
 
-        let opening = async {
+        let has_begun = AtomicBool::new(false);
+        let mut opening = pin!(async {
             let mut failure = None;
-            for address in addresses::split(&server, self.timeout()).await {
-                let opened = match &tls {
-                    None => dial(&address, NoTls).await,
-                    Some(tls) => self.negotiate(address, tls, mode).await,
+            for mut address in addresses::split(&server, self.timeout()).await {
+                let opened = match tls.clone() {
+                    None => self.dial(&address, NoTls, || false).await,
+                    Some(inner) if mode == TlsMode::Prefer => {
+                        self.negotiate(address, Observed { inner, has_begun: &has_begun }).await
+                    }
+                    Some(tls) => self.dial(address.ssl_mode(SslMode::Require), tls, || true).await,
                 };
                 match opened {
                     Ok(opened) => return Ok(opened),
@@ -196,34 +230,54 @@ impl Dialer {
                 }
             }
             Err(failure.map_or_else(timed_out, translate_connecting))
+        });
+
+        let opened = match timeout(self.timeout(), &mut opening).await {
+            // A timeout that suffices for plain text need not cover a handshake that nobody asked for.
+            Err(_) if has_begun.load(Ordering::Relaxed) => timeout(self.timeout(), opening).await,
+            opened => opened,
         };
-        timeout(self.timeout(), opening).await.map_err(|_| timed_out())?
+        opened.map_err(|_| timed_out())?
     }
 
-    /// Connects to one address over TLS, or in plain text if `mode` allows it and there is no TLS.
-    async fn negotiate<T>(
-        &self,
-        mut server: Config,
-        tls: &T,
-        mode: TlsMode,
-    ) -> Result<(Client, Messages), Error>
+    /// Connects to one address over TLS if that works, and otherwise in plain text.
+    async fn negotiate<T>(&self, mut server: Config, tls: Observed<'_, T>) -> Result<Opened, Error>
     where
-        T: MakeTlsConnect<Socket> + Clone,
+        T: MakeTlsConnect<Socket>,
         T::Stream: Send + 'static,
     {
-        // The driver does not report a fallback, so TLS is required until one is needed.
-        if !self.has_fallen_back.load(Ordering::Relaxed) {
-            match dial(server.ssl_mode(SslMode::Require), tls.clone()).await {
-                Err(error) if mode == TlsMode::Prefer && lacks_tls(&error) => {}
-                result => return result,
-            }
-        }
-        let opened = dial(server.ssl_mode(SslMode::Prefer), tls.clone()).await?;
-        if !self.has_fallen_back.swap(true, Ordering::Relaxed) {
-            let server = address(&server);
-            tracing::warn!(server, "`sslmode=prefer`: TLS is unavailable, using plain text");
-        }
-        Ok(opened)
+        let flag = tls.has_begun;
+        flag.store(false, Ordering::Relaxed);
+        let has_begun = || flag.load(Ordering::Relaxed);
+
+        let has_certificate = self.tls.files.client.is_some();
+        let falls_back =
+            |error: &_| may_be_due_to_tls(error) || has_certificate && is_cut_off(error);
+
+        server.ssl_negotiation(SslNegotiation::Postgres);
+        let error = match self.dial(&server, tls, has_begun).await {
+            Err(error) if has_begun() && falls_back(&error) => error,
+            opened => return opened,
+        };
+
+        tracing::debug!(%error, "trying again without TLS");
+        let plain = self.dial(&server, NoTls, || false).await;
+        plain.map_err(|plain| if is_excluded(&plain) { error } else { plain })
+    }
+
+    async fn dial<T>(
+        &self,
+        server: &Config,
+        tls: T,
+        is_encrypted: impl FnOnce() -> bool,
+    ) -> Result<Opened, Error>
+    where
+        T: MakeTlsConnect<Socket>,
+        T::Stream: Send + 'static,
+    {
+        let (client, mut connection) = server.connect(tls).await?;
+        self.is_encrypted.store(is_encrypted(), Ordering::Relaxed);
+        Ok((client, Messages(Box::new(move |context| connection.poll_message(context)))))
     }
 }
 
@@ -236,13 +290,4 @@ fn address(server: &Config) -> String {
         Host::Unix(path) => path.display().to_string(),
     });
     hosts.collect::<Vec<_>>().join(",")
-}
-
-async fn dial<T>(server: &Config, tls: T) -> Result<(Client, Messages), Error>
-where
-    T: MakeTlsConnect<Socket>,
-    T::Stream: Send + 'static,
-{
-    let (client, mut connection) = server.connect(tls).await?;
-    Ok((client, Messages(Box::new(move |context| connection.poll_message(context)))))
 }

@@ -11,6 +11,7 @@
 
 pub(crate) mod connect;
 pub(crate) mod dial;
+mod handshake;
 pub(crate) mod lender;
 pub(crate) mod listener;
 pub(crate) mod native;

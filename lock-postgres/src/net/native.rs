@@ -71,6 +71,10 @@ pub(crate) trait Kind: Manager + 'static {
 
     fn translate(error: Self::Error) -> Error;
 
+    fn dialer(&self) -> Option<&Dialer> {
+        None
+    }
+
     /// Turns a denial into a disconnection if the credentials have changed.
     async fn after_denial(&self, _connection: &Self::Type, error: Error) -> Error {
         error
@@ -87,6 +91,10 @@ impl Kind for OwnManager {
 
     fn translate(error: Error) -> Error {
         error
+    }
+
+    fn dialer(&self) -> Option<&Dialer> {
+        Some(&self.dialer)
     }
 
     async fn after_denial(&self, own: &OwnClient, error: Error) -> Error {
@@ -176,6 +184,10 @@ impl<M: Kind<Type: Sync>> Driver for NativePool<M> {
     /// Recently used connections stay, so an overloaded server is not burdened with reconnects.
     fn evict_silent(&self, time: Duration) {
         drop(self.0.pool.retain(|_, metrics| metrics.last_used() < time));
+    }
+
+    fn is_encrypted(&self) -> Option<bool> {
+        self.0.pool.manager().dialer().map(Dialer::is_encrypted)
     }
 }
 

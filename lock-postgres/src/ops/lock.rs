@@ -13,7 +13,7 @@ use lock_core::backend::{
 use lock_core::{Error, ErrorKind, FencingToken, Lock, Result};
 use tokio_postgres::types::Type;
 
-use crate::driver::{Row, column};
+use crate::driver::{Redacted, Row, column};
 use crate::ops::store::{Store, micros};
 
 /// What an attempt does if the key is held.
@@ -200,7 +200,7 @@ impl FencingFloor for PostgresLock {
 /// A claim, converted to arguments for the database functions.
 pub(crate) struct Parts<'a> {
     pub(crate) key: &'a str,
-    pub(crate) owner: &'a str,
+    pub(crate) owner: Redacted<&'a str>,
     pub(crate) mode: i32,
     pub(crate) ttl: i64,
     pub(crate) note: &'a [u8],
@@ -210,7 +210,7 @@ impl<'a> Parts<'a> {
     pub(crate) fn new(claim: &'a Claim) -> Self {
         Self {
             key: claim.key().as_str(),
-            owner: claim.owner_token().expose(),
+            owner: Redacted(claim.owner_token().expose()),
             mode: match claim.mode() {
                 Mode::Shared => -1,
                 // A limit is at most 1,024.

@@ -1,18 +1,16 @@
 //! Fenced values, which have their own table from schema version 6 on.
 
-use std::fmt;
 use std::time::UNIX_EPOCH;
 
 use async_trait::async_trait;
-use bytes::BytesMut;
 use lock_core::backend::{Effect, Ttl, ValueWrite, Values};
 use lock_core::{
     Error, ErrorKind, FencedValue, FencingToken, LockKey, Result, ValueSnapshot, ValueVersion,
 };
 use tokio_postgres::error::SqlState;
-use tokio_postgres::types::{IsNull, ToSql, Type, accepts, to_sql_checked};
+use tokio_postgres::types::Type;
 
-use crate::driver::{column, only_row, report};
+use crate::driver::{Redacted, column, only_row, report};
 use crate::ops::lock::duration;
 use crate::ops::store::{Store, micros};
 use crate::schema::HOW_TO_UPGRADE;
@@ -98,26 +96,4 @@ fn damaged() -> Error {
     let message = "the key's row in the table `fenced_values` has an invalid fencing token; \
                    delete the row if it is not needed";
     Error::new(ErrorKind::Corrupt, message)
-}
-
-/// A `bytea` argument that hides its contents from the driver, which logs arguments at `debug`.
-struct Redacted<'a>(&'a [u8]);
-
-impl fmt::Debug for Redacted<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "<{} bytes>", self.0.len())
-    }
-}
-
-impl ToSql for Redacted<'_> {
-    fn to_sql(
-        &self,
-        kind: &Type,
-        out: &mut BytesMut,
-    ) -> Result<IsNull, Box<dyn std::error::Error + Send + Sync>> {
-        self.0.to_sql(kind, out)
-    }
-
-    accepts!(BYTEA);
-    to_sql_checked!();
 }

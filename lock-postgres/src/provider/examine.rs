@@ -1,6 +1,7 @@
 //! Health checks of the database, for operators.
 
 use async_trait::async_trait;
+use lock_core::__private::encryption_finding;
 use lock_core::__private::phrases::{SCHEMA, UPGRADE_FAILED};
 use lock_core::Result;
 use lock_core::backend::{Examine, Finding};
@@ -43,6 +44,8 @@ impl Examine for PostgresProvider {
                 all.extend(self.examine_standbys().await?);
             }
         }
+
+        all.extend(self.store.driver.is_encrypted().map(encryption_finding));
 
         let schema = &self.store.schema;
         let version = installed(&*self.store.driver, schema).await?.unwrap_or_default();

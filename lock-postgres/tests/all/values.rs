@@ -2,8 +2,8 @@
 
 use std::sync::Mutex;
 
-use lock_core::backend::{Effect, Ttl, ValueWrite};
-use lock_core::{FencedValue, FencingToken, LockKey, LockProvider as _, ValueVersion};
+use lock_core::backend::{Claim, Effect, RenewBatch as _, Ttl, ValueWrite};
+use lock_core::{FencedValue, FencingToken, LockKey, LockProvider as _, OwnerToken, ValueVersion};
 use lock_harness::postgres::{Pooler, Server};
 use lock_harness::{Proxy, Signal};
 use lock_postgres::tokio_postgres::{Client, Config};
@@ -216,8 +216,17 @@ async fn contents_stay_out_of_the_drivers_log() {
     log::set_max_level(log::LevelFilter::Trace);
     key.write(None, 1).await;
     key.read().await.unwrap();
+
+    // A single request, and a batch of renewals.
+    let provider = PostgresProvider::connect(PostgresConfig::new(database.config())).await.unwrap();
+    let owner = OwnerToken::mint().unwrap();
+    let claim = Claim::new(LockKey::new("logged key 2").unwrap(), owner.clone(), Ttl::MIN);
+    provider.lock(claim.clone()).try_acquire().await.unwrap();
+    provider.renew_batch(&[claim]).await.unwrap();
+
     log::set_max_level(log::LevelFilter::Off);
     let text = LOG.0.lock().unwrap().clone();
-    assert!(text.contains("<9 bytes>"), "{text}");
+    assert!(text.contains("<redacted>") && text.contains("[\"logged key 2\"]"), "{text}");
+    assert!(!text.contains(owner.expose()), "{text}");
     assert!(!spellings().iter().any(|secret| text.contains(secret)), "{text}");
 }

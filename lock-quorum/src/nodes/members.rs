@@ -62,12 +62,22 @@ pub(crate) struct Orphan {
     pub(crate) user: Weak<()>,
 }
 
+/// Checks the number of a quorum's nodes.
+///
+/// # Errors
+///
+/// Fails if there are none, or too many.
+pub fn check_node_count(count: usize) -> Result<()> {
+    match count {
+        1..=255 => Ok(()),
+        _ => Err(Error::misconfigured(format!("a quorum needs 1 to 255 nodes, got {count}"))),
+    }
+}
+
 /// Checks that the number of nodes is valid, and that no store would vote twice.
 fn check_nodes(nodes: &[Node]) -> Result<()> {
     let reject = |why: String| Err(Error::new(ErrorKind::Misconfigured, why));
-    if nodes.is_empty() || nodes.len() > 255 {
-        return reject(format!("a quorum needs 1 to 255 nodes, got {}", nodes.len()));
-    }
+    check_node_count(nodes.len())?;
 
     for (number, node) in nodes.iter().enumerate() {
         let info = node.provider.info();

@@ -173,7 +173,7 @@ impl RedisConfig {
         let info = info.set_redis_settings(user).set_tcp_settings(tcp());
         #[cfg(feature = "tls-no-provider")]
         if self.over_tls {
-            let certificates = tls::certificates(&self.files, secrets.certificates())?;
+            let certificates = tls::certificates(secrets.certificates())?;
             return Client::build_with_tls(info, certificates).map_err(translate);
         }
         Client::open(info).map_err(translate)
@@ -207,7 +207,7 @@ impl RedisConfig {
 
         #[cfg(feature = "tls-no-provider")]
         if self.over_tls {
-            builder = builder.certs(tls::certificates(&self.files, secrets.certificates())?);
+            builder = builder.certs(tls::certificates(secrets.certificates())?);
         }
         Ok(builder)
     }

@@ -68,6 +68,17 @@ async fn errors_identify_tls_files_with_the_wrong_content() {
     }
 }
 
+///
+#[tokio::test]
+async fn untidy_tls_files_are_read() {
+    let server = Server::tls(Tls::ANY);
+    let files = ["ca.crt", "server.crt", "server.key"].map(lock_harness::untidy_certificate);
+    let [ca, cert, key] = files.each_ref().map(|file| file.display());
+    let url = format!("rediss://localhost:{}?ca={ca}&cert={cert}&key={key}", server.port);
+    let registry = ProviderRegistry::new().register(lock_redis::factory()).unwrap();
+    registry.connect(&format!("{url}&connect_timeout=60s")).await.unwrap();
+}
+
 /// Redis requires one by default.
 ///
 ///
